@@ -21,12 +21,12 @@ func (s principalFilterState) FilterState(key string) (string, bool) {
 
 // singleHeader is an [authz.Headers] with one header, which may have several
 // values.
-type singleHeader struct {
+type headersWithOneName struct {
 	name   string
 	values []string
 }
 
-func (h *singleHeader) Header(name string, i int) (string, bool) {
+func (h *headersWithOneName) Header(name string, i int) (string, bool) {
 	if name != h.name || i >= len(h.values) {
 		return "", false
 	}
@@ -123,7 +123,7 @@ func requestForEveryClauseType(tb testing.TB) *authz.Request {
 		tb.Fatal(err)
 	}
 	r := *sampleRequest
-	r.Headers = &singleHeader{"x-role", []string{"guest", "admin"}}
+	r.Headers = &headersWithOneName{"x-role", []string{"guest", "admin"}}
 	r.Metadata = claimsMetadata{s}
 	r.Peer = &authz.Peer{URISANs: []string{"spiffe://a"}}
 	return &r

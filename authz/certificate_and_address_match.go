@@ -13,7 +13,7 @@ import (
 // names or no certificate at all. In that ambiguous case, an [AnyName] clause
 // matches if r is possibleMatch (used to deny requests), but not if r is
 // certainMatch (used to allow them).
-func (e *requestEvaluation) matchCertificate(c *Certificate, r matchMode) bool {
+func (e *requestEvaluator) matchCertificate(c *Certificate, r matchCertainty) bool {
 	peer := e.request.Peer
 	if peer == nil {
 		return false
@@ -24,7 +24,7 @@ func (e *requestEvaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	var scratch [1]string
 	names := peer.certificateNamesOfKind(c.Names, &scratch)
 	if c.Joined && len(names) > 1 {
-		return e.matchFormattedBytes(func(b []byte) []byte {
+		return e.formatAndMatchPattern(func(b []byte) []byte {
 			for i, name := range names {
 				if i > 0 {
 					b = append(b, ',')
@@ -91,31 +91,31 @@ func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equa
 // The mode r decides ambiguous cases. If r is possibleMatch, as it is for DENY
 // rules, an unknown address matches, and an IPv4-mapped address is also tested
 // in its IPv4 form; see addressInRange.
-func (e *requestEvaluation) matchAddressText(c *AddressText, r matchMode) bool {
-	if also := e.alternateClientAddress(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
+func (e *requestEvaluator) matchAddressText(c *AddressText, r matchCertainty) bool {
+	if also := e.additionalRemoteIPToMatch(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true
 	}
 	return e.matchFormattedAddress(e.requestAddress(c.Of), c, r)
 }
 
-func (e *requestEvaluation) matchFormattedAddress(addr netip.Addr, c *AddressText, r matchMode) bool {
+func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText, r matchCertainty) bool {
 	addr = addr.WithZone("")
 	if !addr.IsValid() {
 		return r == possibleMatch
 	}
 	if c.Port {
 		port := e.request.Destination.Port()
-		return e.matchFormattedBytes(func(b []byte) []byte {
+		return e.formatAndMatchPattern(func(b []byte) []byte {
 			return strconv.AppendUint(b, uint64(port), 10)
 		}, &c.Pattern, r)
 	}
-	return e.matchFormattedBytes(addr.AppendTo, &c.Pattern, r) ||
-		r == possibleMatch && addr.Is4In6() && e.matchFormattedBytes(addr.Unmap().AppendTo, &c.Pattern, r)
+	return e.formatAndMatchPattern(addr.AppendTo, &c.Pattern, r) ||
+		r == possibleMatch && addr.Is4In6() && e.formatAndMatchPattern(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
 // matchFormattedBytes reports whether the bytes that appendText writes match p.
 // It uses a pooled buffer to avoid allocating a string.
-func (e *requestEvaluation) matchFormattedBytes(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
+func (e *requestEvaluator) formatAndMatchPattern(appendText func([]byte) []byte, p *Pattern, r matchCertainty) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])
@@ -125,7 +125,7 @@ func (e *requestEvaluation) matchFormattedBytes(appendText func([]byte) []byte, 
 	return p.match(unsafe.String(unsafe.SliceData(b), len(b)), r)
 }
 
-func (e *requestEvaluation) describeCertificateClause(c *Certificate) Reason {
+func (e *requestEvaluator) describeCertificateClause(c *Certificate) Reason {
 	kind := [...]string{AnyName: "", URINames: " URI names", DNSNames: " DNS names", Subject: " subject"}[c.Names]
 	x := Reason{Attribute: "TLS peer's certificate" + kind, Wanted: c.Pattern.String(), Got: "no TLS"}
 	switch {

@@ -79,7 +79,7 @@ func TestIPv4MappedAddressMatchedInBothForms(t *testing.T) {
 	four := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	other := []netip.Prefix{netip.MustParsePrefix("11.0.0.0/8")}
 	r := &Request{
-		RemoteIP: mapped, FilterState: mapFilterState{"a": mapped.String(), "with port": "[::ffff:10.0.0.1]:80"},
+		RemoteIP: mapped, FilterState: fakeFilterState{"a": mapped.String(), "with port": "[::ffff:10.0.0.1]:80"},
 	}
 	for _, c := range []struct {
 		name                string
@@ -109,7 +109,7 @@ func TestIPv4MappedAddressMatchedInBothForms(t *testing.T) {
 // set built by CompileOrdered. Such a rule allows the request, as an Allow rule
 // does. It must therefore match under every interpretation of an ambiguous
 // attribute, such as a repeated header.
-func TestOrderedLogRuleRequiresCertainMatch(t *testing.T) {
+func TestLogRuleDoesNotAllowUnknownSourceIP(t *testing.T) {
 	unknown := &IP{Of: SourceIP, Range: netip.MustParsePrefix("10.0.0.0/8")}
 	set, err := CompileOrdered([]Rule{{Log, Policy{"log", []Clause{unknown}, []Clause{Always{}}}}})
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 // generators, and fails the test if check returns a problem. The generated sets
 // are large enough to be indexed.
 
-func checkLargeSetProperty(t *testing.T, rounds uint64, check func(w largePolicySetGenerator) string) {
+func checkWithRandomLargePolicySets(t *testing.T, rounds uint64, check func(w largePolicySetGenerator) string) {
 	t.Helper()
 	for seed := range propertyTestIterations(rounds) {
 		w := largePolicySetGenerator{
-			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, generateAmbiguousValues: true},
+			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
 		}
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
@@ -54,7 +54,7 @@ func (w largePolicySetGenerator) randomChain() Chain {
 }
 
 func TestChainExplainAgreesWithDecide(t *testing.T) {
-	checkLargeSetProperty(t, 200, func(w largePolicySetGenerator) string {
+	checkWithRandomLargePolicySets(t, 200, func(w largePolicySetGenerator) string {
 		c, r := w.randomChain(), w.randomRequest()
 		v, n := c.Decide(r), w.IntN(4)
 		x, top := c.Explain(r), c.ExplainTop(r, n)
@@ -102,7 +102,7 @@ func containsPolicyExplanation(list []PolicyExplanation, x PolicyExplanation) bo
 // fewer unless it is the first ALLOW policy.
 func TestAddingPoliciesToChainIsMonotonic(t *testing.T) {
 	first := 0
-	checkLargeSetProperty(t, 500, func(w largePolicySetGenerator) string {
+	checkWithRandomLargePolicySets(t, 500, func(w largePolicySetGenerator) string {
 		deny, allow, r := w.randomPolicies(), w.randomPolicies(), w.randomRequest()
 		if w.IntN(4) == 0 {
 			allow = nil // rarely generated at random
@@ -138,7 +138,7 @@ func TestAddingPoliciesToChainIsMonotonic(t *testing.T) {
 // TestShadowPoliciesDoNotAffectDecision verifies that removing the shadow and
 // AUDIT sets from a chain never changes its decision.
 func TestShadowPoliciesDoNotAffectDecision(t *testing.T) {
-	checkLargeSetProperty(t, 500, func(w largePolicySetGenerator) string {
+	checkWithRandomLargePolicySets(t, 500, func(w largePolicySetGenerator) string {
 		c, r := w.randomChain(), w.randomRequest()
 		bare := slices.Clone(c)
 		for i := range bare {

@@ -10,16 +10,16 @@ import (
 // a given IP address. It is a sorted list in which each range links to the
 // smallest other range that contains it. A prefixTable has the same structure.
 type cidrTable struct {
-	prefixes              []netip.Prefix
-	enclosingRangeIndexes []int32 // -1 if no other range contains this one
-	indexEntriesByRange   []indexEntry
+	prefixes          []netip.Prefix
+	parentCIDRIndexes []int32 // -1 if no other range contains this one
+	policiesPerCIDR   []policyOrGroupRef
 }
 
-func newCIDRTable(entries map[string]indexEntry) *cidrTable {
+func newCIDRTable(entries map[string]policyOrGroupRef) *cidrTable {
 	n := len(entries)
 	t := &cidrTable{
-		prefixes: make([]netip.Prefix, 0, n), enclosingRangeIndexes: make([]int32, n),
-		indexEntriesByRange: make([]indexEntry, n),
+		prefixes: make([]netip.Prefix, 0, n), parentCIDRIndexes: make([]int32, n),
+		policiesPerCIDR: make([]policyOrGroupRef, n),
 	}
 	for text := range entries {
 		t.prefixes = append(t.prefixes, decodeCIDR(text))
@@ -30,9 +30,9 @@ func newCIDRTable(entries map[string]indexEntry) *cidrTable {
 	open := int32(-1)
 	for i, rng := range t.prefixes {
 		for open >= 0 && !t.prefixes[open].Contains(rng.Addr()) {
-			open = t.enclosingRangeIndexes[open]
+			open = t.parentCIDRIndexes[open]
 		}
-		t.enclosingRangeIndexes[i], t.indexEntriesByRange[i] = open, entries[encodeCIDR(rng)]
+		t.parentCIDRIndexes[i], t.policiesPerCIDR[i] = open, entries[encodeCIDR(rng)]
 		open = int32(i)
 	}
 	return t
@@ -53,7 +53,7 @@ func (t *cidrTable) smallestContainingRange(addr netip.Addr) int32 {
 	}
 	i := int32(from) - 1
 	for i >= 0 && !t.prefixes[i].Contains(addr) {
-		i = t.enclosingRangeIndexes[i]
+		i = t.parentCIDRIndexes[i]
 	}
 	return i
 }

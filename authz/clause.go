@@ -50,11 +50,11 @@ type Header struct {
 
 	// singleValued is set by Compile for a pseudo-header, which has at most one
 	// value.
-	singleValued       bool
-	joinsRepeatedLines bool // set by Compile; see OneLine
+	isPseudoHeaderOrHost bool
+	joinsRepeatedLines   bool // set by Compile; see OneLine
 	// caseInsensitivePattern is the case-insensitive form of Pattern. Compile
 	// sets it for host clauses; see Pattern.caseInsensitive.
-	caseInsensitivePattern *Pattern
+	hostPatternIgnoringCase *Pattern
 }
 
 // A HeaderTest is the kind of test that a [Header] clause performs.

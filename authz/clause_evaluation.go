@@ -10,44 +10,44 @@ import (
 // clause must match under every interpretation of the attribute. In
 // possibleMatch mode, one matching interpretation is enough. See "Ambiguous
 // attributes" in the package documentation.
-type matchMode uint8
+type matchCertainty uint8
 
 const (
-	certainMatch  matchMode = iota // every value must satisfy the test
-	possibleMatch                  // at least one value must satisfy it
+	certainMatch  matchCertainty = iota // every value must satisfy the test
+	possibleMatch                       // at least one value must satisfy it
 )
 
 // negated returns the opposite match mode, which is used for the operand of a
 // Not. "Not X" matches under every interpretation of an ambiguous attribute
 // only if X matches under none, and vice versa.
-func (r matchMode) negated() matchMode { return 1 - r }
+func (r matchCertainty) negated() matchCertainty { return 1 - r }
 
 // A requestEvaluation holds the state for evaluating one request against a
 // policy set. If attributeCache is set, the set's indexes are used. Otherwise
 // every policy and clause is evaluated in order; this linear evaluator defines
 // the correct result.
-type requestEvaluation struct {
+type requestEvaluator struct {
 	request        *Request
-	normalizedPath requestPath          // parsed lazily by requestPath
-	policySet      *PolicySet           // provides the buffer pools
-	headerLines    *repeatedHeaderCache // nil until a repeated header is read
-	attributeCache *attributeCache
+	normalizedPath normalizedRequestPath // parsed lazily by requestPath
+	policySet      *PolicySet            // provides the buffer pools
+	headerLines    *repeatedHeaderCache  // nil until a repeated header is read
+	attributeCache *requestAttributeCache
 	// remainingIndexSearchSteps is the number of steps that the current index
 	// search may still take. See index.firstMatch.
 	remainingIndexSearchSteps int
 	// maxExpectedValuesPerReason limits how many expected values of one
 	// attribute a reason lists. Zero means no limit.
-	maxExpectedValuesPerReason int
+	maxValuesListedPerMismatch int
 }
 
 // matchPolicy reports whether the request matches p, that is, at least one of
 // its permissions and at least one of its principals.
-func (e *requestEvaluation) matchPolicy(p *compiledPolicy) bool {
-	return e.matchClause(p.permissions, p.matchMode) && e.matchClause(p.principals, p.matchMode)
+func (e *requestEvaluator) matchPolicy(p *compiledPolicy) bool {
+	return e.matchClause(p.permissions, p.requiredMatchCertainty) && e.matchClause(p.principals, p.requiredMatchCertainty)
 }
 
 // matchClause reports whether the request matches c under match mode r.
-func (e *requestEvaluation) matchClause(c Clause, r matchMode) bool {
+func (e *requestEvaluator) matchClause(c Clause, r matchCertainty) bool {
 	switch c := c.(type) {
 	case Always:
 		return true
@@ -65,8 +65,8 @@ func (e *requestEvaluation) matchClause(c Clause, r matchMode) bool {
 			}
 		}
 		return false
-	case *indexedOr:
-		return c.match(e, r)
+	case *indexedOrClause:
+		return c.anyOperandMatches(e, r)
 	case *Not:
 		return !e.matchClause(c.Clause, r.negated())
 	case *Header:
@@ -76,7 +76,7 @@ func (e *requestEvaluation) matchClause(c Clause, r matchMode) bool {
 	case *URITemplate:
 		return e.matchPath(r, c.Template.Match)
 	case *IP:
-		if also := e.alternateClientAddress(c.Of, r); also.IsValid() && addressInRange(also, c.Range, r) {
+		if also := e.additionalRemoteIPToMatch(c.Of, r); also.IsValid() && addressInRange(also, c.Range, r) {
 			return true
 		}
 		return addressInRange(e.requestAddress(c.Of), c.Range, r)
@@ -106,7 +106,7 @@ func (e *requestEvaluation) matchClause(c Clause, r matchMode) bool {
 	return r == possibleMatch
 }
 
-func (e *requestEvaluation) requestAddress(selector Address) netip.Addr {
+func (e *requestEvaluator) requestAddress(selector Address) netip.Addr {
 	switch selector {
 	case SourceIP:
 		return e.request.SourceIP
@@ -128,7 +128,7 @@ func (e *requestEvaluation) requestAddress(selector Address) netip.Addr {
 // The second address is used only where a match causes a denial, and not under
 // a negation. For example, a policy that denies everything except an office's
 // addresses refers to the client, not to the gateway.
-func (e *requestEvaluation) alternateClientAddress(selector Address, r matchMode) netip.Addr {
+func (e *requestEvaluator) additionalRemoteIPToMatch(selector Address, r matchCertainty) netip.Addr {
 	if selector != RemoteIP || r != possibleMatch || e.policySet.action == Allow {
 		return netip.Addr{}
 	}
@@ -138,7 +138,7 @@ func (e *requestEvaluation) alternateClientAddress(selector Address, r matchMode
 // directRemoteIP returns the address of the physical peer. It uses
 // Request.DirectRemoteIP if that is set, and otherwise the value that the
 // tunnel's listener stored in filter state.
-func (e *requestEvaluation) directRemoteIP() netip.Addr {
+func (e *requestEvaluator) directRemoteIP() netip.Addr {
 	if e.request.DirectRemoteIP.IsValid() {
 		return e.request.DirectRemoteIP
 	}
@@ -165,7 +165,7 @@ func parseFilterStateAddress(v string) (netip.Addr, bool) {
 // only IPv6 ranges, as in Envoy. In possibleMatch mode it also matches the
 // ranges that contain its IPv4 form, because the sender of x-forwarded-for
 // chooses the notation.
-func addressInRange(addr netip.Addr, rng netip.Prefix, r matchMode) bool {
+func addressInRange(addr netip.Addr, rng netip.Prefix, r matchCertainty) bool {
 	if !addr.IsValid() {
 		return r == possibleMatch
 	}
@@ -173,7 +173,7 @@ func addressInRange(addr netip.Addr, rng netip.Prefix, r matchMode) bool {
 	return rng.Contains(addr) || r == possibleMatch && addr.Is4In6() && rng.Contains(addr.Unmap())
 }
 
-func (e *requestEvaluation) matchPort(c *DestinationPort, r matchMode) bool {
+func (e *requestEvaluator) matchPort(c *DestinationPort, r matchCertainty) bool {
 	if !e.request.Destination.Addr().IsValid() {
 		return r == possibleMatch
 	}
@@ -185,7 +185,7 @@ func (e *requestEvaluation) matchPort(c *DestinationPort, r matchMode) bool {
 // satisfies c. One matching name is sufficient in both match modes, because the
 // certificate authority vouched for all of the names and the peer cannot add
 // one.
-func (e *requestEvaluation) matchAuthenticated(c *Authenticated, r matchMode) bool {
+func (e *requestEvaluator) matchAuthenticated(c *Authenticated, r matchCertainty) bool {
 	peer := e.request.Peer
 	if peer == nil {
 		return false
@@ -206,7 +206,7 @@ func (e *requestEvaluation) matchAuthenticated(c *Authenticated, r matchMode) bo
 	return c.Pattern.match(peer.Subject, r)
 }
 
-func (e *requestEvaluation) filterState(key string) (string, bool) {
+func (e *requestEvaluator) filterState(key string) (string, bool) {
 	if state := e.request.FilterState; state != nil {
 		if value, ok := state.FilterState(key); ok {
 			return value, true
@@ -224,11 +224,11 @@ func (e *requestEvaluation) filterState(key string) (string, bool) {
 // isUnknownIdentity reports whether a filter state lookup of key refers to a
 // client identity that is unknown. An unknown identity differs from an absent
 // one in that the client could have any identity.
-func (e *requestEvaluation) isUnknownIdentity(key string) bool {
+func (e *requestEvaluator) isUnknownIdentity(key string) bool {
 	return key == PeerPrincipal && e.policySet.isIdentityUnknown(e.request)
 }
 
-func (e *requestEvaluation) matchFilterStateIP(c *FilterStateIP, r matchMode) bool {
+func (e *requestEvaluator) matchFilterStateIP(c *FilterStateIP, r matchCertainty) bool {
 	v, ok := e.filterState(c.Key)
 	if !ok {
 		return false

@@ -89,22 +89,22 @@ func (r Reason) String() string {
 // ranked by how many of their clauses would have to change for them to match
 // (see minClausesToChangeForMatch), and this value is higher than any such
 // count.
-const unmatchableRulePenalty = 1 << 20
+const neverMatchingRuleDistance = 1 << 20
 
 // minClausesToChangeForMatch returns the smallest number of clauses in reasons
 // whose result would have to change for the policy to match.
-func minClausesToChangeForMatch(reasons []Reason) int {
+func distanceFromMatching(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
 		if r.AnyOf == nil {
 			if n++; r.Attribute == "any" { // no request can match, so rank it last
-				n += unmatchableRulePenalty
+				n += neverMatchingRuleDistance
 			}
 			continue
 		}
 		least := math.MaxInt32
 		for _, alternative := range r.AnyOf {
-			least = min(least, minClausesToChangeForMatch(alternative))
+			least = min(least, distanceFromMatching(alternative))
 		}
 		n += least
 	}
@@ -124,14 +124,14 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	if s == nil {
 		return Explanation{Decision: Decision{Allowed: true}, Nearest: -1}
 	}
-	firstMatchIndex := s.firstMatch(r)
+	firstMatchIndex := s.indexOfFirstMatchingPolicy(r)
 	x := Explanation{Decision: s.defaultDecision, Nearest: -1}
 	if firstMatchIndex < len(s.policies) {
-		x.Decision = s.policies[firstMatchIndex].decisionOnMatch
+		x.Decision = s.policies[firstMatchIndex].decisionIfPolicyMatches
 	}
 	e := s.newEvaluation(r)
 	defer e.releaseHeaderBuffers()
-	top, nearest := e.selectPoliciesToExplain(s.policies, firstMatchIndex, n)
+	top, nearest := e.pickPoliciesForExplanation(s.policies, firstMatchIndex, n)
 	for _, at := range top {
 		if at == nearest {
 			x.Nearest = len(x.Policies)
@@ -139,7 +139,7 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 		x.Policies = append(x.Policies, e.explainPolicy(&s.policies[at]))
 	}
 	x.Omitted = len(s.policies) - len(top)
-	x.Values = e.testedAttributeValues(s.policies, top)
+	x.Values = e.requestValuesUsedByPolicies(s.policies, top)
 	return x
 }
 
@@ -147,7 +147,7 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 // indexes in ascending order. firstMatchIndex is the index of the first
 // matching policy, or len(policies) if none matches. The result nearest is the
 // index of the policy that was closest to matching, or -1 if a policy matched.
-func (e *requestEvaluation) selectPoliciesToExplain(
+func (e *requestEvaluator) pickPoliciesForExplanation(
 	policies []compiledPolicy, firstMatchIndex, n int,
 ) (top []int, nearest int) {
 	type rankedPolicy struct{ at, distance int }
@@ -159,7 +159,7 @@ func (e *requestEvaluation) selectPoliciesToExplain(
 			ranked[i].distance = -1
 		case !e.matchPolicy(p):
 			ranked[i].distance = 1 +
-				minClausesToChangeForMatch(e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true))
+				distanceFromMatching(e.mismatchReasons(And{p.permissions, p.principals}, p.requiredMatchCertainty, true))
 		}
 	}
 	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })
@@ -174,21 +174,21 @@ func (e *requestEvaluation) selectPoliciesToExplain(
 	return top, nearest
 }
 
-func (e *requestEvaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
+func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	x := PolicyExplanation{
-		Policy: p.name, Source: p.decisionOnMatch.Source, Action: p.decisionOnMatch.Action, Matched: e.matchPolicy(p),
+		Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action, Matched: e.matchPolicy(p),
 	}
 	if whole := (And{p.permissions, p.principals}); x.Matched {
-		x.Reasons = e.explainClauseResult(whole, p.matchMode, true)
+		x.Reasons = e.explainClauseResult(whole, p.requiredMatchCertainty, true)
 	} else {
-		x.Reasons = e.mismatchReasons(whole, p.matchMode, true)
+		x.Reasons = e.mismatchReasons(whole, p.requiredMatchCertainty, true)
 	}
 	return x
 }
 
 // testedAttributeValues returns the value of each attribute that is tested by
 // the policies whose indexes are in selected. Each attribute is listed once.
-func (e *requestEvaluation) testedAttributeValues(policies []compiledPolicy, selected []int) []Value {
+func (e *requestEvaluator) requestValuesUsedByPolicies(policies []compiledPolicy, selected []int) []Value {
 	var all []Value
 	seen := map[string]bool{}
 	var walk func(Clause)
@@ -202,7 +202,7 @@ func (e *requestEvaluation) testedAttributeValues(policies []compiledPolicy, sel
 			for _, part := range c {
 				walk(part)
 			}
-		case *indexedOr:
+		case *indexedOrClause:
 			walk(c.Or)
 		case *Not:
 			walk(c.Clause)

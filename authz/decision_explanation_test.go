@@ -9,14 +9,14 @@ import (
 
 // headerIsSetTo1 returns a clause that requires the named header to have the
 // value "1".
-func headerIsSetTo1(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
+func clauseRequiringHeaderValue1(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
 // anyHeaderIsSetTo1 returns an Or of headerIsSetTo1 clauses for the headers
 // named "0" to n-1.
 func anyHeaderIsSetTo1(n int) Or {
 	var all Or
 	for i := range n {
-		all = append(all, headerIsSetTo1(fmt.Sprint(i)))
+		all = append(all, clauseRequiringHeaderValue1(fmt.Sprint(i)))
 	}
 	return all
 }
@@ -24,7 +24,7 @@ func anyHeaderIsSetTo1(n int) Or {
 // requestWithHeaders returns a GET request in which each named header has the
 // value "1".
 func requestWithHeaders(names ...string) *Request {
-	h := mapHeaders{}
+	h := fakeHeaders{}
 	for _, name := range names {
 		h[name] = []string{"1"}
 	}
@@ -37,8 +37,8 @@ func exactMethodClause(name string) Clause { return &Header{Name: ":method", Pat
 // the clauses that made it match, and that the reasons of any other policy are
 // the clauses that would have to change.
 func TestExplainPolicyReasons(t *testing.T) {
-	a, b, c, d := headerIsSetTo1("a"), headerIsSetTo1("b"), headerIsSetTo1("c"),
-		headerIsSetTo1("d")
+	a, b, c, d := clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b"), clauseRequiringHeaderValue1("c"),
+		clauseRequiringHeaderValue1("d")
 	var methods Or
 	for i := range minIndexedOrOperands {
 		methods = append(methods, exactMethodClause(fmt.Sprint(i)))
@@ -125,8 +125,8 @@ one of the following:
 // failing clauses. For an Or, only the alternative with the fewest failing
 // clauses is counted.
 func TestExplainReportsClosestPolicy(t *testing.T) {
-	a, b, c, d := headerIsSetTo1("a"), headerIsSetTo1("b"), headerIsSetTo1("c"),
-		headerIsSetTo1("d")
+	a, b, c, d := clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b"), clauseRequiringHeaderValue1("c"),
+		clauseRequiringHeaderValue1("d")
 	for _, row := range []struct {
 		name          string
 		first, second Clause
@@ -155,10 +155,10 @@ func TestExplainReportsClosestPolicy(t *testing.T) {
 // TestExplainTopSelection verifies that ExplainTop selects the deciding policy,
 // then other matching policies, then the nearest ones, and that it lists them
 // in evaluation order.
-func TestExplainTopSelection(t *testing.T) {
-	s := mustCompileSet(Allow, policyWithClauses("p", headerIsSetTo1("a"), headerIsSetTo1("b")),
-		policyWithClauses("q", headerIsSetTo1("c")),
-		policyWithClauses("r", headerIsSetTo1("d")), policyWithClauses("s", headerIsSetTo1("e")))
+func TestExplainTopPicksMostRelevantPolicies(t *testing.T) {
+	s := mustCompileSet(Allow, policyWithClauses("p", clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")),
+		policyWithClauses("q", clauseRequiringHeaderValue1("c")),
+		policyWithClauses("r", clauseRequiringHeaderValue1("d")), policyWithClauses("s", clauseRequiringHeaderValue1("e")))
 	for _, c := range []struct {
 		request *Request
 		n       int
@@ -196,8 +196,8 @@ func TestExplanationValues(t *testing.T) {
 	s := mustCompileSet(Allow,
 		Policy{
 			"p", []Clause{
-				And{headerIsSetTo1("a"), &Not{headerIsSetTo1("b")}}, headerIsSetTo1("a"),
-			}, []Clause{headerIsSetTo1("c")},
+				And{clauseRequiringHeaderValue1("a"), &Not{clauseRequiringHeaderValue1("b")}}, clauseRequiringHeaderValue1("a"),
+			}, []Clause{clauseRequiringHeaderValue1("c")},
 		},
 		policyWithClauses("q", paths),
 	)
@@ -208,7 +208,7 @@ func TestExplanationValues(t *testing.T) {
 }
 
 func TestExplanationString(t *testing.T) {
-	p, q := policyWithClauses("p", headerIsSetTo1("a")), policyWithClauses("q", headerIsSetTo1("b"))
+	p, q := policyWithClauses("p", clauseRequiringHeaderValue1("a")), policyWithClauses("q", clauseRequiringHeaderValue1("b"))
 	nameless, err := CompileOrdered([]Rule{{Deny, policyWithClauses("", Always{})}})
 	if err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 
 // describeLeafClause returns a Reason with the attribute that the leaf clause c
 // tests, the expected value and the request's actual value.
-func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
+func (e *requestEvaluator) describeLeafClause(c Clause) Reason {
 	switch c := c.(type) {
 	case Always:
 		return Reason{Attribute: "any", Wanted: "anything", Got: "a request"}
@@ -49,7 +49,7 @@ func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
 		return e.describeCertificateClause(c)
 	case *FilterStateIs:
 		v, ok := e.filterState(c.Key)
-		got := e.quoteValueOrAbsent(v, ok)
+		got := e.formatOptionalValue(v, ok)
 		if !ok && e.isUnknownIdentity(c.Key) {
 			got = "unknown"
 		}
@@ -60,14 +60,14 @@ func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
 		if c.Invert {
 			wanted = "not " + wanted
 		}
-		return Reason{Attribute: "filter state " + c.Key, Wanted: wanted, Got: e.quoteValueOrAbsent(v, ok)}
+		return Reason{Attribute: "filter state " + c.Key, Wanted: wanted, Got: e.formatOptionalValue(v, ok)}
 	case *MetadataIs:
 		wanted := describeValueTest(c.Value)
 		if c.Invert {
 			wanted = "not " + wanted
 		}
-		got := formatMetadataValue(e.metadataValue(c))
-		if _, boolean := e.metadataValue(c).GetKind().(*structpb.Value_BoolValue); boolean && wanted != got &&
+		got := formatMetadataValue(e.lookUpMetadataValueAtPath(c))
+		if _, boolean := e.lookUpMetadataValueAtPath(c).GetKind().(*structpb.Value_BoolValue); boolean && wanted != got &&
 			strings.Contains(wanted, `"`) {
 			got += " (a boolean)" // as opposed to the expected string
 		}
@@ -76,7 +76,7 @@ func (e *requestEvaluation) describeLeafClause(c Clause) Reason {
 	return Reason{Attribute: fmt.Sprintf("%T", c), Wanted: "a known clause", Got: "an unknown one"}
 }
 
-func (e *requestEvaluation) describeAuthenticatedClause(c *Authenticated) Reason {
+func (e *requestEvaluator) describeAuthenticatedClause(c *Authenticated) Reason {
 	f := Reason{Attribute: "TLS peer", Wanted: "any certificate", Got: "none"}
 	if c.Pattern != nil {
 		f.Wanted = c.Pattern.String()
@@ -87,9 +87,9 @@ func (e *requestEvaluation) describeAuthenticatedClause(c *Authenticated) Reason
 	return f
 }
 
-func (e *requestEvaluation) describeAddress(of Address) string {
+func (e *requestEvaluator) describeAddress(of Address) string {
 	if addr := e.requestAddress(of); addr.IsValid() {
-		if also := e.alternateClientAddress(of, possibleMatch); also.IsValid() && also != addr {
+		if also := e.additionalRemoteIPToMatch(of, possibleMatch); also.IsValid() && also != addr {
 			return addr.String() + " or " + also.String()
 		}
 		return addr.String()
@@ -100,7 +100,7 @@ func (e *requestEvaluation) describeAddress(of Address) string {
 // describePath formats the request's path for use in a [Reason]. If the
 // function test rejects the path but accepts one of Request.OtherPaths, the
 // result also includes that alternative path.
-func (e *requestEvaluation) describePath(test func(path string) bool) string {
+func (e *requestEvaluator) describePath(test func(path string) bool) string {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathAbsent:
@@ -115,14 +115,14 @@ func (e *requestEvaluation) describePath(test func(path string) bool) string {
 	return got
 }
 
-func (e *requestEvaluation) describePort() string {
+func (e *requestEvaluator) describePort() string {
 	if e.request.Destination.Addr().IsValid() {
 		return strconv.Itoa(int(e.request.Destination.Port()))
 	}
 	return "unknown"
 }
 
-func (e *requestEvaluation) describeHeaderValues(name string) string {
+func (e *requestEvaluator) describeHeaderValues(name string) string {
 	var all []string
 	for i := 0; ; i++ {
 		v, ok := e.headerLine(name, i)
@@ -200,7 +200,7 @@ func formatMetadataValue(v *structpb.Value) string {
 	return fmt.Sprint(v.AsInterface())
 }
 
-func (e *requestEvaluation) quoteValueOrAbsent(s string, ok bool) string {
+func (e *requestEvaluator) formatOptionalValue(s string, ok bool) string {
 	if !ok {
 		return "absent"
 	}
@@ -212,8 +212,8 @@ func (e *requestEvaluation) quoteValueOrAbsent(s string, ok bool) string {
 // log line would omit anything longer anyway.
 const maxQuotedValueBytes = 256
 
-func (e *requestEvaluation) quoteValue(s string) string {
-	if e.maxExpectedValuesPerReason > 0 && len(s) > maxQuotedValueBytes {
+func (e *requestEvaluator) quoteValue(s string) string {
+	if e.maxValuesListedPerMismatch > 0 && len(s) > maxQuotedValueBytes {
 		s = s[:maxQuotedValueBytes]
 	}
 	return strconv.Quote(s)

@@ -17,7 +17,7 @@ func policyWithClauses(name string, clauses ...Clause) Policy {
 // requestWithHeaderLines returns a request in which the header x-a occurs once
 // for each of the given values.
 func requestWithHeaderLines(lines ...string) Request {
-	return Request{HTTP: true, Path: "/", Headers: mapHeaders{"x-a": lines}}
+	return Request{HTTP: true, Path: "/", Headers: fakeHeaders{"x-a": lines}}
 }
 
 // requestWithClaim returns a request whose metadata has the value v under the
@@ -151,7 +151,7 @@ func TestDescribeConnectionClauses(t *testing.T) {
 	r := Request{
 		SourceIP: addr("192.0.2.1"), DirectRemoteIP: addr("192.0.2.2"), RemoteIP: addr("192.0.2.3"),
 		Destination: netip.MustParseAddrPort("192.0.2.4:8080"), ServerName: "b.example",
-		FilterState: mapFilterState{"k": "192.0.2.5"},
+		FilterState: fakeFilterState{"k": "192.0.2.5"},
 	}
 	checkClauseDescriptions(t, []clauseDescriptionCase{
 		{&IP{SourceIP, netip.MustParsePrefix("10.1.2.3/8")}, r, `source address: expected 10.0.0.0/8, got 192.0.2.1`},
@@ -224,7 +224,7 @@ func TestDescribePeerClauses(t *testing.T) {
 		},
 		{
 			&FilterStateIs{PeerPrincipal, a},
-			Request{PeerUnknown: true, FilterState: mapFilterState{PeerPrincipal: "b"}},
+			Request{PeerUnknown: true, FilterState: fakeFilterState{PeerPrincipal: "b"}},
 			`filter state io.istio.peer_principal: expected "a", got "b"`,
 		},
 		{&FilterStateIs{"k", a}, Request{PeerUnknown: true}, `filter state k: expected "a", got absent`},
@@ -260,7 +260,7 @@ func TestDescribeMetadataClauses(t *testing.T) {
 
 // TestWhyTruncatesLongValues verifies that Why quotes at most 256 bytes of a
 // value, because clients control its length, and that Explain quotes all of it.
-func TestWhyTruncatesLongValues(t *testing.T) {
+func TestShortExplanationTruncatesLongValues(t *testing.T) {
 	s := mustCompileSet(Allow, policyWithClauses("p", &Header{Name: "x-a", Pattern: Exact("a")}))
 	for length, quoted := range map[int]int{255: 255, 256: 256, 257: 256} {
 		r := requestWithHeaderLines(strings.Repeat("b", length))

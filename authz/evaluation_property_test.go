@@ -31,11 +31,11 @@ func propertyTestIterations(n uint64) uint64 {
 // A policyGenerator generates random clauses, policies and requests.
 type policyGenerator struct {
 	*rand.Rand
-	repeatHeaders           bool // headers may be repeated
-	generateAmbiguousValues bool // unknown addresses and invalid UTF-8
+	repeatHeaders               bool // headers may be repeated
+	useUnknownIPsAndInvalidUTF8 bool // unknown addresses and invalid UTF-8
 }
 
-func checkProperty(t *testing.T, w policyGenerator, check func(w policyGenerator) string) {
+func checkWithRandomPolicies(t *testing.T, w policyGenerator, check func(w policyGenerator) string) {
 	t.Helper()
 	for seed := range propertyTestIterations(propertyIterations) {
 		w.Rand = rand.New(rand.NewPCG(seed, 1))
@@ -47,7 +47,7 @@ func checkProperty(t *testing.T, w policyGenerator, check func(w policyGenerator
 
 func (w policyGenerator) randomWord() string {
 	words := []string{"a", "b", "ab", "a,b", "", "A"}
-	if w.generateAmbiguousValues && w.IntN(4) == 0 {
+	if w.useUnknownIPsAndInvalidUTF8 && w.IntN(4) == 0 {
 		return "a\xff"
 	}
 	return words[w.IntN(len(words))]
@@ -84,7 +84,7 @@ func (w policyGenerator) randomAddr() netip.Addr {
 }
 
 func (w policyGenerator) randomPossiblyUnknownAddr() netip.Addr {
-	if w.generateAmbiguousValues {
+	if w.useUnknownIPsAndInvalidUTF8 {
 		switch w.IntN(6) {
 		case 0, 1:
 			return netip.Addr{}
@@ -193,10 +193,10 @@ func (w policyGenerator) randomRequest() *Request {
 	}
 	return &Request{
 		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.randomWord(),
-		Headers: mapHeaders{
+		Headers: fakeHeaders{
 			"x-a": w.randomHeaderValues(), "x-b": w.randomHeaderValues(), "via": w.randomHeaderValues(),
 		},
-		FilterState: mapFilterState{"a": w.randomWord(), "b": w.randomFilterStateAddr()},
+		FilterState: fakeFilterState{"a": w.randomWord(), "b": w.randomFilterStateAddr()},
 		Metadata:    fixedMetadata{claims},
 		Peer:        []*Peer{nil, {URISANs: []string{w.randomWord()}, Subject: w.randomWord()}}[w.IntN(2)],
 		ServerName:  w.randomWord(),
@@ -207,18 +207,18 @@ func (w policyGenerator) randomRequest() *Request {
 	}
 }
 
-type mapHeaders map[string][]string
+type fakeHeaders map[string][]string
 
-func (h mapHeaders) Header(name string, i int) (string, bool) {
+func (h fakeHeaders) Header(name string, i int) (string, bool) {
 	if i < len(h[name]) {
 		return h[name][i], true
 	}
 	return "", false
 }
 
-type mapFilterState map[string]string
+type fakeFilterState map[string]string
 
-func (s mapFilterState) FilterState(key string) (string, bool) { v, ok := s[key]; return v, ok }
+func (s fakeFilterState) FilterState(key string) (string, bool) { v, ok := s[key]; return v, ok }
 
 type fixedMetadata struct{ claims *structpb.Struct }
 
@@ -232,13 +232,13 @@ func mustCompileSet(action Action, policies ...Policy) *PolicySet {
 	return s
 }
 
-func newTestEvaluation(r *Request) *requestEvaluation {
+func newTestEvaluation(r *Request) *requestEvaluator {
 	e := mustCompileSet(Allow).newEvaluation(r)
 	return &e
 }
 
 func TestExplainAgreesWithDecide(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
 		func(w policyGenerator) string {
 			action := Action(w.IntN(3))
 			s, r := mustCompileSet(action, w.randomPolicies()...), w.randomRequest()
@@ -259,8 +259,8 @@ func TestExplainAgreesWithDecide(t *testing.T) {
 		})
 }
 
-func TestCertainMatchImpliesPossibleMatch(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+func TestClauseMatchingForAllowAlsoMatchesForDeny(t *testing.T) {
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
 		func(w policyGenerator) string {
 			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
 			if e.matchClause(c, certainMatch) && !e.matchClause(c, possibleMatch) {
@@ -270,10 +270,10 @@ func TestCertainMatchImpliesPossibleMatch(t *testing.T) {
 		})
 }
 
-func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
-	checkProperty(t, policyGenerator{}, func(w policyGenerator) string {
+func TestAllowAndDenyMatchAlikeOnUnambiguousRequests(t *testing.T) {
+	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
-		if w.hasIPClauseOnNonIPKey(c) {
+		if w.matchesNonIPFilterStateAsIP(c) {
 			return ""
 		}
 		if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
@@ -287,14 +287,14 @@ func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
 // filter state key "a" as an IP address. Generated requests never store an IP
 // address under that key, so the address is unknown and the clause's result is
 // always ambiguous.
-func (w policyGenerator) hasIPClauseOnNonIPKey(c Clause) bool {
+func (w policyGenerator) matchesNonIPFilterStateAsIP(c Clause) bool {
 	switch c := c.(type) {
 	case And:
-		return slices.ContainsFunc(c, w.hasIPClauseOnNonIPKey)
+		return slices.ContainsFunc(c, w.matchesNonIPFilterStateAsIP)
 	case Or:
-		return slices.ContainsFunc(c, w.hasIPClauseOnNonIPKey)
+		return slices.ContainsFunc(c, w.matchesNonIPFilterStateAsIP)
 	case *Not:
-		return w.hasIPClauseOnNonIPKey(c.Clause)
+		return w.matchesNonIPFilterStateAsIP(c.Clause)
 	case *FilterStateIP:
 		return c.Key == "a"
 	}
@@ -302,10 +302,10 @@ func (w policyGenerator) hasIPClauseOnNonIPKey(c Clause) bool {
 }
 
 func TestDoubleNegationKeepsResult(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
 		func(w policyGenerator) string {
 			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
-			for _, r := range []matchMode{certainMatch, possibleMatch} {
+			for _, r := range []matchCertainty{certainMatch, possibleMatch} {
 				if e.matchClause(c, r) != e.matchClause(&Not{&Not{c}}, r) {
 					return fmt.Sprintf("not(not %+v) is not the same", c)
 				}
@@ -314,15 +314,15 @@ func TestDoubleNegationKeepsResult(t *testing.T) {
 		})
 }
 
-func TestSimplifyKeepsMeaning(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+func TestSimplifiedClauseMatchesSameRequests(t *testing.T) {
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
 		func(w policyGenerator) string {
 			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
 			simple, err := simplifyClause(c)
 			if err != nil {
 				return err.Error()
 			}
-			for _, r := range []matchMode{certainMatch, possibleMatch} {
+			for _, r := range []matchCertainty{certainMatch, possibleMatch} {
 				if e.matchClause(c, r) != e.matchClause(simple, r) {
 					return fmt.Sprintf("%+v simplified to %+v", c, simple)
 				}
@@ -332,7 +332,7 @@ func TestSimplifyKeepsMeaning(t *testing.T) {
 }
 
 func TestAddingPoliciesIsMonotonic(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true, generateAmbiguousValues: true},
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
 		func(w policyGenerator) string {
 			policies, r := w.randomPolicies(), w.randomRequest()
 			more := append(slices.Clone(policies), Policy{"more", w.randomClauses(2, 1), w.randomClauses(2, 1)})
@@ -354,9 +354,9 @@ func TestAddingPoliciesIsMonotonic(t *testing.T) {
 // header is allowed only if it would also be allowed with each of the lines by
 // itself.
 func TestRepeatingHeaderGrantsNoAccess(t *testing.T) {
-	checkProperty(t, policyGenerator{repeatHeaders: true}, func(w policyGenerator) string {
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true}, func(w policyGenerator) string {
 		policies, r := w.randomPolicies(), w.randomRequest()
-		lines := r.Headers.(mapHeaders)["x-a"]
+		lines := r.Headers.(fakeHeaders)["x-a"]
 		for _, action := range []Action{Allow, Deny} {
 			s := mustCompileSet(action, policies...)
 			if !s.Decide(r).Allowed {
@@ -364,8 +364,8 @@ func TestRepeatingHeaderGrantsNoAccess(t *testing.T) {
 			}
 			for _, line := range lines {
 				alone := *r
-				alone.Headers = mapHeaders{
-					"x-a": {line}, "x-b": r.Headers.(mapHeaders)["x-b"], "via": r.Headers.(mapHeaders)["via"],
+				alone.Headers = fakeHeaders{
+					"x-a": {line}, "x-b": r.Headers.(fakeHeaders)["x-b"], "via": r.Headers.(fakeHeaders)["via"],
 				}
 				if !s.Decide(&alone).Allowed {
 					return fmt.Sprintf("%v: x-a %q is allowed, but %q alone is not", action, lines, line)
@@ -381,7 +381,7 @@ func TestCompileCopiesClauses(t *testing.T) {
 	permissions := []Clause{h, &Path{Exact("/b")}}
 	s := mustCompileSet(Allow, Policy{"p", permissions, []Clause{Always{}}})
 	h.Pattern, permissions[1] = Exact("changed"), Always{}
-	if !s.Decide(&Request{HTTP: true, Headers: mapHeaders{"x-a": {"a"}}}).Allowed {
+	if !s.Decide(&Request{HTTP: true, Headers: fakeHeaders{"x-a": {"a"}}}).Allowed {
 		t.Error("the set changed with the header")
 	}
 	if s.Decide(&Request{HTTP: true}).Allowed {

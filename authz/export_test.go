@@ -2,28 +2,28 @@ package authz
 
 // DropIndex removes all indexes from s, so that s is evaluated linearly from
 // then on.
-func DropIndex(s *PolicySet) {
-	s.index, s.indexedAttributes = nil, nil
+func DisablePolicyIndexes(s *PolicySet) {
+	s.index, s.indexedRequestAttributes = nil, nil
 	for i := range s.policies {
-		s.policies[i].permissions, s.policies[i].principals = stripClauseIndexes(s.policies[i].permissions),
-			stripClauseIndexes(s.policies[i].principals)
+		s.policies[i].permissions, s.policies[i].principals = replaceIndexedOrsWithPlainOrs(s.policies[i].permissions),
+			replaceIndexedOrsWithPlainOrs(s.policies[i].principals)
 	}
 }
 
-func stripClauseIndexes(c Clause) Clause {
+func replaceIndexedOrsWithPlainOrs(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
 		for i := range c {
-			c[i] = stripClauseIndexes(c[i])
+			c[i] = replaceIndexedOrsWithPlainOrs(c[i])
 		}
 	case Or:
 		for i := range c {
-			c[i] = stripClauseIndexes(c[i])
+			c[i] = replaceIndexedOrsWithPlainOrs(c[i])
 		}
-	case *indexedOr:
-		return stripClauseIndexes(c.Or)
+	case *indexedOrClause:
+		return replaceIndexedOrsWithPlainOrs(c.Or)
 	case *Not:
-		c.Clause = stripClauseIndexes(c.Clause)
+		c.Clause = replaceIndexedOrsWithPlainOrs(c.Clause)
 	}
 	return c
 }

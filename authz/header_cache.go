@@ -10,14 +10,14 @@ import (
 // [Headers] implementation may have to scan every request header to find one
 // line. Caches are pooled and reused across requests.
 type repeatedHeaderCache struct {
-	headers      []repeatedHeaderOffsets
+	headers      []cachedHeaderLocation
 	values       []string // lines of all cached headers
 	joinedValues []byte   // joined values of all cached headers
 }
 
 // A repeatedHeaderOffsets locates the lines of one header, and their
 // comma-joined value, in a repeatedHeaderCache.
-type repeatedHeaderOffsets struct {
+type cachedHeaderLocation struct {
 	name                   string
 	valuesStart, valuesEnd int // range in repeatedHeaderCache.values
 	joinedStart, joinedEnd int // range in repeatedHeaderCache.joinedValues
@@ -26,9 +26,9 @@ type repeatedHeaderOffsets struct {
 // repeatedHeaderLines returns the lines of the named repeated header, and the
 // comma-joined value that a backend sees if it reads them as one list. Both
 // results are valid until the evaluation is released.
-func (e *requestEvaluation) repeatedHeaderLines(name string) (values []string, joined string) {
+func (e *requestEvaluator) allValuesOfRepeatedHeader(name string) (values []string, joined string) {
 	if e.headerLines == nil {
-		e.headerLines = e.policySet.headerLineCachePool.Get().(*repeatedHeaderCache)
+		e.headerLines = e.policySet.repeatedHeaderCachePool.Get().(*repeatedHeaderCache)
 	}
 	l := e.headerLines
 	for i := range l.headers {
@@ -36,7 +36,7 @@ func (e *requestEvaluation) repeatedHeaderLines(name string) (values []string, j
 			return l.linesAndJoinedValue(&l.headers[i])
 		}
 	}
-	h := repeatedHeaderOffsets{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
+	h := cachedHeaderLocation{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
 	coalesced := OneLine(name)
 	for i := 0; ; i++ {
 		line, ok := e.headerLine(name, i)
@@ -51,7 +51,7 @@ func (e *requestEvaluation) repeatedHeaderLines(name string) (values []string, j
 	return l.linesAndJoinedValue(&h)
 }
 
-func (l *repeatedHeaderCache) linesAndJoinedValue(h *repeatedHeaderOffsets) (values []string, joined string) {
+func (l *repeatedHeaderCache) linesAndJoinedValue(h *cachedHeaderLocation) (values []string, joined string) {
 	b := l.joinedValues[h.joinedStart:h.joinedEnd]
 	// Skipping the copy is safe because the bytes are not modified before
 	// release, and the string is not used afterward.
@@ -75,9 +75,9 @@ func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) [
 
 // releaseHeaderBuffers ends the evaluation and returns its header buffers to
 // the pool, dropping their references to the request.
-func (e *requestEvaluation) releaseHeaderBuffers() {
+func (e *requestEvaluator) releaseHeaderBuffers() {
 	if e.headerLines != nil {
-		e.headerLines.release(&e.policySet.headerLineCachePool)
+		e.headerLines.release(&e.policySet.repeatedHeaderCachePool)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 // coalescedHeaders lists the request headers whose repeated lines Envoy 1.40
 // joins into one comma-separated line. Envoy keeps the lines of all other
 // headers, including cookie, separate.
-var coalescedHeaders = []string{
+var headersEnvoyJoinsWithCommas = []string{
 	"accept", "accept-encoding", "access-control-request-headers", "access-control-request-method",
 	"access-control-request-private-network", "authentication", "authorization", "cache-control", "content-encoding",
 	"content-type", "expect", "grpc-accept-encoding", "grpc-timeout", "if-match", "if-modified-since", "if-none-match",
@@ -23,4 +23,6 @@ var coalescedHeaders = []string{
 // one comma-separated line. For such a header, a policy allows a request only
 // if the joined value matches too. See "Differences from Envoy" in the package
 // documentation.
-func OneLine(name string) bool { return slices.Contains(coalescedHeaders, strings.ToLower(name)) }
+func OneLine(name string) bool {
+	return slices.Contains(headersEnvoyJoinsWithCommas, strings.ToLower(name))
+}

@@ -6,7 +6,7 @@ import "testing"
 // Envoy joins into one comma-separated line, so that its policies never see the
 // individual values. It verifies that a match on one individual value is enough
 // for a DENY policy, but not for an ALLOW policy.
-func TestOneValueOfJoinedHeaderMatchesOnlyDeny(t *testing.T) {
+func TestOneOfCommaJoinedHeaderValuesCanDenyButNotAllow(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		pattern        Pattern
@@ -25,7 +25,7 @@ func TestOneValueOfJoinedHeaderMatchesOnlyDeny(t *testing.T) {
 		{"cookie", Exact("a"), []string{"a", "a"}, true, true},
 	} {
 		h := &Header{Name: c.name, Pattern: c.pattern}
-		r := &Request{HTTP: true, Headers: mapHeaders{lowerASCII(c.name): c.lines}}
+		r := &Request{HTTP: true, Headers: fakeHeaders{lowerASCII(c.name): c.lines}}
 		policy := Policy{"p", []Clause{h}, []Clause{Always{}}}
 		if got := mustCompileSet(Allow, policy).Decide(r).Allowed; got != c.allows {
 			t.Errorf("%s %q wants %s: allowed is %v", c.name, c.lines, &c.pattern, got)

@@ -4,7 +4,7 @@ import "strings"
 
 // matchHeader reports whether the request satisfies h under match mode r. The
 // header may occur any number of times.
-func (e *requestEvaluation) matchHeader(h *Header, r matchMode) bool {
+func (e *requestEvaluator) matchHeader(h *Header, r matchCertainty) bool {
 	first, ok := e.headerLine(h.Name, 0)
 	if h.Test == HeaderPresent {
 		present := ok || h.MissingIsEmpty
@@ -19,17 +19,17 @@ func (e *requestEvaluation) matchHeader(h *Header, r matchMode) bool {
 			r = r.negated()
 		}
 		return e.matchPathWithQuery(r, func(target string) bool {
-			return h.matchValueIgnoringInvert(target, r)
+			return h.matchesPatternOrRange(target, r)
 		}) != h.Invert
 	}
-	if h.singleValued {
+	if h.isPseudoHeaderOrHost {
 		return h.matchValue(first, r)
 	}
 	if _, more := e.headerLine(h.Name, 1); !more {
 		return h.matchValue(first, r)
 	}
 
-	lines, joined := e.repeatedHeaderLines(h.Name)
+	lines, joined := e.allValuesOfRepeatedHeader(h.Name)
 	if r == certainMatch {
 		for _, v := range lines {
 			if !h.matchValue(v, r) {
@@ -48,20 +48,20 @@ func (e *requestEvaluation) matchHeader(h *Header, r matchMode) bool {
 
 // matchValue reports whether the single header value v satisfies h, taking
 // h.Invert into account.
-func (h *Header) matchValue(v string, r matchMode) bool {
+func (h *Header) matchValue(v string, r matchCertainty) bool {
 	if h.Invert {
-		return !h.matchValueIgnoringInvert(v, r.negated())
+		return !h.matchesPatternOrRange(v, r.negated())
 	}
-	return h.matchValueIgnoringInvert(v, r)
+	return h.matchesPatternOrRange(v, r)
 }
 
-func (h *Header) matchValueIgnoringInvert(v string, r matchMode) bool {
+func (h *Header) matchesPatternOrRange(v string, r matchCertainty) bool {
 	if h.Test == HeaderInRange {
 		n, ok := parseInt64(v)
 		return ok && h.From <= n && n < h.To
 	}
-	if r == possibleMatch && h.caseInsensitivePattern != nil {
-		return h.caseInsensitivePattern.match(v, r)
+	if r == possibleMatch && h.hostPatternIgnoringCase != nil {
+		return h.hostPatternIgnoringCase.match(v, r)
 	}
 	return h.Pattern.match(v, r)
 }

@@ -9,7 +9,7 @@ import (
 // TestDenyMatchesHostAndAddressMoreBroadly verifies that clauses on the host
 // and on the remote address match more broadly in a DENY policy than in an
 // ALLOW policy. See "Differences from Envoy" in the package documentation.
-func TestDenyMatchesHostAndAddressMoreBroadly(t *testing.T) {
+func TestDenyMatchesMoreHostsAndRemoteIPsThanAllow(t *testing.T) {
 	host := func(p Pattern) Clause { return &Header{Name: ":authority", Pattern: p} }
 	regex, err := Regex(`(www|admin)\.example`)
 	if err != nil {
@@ -64,7 +64,7 @@ func TestDenyMatchesHostAndAddressMoreBroadly(t *testing.T) {
 // TestKeepHostCase verifies that KeepHostCase makes a deny match hosts
 // case-sensitively, as Envoy does with older configuration, both with and
 // without an index.
-func TestKeepHostCase(t *testing.T) {
+func TestKeepHostCaseMakesDenyCaseSensitive(t *testing.T) {
 	for _, n := range []int{1, 40} {
 		var policies []Policy
 		for i := range n {
@@ -94,7 +94,7 @@ func TestKeepHostCase(t *testing.T) {
 
 // TestKeepHostCaseInAllClauses verifies that KeepHostCase also applies to host
 // clauses nested in And, Or and Not.
-func TestKeepHostCaseInAllClauses(t *testing.T) {
+func TestCaseSensitiveHostsInNestedClauses(t *testing.T) {
 	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")},
 		&Header{Name: ":method", Pattern: Exact("GET")}
 	long := Or{admin}
@@ -149,7 +149,7 @@ func TestUnknownPeerIdentityFailsClosed(t *testing.T) {
 			if got := s.Decide(r).Allowed; got != c.allowedUnknown {
 				t.Errorf("%v %s, %d policies: anybody allowed %v", c.action, s.Explain(r), n, got)
 			}
-			r.FilterState = mapFilterState{PeerPrincipal: "spiffe://cluster.local/ns/good/sa/a"}
+			r.FilterState = fakeFilterState{PeerPrincipal: "spiffe://cluster.local/ns/good/sa/a"}
 			if got, want := s.Decide(r).Allowed, mustCompileSet(c.action, policies...).Decide(&Request{HTTP: true,
 				Method: "GET", Path: "/", FilterState: r.FilterState}).Allowed; got != want {
 				t.Errorf("%v: a client with an identity: %v, want %v", c.action, got, want)

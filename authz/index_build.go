@@ -19,99 +19,99 @@ const (
 )
 
 // A policySetIndexer builds all indexes of one policy set.
-type policySetIndexer struct {
+type policyIndexBuilder struct {
 	minPoliciesToIndex, minOrOperandsToIndex int
 
-	keyExtractor *indexKeyExtractor
-	indexes      []*matchIndex
+	lookupKeyExtractor *policyLookupKeyExtractor
+	indexesToPopulate  []*policyLookupIndex
 	// matchConditionsPerIndex[i][j] lists the conditions that are necessary for
 	// member j of indexes[i] to match.
-	matchConditionsPerIndex [][][]indexCondition
+	requiredValuesPerIndex [][][]requiredAttributeValues
 	// indexedAttributePositions maps each of the extractor's attributes to its
 	// index in PolicySet.indexedAttributes, or to -1 if the attribute is not
 	// indexed.
-	indexedAttributePositions []int8
+	attributeCacheSlots []int8
 }
 
 // buildIndex builds an index of the set's policies if there are at least
 // minPolicies of them. It also builds an index for every Or that has at least
 // minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
-	b := &policySetIndexer{
-		minPoliciesToIndex: minPolicies, minOrOperandsToIndex: minAlternatives, keyExtractor: newIndexKeyExtractor(),
+	b := &policyIndexBuilder{
+		minPoliciesToIndex: minPolicies, minOrOperandsToIndex: minAlternatives, lookupKeyExtractor: newIndexKeyExtractor(),
 	}
 	for i := range s.policies {
 		p := &s.policies[i]
-		p.permissions, p.principals = b.indexOrClauses(p.permissions), b.indexOrClauses(p.principals)
+		p.permissions, p.principals = b.addIndexesToLargeOrClauses(p.permissions), b.addIndexesToLargeOrClauses(p.principals)
 	}
 	if len(s.policies) >= b.minPoliciesToIndex {
-		s.index = &matchIndex{policies: s.policies}
+		s.index = &policyLookupIndex{policies: s.policies}
 		whole := make(And, 2)
-		b.addIndex(s.index, len(s.policies), func(i int) []indexCondition {
+		b.queueIndexForPopulation(s.index, len(s.policies), func(i int) []requiredAttributeValues {
 			whole[0], whole[1] = s.policies[i].permissions, s.policies[i].principals
-			return b.keyExtractor.conditionsForAnd(whole)
+			return b.lookupKeyExtractor.valuesRequiredByAndClause(whole)
 		})
 	}
-	if b.indexes == nil {
+	if b.indexesToPopulate == nil {
 		return
 	}
-	s.indexedAttributes = b.chooseIndexedAttributes()
-	for i, x := range b.indexes {
-		b.populateIndex(x, b.matchConditionsPerIndex[i])
+	s.indexedRequestAttributes = b.chooseIndexedAttributes()
+	for i, x := range b.indexesToPopulate {
+		b.buildLookupTree(x, b.requiredValuesPerIndex[i])
 	}
 }
 
 // indexOrClauses replaces every large Or in c with an indexedOr and returns the
 // result. It modifies c in place, which is safe because the set owns its
 // clauses.
-func (b *policySetIndexer) indexOrClauses(c Clause) Clause {
+func (b *policyIndexBuilder) addIndexesToLargeOrClauses(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
 		for i := range c {
-			c[i] = b.indexOrClauses(c[i])
+			c[i] = b.addIndexesToLargeOrClauses(c[i])
 		}
 	case Or:
 		for i := range c {
-			c[i] = b.indexOrClauses(c[i])
+			c[i] = b.addIndexesToLargeOrClauses(c[i])
 		}
 		if len(c) >= b.minOrOperandsToIndex {
-			x := &matchIndex{orOperands: c}
-			b.addIndex(x, len(c), func(i int) []indexCondition { return b.keyExtractor.extractConditions(c[i]) })
-			return &indexedOr{c, x}
+			x := &policyLookupIndex{orClauseOperands: c}
+			b.queueIndexForPopulation(x, len(c), func(i int) []requiredAttributeValues { return b.lookupKeyExtractor.valuesRequiredByClause(c[i]) })
+			return &indexedOrClause{c, x}
 		}
 	case *Not:
-		c.Clause = b.indexOrClauses(c.Clause)
+		c.Clause = b.addIndexesToLargeOrClauses(c.Clause)
 	}
 	return c
 }
 
-func (b *policySetIndexer) addIndex(x *matchIndex, n int, read func(i int) []indexCondition) {
-	all := make([][]indexCondition, n)
+func (b *policyIndexBuilder) queueIndexForPopulation(x *policyLookupIndex, n int, read func(i int) []requiredAttributeValues) {
+	all := make([][]requiredAttributeValues, n)
 	for i := range all {
 		all[i] = read(i)
 	}
-	b.indexes, b.matchConditionsPerIndex = append(b.indexes, x), append(b.matchConditionsPerIndex, all)
+	b.indexesToPopulate, b.requiredValuesPerIndex = append(b.indexesToPopulate, x), append(b.requiredValuesPerIndex, all)
 }
 
 // chooseIndexedAttributes returns the request attributes that the policies test
 // most frequently, up to maxIndexedAttributes. It records the position of each
 // chosen attribute in b.indexedAttributePositions.
-func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
-	order := make([]int, len(b.keyExtractor.attributes))
+func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute {
+	order := make([]int, len(b.lookupKeyExtractor.attributes))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int {
-		return cmp.Compare(b.keyExtractor.keyCountByAttribute[j], b.keyExtractor.keyCountByAttribute[i])
+		return cmp.Compare(b.lookupKeyExtractor.keyCountByRequestAttribute[j], b.lookupKeyExtractor.keyCountByRequestAttribute[i])
 	})
-	b.indexedAttributePositions = make([]int8, len(order))
-	for i := range b.indexedAttributePositions {
-		b.indexedAttributePositions[i] = -1
+	b.attributeCacheSlots = make([]int8, len(order))
+	for i := range b.attributeCacheSlots {
+		b.attributeCacheSlots[i] = -1
 	}
-	chosen := make([]indexedAttribute, 0, maxIndexedAttributes)
+	chosen := make([]indexedRequestAttribute, 0, maxIndexedAttributes)
 	for _, i := range order[:min(len(order), maxIndexedAttributes)] {
-		b.indexedAttributePositions[i] = int8(len(chosen))
-		chosen = append(chosen, b.keyExtractor.attributes[i])
+		b.attributeCacheSlots[i] = int8(len(chosen))
+		chosen = append(chosen, b.lookupKeyExtractor.attributes[i])
 	}
 	return chosen
 }
@@ -119,9 +119,9 @@ func (b *policySetIndexer) chooseIndexedAttributes() []indexedAttribute {
 // A policyToIndex identifies a policy that is being inserted into the lookup
 // tree of a policy index. In the index of a large Or clause, it identifies one
 // of the Or's operands instead.
-type policyToIndex struct {
-	positionInList        int32
-	usedConditionsBitmask uint32 // bit mask of conditions already split on
+type policyBeingIndexed struct {
+	evaluationOrder          int32
+	alreadyIndexedValuesMask uint32 // bit mask of conditions already split on
 }
 
 // A policyIndexTreeBuilder builds the lookup tree of one policy index. It
@@ -133,61 +133,61 @@ type policyToIndex struct {
 // total. An index therefore has at most twice as many entries as its policies
 // have clauses, regardless of how they share keys.
 type policyIndexTreeBuilder struct {
-	*matchIndex
-	indexedAttributePositions   []int8
-	conditionsByPolicyOrOperand [][]indexCondition
-	keyFrequencyCounters        []uint32 // two hashed rows; see keyCounterIndexes
-	keyHashMask                 uint32
-	remainingKeyBudget          int
-	groupsToSplit               []unsplitPolicyGroup // groups that still need splitting
-	policyPositionArena         sliceArena[int32]
+	*policyLookupIndex
+	attributeCacheSlots      []int8
+	requiredValuesPerPolicy  [][]requiredAttributeValues
+	keyFrequencySketch       []uint32 // two hashed rows; see keyCounterIndexes
+	keyHashMask              uint32
+	remainingLookupKeyBudget int
+	oversizedPolicyGroups    []oversizedPolicyGroup // groups that still need splitting
+	policyListAllocator      sliceArena[int32]
 }
 
 // An unsplitPolicyGroup is a group of policies (or Or operands) that share an
 // index key, such as a path. The group is too large to scan, so the index
 // builder still has to partition it by another request attribute. If several
 // keys lead to the same policies, they share one group.
-type unsplitPolicyGroup struct {
-	referringIndexEntries []indexEntry
-	policiesToIndex       []policyToIndex
+type oversizedPolicyGroup struct {
+	refsToThisGroup []policyOrGroupRef
+	policies        []policyBeingIndexed
 }
 
-func (b *policySetIndexer) populateIndex(x *matchIndex, reads [][]indexCondition) {
+func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]requiredAttributeValues) {
 	w := &policyIndexTreeBuilder{
-		matchIndex: x, indexedAttributePositions: b.indexedAttributePositions, conditionsByPolicyOrOperand: reads,
+		policyLookupIndex: x, attributeCacheSlots: b.attributeCacheSlots, requiredValuesPerPolicy: reads,
 	}
-	all := make([]policyToIndex, len(reads))
+	all := make([]policyBeingIndexed, len(reads))
 	for i := range all {
-		all[i].positionInList = int32(i)
+		all[i].evaluationOrder = int32(i)
 	}
-	keys := w.countCandidateKeys(all)
-	w.keyFrequencyCounters = make([]uint32, 2*keyCounterRowSize(keys))
-	w.remainingKeyBudget = keys + len(reads)
+	keys := w.countLookupKeysOfPolicies(all)
+	w.keyFrequencySketch = make([]uint32, 2*countMinSketchWidth(keys))
+	w.remainingLookupKeyBudget = keys + len(reads)
 	x.root = w.buildNode(all)
-	for len(w.groupsToSplit) > 0 {
-		groups := w.groupsToSplit
-		w.groupsToSplit = nil
-		slices.SortStableFunc(groups, func(a, b unsplitPolicyGroup) int {
-			return cmp.Compare(len(b.policiesToIndex), len(a.policiesToIndex))
+	for len(w.oversizedPolicyGroups) > 0 {
+		groups := w.oversizedPolicyGroups
+		w.oversizedPolicyGroups = nil
+		slices.SortStableFunc(groups, func(a, b oversizedPolicyGroup) int {
+			return cmp.Compare(len(b.policies), len(a.policies))
 		})
 		for _, g := range groups {
-			if w.remainingKeyBudget <= 0 {
+			if w.remainingLookupKeyBudget <= 0 {
 				continue
 			}
-			n := w.buildNode(g.policiesToIndex)
-			for _, e := range g.referringIndexEntries {
-				w.policyGroups[^e].childNode, w.policyGroups[^e].policyPositions = n, nil
+			n := w.buildNode(g.policies)
+			for _, e := range g.refsToThisGroup {
+				w.policyGroups[^e].childNode, w.policyGroups[^e].sortedPolicyIndexes = n, nil
 			}
 		}
 	}
 	x.policyGroups = slices.Clone(x.policyGroups)
 }
 
-func (w *policyIndexTreeBuilder) countCandidateKeys(candidates []policyToIndex) int {
+func (w *policyIndexTreeBuilder) countLookupKeysOfPolicies(candidates []policyBeingIndexed) int {
 	n := 0
 	for _, c := range candidates {
-		for _, condition := range w.conditionsByPolicyOrOperand[c.positionInList] {
-			n += len(condition.anyOfKeys)
+		for _, condition := range w.requiredValuesPerPolicy[c.evaluationOrder] {
+			n += len(condition.acceptedValues)
 		}
 	}
 	return n
@@ -197,65 +197,65 @@ func (w *policyIndexTreeBuilder) countCandidateKeys(candidates []policyToIndex) 
 // that estimates key frequencies, for the given number of keys. The result is a
 // power of two that is large enough for few keys to share a counter. It is
 // capped, so collisions increase above half a million keys.
-func keyCounterRowSize(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
+func countMinSketchWidth(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
 
 // buildNode returns an index node that groups the given policies by the request
 // attribute values that they require. Each policy is stored under its most
 // selective requirement, which is the one whose most common value the fewest
 // policies share. For example, policies that share a principal are stored by
 // path, and policies that share a path are stored by principal.
-func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *indexNode {
+func (w *policyIndexTreeBuilder) buildNode(candidates []policyBeingIndexed) *policyLookupTreeNode {
 	w.countKeyFrequencies(candidates)
-	n := &indexNode{}
+	n := &policyLookupTreeNode{}
 	chosen := make([]int8, len(candidates))
-	sizes := map[lookupTableID]int{}
+	sizes := map[attributeAndMatchType]int{}
 	for i, c := range candidates {
 		chosen[i] = w.mostSelectiveCondition(c)
 		if chosen[i] < 0 {
-			n.unindexedPolicyPositions = append(n.unindexedPolicyPositions, c.positionInList)
+			n.policiesToScanLinearly = append(n.policiesToScanLinearly, c.evaluationOrder)
 			continue
 		}
-		candidates[i].usedConditionsBitmask |= 1 << chosen[i]
-		for _, k := range w.conditionsByPolicyOrOperand[c.positionInList][chosen[i]].anyOfKeys {
-			sizes[w.lookupTableIDForKey(&k)]++
+		candidates[i].alreadyIndexedValuesMask |= 1 << chosen[i]
+		for _, k := range w.requiredValuesPerPolicy[c.evaluationOrder][chosen[i]].acceptedValues {
+			sizes[w.attributeAndMatchTypeOf(&k)]++
 		}
 	}
-	n.unindexedPolicyPositions = slices.Clone(n.unindexedPolicyPositions)
+	n.policiesToScanLinearly = slices.Clone(n.policiesToScanLinearly)
 
-	tables := make(map[lookupTableID]*indexLookupTable, len(sizes))
-	keys := make(map[lookupTableID]map[string]indexEntry, len(sizes))
+	tables := make(map[attributeAndMatchType]*policyLookupTable, len(sizes))
+	keys := make(map[attributeAndMatchType]map[string]policyOrGroupRef, len(sizes))
 	for id, size := range sizes {
-		tables[id], keys[id] = &indexLookupTable{
-			attributeIndex: id.attributeIndex, keyMatchKind: id.keyMatchKind, lowestPolicyPosition: -1,
+		tables[id], keys[id] = &policyLookupTable{
+			requestAttributeIndex: id.requestAttributeIndex, matchType: id.matchType, minPolicyIndex: -1,
 		},
-			make(map[string]indexEntry, size)
+			make(map[string]policyOrGroupRef, size)
 	}
 	firstGroup := len(w.policyGroups)
 	for i, c := range candidates {
 		if chosen[i] < 0 {
 			continue
 		}
-		for _, k := range w.conditionsByPolicyOrOperand[c.positionInList][chosen[i]].anyOfKeys {
-			id := w.lookupTableIDForKey(&k)
-			if t := tables[id]; t.lowestPolicyPosition < 0 {
-				t.lowestPolicyPosition = c.positionInList
+		for _, k := range w.requiredValuesPerPolicy[c.evaluationOrder][chosen[i]].acceptedValues {
+			id := w.attributeAndMatchTypeOf(&k)
+			if t := tables[id]; t.minPolicyIndex < 0 {
+				t.minPolicyIndex = c.evaluationOrder
 			}
-			w.addPolicyUnderKey(keys[id], k.value, c.positionInList)
-			w.remainingKeyBudget--
+			w.addPolicyToLookupTable(keys[id], k.attributeValue, c.evaluationOrder)
+			w.remainingLookupKeyBudget--
 		}
 	}
-	w.compactAndQueuePolicyGroups(firstGroup, candidates)
-	n.lookupTables = make([]indexLookupTable, 0, len(tables))
+	w.finalizeNewPolicyGroups(firstGroup, candidates)
+	n.lookupTables = make([]policyLookupTable, 0, len(tables))
 	for id, t := range tables {
-		t.setKeys(keys[id])
+		t.populateFromMap(keys[id])
 		n.lookupTables = append(n.lookupTables, *t)
 	}
 	// Sort the tables by their first member, because an early match lets the
 	// search skip later tables.
-	slices.SortFunc(n.lookupTables, func(a, b indexLookupTable) int {
-		return cmp.Or(cmp.Compare(a.lowestPolicyPosition, b.lowestPolicyPosition),
-			cmp.Compare(a.attributeIndex, b.attributeIndex),
-			cmp.Compare(a.keyMatchKind, b.keyMatchKind))
+	slices.SortFunc(n.lookupTables, func(a, b policyLookupTable) int {
+		return cmp.Or(cmp.Compare(a.minPolicyIndex, b.minPolicyIndex),
+			cmp.Compare(a.requestAttributeIndex, b.requestAttributeIndex),
+			cmp.Compare(a.matchType, b.matchType))
 	})
 	return n
 }
@@ -264,18 +264,18 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *indexNod
 // attribute value, such as a particular path, and stores the counts in
 // w.keyFrequencyCounters. It skips the requirements that a parent node of the
 // index has already used to look up the policy.
-func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex) {
-	w.keyHashMask = uint32(keyCounterRowSize(w.countCandidateKeys(candidates))) - 1
-	clear(w.keyFrequencyCounters[:2*(w.keyHashMask+1)])
+func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyBeingIndexed) {
+	w.keyHashMask = uint32(countMinSketchWidth(w.countLookupKeysOfPolicies(candidates))) - 1
+	clear(w.keyFrequencySketch[:2*(w.keyHashMask+1)])
 	for _, c := range candidates {
-		for i, condition := range w.conditionsByPolicyOrOperand[c.positionInList] {
-			if c.usedConditionsBitmask&(1<<i) != 0 {
+		for i, condition := range w.requiredValuesPerPolicy[c.evaluationOrder] {
+			if c.alreadyIndexedValuesMask&(1<<i) != 0 {
 				continue
 			}
-			for j := range condition.anyOfKeys {
-				one, two := w.keyCounterIndexes(condition.anyOfKeys[j].hash)
-				w.keyFrequencyCounters[one]++
-				w.keyFrequencyCounters[two]++
+			for j := range condition.acceptedValues {
+				one, two := w.countMinSketchSlots(condition.acceptedValues[j].hash)
+				w.keyFrequencySketch[one]++
+				w.keyFrequencySketch[two]++
 			}
 		}
 	}
@@ -285,7 +285,7 @@ func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex)
 // count the index key with the given hash. The counters form a count-min sketch
 // with two rows, so other keys may share either counter. A rare key appears
 // frequent only if frequent keys share both of its counters, which is unlikely.
-func (w *policyIndexTreeBuilder) keyCounterIndexes(hash uint32) (one, two uint32) {
+func (w *policyIndexTreeBuilder) countMinSketchSlots(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
 	return hash & w.keyHashMask, w.keyHashMask + 1 + (hash*golden>>8)&w.keyHashMask
 }
@@ -295,14 +295,14 @@ func (w *policyIndexTreeBuilder) keyCounterIndexes(hash uint32) (one, two uint32
 // the position of the requirement that the fewest other policies share, or -1
 // if c has no usable requirement left. In the index of an Or clause, c is one
 // of the operands.
-func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
+func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyBeingIndexed) int8 {
 	best, rarest := -1, uint32(0)
-	conditions := w.conditionsByPolicyOrOperand[c.positionInList]
+	conditions := w.requiredValuesPerPolicy[c.evaluationOrder]
 	for i := range conditions {
-		if c.usedConditionsBitmask&(1<<i) != 0 {
+		if c.alreadyIndexedValuesMask&(1<<i) != 0 {
 			continue
 		}
-		most, ok := w.maxKeyFrequency(conditions[i].anyOfKeys)
+		most, ok := w.maxPoliciesSharingAKey(conditions[i].acceptedValues)
 		if !ok {
 			continue
 		}
@@ -310,9 +310,9 @@ func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 			// While at most three members share a key, prefer a cheaper lookup
 			// to a rarer key.
 			const few = maxLinearScanGroupSize / 2
-			a, b := conditions[i].anyOfKeys, conditions[best].anyOfKeys
+			a, b := conditions[i].acceptedValues, conditions[best].acceptedValues
 			if cmp.Or(
-				cmp.Compare(max(most, few), max(rarest, few)), cmp.Compare(firstKeyMatchKind(a), firstKeyMatchKind(b)),
+				cmp.Compare(max(most, few), max(rarest, few)), cmp.Compare(matchTypeOfFirstLookupKey(a), matchTypeOfFirstLookupKey(b)),
 				cmp.Compare(most, rarest), cmp.Compare(len(a), len(b)),
 			) >= 0 {
 				continue
@@ -323,52 +323,52 @@ func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 	return int8(best)
 }
 
-func firstKeyMatchKind(keys []indexKey) keyMatchKind {
+func matchTypeOfFirstLookupKey(keys []policyLookupKey) lookupMatchType {
 	if len(keys) == 0 {
 		return keyExact
 	}
-	return keys[0].matchKind
+	return keys[0].matchType
 }
 
 // maxKeyFrequency returns an estimate of how many of the policies being indexed
 // require the most common of the attribute values in keys. It returns false if
 // any key refers to a request attribute that is not indexed.
-func (w *policyIndexTreeBuilder) maxKeyFrequency(keys []indexKey) (most uint32, ok bool) {
+func (w *policyIndexTreeBuilder) maxPoliciesSharingAKey(keys []policyLookupKey) (most uint32, ok bool) {
 	for i := range keys {
-		if w.indexedAttributePositions[keys[i].attributeIndex] < 0 {
+		if w.attributeCacheSlots[keys[i].attributeIndex] < 0 {
 			return 0, false
 		}
-		one, two := w.keyCounterIndexes(keys[i].hash)
-		most = max(most, min(w.keyFrequencyCounters[one], w.keyFrequencyCounters[two]))
+		one, two := w.countMinSketchSlots(keys[i].hash)
+		most = max(most, min(w.keyFrequencySketch[one], w.keyFrequencySketch[two]))
 	}
 	return most, true
 }
 
-type lookupTableID struct {
-	attributeIndex uint8
-	keyMatchKind   keyMatchKind
+type attributeAndMatchType struct {
+	requestAttributeIndex uint8
+	matchType             lookupMatchType
 }
 
-func (w *policyIndexTreeBuilder) lookupTableIDForKey(k *indexKey) lookupTableID {
-	return lookupTableID{uint8(w.indexedAttributePositions[k.attributeIndex]), k.matchKind}
+func (w *policyIndexTreeBuilder) attributeAndMatchTypeOf(k *policyLookupKey) attributeAndMatchType {
+	return attributeAndMatchType{uint8(w.attributeCacheSlots[k.attributeIndex]), k.matchType}
 }
 
 // addPolicyUnderKey records in the lookup table keys that the policy (or Or
 // operand) at the given position requires the attribute value text. Calls must
 // be made in ascending order of position.
-func (w *policyIndexTreeBuilder) addPolicyUnderKey(keys map[string]indexEntry, text string, position int32) {
+func (w *policyIndexTreeBuilder) addPolicyToLookupTable(keys map[string]policyOrGroupRef, text string, position int32) {
 	to, ok := keys[text]
 	switch {
 	case !ok:
-		keys[text] = indexEntry(position)
+		keys[text] = policyOrGroupRef(position)
 	case to < 0:
 		// A member may have the same key twice.
-		if g := &w.policyGroups[^to]; g.policyPositions[len(g.policyPositions)-1] != position {
-			g.policyPositions = append(g.policyPositions, position)
+		if g := &w.policyGroups[^to]; g.sortedPolicyIndexes[len(g.sortedPolicyIndexes)-1] != position {
+			g.sortedPolicyIndexes = append(g.sortedPolicyIndexes, position)
 		}
-	case to != indexEntry(position):
-		w.policyGroups = append(w.policyGroups, indexedPolicyGroup{int32(to), []int32{int32(to), position}, nil})
-		keys[text] = ^indexEntry(len(w.policyGroups) - 1)
+	case to != policyOrGroupRef(position):
+		w.policyGroups = append(w.policyGroups, policiesSharingLookupKey{int32(to), []int32{int32(to), position}, nil})
+		keys[text] = ^policyOrGroupRef(len(w.policyGroups) - 1)
 	}
 }
 
@@ -377,37 +377,37 @@ func (w *policyIndexTreeBuilder) addPolicyUnderKey(keys map[string]indexEntry, t
 // slice of the exact size. It also queues each group that is too large to scan,
 // so that it is later partitioned by another request attribute. Groups with
 // identical policies are queued together.
-func (w *policyIndexTreeBuilder) compactAndQueuePolicyGroups(from int, candidates []policyToIndex) {
+func (w *policyIndexTreeBuilder) finalizeNewPolicyGroups(from int, candidates []policyBeingIndexed) {
 	same := map[string]int{} // member list to index in groupsToSplit
 	for i := from; i < len(w.policyGroups); i++ {
 		g := &w.policyGroups[i]
-		packed := w.policyPositionArena.alloc(len(g.policyPositions))
-		copy(packed, g.policyPositions)
-		g.policyPositions = packed
+		packed := w.policyListAllocator.alloc(len(g.sortedPolicyIndexes))
+		copy(packed, g.sortedPolicyIndexes)
+		g.sortedPolicyIndexes = packed
 		if len(packed) <= maxLinearScanGroupSize {
 			continue
 		}
 		name := string(unsafe.Slice((*byte)(unsafe.Pointer(&packed[0])), 4*len(packed)))
 		if position, ok := same[name]; ok {
-			p := &w.groupsToSplit[position]
-			p.referringIndexEntries = append(p.referringIndexEntries, ^indexEntry(i))
-			g.policyPositions = w.policyGroups[^p.referringIndexEntries[0]].policyPositions
+			p := &w.oversizedPolicyGroups[position]
+			p.refsToThisGroup = append(p.refsToThisGroup, ^policyOrGroupRef(i))
+			g.sortedPolicyIndexes = w.policyGroups[^p.refsToThisGroup[0]].sortedPolicyIndexes
 			continue
 		}
-		same[name] = len(w.groupsToSplit)
-		w.groupsToSplit = append(w.groupsToSplit,
-			unsplitPolicyGroup{[]indexEntry{^indexEntry(i)}, candidatesAtPositions(candidates, packed)})
+		same[name] = len(w.oversizedPolicyGroups)
+		w.oversizedPolicyGroups = append(w.oversizedPolicyGroups,
+			oversizedPolicyGroup{[]policyOrGroupRef{^policyOrGroupRef(i)}, selectPoliciesByPosition(candidates, packed)})
 	}
 }
 
 // candidatesAtPositions returns the elements of candidates whose
 // positionInList, the policy's position in the indexed list, is in positions.
 // Both slices must be sorted by that position.
-func candidatesAtPositions(candidates []policyToIndex, positions []int32) []policyToIndex {
-	some := make([]policyToIndex, 0, len(positions))
+func selectPoliciesByPosition(candidates []policyBeingIndexed, positions []int32) []policyBeingIndexed {
+	some := make([]policyBeingIndexed, 0, len(positions))
 	for _, position := range positions {
-		i, _ := slices.BinarySearchFunc(candidates, position, func(c policyToIndex, position int32) int {
-			return cmp.Compare(c.positionInList, position)
+		i, _ := slices.BinarySearchFunc(candidates, position, func(c policyBeingIndexed, position int32) int {
+			return cmp.Compare(c.evaluationOrder, position)
 		})
 		some = append(some, candidates[i])
 	}
@@ -417,21 +417,21 @@ func candidatesAtPositions(candidates []policyToIndex, positions []int32) []poli
 // setKeys fills the table from keys, which maps attribute values to the
 // policies that require them. It chooses the data structure by the table's kind
 // of comparison: exact, prefix, suffix, CIDR range or port.
-func (t *indexLookupTable) setKeys(keys map[string]indexEntry) {
-	switch t.keyMatchKind {
+func (t *policyLookupTable) populateFromMap(keys map[string]policyOrGroupRef) {
+	switch t.matchType {
 	case keyExact, keyExactIgnoreCase:
 		t.entriesByExactKey = keys
 		for text := range keys {
 			t.maxKeyLength = max(t.maxKeyLength, len(text))
 		}
 	case keyPrefix, keyPrefixIgnoreCase:
-		t.prefixOrSuffixTable = newPrefixTable(keys, t.keyMatchKind == keyPrefixIgnoreCase, false)
+		t.policiesByPrefixOrSuffix = newPrefixTable(keys, t.matchType == keyPrefixIgnoreCase, false)
 	case keySuffix, keySuffixIgnoreCase:
-		t.prefixOrSuffixTable = newPrefixTable(keys, t.keyMatchKind == keySuffixIgnoreCase, true)
+		t.policiesByPrefixOrSuffix = newPrefixTable(keys, t.matchType == keySuffixIgnoreCase, true)
 	case keyCIDR:
 		t.cidrRanges = newCIDRTable(keys)
 	case keyPort:
-		t.entriesByPort = make(map[uint16]indexEntry, len(keys))
+		t.entriesByPort = make(map[uint16]policyOrGroupRef, len(keys))
 		for text, to := range keys {
 			t.entriesByPort[uint16(text[0])<<8|uint16(text[1])] = to
 		}

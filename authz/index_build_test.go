@@ -9,7 +9,7 @@ import (
 
 // numberedPolicies returns n policies whose names sort in numeric order. Policy
 // i consists of clause(i).
-func numberedPolicies(n int, clause func(i int) Clause) []Policy {
+func generatePolicies(n int, clause func(i int) Clause) []Policy {
 	var all []Policy
 	for i := range n {
 		all = append(all, policyWithClauses(fmt.Sprintf("%03d", i), clause(i)))
@@ -26,7 +26,7 @@ func exactHeaderClause(name string, value int) Clause {
 // case lists the expected root tables by header name and first policy. Values
 // are counted by hash, so the cases may need other values if the hash function
 // changes.
-func TestIndexPartitionsByRarestKey(t *testing.T) {
+func TestPolicyIsIndexedByItsMostSelectiveHeader(t *testing.T) {
 	begins := func(name string, value int) Clause { return &Header{Name: name, Pattern: Prefix(fmt.Sprint(value))} }
 	for _, c := range []struct {
 		desc   string
@@ -74,11 +74,11 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 			[]string{"d from 0", "c from 3", "b from 6", "a from 9"},
 		},
 	} {
-		s := mustCompileSet(Allow, numberedPolicies(12, c.clause)...)
+		s := mustCompileSet(Allow, generatePolicies(12, c.clause)...)
 		var got []string
 		for _, table := range s.index.root.lookupTables {
 			got = append(got,
-				fmt.Sprint(s.indexedAttributes[table.attributeIndex].name, " from ", table.lowestPolicyPosition))
+				fmt.Sprint(s.indexedRequestAttributes[table.requestAttributeIndex].name, " from ", table.minPolicyIndex))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.desc, got, c.want)
@@ -94,14 +94,14 @@ func TestIndexSplitsLargePolicyGroups(t *testing.T) {
 	for size, want := range map[int]int{6: 6, 7: 1} {
 		// The first size policies share a=0. The remaining policies make each
 		// value of b more frequent than that key.
-		s := mustCompileSet(Allow, numberedPolicies(size*10, func(i int) Clause {
+		s := mustCompileSet(Allow, generatePolicies(size*10, func(i int) Clause {
 			a := i
 			if i < size {
 				a = 0
 			}
 			return And{tried, exactHeaderClause("a", a), exactHeaderClause("b", i%size)}
 		})...)
-		r := &countingAttributes{mapHeaders: mapHeaders{"a": {"0"}, "b": {"3"}}}
+		r := &attributeLookupCounter{fakeHeaders: fakeHeaders{"a": {"0"}, "b": {"3"}}}
 		if s.Decide(&Request{HTTP: true, Headers: r, FilterState: r}); r.filterStateReads != want {
 			t.Errorf("of a group of %d, %d are tried, want %d", size, r.filterStateReads, want)
 		}
@@ -113,7 +113,7 @@ func TestIndexSplitsLargePolicyGroups(t *testing.T) {
 func TestIndexSizeIsBounded(t *testing.T) {
 	const policies, headers, values = 500, 4, 3
 	rnd := rand.New(rand.NewPCG(1, 2))
-	x := mustCompileSet(Allow, numberedPolicies(policies, func(int) Clause {
+	x := mustCompileSet(Allow, generatePolicies(policies, func(int) Clause {
 		var all And
 		for h := range headers {
 			var choice Or
@@ -124,15 +124,15 @@ func TestIndexSizeIsBounded(t *testing.T) {
 		}
 		return all
 	})...).index
-	entries, nodes := 0, map[*indexNode]bool{x.root: true}
+	entries, nodes := 0, map[*policyLookupTreeNode]bool{x.root: true}
 	for _, g := range x.policyGroups {
-		entries += len(g.policyPositions)
+		entries += len(g.sortedPolicyIndexes)
 		if g.childNode != nil {
 			nodes[g.childNode] = true
 		}
 	}
 	for n := range nodes {
-		entries += len(n.unindexedPolicyPositions)
+		entries += len(n.policiesToScanLinearly)
 		for _, table := range n.lookupTables {
 			entries += len(table.entriesByExactKey)
 		}
@@ -145,10 +145,10 @@ func TestIndexSizeIsBounded(t *testing.T) {
 // TestMostFrequentAttributesAreIndexed verifies that the most frequently tested
 // attributes are indexed if there are more than maxIndexedAttributes.
 func TestMostFrequentAttributesAreIndexed(t *testing.T) {
-	s := mustCompileSet(Allow, numberedPolicies(maxIndexedAttributes+2, func(i int) Clause {
+	s := mustCompileSet(Allow, generatePolicies(maxIndexedAttributes+2, func(i int) Clause {
 		return exactHeaderClause(fmt.Sprint(min(i, maxIndexedAttributes)), i)
 	})...)
-	if !slices.ContainsFunc(s.indexedAttributes, func(a indexedAttribute) bool {
+	if !slices.ContainsFunc(s.indexedRequestAttributes, func(a indexedRequestAttribute) bool {
 		return a.name == fmt.Sprint(maxIndexedAttributes)
 	}) {
 		t.Error("the one header that two policies ask about is not looked up")
@@ -158,10 +158,10 @@ func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 // TestAttributesAreFetchedOnce verifies that an attribute is fetched only once,
 // even if several tables look it up.
 func TestAttributesAreFetchedOnce(t *testing.T) {
-	s := mustCompileSet(Allow, numberedPolicies(6, func(i int) Clause {
+	s := mustCompileSet(Allow, generatePolicies(6, func(i int) Clause {
 		return &FilterStateIs{"k", []func(string) Pattern{Exact, Prefix, Suffix}[i%3](fmt.Sprint(i))}
 	})...)
-	r := &countingAttributes{mapFilterState: mapFilterState{"k": "other"}}
+	r := &attributeLookupCounter{fakeFilterState: fakeFilterState{"k": "other"}}
 	if s.Decide(&Request{FilterState: r}); r.filterStateReads != 1 {
 		t.Errorf("it is fetched %d times", r.filterStateReads)
 	}

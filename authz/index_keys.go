@@ -9,17 +9,17 @@ import (
 // such as "the path has the prefix /api/". A request meets it if some value of
 // the key's attribute matches the key's value, using the comparison that
 // matchKind selects.
-type indexKey struct {
-	value          string
+type policyLookupKey struct {
+	attributeValue string
 	hash           uint32 // hash of the other fields
 	attributeIndex uint16
-	matchKind      keyMatchKind
+	matchType      lookupMatchType
 }
 
-type keyMatchKind uint8
+type lookupMatchType uint8
 
 const (
-	keyExact keyMatchKind = iota
+	keyExact lookupMatchType = iota
 	keyExactIgnoreCase
 	keyPrefix
 	keyPrefixIgnoreCase
@@ -33,42 +33,42 @@ const (
 // clause, such as "the method is GET or HEAD". It is stored as a list of
 // attribute values that a policy index can look up, and the request must have
 // at least one of them. An empty list means that the clause never matches.
-type indexCondition struct {
-	anyOfKeys      []indexKey
-	attributeIndex int32 // common to all keys, or noCommonAttributeIndex
+type requiredAttributeValues struct {
+	acceptedValues        []policyLookupKey
+	requestAttributeIndex int32 // common to all keys, or noCommonAttributeIndex
 }
 
-const noCommonAttributeIndex = -1
+const mixedRequestAttributesIndex = -1
 
 // maxConditionsPerClause limits how many lookup requirements (indexCondition
 // values) the policy index derives from one clause, because an And of Ors can
 // be arbitrarily long. The limit of 32 is the number of bits in
 // policyToIndex.usedConditionsBitmask. istiod generates at most one requirement
 // per field of a rule.
-const maxConditionsPerClause = 32
+const maxIndexedRequirementsPerClause = 32
 
 // An indexKeyExtractor determines the attribute values, such as paths or
 // principals, that a request must have to match a clause. A policy index uses
 // these values as its lookup keys. The extractor allocates its results from two
 // arenas, which are discarded once the index is built.
-type indexKeyExtractor struct {
-	attributes          []indexedAttribute
-	attributeIndexes    map[requestAttributeID]uint16
-	keyCountByAttribute []int // number of keys for each attribute
-	keyArena            sliceArena[indexKey]
-	conditionArena      sliceArena[indexCondition]
+type policyLookupKeyExtractor struct {
+	attributes                 []indexedRequestAttribute
+	attributeIndexes           map[requestAttributeID]uint16
+	keyCountByRequestAttribute []int // number of keys for each attribute
+	lookupKeyAllocator         sliceArena[policyLookupKey]
+	requiredValuesAllocator    sliceArena[requiredAttributeValues]
 }
 
 // A requestAttributeID identifies a request attribute, such as the path or one
 // header, in a form that can be used as a map key.
 type requestAttributeID struct {
-	kind            attributeKind
-	addressSelector Address
-	name            string
+	kind           requestAttributeKind
+	whichIPAddress Address
+	name           string
 }
 
-func newIndexKeyExtractor() *indexKeyExtractor {
-	return &indexKeyExtractor{attributeIndexes: map[requestAttributeID]uint16{}}
+func newIndexKeyExtractor() *policyLookupKeyExtractor {
+	return &policyLookupKeyExtractor{attributeIndexes: map[requestAttributeID]uint16{}}
 }
 
 // A sliceArena allocates small slices from larger chunks.
@@ -87,20 +87,20 @@ func (a *sliceArena[T]) alloc(n int) []T {
 	return s
 }
 
-func (x *indexKeyExtractor) conditionListFromKeys(keys []indexKey) []indexCondition {
-	c := x.conditionArena.alloc(1)
-	c[0] = newIndexCondition(keys)
+func (x *policyLookupKeyExtractor) requireAnyOfKeys(keys []policyLookupKey) []requiredAttributeValues {
+	c := x.requiredValuesAllocator.alloc(1)
+	c[0] = newRequiredAttributeValues(keys)
 	return c
 }
 
-func newIndexCondition(keys []indexKey) indexCondition {
-	attr := int32(noCommonAttributeIndex)
+func newRequiredAttributeValues(keys []policyLookupKey) requiredAttributeValues {
+	attr := int32(mixedRequestAttributesIndex)
 	for i := range keys {
 		if attr = int32(keys[i].attributeIndex); attr != int32(keys[0].attributeIndex) {
-			return indexCondition{keys, noCommonAttributeIndex}
+			return requiredAttributeValues{keys, mixedRequestAttributesIndex}
 		}
 	}
-	return indexCondition{keys, attr}
+	return requiredAttributeValues{keys, attr}
 }
 
 // extractConditions returns the requirements that a request must meet to match
@@ -111,14 +111,14 @@ func newIndexCondition(keys []indexKey) indexCondition {
 // The requirements are valid however ambiguous attributes are treated (see
 // matchMode), because attributeCache.valuesOfAttribute returns all values that
 // can satisfy a clause in the given mode.
-func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
+func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAttributeValues {
 	switch c := c.(type) {
 	case And:
-		return x.conditionsForAnd(c)
+		return x.valuesRequiredByAndClause(c)
 	case Or:
-		return x.conditionsForOr(len(c), func(i int) []indexCondition { return x.extractConditions(c[i]) })
-	case *indexedOr:
-		return x.extractConditions(c.Or)
+		return x.valuesRequiredByOrClause(len(c), func(i int) []requiredAttributeValues { return x.valuesRequiredByClause(c[i]) })
+	case *indexedOrClause:
+		return x.valuesRequiredByClause(c.Or)
 	case *Header:
 		if c.Test != HeaderMatches || c.Invert || c.MissingIsEmpty && c.Pattern.Match("") {
 			// With MissingIsEmpty, an absent header can match but has no value
@@ -129,41 +129,41 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 		if name == "host" { // as in requestEvaluation.headerLine
 			name = ":authority"
 		}
-		if c.caseInsensitivePattern != nil { // its keys are necessary in both modes
-			return x.conditionsForPattern(indexedAttribute{kind: attrHeader, name: name}, c.caseInsensitivePattern)
+		if c.hostPatternIgnoringCase != nil { // its keys are necessary in both modes
+			return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrHeader, name: name}, c.hostPatternIgnoringCase)
 		}
-		return x.conditionsForPattern(indexedAttribute{kind: attrHeader, name: name}, &c.Pattern)
+		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrHeader, name: name}, &c.Pattern)
 	case *Path:
-		return x.conditionsForPattern(indexedAttribute{kind: attrPath}, &c.Pattern)
+		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrPath}, &c.Pattern)
 	case *URITemplate:
-		return x.conditionsForURITemplate(&c.Template)
+		return x.valuesRequiredByURITemplate(&c.Template)
 	case *ServerName:
-		return x.conditionsForPattern(indexedAttribute{kind: attrServerName}, &c.Pattern)
+		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrServerName}, &c.Pattern)
 	case *FilterStateIs:
-		return x.conditionsForPattern(indexedAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
+		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
 	case *Authenticated:
 		if c.Pattern == nil {
 			return nil
 		}
-		return x.conditionsForPattern(indexedAttribute{kind: attrPeerCertificateName}, c.Pattern)
+		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrPeerCertificateName}, c.Pattern)
 	case *Certificate:
 		if c.Names == AnyName || c.Joined || c.Host != "" {
 			return nil
 		}
-		return x.conditionsForPattern(indexedAttribute{kind: attrPeerCertificateName}, &c.Pattern)
+		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrPeerCertificateName}, &c.Pattern)
 	case *MetadataIs:
 		if c.Invert {
 			return nil
 		}
-		return x.conditionsForValueTest(c, c.Value, true)
+		return x.valuesRequiredByMetadataMatch(c, c.Value, true)
 	case *IP:
-		return x.singleKeyCondition(indexedAttribute{kind: attrIPAddress, addressSelector: c.Of}, keyCIDR,
+		return x.requireAttributeValue(indexedRequestAttribute{kind: attrIPAddress, whichIPAddress: c.Of}, keyCIDR,
 			encodeCIDR(c.Range))
 	case *DestinationPort:
 		if c.To != c.From+1 || c.From > 65535 {
 			return nil
 		}
-		return x.singleKeyCondition(indexedAttribute{kind: attrPort}, keyPort,
+		return x.requireAttributeValue(indexedRequestAttribute{kind: attrPort}, keyPort,
 			string([]byte{byte(c.From >> 8), byte(c.From)}))
 	}
 	return nil
@@ -172,17 +172,17 @@ func (x *indexKeyExtractor) extractConditions(c Clause) []indexCondition {
 // conditionsForAnd returns the attribute values that a request must have to
 // match an And clause with the given operands, for use as lookup keys in a
 // policy index. A requirement of any operand is a requirement of the whole And.
-func (x *indexKeyExtractor) conditionsForAnd(parts []Clause) []indexCondition {
-	var all []indexCondition
+func (x *policyLookupKeyExtractor) valuesRequiredByAndClause(parts []Clause) []requiredAttributeValues {
+	var all []requiredAttributeValues
 	for _, part := range parts {
-		some := x.extractConditions(part)
+		some := x.valuesRequiredByClause(part)
 		if all == nil {
 			all = some
 		} else if len(some) > 0 {
 			all = append(all, some...) // copies, as arena slices are full
 		}
 	}
-	return all[:min(len(all), maxConditionsPerClause)]
+	return all[:min(len(all), maxIndexedRequirementsPerClause)]
 }
 
 // conditionsForOr returns the attribute values that a request must have to
@@ -192,39 +192,39 @@ func (x *indexKeyExtractor) conditionsForAnd(parts []Clause) []indexCondition {
 // The result has one entry for each attribute that all operands test, with the
 // values of all operands. For example, "GET /a or POST /b" requires the method
 // GET or POST, and also the path /a or /b.
-func (x *indexKeyExtractor) conditionsForOr(n int, part func(i int) []indexCondition) []indexCondition {
+func (x *policyLookupKeyExtractor) valuesRequiredByOrClause(n int, part func(i int) []requiredAttributeValues) []requiredAttributeValues {
 	if n == 0 {
-		return x.conditionListFromKeys(nil)
+		return x.requireAnyOfKeys(nil)
 	}
 	if n == 1 {
 		return part(0)
 	}
-	parts := make([][]indexCondition, n)
+	parts := make([][]requiredAttributeValues, n)
 	for i := range n {
 		if parts[i] = part(i); len(parts[i]) == 0 {
 			return nil
 		}
 	}
-	var all []indexCondition
+	var all []requiredAttributeValues
 	for i := range parts[0] {
-		attr := parts[0][i].attributeIndex
-		if attr == noCommonAttributeIndex || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
+		attr := parts[0][i].requestAttributeIndex
+		if attr == mixedRequestAttributesIndex || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
 			continue
 		}
-		if c, ok := x.unionOfConditions(parts, attr); ok {
+		if c, ok := x.unionOfOrOperandValues(parts, attr); ok {
 			all = append(all, c)
 		}
 	}
 	if all == nil {
-		c, _ := x.unionOfConditions(parts, noCommonAttributeIndex)
+		c, _ := x.unionOfOrOperandValues(parts, mixedRequestAttributesIndex)
 		all = append(all, c)
 	}
 	return all
 }
 
-func hasConditionOnAttribute(conditions []indexCondition, attr int32) bool {
+func hasConditionOnAttribute(conditions []requiredAttributeValues, attr int32) bool {
 	for i := range conditions {
-		if conditions[i].attributeIndex == attr {
+		if conditions[i].requestAttributeIndex == attr {
 			return true
 		}
 	}
@@ -239,35 +239,35 @@ func hasConditionOnAttribute(conditions []indexCondition, attr int32) bool {
 //
 // Only requirements on the attribute attr are considered, or all of them if
 // attr is noCommonAttributeIndex.
-func (x *indexKeyExtractor) unionOfConditions(parts [][]indexCondition, attr int32) (indexCondition, bool) {
-	chosen := make([]*indexCondition, len(parts))
+func (x *policyLookupKeyExtractor) unionOfOrOperandValues(parts [][]requiredAttributeValues, attr int32) (requiredAttributeValues, bool) {
+	chosen := make([]*requiredAttributeValues, len(parts))
 	n := 0
 	for i, conditions := range parts {
 		for j := range conditions {
 			c := &conditions[j]
-			if attr != noCommonAttributeIndex && c.attributeIndex != attr && len(c.anyOfKeys) > 0 {
+			if attr != mixedRequestAttributesIndex && c.requestAttributeIndex != attr && len(c.acceptedValues) > 0 {
 				continue
 			}
-			if chosen[i] == nil || x.selectivityRank(c) < x.selectivityRank(chosen[i]) {
+			if chosen[i] == nil || x.estimateSelectivity(c) < x.estimateSelectivity(chosen[i]) {
 				chosen[i] = c
 			}
 		}
 		if chosen[i] == nil {
-			return indexCondition{}, false
+			return requiredAttributeValues{}, false
 		}
-		n += len(chosen[i].anyOfKeys)
+		n += len(chosen[i].acceptedValues)
 	}
-	keys := x.keyArena.alloc(n)[:0]
+	keys := x.lookupKeyAllocator.alloc(n)[:0]
 	for _, c := range chosen {
-		keys = append(keys, c.anyOfKeys...)
+		keys = append(keys, c.acceptedValues...)
 	}
-	return newIndexCondition(dedupeAdjacentKeys(keys)), true
+	return newRequiredAttributeValues(dedupeAdjacentKeys(keys)), true
 }
 
 // dedupeAdjacentKeys removes consecutive duplicates from a list of index keys.
 // They occur when a regular expression expands to several wildcard patterns
 // that have the same key, such as the same prefix.
-func dedupeAdjacentKeys(keys []indexKey) []indexKey {
+func dedupeAdjacentKeys(keys []policyLookupKey) []policyLookupKey {
 	distinct := keys[:0]
 	for i := range keys {
 		if i == 0 || keys[i] != distinct[len(distinct)-1] {
@@ -280,14 +280,14 @@ func dedupeAdjacentKeys(keys []indexKey) []indexKey {
 // selectivityRank estimates how well c distinguishes between requests; a lower
 // rank is more selective. Exact identities and paths rank first, followed by
 // namespaces, then prefixes and suffixes, then ports and methods.
-func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
+func (x *policyLookupKeyExtractor) estimateSelectivity(c *requiredAttributeValues) int {
 	worst := 0
-	for i := range c.anyOfKeys {
-		k := &c.anyOfKeys[i]
+	for i := range c.acceptedValues {
+		k := &c.acceptedValues[i]
 		rank := [...]int{
 			keyExact: 0, keyExactIgnoreCase: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixIgnoreCase: 4, keySuffix: 5,
 			keySuffixIgnoreCase: 5, keyPort: 8,
-		}[k.matchKind]
+		}[k.matchType]
 		switch a := &x.attributes[k.attributeIndex]; {
 		case a.kind == attrNamespace || a.kind == attrServiceAccount:
 			rank = 2
@@ -303,8 +303,8 @@ func (x *indexKeyExtractor) selectivityRank(c *indexCondition) int {
 // request attribute a to match the string text. The argument test selects the
 // comparison, such as exact or prefix. The result is nil if a is a new
 // attribute and the limit on distinct attributes has been reached.
-func (x *indexKeyExtractor) singleKeyCondition(a indexedAttribute, test keyMatchKind, text string) []indexCondition {
-	id := requestAttributeID{a.kind, a.addressSelector, a.name}
+func (x *policyLookupKeyExtractor) requireAttributeValue(a indexedRequestAttribute, test lookupMatchType, text string) []requiredAttributeValues {
+	id := requestAttributeID{a.kind, a.whichIPAddress, a.name}
 	n, ok := x.attributeIndexes[id]
 	if !ok {
 		if len(x.attributes) > 1<<15 {
@@ -312,12 +312,12 @@ func (x *indexKeyExtractor) singleKeyCondition(a indexedAttribute, test keyMatch
 		}
 		n = uint16(len(x.attributes))
 		x.attributeIndexes[id] = n
-		x.attributes, x.keyCountByAttribute = append(x.attributes, a), append(x.keyCountByAttribute, 0)
+		x.attributes, x.keyCountByRequestAttribute = append(x.attributes, a), append(x.keyCountByRequestAttribute, 0)
 	}
-	x.keyCountByAttribute[n]++
-	keys := x.keyArena.alloc(1)
-	keys[0] = indexKey{value: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchKind: test}
-	return x.conditionListFromKeys(keys)
+	x.keyCountByRequestAttribute[n]++
+	keys := x.lookupKeyAllocator.alloc(1)
+	keys[0] = policyLookupKey{attributeValue: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchType: test}
+	return x.requireAnyOfKeys(keys)
 }
 
 // hashKey returns a seeded FNV-1a hash of text. The hash is used only to count
@@ -331,27 +331,27 @@ func hashKey(text string, seed uint32) uint32 {
 	return h ^ h>>15
 }
 
-func (x *indexKeyExtractor) conditionsForPattern(a indexedAttribute, p *Pattern) []indexCondition {
+func (x *policyLookupKeyExtractor) valuesRequiredByPattern(a indexedRequestAttribute, p *Pattern) []requiredAttributeValues {
 	exactly, begins, ends := keyExact, keyPrefix, keySuffix
 	if p.ignoreCase {
 		exactly, begins, ends = keyExactIgnoreCase, keyPrefixIgnoreCase, keySuffixIgnoreCase
 	}
 	switch p.matchOp {
 	case opExact:
-		if p.ignoreCase && len(p.text) > maxCaseInsensitiveKeyLength {
-			return x.singleKeyCondition(a, begins, p.text)
+		if p.ignoreCase && len(p.textToMatch) > maxCaseInsensitiveLookupBytes {
+			return x.requireAttributeValue(a, begins, p.textToMatch)
 		}
-		return x.singleKeyCondition(a, exactly, p.text)
+		return x.requireAttributeValue(a, exactly, p.textToMatch)
 	case opPrefix:
-		return x.prefixOrSuffixCondition(a, begins, p.text)
+		return x.requirePrefixOrSuffix(a, begins, p.textToMatch)
 	case opSuffix:
-		return x.prefixOrSuffixCondition(a, ends, p.text)
+		return x.requirePrefixOrSuffix(a, ends, p.textToMatch)
 	case opRegex:
 		if p.regex.re != nil {
-			return x.prefixOrSuffixCondition(a, keyPrefix, p.regex.literalPrefix)
+			return x.requirePrefixOrSuffix(a, keyPrefix, p.regex.literalPrefix)
 		}
-		return x.conditionsForOr(len(p.regex.globs), func(i int) []indexCondition {
-			return x.conditionsForGlob(a, &p.regex.globs[i])
+		return x.valuesRequiredByOrClause(len(p.regex.globs), func(i int) []requiredAttributeValues {
+			return x.valuesRequiredByGlob(a, &p.regex.globs[i])
 		})
 	}
 	return nil
@@ -360,13 +360,13 @@ func (x *indexKeyExtractor) conditionsForPattern(a indexedAttribute, p *Pattern)
 // prefixOrSuffixCondition returns the lookup requirement that the request
 // attribute a starts or ends with the string text. It returns no requirement if
 // text is empty, because every value has the empty prefix and suffix.
-func (x *indexKeyExtractor) prefixOrSuffixCondition(
-	a indexedAttribute, test keyMatchKind, text string,
-) []indexCondition {
+func (x *policyLookupKeyExtractor) requirePrefixOrSuffix(
+	a indexedRequestAttribute, test lookupMatchType, text string,
+) []requiredAttributeValues {
 	if text == "" {
 		return nil
 	}
-	return x.singleKeyCondition(a, test, text)
+	return x.requireAttributeValue(a, test, text)
 }
 
 // conditionsForGlob returns the lookup requirements that the request attribute
@@ -378,24 +378,24 @@ func (x *indexKeyExtractor) prefixOrSuffixCondition(
 // Namespace and service account keys are extracted only for filter state, whose
 // values are taken from certificates. A path is controlled by the client and
 // could contain /ns/ ten thousand times.
-func (x *indexKeyExtractor) conditionsForGlob(a indexedAttribute, g *glob) []indexCondition {
+func (x *policyLookupKeyExtractor) valuesRequiredByGlob(a indexedRequestAttribute, g *glob) []requiredAttributeValues {
 	last := len(g.literals) - 1
 	if last == 0 {
-		return x.singleKeyCondition(a, keyExact, g.literals[0])
+		return x.requireAttributeValue(a, keyExact, g.literals[0])
 	}
-	all := append(x.prefixOrSuffixCondition(a, keyPrefix, g.literals[0]),
-		x.prefixOrSuffixCondition(a, keySuffix, g.literals[last])...)
+	all := append(x.requirePrefixOrSuffix(a, keyPrefix, g.literals[0]),
+		x.requirePrefixOrSuffix(a, keySuffix, g.literals[last])...)
 	if a.kind != attrFilterState {
 		return all
 	}
 	for _, part := range []struct {
-		kind   attributeKind
+		kind   requestAttributeKind
 		marker string
 	}{{attrNamespace, spiffeNamespaceMarker}, {attrServiceAccount, spiffeServiceAccountMarker}} {
 		for i, literal := range g.literals {
-			if segment, ok := findPathSegmentAfterMarker(literal, part.marker, i == last); ok {
+			if segment, ok := pathSegmentAfterSubstring(literal, part.marker, i == last); ok {
 				all = append(all,
-					x.singleKeyCondition(indexedAttribute{kind: part.kind, name: a.name}, keyExact, segment)...)
+					x.requireAttributeValue(indexedRequestAttribute{kind: part.kind, name: a.name}, keyExact, segment)...)
 				break
 			}
 		}
@@ -407,7 +407,7 @@ func (x *indexKeyExtractor) conditionsForGlob(a indexedAttribute, g *glob) []ind
 // follows marker in literal. A segment is complete if a slash follows it, or if
 // endsValue reports that literal is the end of the value. It returns false if
 // there is no such segment.
-func findPathSegmentAfterMarker(literal, marker string, endsValue bool) (string, bool) {
+func pathSegmentAfterSubstring(literal, marker string, endsValue bool) (string, bool) {
 	for at := strings.Index(literal, marker); at >= 0; {
 		segment, rest := pathSegmentAfterMarker(literal[at:], marker)
 		if endsValue || 1+len(segment) < len(rest) {
@@ -419,14 +419,14 @@ func findPathSegmentAfterMarker(literal, marker string, endsValue bool) (string,
 	return "", false
 }
 
-func (x *indexKeyExtractor) conditionsForURITemplate(t *Template) []indexCondition {
-	a := indexedAttribute{kind: attrPath}
-	if len(t.leadingLiteralsAndWildcards) == 1 && !t.hasMultiSegmentWildcard && t.literalSuffix == "" {
-		return x.singleKeyCondition(a, keyExact, t.leadingLiteralsAndWildcards[0])
+func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []requiredAttributeValues {
+	a := indexedRequestAttribute{kind: attrPath}
+	if len(t.pathPrefixTokens) == 1 && !t.hasMultiSegmentWildcard && t.literalSuffix == "" {
+		return x.requireAttributeValue(a, keyExact, t.pathPrefixTokens[0])
 	}
 	// t.head always starts with a slash.
-	return append(x.prefixOrSuffixCondition(a, keyPrefix, t.leadingLiteralsAndWildcards[0]),
-		x.prefixOrSuffixCondition(a, keySuffix, t.literalSuffix)...)
+	return append(x.requirePrefixOrSuffix(a, keyPrefix, t.pathPrefixTokens[0]),
+		x.requirePrefixOrSuffix(a, keySuffix, t.literalSuffix)...)
 }
 
 // conditionsForValueTest returns the strings that a metadata value must have to
@@ -434,19 +434,19 @@ func (x *indexKeyExtractor) conditionsForURITemplate(t *Template) []indexConditi
 // identifies the metadata value. Only a string or the strings of a top-level
 // list can be looked up, so a test on a nested list yields no key. topLevel is
 // false if t tests an element of a list.
-func (x *indexKeyExtractor) conditionsForValueTest(m *MetadataIs, t ValueTest, topLevel bool) []indexCondition {
+func (x *policyLookupKeyExtractor) valuesRequiredByMetadataMatch(m *MetadataIs, t ValueTest, topLevel bool) []requiredAttributeValues {
 	switch t := t.(type) {
 	case *ValueString:
-		return x.conditionsForPattern(indexedAttribute{
-			kind: attrMetadata, addressSelector: Address(m.From), name: metadataAttributeName(m), metadataClause: m,
+		return x.valuesRequiredByPattern(indexedRequestAttribute{
+			kind: attrMetadata, whichIPAddress: Address(m.From), name: metadataAttributeName(m), metadataLocator: m,
 		}, &t.Pattern)
 	case *ValueListHas:
 		if topLevel {
-			return x.conditionsForValueTest(m, t.Element, false)
+			return x.valuesRequiredByMetadataMatch(m, t.Element, false)
 		}
 	case ValueAnyOf:
-		return x.conditionsForOr(len(t), func(i int) []indexCondition {
-			return x.conditionsForValueTest(m, t[i], topLevel)
+		return x.valuesRequiredByOrClause(len(t), func(i int) []requiredAttributeValues {
+			return x.valuesRequiredByMetadataMatch(m, t[i], topLevel)
 		})
 	}
 	return nil

@@ -28,11 +28,11 @@ func formatConditions(t *testing.T, c Clause) string {
 	}
 	x := newIndexKeyExtractor()
 	var all []string
-	for _, condition := range x.extractConditions(c) {
+	for _, condition := range x.valuesRequiredByClause(c) {
 		var keys []string
-		for _, k := range condition.anyOfKeys {
-			a, text := x.attributes[k.attributeIndex], k.value
-			switch k.matchKind {
+		for _, k := range condition.acceptedValues {
+			a, text := x.attributes[k.attributeIndex], k.attributeValue
+			switch k.matchType {
 			case keyCIDR:
 				text = decodeCIDR(text).String()
 			case keyPort:
@@ -43,7 +43,7 @@ func formatConditions(t *testing.T, c Clause) string {
 			if a.kind == attrHeader || a.kind == attrMetadata {
 				name += " " + a.name
 			}
-			keys = append(keys, name+" "+tests[k.matchKind]+" "+text)
+			keys = append(keys, name+" "+tests[k.matchType]+" "+text)
 		}
 		if keys == nil {
 			keys = []string{"never"}
@@ -137,7 +137,7 @@ func TestIndexKeysForEachClauseType(t *testing.T) {
 		{Or{And{&Path{Prefix("/a")}, ten}, port}, "address in 10.0.0.0/8 or port is 8080"},
 		{Or{And{ten, id(".*/ns/a/.*")}, port}, "namespace is a or port is 8080"},
 		{Or{And{id(".*/sa/a/.*"), &ServerName{a.IgnoreCase()}}, port}, "sni is~ a or port is 8080"},
-		{Or{And{&ServerName{a.IgnoreCase()}, headerIsSetTo1("x")}, port}, "header x is 1 or port is 8080"},
+		{Or{And{&ServerName{a.IgnoreCase()}, clauseRequiringHeaderValue1("x")}, port}, "header x is 1 or port is 8080"},
 	} {
 		if got := formatConditions(t, c.clause); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
@@ -153,16 +153,16 @@ func TestIndexKeysForEachClauseType(t *testing.T) {
 func TestIndexSizeThresholds(t *testing.T) {
 	var policies []Policy
 	for i := range 6 {
-		policies = append(policies, policyWithClauses(fmt.Sprint(i), headerIsSetTo1("a")))
+		policies = append(policies, policyWithClauses(fmt.Sprint(i), clauseRequiringHeaderValue1("a")))
 	}
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
-		mustCompileSet(Allow, policies...); few.index != nil || few.indexedAttributes != nil || enough.index == nil {
+		mustCompileSet(Allow, policies...); few.index != nil || few.indexedRequestAttributes != nil || enough.index == nil {
 		t.Errorf("of five policies: %v, of six: %v", few.index != nil, enough.index != nil)
 	}
 	for _, n := range []int{9, 10} {
 		for _, c := range []Clause{
-			anyHeaderIsSetTo1(n), And{headerIsSetTo1("a"), anyHeaderIsSetTo1(n)},
-			Or{headerIsSetTo1("a"), anyHeaderIsSetTo1(n)},
+			anyHeaderIsSetTo1(n), And{clauseRequiringHeaderValue1("a"), anyHeaderIsSetTo1(n)},
+			Or{clauseRequiringHeaderValue1("a"), anyHeaderIsSetTo1(n)},
 			&Not{anyHeaderIsSetTo1(n)},
 		} {
 			ordered, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", c)}})
@@ -170,7 +170,7 @@ func TestIndexSizeThresholds(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, s := range []*PolicySet{mustCompileSet(Allow, policyWithClauses("p", c)), ordered} {
-				if got := s.indexedAttributes != nil; got != (n == 10) {
+				if got := s.indexedRequestAttributes != nil; got != (n == 10) {
 					t.Errorf("%d alternatives in %T: an index: %v", n, c, got)
 				}
 			}
@@ -183,10 +183,10 @@ func TestIndexSizeThresholds(t *testing.T) {
 // can overflow.
 func TestIndexLimitsAttributeCount(t *testing.T) {
 	x := newIndexKeyExtractor()
-	x.attributes, x.keyCountByAttribute = make([]indexedAttribute, 1<<15), make([]int, 1<<15)
-	if last, further, again := x.extractConditions(headerIsSetTo1("a")),
-		x.extractConditions(headerIsSetTo1("b")),
-		x.extractConditions(headerIsSetTo1("a")); last == nil || further != nil || again == nil {
+	x.attributes, x.keyCountByRequestAttribute = make([]indexedRequestAttribute, 1<<15), make([]int, 1<<15)
+	if last, further, again := x.valuesRequiredByClause(clauseRequiringHeaderValue1("a")),
+		x.valuesRequiredByClause(clauseRequiringHeaderValue1("b")),
+		x.valuesRequiredByClause(clauseRequiringHeaderValue1("a")); last == nil || further != nil || again == nil {
 		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
 	}
 }

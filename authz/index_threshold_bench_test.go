@@ -37,7 +37,7 @@ func BenchmarkCrossover(b *testing.B) {
 			r := &Request{
 				HTTP: true, Method: "GET", Path: "/service" + last + "/x", PathNormalized: true,
 				Authority:   "shop" + last + ".example.com",
-				FilterState: mapFilterState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/client" + last},
+				FilterState: fakeFilterState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/client" + last},
 			}
 			for _, indexed := range []bool{false, true} {
 				least := math.MaxInt

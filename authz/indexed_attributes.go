@@ -11,19 +11,19 @@ import (
 // An indexedAttribute identifies a property of a request that a policy index
 // looks up, such as the path or one header. Its values are the same for every
 // policy.
-type indexedAttribute struct {
-	kind            attributeKind
-	name            string  // lowercase header name or filter state key
-	addressSelector Address // for attrIPAddress
+type indexedRequestAttribute struct {
+	kind           requestAttributeKind
+	name           string  // lowercase header name or filter state key
+	whichIPAddress Address // for attrIPAddress
 	// metadataClause is, for attrMetadata, a clause that locates the metadata
 	// value.
-	metadataClause *MetadataIs
+	metadataLocator *MetadataIs
 }
 
-type attributeKind uint8
+type requestAttributeKind uint8
 
 const (
-	attrPath attributeKind = iota
+	attrPath requestAttributeKind = iota
 	attrHeader
 	attrFilterState
 	attrNamespace      // segments after /ns/ in filter state
@@ -52,19 +52,19 @@ const maxIndexedAttributes = 64
 // attributeValues holds the values of one attribute in one request. An
 // attribute can have many values, such as the lines of a header, the names in a
 // certificate or the elements of a claim.
-type attributeValues struct {
-	loaded      bool
-	cardinality valueCardinality
-	firstValue  string
-	allValues   []string // used for multipleValues
+type requestAttributeValues struct {
+	loaded           bool
+	cardinality      attributeCardinality
+	firstValue       string
+	valuesIfMultiple []string // used for multipleValues
 }
 
-type valueCardinality uint8
+type attributeCardinality uint8
 
 const (
-	noValue        valueCardinality = iota
-	singleValue                     // the value is in first
-	multipleValues                  // the values are in all
+	noValue        attributeCardinality = iota
+	singleValue                         // the value is in first
+	multipleValues                      // the values are in all
 	// repeatedHeaderValue marks a header with several lines that have not been
 	// collected yet. A certain match needs only the first line.
 	repeatedHeaderValue
@@ -75,10 +75,10 @@ const (
 
 // An attributeCache holds the attribute values of one request, so that each
 // attribute is fetched, and each identity parsed, only once. Caches are pooled.
-type attributeCache struct {
-	attributes       []indexedAttribute // the policy set's indexed attributes
-	values           [maxIndexedAttributes]attributeValues
-	multiValueBuffer []string // backs all multi-valued attributes
+type requestAttributeCache struct {
+	attributes        []indexedRequestAttribute // the policy set's indexed attributes
+	valuesByAttribute [maxIndexedAttributes]requestAttributeValues
+	multiValueBuffer  []string // backs all multi-valued attributes
 }
 
 // maxPooledBufferCapacity is the largest buffer capacity, in values or in
@@ -88,11 +88,11 @@ const maxPooledBufferCapacity = 64 << 10
 
 // release clears the request's values and returns c to pool, unless its buffer
 // has grown too large.
-func (c *attributeCache) release(pool *sync.Pool) {
+func (c *requestAttributeCache) release(pool *sync.Pool) {
 	if cap(c.multiValueBuffer) > maxPooledBufferCapacity {
 		return
 	}
-	clear(c.values[:len(c.attributes)])
+	clear(c.valuesByAttribute[:len(c.attributes)])
 	clear(c.multiValueBuffer)
 	c.multiValueBuffer = c.multiValueBuffer[:0]
 	pool.Put(c)
@@ -103,8 +103,8 @@ func (c *attributeCache) release(pool *sync.Pool) {
 // each of them up. Any clause on the attribute that matches the request under
 // match mode r matches at least one returned value. If r is certainMatch, every
 // line of a repeated header has to match, so the first line is sufficient.
-func (c *attributeCache) valuesOfAttribute(e *requestEvaluation, id uint8, r matchMode) *attributeValues {
-	v := &c.values[id]
+func (c *requestAttributeCache) valuesOfAttribute(e *requestEvaluator, id uint8, r matchCertainty) *requestAttributeValues {
+	v := &c.valuesByAttribute[id]
 	if !v.loaded {
 		v.loaded = true
 		c.loadAttribute(e, &c.attributes[id], v)
@@ -115,13 +115,13 @@ func (c *attributeCache) valuesOfAttribute(e *requestEvaluation, id uint8, r mat
 	return v
 }
 
-func (v *attributeValues) setSingleValue(s string, ok bool) {
+func (v *requestAttributeValues) setSingleValue(s string, ok bool) {
 	if ok {
 		v.cardinality, v.firstValue = singleValue, s
 	}
 }
 
-func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute, v *attributeValues) {
+func (c *requestAttributeCache) loadAttribute(e *requestEvaluator, a *indexedRequestAttribute, v *requestAttributeValues) {
 	switch a.kind {
 	case attrPath:
 		if path := e.requestPath(); path.parseState == pathUnambiguous {
@@ -143,11 +143,11 @@ func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute
 		v.setSingleValue(e.filterState(a.name))
 	case attrNamespace:
 		if s, ok := e.filterState(a.name); ok {
-			c.collectSegmentsAfterMarker(v, s, spiffeNamespaceMarker)
+			c.extractSPIFFEIDSegments(v, s, spiffeNamespaceMarker)
 		}
 	case attrServiceAccount:
 		if s, ok := e.filterState(a.name); ok {
-			c.collectSegmentsAfterMarker(v, s, spiffeServiceAccountMarker)
+			c.extractSPIFFEIDSegments(v, s, spiffeServiceAccountMarker)
 		}
 	case attrServerName:
 		v.setSingleValue(e.request.ServerName, true)
@@ -156,7 +156,7 @@ func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute
 			c.collectPeerCertificateNames(v, peer)
 		}
 	case attrMetadata:
-		switch kind := e.metadataValue(a.metadataClause).GetKind().(type) {
+		switch kind := e.lookUpMetadataValueAtPath(a.metadataLocator).GetKind().(type) {
 		case *structpb.Value_StringValue:
 			v.setSingleValue(kind.StringValue, true)
 		case *structpb.Value_ListValue:
@@ -169,27 +169,27 @@ func (c *attributeCache) loadAttribute(e *requestEvaluation, a *indexedAttribute
 // appended to c.multiValueBuffer, beginning at the index start. It removes
 // duplicates, so that a header line that is repeated a thousand times is looked
 // up once.
-func (c *attributeCache) storeCollectedValues(v *attributeValues, start int) {
+func (c *requestAttributeCache) dedupeAndStoreBufferedValues(v *requestAttributeValues, start int) {
 	all := c.multiValueBuffer[start:]
 	slices.Sort(all)
-	v.allValues, v.cardinality = slices.Compact(all), multipleValues
+	v.valuesIfMultiple, v.cardinality = slices.Compact(all), multipleValues
 }
 
 // collectHeaderLines stores in v each value of the named request header, and
 // also all values joined by commas. In possibleMatch mode, a clause matches if
 // any of these strings does.
-func (c *attributeCache) collectHeaderLines(v *attributeValues, e *requestEvaluation, name string) {
+func (c *requestAttributeCache) collectHeaderLines(v *requestAttributeValues, e *requestEvaluator, name string) {
 	start := len(c.multiValueBuffer)
-	lines, joined := e.repeatedHeaderLines(name)
+	lines, joined := e.allValuesOfRepeatedHeader(name)
 	c.multiValueBuffer = append(append(c.multiValueBuffer, lines...), joined)
-	c.storeCollectedValues(v, start)
+	c.dedupeAndStoreBufferedValues(v, start)
 }
 
 // collectSegmentsAfterMarker stores in v the path segments of s that follow
 // marker, such as "shop" for spiffe://td/ns/shop/sa/web and /ns/. An identity
 // issued by Istio has one such segment. For any other input, all occurrences
 // are found, including overlapping ones.
-func (c *attributeCache) collectSegmentsAfterMarker(v *attributeValues, s, marker string) {
+func (c *requestAttributeCache) extractSPIFFEIDSegments(v *requestAttributeValues, s, marker string) {
 	at := strings.Index(s, marker)
 	if at < 0 {
 		return
@@ -204,7 +204,7 @@ func (c *attributeCache) collectSegmentsAfterMarker(v *attributeValues, s, marke
 		segment, rest = pathSegmentAfterMarker(rest[at:], marker)
 		c.multiValueBuffer = append(c.multiValueBuffer, segment)
 	}
-	c.storeCollectedValues(v, start)
+	c.dedupeAndStoreBufferedValues(v, start)
 }
 
 // pathSegmentAfterMarker parses s, the part of a SPIFFE ID that starts with a
@@ -217,20 +217,20 @@ func pathSegmentAfterMarker(s, marker string) (segment, rest string) {
 	return segment, rest
 }
 
-func (c *attributeCache) collectPeerCertificateNames(v *attributeValues, p *Peer) {
+func (c *requestAttributeCache) collectPeerCertificateNames(v *requestAttributeValues, p *Peer) {
 	start := len(c.multiValueBuffer)
 	c.multiValueBuffer = append(c.multiValueBuffer, p.URISANs...)
 	c.multiValueBuffer = append(c.multiValueBuffer, p.DNSSANs...)
 	c.multiValueBuffer = append(c.multiValueBuffer, p.Subject)
-	c.storeCollectedValues(v, start)
+	c.dedupeAndStoreBufferedValues(v, start)
 }
 
-func (c *attributeCache) collectMetadataListStrings(v *attributeValues, list *structpb.ListValue) {
+func (c *requestAttributeCache) collectMetadataListStrings(v *requestAttributeValues, list *structpb.ListValue) {
 	start := len(c.multiValueBuffer)
 	for _, element := range list.GetValues() {
 		if text, ok := element.GetKind().(*structpb.Value_StringValue); ok {
 			c.multiValueBuffer = append(c.multiValueBuffer, text.StringValue)
 		}
 	}
-	c.storeCollectedValues(v, start)
+	c.dedupeAndStoreBufferedValues(v, start)
 }

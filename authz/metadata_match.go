@@ -42,13 +42,13 @@ func (ValuePresent) isValueTest()     {}
 func (*ValueListHas) isValueTest()    {}
 func (ValueAnyOf) isValueTest()       {}
 
-func (e *requestEvaluation) matchMetadata(c *MetadataIs, r matchMode) bool {
+func (e *requestEvaluator) matchMetadata(c *MetadataIs, r matchCertainty) bool {
 	if c.From == RouteMetadata && !e.request.HTTP {
 		// A TCP connection has no route, and Envoy does not apply the inversion
 		// in that case.
 		return false
 	}
-	v := e.metadataValue(c)
+	v := e.lookUpMetadataValueAtPath(c)
 	if c.Invert {
 		return !matchValueTest(c.Value, v, r.negated())
 	}
@@ -57,7 +57,7 @@ func (e *requestEvaluation) matchMetadata(c *MetadataIs, r matchMode) bool {
 
 // metadataValue returns the metadata value at c.Path, or nil if the path does
 // not exist.
-func (e *requestEvaluation) metadataValue(c *MetadataIs) *structpb.Value {
+func (e *requestEvaluator) lookUpMetadataValueAtPath(c *MetadataIs) *structpb.Value {
 	if e.request.Metadata == nil {
 		return nil
 	}
@@ -73,7 +73,7 @@ func (e *requestEvaluation) metadataValue(c *MetadataIs) *structpb.Value {
 // matchValueTest reports whether v passes t. A nil v means that the value is
 // absent. In both match modes, one matching element is sufficient for a list,
 // because the token's signer chose the elements of a claim.
-func matchValueTest(t ValueTest, v *structpb.Value, r matchMode) bool {
+func matchValueTest(t ValueTest, v *structpb.Value, r matchCertainty) bool {
 	switch t := t.(type) {
 	case *ValueString:
 		s, ok := v.GetKind().(*structpb.Value_StringValue)
@@ -110,8 +110,8 @@ func matchValueTest(t ValueTest, v *structpb.Value, r matchMode) bool {
 	return r == possibleMatch // fail closed; see matchClause
 }
 
-func copyValueTest(t ValueTest) (ValueTest, error) {
-	if isNil(t) {
+func validateAndCopyValueMatcher(t ValueTest) (ValueTest, error) {
+	if isNilOrNilPointer(t) {
 		return nil, errors.New("metadata: value test is nil")
 	}
 	switch t := t.(type) {
@@ -124,12 +124,12 @@ func copyValueTest(t ValueTest) (ValueTest, error) {
 	case ValueNumberExact, ValueBool, ValueNull, ValuePresent:
 		return t, nil
 	case *ValueListHas:
-		element, err := copyValueTest(t.Element)
+		element, err := validateAndCopyValueMatcher(t.Element)
 		return &ValueListHas{element}, err
 	case ValueAnyOf:
 		c := make(ValueAnyOf, 0, len(t))
 		for _, test := range t {
-			test, err := copyValueTest(test)
+			test, err := validateAndCopyValueMatcher(test)
 			if err != nil {
 				return nil, err
 			}

@@ -43,12 +43,12 @@ var (
 	sampleRegexes     = []string{"a.*", ".*b", "a|b", "[^b]+", "ab?", ".*,.*", "a(.+|)", "\ufffd[ab]?"}
 )
 
-func pickRandom[T any](w largePolicySetGenerator, from []T) T { return from[w.IntN(len(from))] }
+func randomElement[T any](w largePolicySetGenerator, from []T) T { return from[w.IntN(len(from))] }
 
 // randomWordOrSubstring returns a random element of the slice words, or
 // occasionally a substring of such an element.
 func (w largePolicySetGenerator) randomWordOrSubstring(words []string) string {
-	s := pickRandom(w, words)
+	s := randomElement(w, words)
 	if w.IntN(4) > 0 {
 		return s
 	}
@@ -60,7 +60,7 @@ func (w largePolicySetGenerator) randomPatternFromWords(words, regexes []string)
 	var p Pattern
 	switch w.IntN(8) {
 	case 0, 1, 2:
-		p = Exact(pickRandom(w, words))
+		p = Exact(randomElement(w, words))
 	case 3, 4:
 		p = Prefix(w.randomWordOrSubstring(words))
 	case 5:
@@ -69,7 +69,7 @@ func (w largePolicySetGenerator) randomPatternFromWords(words, regexes []string)
 		p = Contains(w.randomWordOrSubstring(words))
 	case 7:
 		var err error
-		if p, err = Regex(pickRandom(w, regexes)); err != nil {
+		if p, err = Regex(randomElement(w, regexes)); err != nil {
 			panic(err)
 		}
 	}
@@ -83,13 +83,13 @@ func (w largePolicySetGenerator) randomCIDR() netip.Prefix {
 	if w.IntN(4) == 0 {
 		return netip.PrefixFrom(netip.MustParseAddr("2001:db8::"+fmt.Sprint(w.IntN(4))), 112+w.IntN(17))
 	}
-	w.generateAmbiguousValues = false
+	w.useUnknownIPsAndInvalidUTF8 = false
 	return netip.PrefixFrom(w.randomAddr(), []int{0, 8, 16, 24, 30, 31, 32}[w.IntN(7)])
 }
 
 func (w largePolicySetGenerator) randomAddr() netip.Addr {
 	switch {
-	case w.generateAmbiguousValues && w.IntN(8) == 0:
+	case w.useUnknownIPsAndInvalidUTF8 && w.IntN(8) == 0:
 		return netip.Addr{}
 	case w.IntN(6) == 0:
 		return netip.MustParseAddr("2001:db8::" + fmt.Sprint(w.IntN(4)))
@@ -106,15 +106,15 @@ func (w largePolicySetGenerator) randomLeafClause() Clause {
 	case 3, 4:
 		return &Path{w.randomPatternFromWords(samplePaths, sampleRegexes)}
 	case 5:
-		return &Header{Name: ":method", Pattern: Exact(pickRandom(w, sampleMethods))}
+		return &Header{Name: ":method", Pattern: Exact(randomElement(w, sampleMethods))}
 	case 6:
 		return &Header{
-			Name:    pickRandom(w, []string{":authority", "host", "Host"}),
+			Name:    randomElement(w, []string{":authority", "host", "Host"}),
 			Pattern: w.randomPatternFromWords(sampleHosts, sampleRegexes),
 		}
 	case 7:
 		return &Header{
-			Name: pickRandom(w, []string{"x-a", "x-b", "via"}), Test: HeaderTest(max(0, w.IntN(6)-3)),
+			Name: randomElement(w, []string{"x-a", "x-b", "via"}), Test: HeaderTest(max(0, w.IntN(6)-3)),
 			Pattern: w.randomPatternFromWords(sampleHeaderLines, sampleRegexes),
 			Present: w.IntN(2) == 0, From: 1, To: 2, Invert: w.IntN(4) == 0, MissingIsEmpty: w.IntN(4) == 0,
 			Joined: w.IntN(4) == 0,
@@ -125,7 +125,7 @@ func (w largePolicySetGenerator) randomLeafClause() Clause {
 		from := uint32(80 + w.IntN(3))
 		return &DestinationPort{from, from + uint32(w.IntN(3))}
 	case 10:
-		t, err := ParseTemplate(pickRandom(w, sampleTemplates))
+		t, err := ParseTemplate(randomElement(w, sampleTemplates))
 		if err != nil {
 			panic(err)
 		}
@@ -141,7 +141,7 @@ func (w largePolicySetGenerator) randomLeafClause() Clause {
 		return &Certificate{Names: CertificateNames(w.IntN(4)), Joined: w.IntN(4) == 0, Pattern: p}
 	case 12:
 		text := &ValueString{w.randomPatternFromWords(sampleHeaderLines, sampleRegexes)}
-		test := pickRandom(w, []ValueTest{
+		test := randomElement(w, []ValueTest{
 			text, &ValueListHas{text}, ValueAnyOf{text, &ValueListHas{text}}, ValueAnyOf{},
 			&ValueListHas{&ValueListHas{text}},
 		})
@@ -199,14 +199,14 @@ func (w largePolicySetGenerator) randomRules() []Rule {
 func (w largePolicySetGenerator) randomHeaderLines() []string {
 	var all []string
 	for range max(0, w.IntN(6)-2) {
-		all = append(all, pickRandom(w, sampleHeaderLines))
+		all = append(all, randomElement(w, sampleHeaderLines))
 	}
 	return all
 }
 
 func (w largePolicySetGenerator) randomRequest() *Request {
 	claims, err := structpb.NewStruct(map[string]any{
-		"iss": strings.ToValidUTF8(pickRandom(w, sampleHeaderLines), "?"), "aud": []any{"a", "b", []any{"ab"}, 1},
+		"iss": strings.ToValidUTF8(randomElement(w, sampleHeaderLines), "?"), "aud": []any{"a", "b", []any{"ab"}, 1},
 		"nested": map[string]any{"claim": "ab"},
 	})
 	if err != nil {
@@ -216,21 +216,21 @@ func (w largePolicySetGenerator) randomRequest() *Request {
 		delete(claims.Fields, "iss")
 	}
 	r := &Request{
-		HTTP: w.IntN(12) > 0, Method: pickRandom(w, sampleMethods),
-		Path:      w.maybeMutateString(pickRandom(w, samplePaths)),
-		Authority: w.maybeMutateString(pickRandom(w, sampleHosts)),
-		Headers:   mapHeaders{"x-a": w.randomHeaderLines(), "x-b": w.randomHeaderLines(), "via": w.randomHeaderLines()},
-		FilterState: mapFilterState{
-			PeerPrincipal: w.maybeMutateString(pickRandom(w, sampleIdentities)), "a": w.randomWord(), "b": "10.0.0.1",
+		HTTP: w.IntN(12) > 0, Method: randomElement(w, sampleMethods),
+		Path:      w.maybeInsertOrDeleteChar(randomElement(w, samplePaths)),
+		Authority: w.maybeInsertOrDeleteChar(randomElement(w, sampleHosts)),
+		Headers:   fakeHeaders{"x-a": w.randomHeaderLines(), "x-b": w.randomHeaderLines(), "via": w.randomHeaderLines()},
+		FilterState: fakeFilterState{
+			PeerPrincipal: w.maybeInsertOrDeleteChar(randomElement(w, sampleIdentities)), "a": w.randomWord(), "b": "10.0.0.1",
 		},
 		Metadata:   fixedMetadata{claims},
-		ServerName: pickRandom(w, sampleHosts), SourceIP: w.randomAddr(), DirectRemoteIP: w.randomAddr(),
+		ServerName: randomElement(w, sampleHosts), SourceIP: w.randomAddr(), DirectRemoteIP: w.randomAddr(),
 		AlsoRemoteIP: w.randomPossiblyUnknownAddr(), RemoteIP: w.randomAddr(),
 		Destination: netip.AddrPortFrom(w.randomAddr(), uint16(79+w.IntN(4))),
 	}
 	if w.IntN(2) == 0 {
 		r.Peer = &Peer{
-			URISANs: []string{pickRandom(w, sampleIdentities), pickRandom(w, sampleIdentities)},
+			URISANs: []string{randomElement(w, sampleIdentities), randomElement(w, sampleIdentities)},
 			Subject: w.randomWord(),
 		}
 	}
@@ -238,18 +238,18 @@ func (w largePolicySetGenerator) randomRequest() *Request {
 		r.FilterState, r.PeerUnknown = nil, w.IntN(2) == 0
 	}
 	if r.PathNormalized = w.IntN(2) == 0; w.IntN(8) == 0 {
-		r.OtherPaths = []string{pickRandom(w, samplePaths), w.maybeMutateString(pickRandom(w, samplePaths))}
+		r.OtherPaths = []string{randomElement(w, samplePaths), w.maybeInsertOrDeleteChar(randomElement(w, samplePaths))}
 	}
 	return r
 }
 
 // maybeMutateString returns s, occasionally with a character inserted or
 // removed, to produce near misses.
-func (w largePolicySetGenerator) maybeMutateString(s string) string {
+func (w largePolicySetGenerator) maybeInsertOrDeleteChar(s string) string {
 	at := w.IntN(len(s) + 1)
 	switch w.IntN(6) {
 	case 0:
-		return s[:at] + pickRandom(w, []string{"a", "/", ".", "\n", "\xff", "\ufffd", "?x"}) + s[at:]
+		return s[:at] + randomElement(w, []string{"a", "/", ".", "\n", "\xff", "\ufffd", "?x"}) + s[at:]
 	case 1:
 		return s[:at] + s[min(len(s), at+1):]
 	}
@@ -259,7 +259,7 @@ func (w largePolicySetGenerator) maybeMutateString(s string) string {
 // compileAllPolicySetKinds compiles rules into four policy sets: one for each
 // of the actions Allow, Deny and Log, and one in which the rules keep their
 // order and their own actions.
-func compileAllPolicySetKinds(rules []Rule) []*PolicySet {
+func compilePerActionAndOrderedSets(rules []Rule) []*PolicySet {
 	var policies []Policy
 	for _, r := range rules {
 		policies = append(policies, r.Policy)
@@ -277,7 +277,7 @@ func compileAllPolicySetKinds(rules []Rule) []*PolicySet {
 func decideWithoutIndex(s *PolicySet, r *Request) Decision {
 	e := s.newEvaluation(r)
 	if at := s.firstMatchLinear(&e); at < len(s.policies) {
-		return s.policies[at].decisionOnMatch
+		return s.policies[at].decisionIfPolicyMatches
 	}
 	return s.defaultDecision
 }
@@ -296,9 +296,9 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 	indexed, matched, all := 0, 0, 0
 	for seed := range propertyTestIterations(1_000) {
 		w := largePolicySetGenerator{
-			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, generateAmbiguousValues: true},
+			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
 		}
-		built := compileAllPolicySetKinds(w.randomRules())
+		built := compilePerActionAndOrderedSets(w.randomRules())
 		for range 25 {
 			r := w.randomRequest()
 			for _, s := range built {
@@ -327,11 +327,11 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 // also work for keys and values longer than maxCaseInsensitiveKeyLength, the
 // size of the stack buffer.
 func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
-	long := strings.Repeat("a.B", maxCaseInsensitiveKeyLength)
+	long := strings.Repeat("a.B", maxCaseInsensitiveLookupBytes)
 	var policies []Policy
 	for i, text := range []string{
-		long, long[1:], long + "c", long[:maxCaseInsensitiveKeyLength], long[:maxCaseInsensitiveKeyLength-1],
-		long[:maxCaseInsensitiveKeyLength+1], "x",
+		long, long[1:], long + "c", long[:maxCaseInsensitiveLookupBytes], long[:maxCaseInsensitiveLookupBytes-1],
+		long[:maxCaseInsensitiveLookupBytes+1], "x",
 	} {
 		policies = append(policies, Policy{
 			fmt.Sprint("p", i), []Clause{&Header{Name: "host", Pattern: Exact(text).IgnoreCase()}}, []Clause{Always{}},
@@ -339,7 +339,7 @@ func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
 	}
 	s := mustCompileSet(Allow, policies...)
 	for i, p := range policies {
-		host := strings.ToUpper(p.Permissions[0].(*Header).Pattern.text)
+		host := strings.ToUpper(p.Permissions[0].(*Header).Pattern.textToMatch)
 		for _, host := range []string{host, host + "d", host[1:], host[:len(host)-1]} {
 			if problem := diffIndexAndLinear(s, &Request{HTTP: true, Authority: host}); problem != "" {
 				t.Error(problem)
@@ -356,7 +356,7 @@ func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
 // distinct attributes.
 func TestPoliciesOnUnindexedAttributesAreFound(t *testing.T) {
 	var policies []Policy
-	headers := mapHeaders{}
+	headers := fakeHeaders{}
 	for i := range 3 * maxIndexedAttributes {
 		name := fmt.Sprintf("x-%03d", i)
 		for value := range 1 + i%3 {
@@ -368,12 +368,12 @@ func TestPoliciesOnUnindexedAttributesAreFound(t *testing.T) {
 		headers[name] = []string{"9"}
 	}
 	s := mustCompileSet(Allow, policies...)
-	if len(s.indexedAttributes) != maxIndexedAttributes {
-		t.Errorf("%d attributes are looked up", len(s.indexedAttributes))
+	if len(s.indexedRequestAttributes) != maxIndexedAttributes {
+		t.Errorf("%d attributes are looked up", len(s.indexedRequestAttributes))
 	}
 	for _, p := range policies {
 		h := p.Permissions[0].(*Header)
-		headers[h.Name] = []string{h.Pattern.text}
+		headers[h.Name] = []string{h.Pattern.textToMatch}
 		r := &Request{HTTP: true, Headers: headers}
 		if d := s.Decide(r); d.Policy != p.Name {
 			t.Errorf("decided by %q, not %q", d.Policy, p.Name)
@@ -415,7 +415,7 @@ func FuzzIndexedIsPlain(f *testing.F) {
 		w := largePolicySetGenerator{
 			policyGenerator{
 				Rand: rand.New(&fuzzRandSource{steer, rand.NewPCG(seed, 3)}), repeatHeaders: true,
-				generateAmbiguousValues: true,
+				useUnknownIPsAndInvalidUTF8: true,
 			},
 		}
 		rules := w.randomRules()
@@ -426,22 +426,22 @@ func FuzzIndexedIsPlain(f *testing.F) {
 			var c Clause
 			switch i % 6 {
 			case 0:
-				c = &Path{Pattern{matchOp: patternOp(w.IntN(4)), text: path[:w.IntN(len(path)+1)]}}
+				c = &Path{Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: path[:w.IntN(len(path)+1)]}}
 			case 1:
 				c = &FilterStateIs{
-					PeerPrincipal, Pattern{matchOp: patternOp(w.IntN(4)), text: identity[w.IntN(len(identity)+1):]},
+					PeerPrincipal, Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: identity[w.IntN(len(identity)+1):]},
 				}
 			case 2:
-				c = &Header{Name: "x-a", Pattern: Pattern{matchOp: patternOp(w.IntN(4)), text: pickRandom(w, header)}}
+				c = &Header{Name: "x-a", Pattern: Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: randomElement(w, header)}}
 			default:
 				continue
 			}
 			rules[i].Policy.Permissions = append(rules[i].Policy.Permissions, And{c, w.randomOrClause()})
 		}
 		r := w.randomRequest()
-		r.Path, r.Headers = path, mapHeaders{"x-a": header, "x-b": w.randomHeaderLines()}
-		r.FilterState = mapFilterState{PeerPrincipal: identity}
-		for _, s := range compileAllPolicySetKinds(rules) {
+		r.Path, r.Headers = path, fakeHeaders{"x-a": header, "x-b": w.randomHeaderLines()}
+		r.FilterState = fakeFilterState{PeerPrincipal: identity}
+		for _, s := range compilePerActionAndOrderedSets(rules) {
 			if problem := diffIndexAndLinear(s, r); problem != "" {
 				t.Error(problem)
 			}
@@ -455,24 +455,24 @@ func FuzzIndexedIsPlain(f *testing.F) {
 // TestPrefixTable verifies that a prefixTable finds exactly the keys that are
 // prefixes or suffixes of a value.
 func TestPrefixTable(t *testing.T) {
-	checkProperty(t, policyGenerator{}, func(w policyGenerator) string {
+	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		gen := largePolicySetGenerator{w}
-		keys := map[string]indexEntry{}
+		keys := map[string]policyOrGroupRef{}
 		for i := range w.IntN(12) {
-			keys[gen.randomWordOrSubstring(samplePaths)] = indexEntry(i)
+			keys[gen.randomWordOrSubstring(samplePaths)] = policyOrGroupRef(i)
 		}
 		v := gen.randomWordOrSubstring(samplePaths) + gen.randomWordOrSubstring(samplePaths)
 		for _, backward := range []bool{false, true} {
 			p := newPrefixTable(keys, false, backward)
 			var got, want []string
-			for i := p.longestMatch(v); i >= 0; i = p.longestPrefixKeyIndexes[i] {
+			for i := p.longestMatch(v); i >= 0; i = p.parentKeyIndexes[i] {
 				got = append(got, p.keys[i])
-				if p.indexEntriesByKey[i] != keys[p.keys[i]] {
+				if p.policiesPerKey[i] != keys[p.keys[i]] {
 					return fmt.Sprintf("%q leads elsewhere", p.keys[i])
 				}
 			}
 			for text := range keys {
-				if p.hasPrefixOrSuffix(v, text) {
+				if p.valueMatchesKey(v, text) {
 					want = append(want, text)
 				}
 			}
@@ -486,15 +486,15 @@ func TestPrefixTable(t *testing.T) {
 }
 
 func TestCIDRTable(t *testing.T) {
-	checkProperty(t, policyGenerator{}, func(w policyGenerator) string {
+	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		gen := largePolicySetGenerator{w}
-		keys := map[string]indexEntry{}
+		keys := map[string]policyOrGroupRef{}
 		for i := range w.IntN(12) {
-			keys[encodeCIDR(gen.randomCIDR().Masked())] = indexEntry(i)
+			keys[encodeCIDR(gen.randomCIDR().Masked())] = policyOrGroupRef(i)
 		}
 		tree, addr := newCIDRTable(keys), gen.randomAddr().WithZone("")
 		found := map[string]bool{}
-		for i := tree.smallestContainingRange(addr); i >= 0; i = tree.enclosingRangeIndexes[i] {
+		for i := tree.smallestContainingRange(addr); i >= 0; i = tree.parentCIDRIndexes[i] {
 			found[encodeCIDR(tree.prefixes[i])] = true
 		}
 		for text := range keys {

@@ -32,7 +32,7 @@ func TestDecisionsForEachAction(t *testing.T) {
 			"allowed, and marked for logging by " + name, "allowed: no DENY policy matched",
 		},
 	} {
-		s := mustCompileSet(c.action, policyWithClauses(name, headerIsSetTo1("a")))
+		s := mustCompileSet(c.action, policyWithClauses(name, clauseRequiringHeaderValue1("a")))
 		if d := s.Decide(requestWithHeaders("a")); d != c.match || d.String() != c.matchIs {
 			t.Errorf("%v, a match: %#v, %s", c.action, d, d)
 		}
@@ -63,14 +63,14 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 		t.Errorf("Compile: %v", d)
 	}
 	s, err := CompileOrdered([]Rule{
-		{Deny, policyWithClauses("z", headerIsSetTo1("a"))},
-		{Allow, policyWithClauses("z", headerIsSetTo1("b"))},
-		{Deny, policyWithClauses("a", headerIsSetTo1("b"))},
+		{Deny, policyWithClauses("z", clauseRequiringHeaderValue1("a"))},
+		{Allow, policyWithClauses("z", clauseRequiringHeaderValue1("b"))},
+		{Deny, policyWithClauses("a", clauseRequiringHeaderValue1("b"))},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for want, headers := range map[string]mapHeaders{
+	for want, headers := range map[string]fakeHeaders{
 		// a deny only needs a possible match.
 		"denied by z":                     {"a": {"0", "1"}, "b": {"1"}},
 		"allowed by z":                    {"b": {"1"}},
@@ -86,9 +86,9 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 // TestChainVerdictFields verifies that a Verdict reports the first matching
 // CUSTOM provider, the AUDIT match and both dry-run results in addition to the
 // decision.
-func TestChainVerdictFields(t *testing.T) {
+func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 	set := func(a Action, name string) *PolicySet {
-		return mustCompileSet(a, policyWithClauses(name, headerIsSetTo1("a")))
+		return mustCompileSet(a, policyWithClauses(name, clauseRequiringHeaderValue1("a")))
 	}
 	chain := Chain{
 		{Shadow: set(Deny, "opa"), Provider: "opa"}, {Shadow: set(Deny, "login"), Provider: "login"},
@@ -183,7 +183,7 @@ func TestUnknownClauseFailsClosed(t *testing.T) {
 }
 
 // TestSimplify verifies that simplify removes redundant nesting.
-func TestSimplify(t *testing.T) {
+func TestSimplifyFlattensNestedClauses(t *testing.T) {
 	a, b, always := &Path{Exact("/a")}, &Path{Exact("/b")}, Always{}
 	for _, c := range []struct{ written, want Clause }{
 		{Or{And{Or{a}}}, a},
@@ -204,14 +204,14 @@ func TestSimplify(t *testing.T) {
 
 // TestCompileCopiesDeeply verifies that a set also copies the values that its
 // clauses point to.
-func TestCompileCopiesDeeply(t *testing.T) {
+func TestCompileDeepCopiesClauses(t *testing.T) {
 	name, text := Exact("a"), &ValueString{Exact("a")}
 	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimClause(ValueAnyOf{text})
 	s := mustCompileSet(Allow,
 		policyWithClauses("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
 	name, text.Pattern, ranges[0], claim.Path[0] = Exact("b"), Exact("b"), netip.Prefix{}, "other"
 	r := requestWithClaim("a")
-	r.Peer, r.FilterState = &Peer{Subject: "a"}, mapFilterState{"k": "10.0.0.1"}
+	r.Peer, r.FilterState = &Peer{Subject: "a"}, fakeFilterState{"k": "10.0.0.1"}
 	if x := s.Explain(&r); !x.Decision.Allowed {
 		t.Error(x)
 	}

@@ -18,19 +18,19 @@ import (
 // also a prefix of the last key that does so. One binary search therefore finds
 // that last key, and the parent links lead to the matches. The result is
 // equivalent to a trie without intermediate nodes, at 20 bytes per key.
-type prefixTable struct {
-	keys                    []string
-	longestPrefixKeyIndexes []int32 // -1 if no other key is a prefix
-	indexEntriesByKey       []indexEntry
-	ignoreCase              bool // keys are lowercase; values are folded
-	matchSuffixes           bool // compare keys and values from the end
+type prefixOrSuffixTable struct {
+	keys             []string
+	parentKeyIndexes []int32 // -1 if no other key is a prefix
+	policiesPerKey   []policyOrGroupRef
+	ignoreCase       bool // keys are lowercase; values are folded
+	matchSuffixes    bool // compare keys and values from the end
 }
 
-func newPrefixTable(entries map[string]indexEntry, fold, backward bool) *prefixTable {
-	p := &prefixTable{
-		keys: make([]string, 0, len(entries)), longestPrefixKeyIndexes: make([]int32, len(entries)),
-		indexEntriesByKey: make([]indexEntry, len(entries)),
-		ignoreCase:        fold, matchSuffixes: backward,
+func newPrefixTable(entries map[string]policyOrGroupRef, fold, backward bool) *prefixOrSuffixTable {
+	p := &prefixOrSuffixTable{
+		keys: make([]string, 0, len(entries)), parentKeyIndexes: make([]int32, len(entries)),
+		policiesPerKey: make([]policyOrGroupRef, len(entries)),
+		ignoreCase:     fold, matchSuffixes: backward,
 	}
 	for text := range entries {
 		p.keys = append(p.keys, text)
@@ -38,16 +38,16 @@ func newPrefixTable(entries map[string]indexEntry, fold, backward bool) *prefixT
 	slices.SortFunc(p.keys, p.compareKeys)
 	open := int32(-1) // the previous key, or one of its parents
 	for i, text := range p.keys {
-		for open >= 0 && !p.hasPrefixOrSuffix(text, p.keys[open]) {
-			open = p.longestPrefixKeyIndexes[open]
+		for open >= 0 && !p.valueMatchesKey(text, p.keys[open]) {
+			open = p.parentKeyIndexes[open]
 		}
-		p.longestPrefixKeyIndexes[i], p.indexEntriesByKey[i] = open, entries[text]
+		p.parentKeyIndexes[i], p.policiesPerKey[i] = open, entries[text]
 		open = int32(i)
 	}
 	return p
 }
 
-func (p *prefixTable) compareKeys(a, b string) int {
+func (p *prefixOrSuffixTable) compareKeys(a, b string) int {
 	if !p.matchSuffixes {
 		return strings.Compare(a, b)
 	}
@@ -59,7 +59,7 @@ func (p *prefixTable) compareKeys(a, b string) int {
 	return len(a) - len(b)
 }
 
-func (p *prefixTable) hasPrefixOrSuffix(s, with string) bool {
+func (p *prefixOrSuffixTable) valueMatchesKey(s, with string) bool {
 	if p.matchSuffixes {
 		return strings.HasSuffix(s, with)
 	}
@@ -72,14 +72,14 @@ func (p *prefixTable) hasPrefixOrSuffix(s, with string) bool {
 //
 // The search skips bytes that are known to be equal: if two keys both share n
 // bytes with v, so do all keys between them.
-func (p *prefixTable) longestMatch(v string) int32 {
+func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
 	from, to := 0, len(p.keys) // keys[:from] <= v < keys[to:]
 	sharedFrom, sharedTo := 0, 0
 	for from < to {
 		middle := int(uint(from+to) / 2)
 		text := p.keys[middle]
-		n := p.commonPrefixOrSuffixLength(text, v, min(sharedFrom, sharedTo))
-		if n == len(text) || n < len(v) && p.nthByteFromStartOrEnd(text, n) < p.caseFoldedByteAt(v, n) {
+		n := p.countMatchingBytes(text, v, min(sharedFrom, sharedTo))
+		if n == len(text) || n < len(v) && p.byteInComparisonOrder(text, n) < p.byteLoweredIfIgnoringCase(v, n) {
 			from, sharedFrom = middle+1, n
 		} else {
 			to, sharedTo = middle, n
@@ -87,7 +87,7 @@ func (p *prefixTable) longestMatch(v string) int32 {
 	}
 	i := int32(from) - 1
 	for i >= 0 && len(p.keys[i]) > sharedFrom {
-		i = p.longestPrefixKeyIndexes[i]
+		i = p.parentKeyIndexes[i]
 	}
 	return i
 }
@@ -95,7 +95,7 @@ func (p *prefixTable) longestMatch(v string) int32 {
 // commonPrefixOrSuffixLength returns the length of the common prefix (or
 // suffix) of the key text and the value v. The first n bytes are already known
 // to be equal.
-func (p *prefixTable) commonPrefixOrSuffixLength(text, v string, n int) int {
+func (p *prefixOrSuffixTable) countMatchingBytes(text, v string, n int) int {
 	least := min(len(text), len(v))
 	if !p.ignoreCase && !p.matchSuffixes { // the common case
 		for n < least && text[n] == v[n] {
@@ -103,21 +103,21 @@ func (p *prefixTable) commonPrefixOrSuffixLength(text, v string, n int) int {
 		}
 		return n
 	}
-	for n < least && p.nthByteFromStartOrEnd(text, n) == p.caseFoldedByteAt(v, n) {
+	for n < least && p.byteInComparisonOrder(text, n) == p.byteLoweredIfIgnoringCase(v, n) {
 		n++
 	}
 	return n
 }
 
-func (p *prefixTable) nthByteFromStartOrEnd(s string, n int) byte {
+func (p *prefixOrSuffixTable) byteInComparisonOrder(s string, n int) byte {
 	if p.matchSuffixes {
 		n = len(s) - 1 - n
 	}
 	return s[n]
 }
 
-func (p *prefixTable) caseFoldedByteAt(s string, n int) byte {
-	b := p.nthByteFromStartOrEnd(s, n)
+func (p *prefixOrSuffixTable) byteLoweredIfIgnoringCase(s string, n int) byte {
+	b := p.byteInComparisonOrder(s, n)
 	if p.ignoreCase {
 		b = lowerByte(b)
 	}

@@ -42,7 +42,7 @@ func compileRegex(expr string) (*compiledRegex, error) {
 		return nil, err
 	}
 	prefix, _ := alone.LiteralPrefix()
-	return &compiledRegex{re: re, literalPrefix: runesToBytes(prefix)}, nil
+	return &compiledRegex{re: re, literalPrefix: utf8ToLatin1(prefix)}, nil
 }
 
 // match reports whether the expression matches all of v.

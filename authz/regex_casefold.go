@@ -18,7 +18,7 @@ import (
 // explicit character classes. The expression must be valid for Go's regexp
 // package. An expression without (?i) is returned unchanged.
 func expandCaseFolding(expr string) (string, error) {
-	f := caseFoldExpander{remainingExpr: expr}
+	f := regexIgnoreCaseRewriter{remainingExpr: expr}
 	for f.remainingExpr != "" {
 		if err := f.expandNextToken(); err != nil {
 			return "", err
@@ -32,15 +32,15 @@ func expandCaseFolding(expr string) (string, error) {
 
 // A caseFoldExpander scans a regular expression token by token, following the
 // grammar of regexp/syntax, and writes it out with (?i) expanded.
-type caseFoldExpander struct {
-	remainingExpr         string
-	out                   strings.Builder
-	ignoreCaseActive      bool   // (?i) is in effect
-	ignoreCaseByOpenGroup []bool // ignoreCaseActive from before each open group
-	sawIgnoreCaseFlag     bool   // the expression contains (?i)
+type regexIgnoreCaseRewriter struct {
+	remainingExpr        string
+	out                  strings.Builder
+	ignoreCaseActive     bool   // (?i) is in effect
+	savedIgnoreCaseFlags []bool // ignoreCaseActive from before each open group
+	sawIgnoreCaseFlag    bool   // the expression contains (?i)
 }
 
-func (f *caseFoldExpander) expandNextToken() error {
+func (f *regexIgnoreCaseRewriter) expandNextToken() error {
 	switch s := f.remainingExpr; {
 	case strings.HasPrefix(s, `\Q`):
 		return f.expandQuotedLiteral()
@@ -50,18 +50,18 @@ func (f *caseFoldExpander) expandNextToken() error {
 			f.copyBytes(n)
 			return nil
 		}
-		return f.expandCharacter(n)
+		return f.rewriteNextCharacter(n)
 	case s[0] == '[':
-		return f.expandCharacter(charClassLen(s))
+		return f.rewriteNextCharacter(charClassLen(s))
 	case s[0] == '(':
 		f.consumeGroupStart()
 	case s[0] == ')':
-		if last := len(f.ignoreCaseByOpenGroup) - 1; last >= 0 {
-			f.ignoreCaseActive, f.ignoreCaseByOpenGroup = f.ignoreCaseByOpenGroup[last], f.ignoreCaseByOpenGroup[:last]
+		if last := len(f.savedIgnoreCaseFlags) - 1; last >= 0 {
+			f.ignoreCaseActive, f.savedIgnoreCaseFlags = f.savedIgnoreCaseFlags[last], f.savedIgnoreCaseFlags[:last]
 		}
 		f.copyBytes(1)
 	case 'a' <= s[0]|0x20 && s[0]|0x20 <= 'z':
-		return f.expandCharacter(1)
+		return f.rewriteNextCharacter(1)
 	default:
 		_, n := utf8.DecodeRuneInString(s)
 		f.copyBytes(n)
@@ -70,7 +70,7 @@ func (f *caseFoldExpander) expandNextToken() error {
 }
 
 // copyBytes copies the next n bytes of the expression to the output unchanged.
-func (f *caseFoldExpander) copyBytes(n int) {
+func (f *regexIgnoreCaseRewriter) copyBytes(n int) {
 	f.out.WriteString(f.remainingExpr[:n])
 	f.remainingExpr = f.remainingExpr[n:]
 }
@@ -79,7 +79,7 @@ func (f *caseFoldExpander) copyBytes(n int) {
 // output. The token is n bytes long and matches one character; if n is 1, it is
 // a letter. If (?i) is in effect, the token is replaced with a character class
 // that matches both cases, such as [aA] for a.
-func (f *caseFoldExpander) expandCharacter(n int) error {
+func (f *regexIgnoreCaseRewriter) rewriteNextCharacter(n int) error {
 	if !f.ignoreCaseActive {
 		f.copyBytes(n)
 		return nil
@@ -98,7 +98,7 @@ func (f *caseFoldExpander) expandCharacter(n int) error {
 
 // expandQuotedLiteral consumes a \Q...\E section, in which every character is
 // literal.
-func (f *caseFoldExpander) expandQuotedLiteral() error {
+func (f *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
 	text, rest, _ := strings.Cut(f.remainingExpr[2:], `\E`)
 	for _, c := range text {
 		if f.remainingExpr = regexp.QuoteMeta(string(c)); f.remainingExpr == string(c) {
@@ -115,22 +115,22 @@ func (f *caseFoldExpander) expandQuotedLiteral() error {
 
 // consumeGroupStart consumes the start of a group, such as "(" or "(?i-s:", or
 // a flag setting for the rest of the current group, such as "(?is)".
-func (f *caseFoldExpander) consumeGroupStart() {
+func (f *regexIgnoreCaseRewriter) consumeGroupStart() {
 	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
-		f.ignoreCaseByOpenGroup = append(f.ignoreCaseByOpenGroup, f.ignoreCaseActive)
+		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.ignoreCaseActive)
 		f.copyBytes(strings.IndexByte(f.remainingExpr, '>') + 1)
 		return
 	}
 	flags, isFlags := strings.CutPrefix(f.remainingExpr, "(?")
 	n := strings.IndexAny(flags, ":)")
 	if !isFlags || n < 0 || strings.Trim(flags[:n], "imsU-") != "" { // a plain group
-		f.ignoreCaseByOpenGroup = append(f.ignoreCaseByOpenGroup, f.ignoreCaseActive)
+		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.ignoreCaseActive)
 		f.copyBytes(1)
 		return
 	}
 	on, off, _ := strings.Cut(flags[:n], "-")
 	if flags[n] == ':' {
-		f.ignoreCaseByOpenGroup = append(f.ignoreCaseByOpenGroup, f.ignoreCaseActive)
+		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.ignoreCaseActive)
 	}
 	switch {
 	case strings.Contains(off, "i"):

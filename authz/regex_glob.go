@@ -16,7 +16,7 @@ type glob struct {
 	literals []string
 	// minWildcardLengths[i] is the minimum number of bytes between literals[i]
 	// and literals[i+1].
-	minWildcardLengths []int
+	minBytesBetweenLiterals []int
 }
 
 // match reports whether v, which must not contain a newline, matches the glob.
@@ -27,22 +27,22 @@ func (g *glob) match(v string) bool {
 		return false
 	}
 	v = v[len(g.literals[0]):]
-	last := len(g.minWildcardLengths)
+	last := len(g.minBytesBetweenLiterals)
 	if last == 0 {
 		return v == ""
 	}
 	for i := 1; i < last; i++ {
-		if len(v) < g.minWildcardLengths[i-1] {
+		if len(v) < g.minBytesBetweenLiterals[i-1] {
 			return false
 		}
-		v = v[g.minWildcardLengths[i-1]:]
+		v = v[g.minBytesBetweenLiterals[i-1]:]
 		at := strings.Index(v, g.literals[i])
 		if at < 0 {
 			return false
 		}
 		v = v[at+len(g.literals[i]):]
 	}
-	return len(v) >= g.minWildcardLengths[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
+	return len(v) >= g.minBytesBetweenLiterals[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
 }
 
 // maxGlobsPerRegex limits the number of globs that the groups of one regular
@@ -91,7 +91,7 @@ func expandRegexAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 		if re.Flags&syntax.FoldCase != 0 || slices.Contains(re.Rune, '\n') {
 			return nil, false
 		}
-		return [][]globToken{{{literal: runesToBytes(string(re.Rune))}}}, true
+		return [][]globToken{{{literal: utf8ToLatin1(string(re.Rune))}}}, true
 	case syntax.OpStar, syntax.OpPlus:
 		if re.Sub[0].Op != syntax.OpAnyCharNotNL {
 			return nil, false
@@ -122,7 +122,7 @@ func expandRegexAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 			if !ok || len(all)*len(tails) > maxGlobsPerRegex {
 				return nil, false
 			}
-			all = crossProductOfTokenSequences(all, tails)
+			all = concatAllGlobCombinations(all, tails)
 		}
 		return all, true
 	}
@@ -142,12 +142,12 @@ func parseSimpleGlob(expr string) (glob, bool) {
 		if literal == "" && i > 0 && i < len(literals)-1 {
 			return glob{}, false // leave adjacent gaps to newGlob
 		}
-		literals[i] = runesToBytes(literal)
+		literals[i] = utf8ToLatin1(literal)
 	}
 	return glob{literals, make([]int, len(literals)-1)}, true
 }
 
-func crossProductOfTokenSequences(heads, tails [][]globToken) [][]globToken {
+func concatAllGlobCombinations(heads, tails [][]globToken) [][]globToken {
 	var all [][]globToken
 	for _, head := range heads {
 		for _, tail := range tails {
@@ -169,9 +169,9 @@ func newGlob(tokens []globToken) glob {
 			g.literals[last] += t.literal
 			afterGap = afterGap && t.literal == ""
 		case afterGap:
-			g.minWildcardLengths[last-1] += t.minWildcardLength
+			g.minBytesBetweenLiterals[last-1] += t.minWildcardLength
 		default:
-			g.literals, g.minWildcardLengths = append(g.literals, ""), append(g.minWildcardLengths, t.minWildcardLength)
+			g.literals, g.minBytesBetweenLiterals = append(g.literals, ""), append(g.minBytesBetweenLiterals, t.minWildcardLength)
 			afterGap = true
 		}
 	}

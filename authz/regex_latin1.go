@@ -27,7 +27,7 @@ func toLatin1Regex(expr string) (string, error) {
 		return "", fmt.Errorf("invalid escape %s: regular expressions match bytes, so the value must not exceed 255",
 			escape)
 	}
-	expr = bytesToRunes(expr)
+	expr = latin1ToUTF8(expr)
 	if _, err := syntax.Parse(expr, syntax.Perl); err != nil {
 		return "", fmt.Errorf("error parsing regexp: %w", trimRegexpErrorPrefix(err))
 	}
@@ -46,7 +46,7 @@ func trimRegexpErrorPrefix(err error) error {
 
 // bytesToRunes returns a string with one rune for each byte of s. runesToBytes
 // reverses it.
-func bytesToRunes(s string) string {
+func latin1ToUTF8(s string) string {
 	if isASCII(s) {
 		return s
 	}
@@ -57,7 +57,7 @@ func bytesToRunes(s string) string {
 	return b.String()
 }
 
-func runesToBytes(s string) string {
+func utf8ToLatin1(s string) string {
 	b := make([]byte, 0, len(s))
 	for _, c := range s {
 		b = append(b, byte(c)) // Latin-1 has no rune above 0xff

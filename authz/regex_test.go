@@ -193,7 +193,7 @@ func TestRegexTokenLengthsMatchGoParser(t *testing.T) {
 
 // TestIgnoreCaseKeepsAddressPatterns verifies that an address pattern still
 // matches after IgnoreCase, including in a host clause.
-func TestIgnoreCaseKeepsAddressPatterns(t *testing.T) {
+func TestIPRangePatternStillMatchesWithIgnoreCase(t *testing.T) {
 	ranges := []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")}
 	p := AddressIn(ranges...).IgnoreCase()
 	ranges[0] = netip.Prefix{} // the pattern has a copy

@@ -9,7 +9,7 @@ import (
 )
 
 // A requestPath is the normalized path of a request, as policies see it.
-type requestPath struct {
+type normalizedRequestPath struct {
 	parseState    pathParseState
 	pathWithQuery string // with the query; the :path pseudo-header
 	// path excludes the query and the fragment. It is the value that url_path
@@ -19,7 +19,7 @@ type requestPath struct {
 	// tested as well. It is set if the two differ only in their escaping. For
 	// example, a caller may pass "/a b" where a listener produces "/a%20b", and
 	// policies may use either form.
-	alsoMatchUnnormalized bool
+	shouldAlsoMatchOriginalPath bool
 }
 
 type pathParseState uint8
@@ -34,14 +34,14 @@ const (
 
 // requestPath returns the request's normalized path, parsing it on first use.
 // Many policies may test the path, but some sets never do.
-func (e *requestEvaluation) requestPath() *requestPath {
+func (e *requestEvaluator) requestPath() *normalizedRequestPath {
 	if e.normalizedPath.parseState == pathUnparsed {
 		e.normalizedPath.parse(e.request)
 	}
 	return &e.normalizedPath
 }
 
-func (p *requestPath) parse(r *Request) {
+func (p *normalizedRequestPath) parse(r *Request) {
 	if !r.HTTP || r.Path == "" {
 		p.parseState = pathAbsent
 		return
@@ -53,10 +53,10 @@ func (p *requestPath) parse(r *Request) {
 			p.parseState = pathUnknown
 			return
 		}
-		p.pathWithQuery, p.alsoMatchUnnormalized = target, target != r.Path && equalUnescaped(target, r.Path)
+		p.pathWithQuery, p.shouldAlsoMatchOriginalPath = target, target != r.Path && equalUnescaped(target, r.Path)
 	}
 	p.path = r.pathFromTarget(p.pathWithQuery)
-	if p.alsoMatchUnnormalized || len(r.OtherPaths) > 0 {
+	if p.shouldAlsoMatchOriginalPath || len(r.OtherPaths) > 0 {
 		p.parseState = pathAmbiguous
 	}
 }
@@ -87,13 +87,13 @@ func equalUnescaped(a, b string) bool {
 // matchPath reports whether matchFunc returns true for the request path without
 // its query and fragment. The match mode r determines how an ambiguous path is
 // treated. In possibleMatch mode, an unknown path always matches.
-func (e *requestEvaluation) matchPath(r matchMode, matchFunc func(path string) bool) bool {
+func (e *requestEvaluator) matchPath(r matchCertainty, matchFunc func(path string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathUnambiguous:
 		return matchFunc(p.path)
 	case pathAmbiguous:
-		return matchFunc(p.path) || p.alsoMatchUnnormalized && matchFunc(e.request.pathFromTarget(e.request.Path)) ||
+		return matchFunc(p.path) || p.shouldAlsoMatchOriginalPath && matchFunc(e.request.pathFromTarget(e.request.Path)) ||
 			r == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, matchFunc)
 	}
 	return r == possibleMatch && p.parseState == pathUnknown
@@ -102,13 +102,13 @@ func (e *requestEvaluation) matchPath(r matchMode, matchFunc func(path string) b
 // matchPathWithQuery reports whether matchFunc returns true for the request
 // path including its query. The match mode r determines how an ambiguous path
 // is treated. In possibleMatch mode, an unknown path always matches.
-func (e *requestEvaluation) matchPathWithQuery(r matchMode, matchFunc func(target string) bool) bool {
+func (e *requestEvaluator) matchPathWithQuery(r matchCertainty, matchFunc func(target string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathUnambiguous:
 		return matchFunc(p.pathWithQuery)
 	case pathAmbiguous:
-		if matchFunc(p.pathWithQuery) || p.alsoMatchUnnormalized && matchFunc(e.request.Path) {
+		if matchFunc(p.pathWithQuery) || p.shouldAlsoMatchOriginalPath && matchFunc(e.request.Path) {
 			return true
 		}
 		_, query, hasQuery := strings.Cut(p.pathWithQuery, "?")
@@ -124,7 +124,7 @@ func (e *requestEvaluation) matchPathWithQuery(r matchMode, matchFunc func(targe
 // headerLine returns the i-th value of the named header or pseudo-header, and
 // reports whether that value exists. A request has at most one value for each
 // pseudo-header. As in Envoy, the name "host" refers to :authority.
-func (e *requestEvaluation) headerLine(name string, i int) (string, bool) {
+func (e *requestEvaluator) headerLine(name string, i int) (string, bool) {
 	r := e.request
 	if !r.HTTP {
 		return "", false

@@ -33,10 +33,10 @@ func (r *Request) SetIdentity(identity string) error {
 		}
 	}
 	other := r.FilterState
-	if previous, ok := other.(identityFilterState); ok {
+	if previous, ok := other.(filterStateWithPeerIdentity); ok {
 		other = previous.fallbackFilterState
 	}
-	r.FilterState, r.PeerUnknown = identityFilterState{identity, other}, identity == ""
+	r.FilterState, r.PeerUnknown = filterStateWithPeerIdentity{identity, other}, identity == ""
 	return err
 }
 
@@ -53,12 +53,12 @@ func isSPIFFEID(id string) bool {
 		})
 }
 
-type identityFilterState struct {
+type filterStateWithPeerIdentity struct {
 	identity            string
 	fallbackFilterState FilterState
 }
 
-func (s identityFilterState) FilterState(key string) (string, bool) {
+func (s filterStateWithPeerIdentity) FilterState(key string) (string, bool) {
 	if key == PeerPrincipal {
 		return s.identity, s.identity != ""
 	}

@@ -39,37 +39,37 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	if s == nil {
 		return Why{Decision: Decision{Allowed: true}}
 	}
-	first := s.firstMatch(r)
+	first := s.indexOfFirstMatchingPolicy(r)
 	w := Why{Decision: s.defaultDecision, Policies: len(s.policies)}
 	e := s.newEvaluation(r)
-	e.maxExpectedValuesPerReason = maxListedAlternatives
+	e.maxValuesListedPerMismatch = maxListedAlternatives
 	defer e.releaseHeaderBuffers()
 	if first < len(s.policies) {
 		p := &s.policies[first]
-		w.Decision, w.Looked = p.decisionOnMatch, 1
+		w.Decision, w.Looked = p.decisionIfPolicyMatches, 1
 		w.Policy = PolicyExplanation{
-			Policy: p.name, Source: p.decisionOnMatch.Source, Action: p.decisionOnMatch.Action, Matched: true,
+			Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action, Matched: true,
 		}
-		if size, ok := p.countClauses(maxClauses); ok {
+		if size, ok := p.countLeafClausesUpToLimit(maxClauses); ok {
 			w.Spent = size
-			w.Policy.Reasons = e.explainClauseResult(And{p.permissions, p.principals}, p.matchMode, true)
+			w.Policy.Reasons = e.explainClauseResult(And{p.permissions, p.principals}, p.requiredMatchCertainty, true)
 		}
 		return w
 	}
 	nearest := 0
 	for i := range s.policies {
 		p := &s.policies[i]
-		size, ok := p.countClauses(maxClauses - w.Spent)
+		size, ok := p.countLeafClausesUpToLimit(maxClauses - w.Spent)
 		if !ok {
 			break
 		}
 		w.Spent += size
 		w.Looked++
-		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.matchMode, true)
-		if d := minClausesToChangeForMatch(reasons); i == 0 || d < nearest {
+		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.requiredMatchCertainty, true)
+		if d := distanceFromMatching(reasons); i == 0 || d < nearest {
 			nearest = d
 			w.Policy = PolicyExplanation{
-				Policy: p.name, Source: p.decisionOnMatch.Source, Action: p.decisionOnMatch.Action, Reasons: reasons,
+				Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action, Reasons: reasons,
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 			return
 		}
 		for i := range s.policies {
-			if !yield(s.policies[i].decisionOnMatch) {
+			if !yield(s.policies[i].decisionIfPolicyMatches) {
 				return
 			}
 		}
@@ -96,7 +96,7 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 
 // countClauses returns the number of leaf clauses in p. It returns false if
 // there are more than limit.
-func (p *compiledPolicy) countClauses(limit int) (n int, ok bool) {
+func (p *compiledPolicy) countLeafClausesUpToLimit(limit int) (n int, ok bool) {
 	var walk func(Clause) bool
 	parts := func(list []Clause) bool {
 		for _, c := range list {
@@ -112,7 +112,7 @@ func (p *compiledPolicy) countClauses(limit int) (n int, ok bool) {
 			return parts(c)
 		case Or:
 			return parts(c)
-		case *indexedOr:
+		case *indexedOrClause:
 			return parts(c.Or)
 		case *Not:
 			return walk(c.Clause)

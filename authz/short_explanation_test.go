@@ -11,21 +11,21 @@ import (
 
 // TestWhyReportsNearestPolicy verifies that Why explains a denial by the policy
 // that was closest to matching, regardless of its position in the set.
-func TestWhyReportsNearestPolicy(t *testing.T) {
+func TestDenialExplanationNamesClosestPolicy(t *testing.T) {
 	is := func(name string) Clause { return &Header{Name: name, Pattern: Exact("yes")} }
 	policy := func(name string, clauses ...Clause) Policy {
 		return Policy{Name: name, Permissions: []Clause{And(clauses)}, Principals: []Clause{Always{}}}
 	}
 	s := mustCompileSet(Allow, policy("a", is("x-a"), is("x-b"), is("x-c")), policy("b", is("x-a")),
 		policy("c", is("x-a"), is("x-b")), policy("d", is("x-d")))
-	r := &Request{HTTP: true, Method: "GET", Path: "/", Headers: mapHeaders{}}
+	r := &Request{HTTP: true, Method: "GET", Path: "/", Headers: fakeHeaders{}}
 	if w := s.Why(r, 1000); w.Policy.Policy != "b" || w.Looked != 4 || w.Policies != 4 || len(w.Policy.Reasons) != 1 {
 		t.Errorf("%+v", w)
 	}
 	if w := s.Why(r, 4); w.Policy.Policy != "a" || w.Looked != 1 || w.Spent > 4 {
 		t.Errorf("within four clauses: %+v", w)
 	}
-	r.Headers = mapHeaders{"x-d": {"yes"}}
+	r.Headers = fakeHeaders{"x-d": {"yes"}}
 	if w := s.Why(r, 1000); w.Policy.Policy != "d" || !w.Policy.Matched || !w.Decision.Allowed {
 		t.Errorf("%+v", w)
 	}
@@ -95,7 +95,7 @@ func TestReasonFormatting(t *testing.T) {
 			t.Fatal(err)
 		}
 		x := mustCompileSet(Allow, Policy{"p", []Clause{c.clause}, []Clause{Always{}}}).Explain(&Request{
-			HTTP: true, Path: "/", Headers: mapHeaders{}, Metadata: fixedMetadata{s},
+			HTTP: true, Path: "/", Headers: fakeHeaders{}, Metadata: fixedMetadata{s},
 		})
 		var got []string
 		for _, r := range x.Policies[0].Reasons {
@@ -114,17 +114,17 @@ func TestReasonFormatting(t *testing.T) {
 // TestWhyRespectsClauseBudget verifies that PolicySet.Why keeps to its limit on
 // the number of examined clauses. It examines a policy only if all of the
 // policy's clauses, at any depth, fit in the remainder of the limit.
-func TestWhyRespectsClauseBudget(t *testing.T) {
+func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 	many := anyHeaderIsSetTo1(minIndexedOrOperands)
 	for name, c := range map[string]struct {
 		clause  Clause
 		clauses int // including the principal clause
 	}{
-		"one":                 {headerIsSetTo1("a"), 2},
-		"And":                 {And{headerIsSetTo1("a"), headerIsSetTo1("b")}, 3},
-		"Or":                  {Or{headerIsSetTo1("a"), headerIsSetTo1("b")}, 3},
+		"one":                 {clauseRequiringHeaderValue1("a"), 2},
+		"And":                 {And{clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")}, 3},
+		"Or":                  {Or{clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")}, 3},
 		"an Or with an index": {many, minIndexedOrOperands + 1},
-		"Not":                 {&Not{And{headerIsSetTo1("a"), headerIsSetTo1("b")}}, 3},
+		"Not":                 {&Not{And{clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")}}, 3},
 	} {
 		s := mustCompileSet(Allow, policyWithClauses("p", c.clause))
 		for _, r := range []*Request{requestWithHeaders(), requestWithHeaders("a", "b", "0")} {
@@ -145,8 +145,8 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 			}
 		}
 	}
-	s := mustCompileSet(Allow, policyWithClauses("a", headerIsSetTo1("a")), policyWithClauses("b", many),
-		policyWithClauses("c", headerIsSetTo1("c")))
+	s := mustCompileSet(Allow, policyWithClauses("a", clauseRequiringHeaderValue1("a")), policyWithClauses("b", many),
+		policyWithClauses("c", clauseRequiringHeaderValue1("c")))
 	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
 		t.Errorf("it goes on after a policy that is too large: %+v", w)
 	}
@@ -163,7 +163,7 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 // list of expected values to three and a count of the rest. A list of four is
 // printed in full, instead of ending in "1 more". PolicySet.Explain lists all
 // values.
-func TestWhyAbbreviatesAlternatives(t *testing.T) {
+func TestShortExplanationTruncatesExpectedValueList(t *testing.T) {
 	for n, want := range map[int]string{
 		2: `"0" or "1"`,
 		4: `"0" or "1" or "2" or "3"`,

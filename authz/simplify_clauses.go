@@ -12,7 +12,7 @@ import (
 // that is common in generated policies, such as an Or that contains a single
 // And with a single clause.
 func simplifyClause(c Clause) (Clause, error) {
-	if isNil(c) {
+	if isNilOrNilPointer(c) {
 		return nil, errors.New("nil clause")
 	}
 	switch c := c.(type) {
@@ -26,7 +26,7 @@ func simplifyClause(c Clause) (Clause, error) {
 		if err != nil {
 			return nil, err
 		}
-		switch parts = slices.DeleteFunc(parts, isAlwaysClause); len(parts) {
+		switch parts = slices.DeleteFunc(parts, isMatchAllClause); len(parts) {
 		case 0:
 			return Always{}, nil
 		case 1:
@@ -41,7 +41,7 @@ func simplifyClause(c Clause) (Clause, error) {
 		switch {
 		case err != nil:
 			return nil, err
-		case slices.ContainsFunc(parts, isAlwaysClause):
+		case slices.ContainsFunc(parts, isMatchAllClause):
 			return Always{}, nil
 		}
 		return Or(parts), nil
@@ -49,7 +49,7 @@ func simplifyClause(c Clause) (Clause, error) {
 		inner, err := simplifyClause(c.Clause)
 		return &Not{inner}, err
 	}
-	return simplifyLeaf(c)
+	return validateAndCopyLeafClause(c)
 }
 
 func simplifyClauses(parts []Clause) ([]Clause, error) {
@@ -65,30 +65,30 @@ func simplifyClauses(parts []Clause) ([]Clause, error) {
 }
 
 // isNil reports whether v is nil or holds a nil pointer.
-func isNil(v any) bool {
+func isNilOrNilPointer(v any) bool {
 	x := reflect.ValueOf(v)
 	return !x.IsValid() || x.Kind() == reflect.Pointer && x.IsNil()
 }
 
-func isAlwaysClause(c Clause) bool {
+func isMatchAllClause(c Clause) bool {
 	_, ok := c.(Always)
 	return ok
 }
 
 // simplifyLeaf validates the leaf clause c and returns a copy of it, so that
 // the caller may modify the original afterward.
-func simplifyLeaf(c Clause) (Clause, error) {
+func validateAndCopyLeafClause(c Clause) (Clause, error) {
 	switch c := c.(type) {
 	case *Header:
 		h := *c
 		h.Name = strings.ToLower(h.Name)
 		switch h.Name {
 		case ":method", ":scheme", ":authority", ":path", "host":
-			h.singleValued = true
+			h.isPseudoHeaderOrHost = true
 		}
 		h.joinsRepeatedLines = OneLine(h.Name)
 		if h.Name == ":authority" || h.Name == "host" {
-			h.caseInsensitivePattern = h.Pattern.caseInsensitive()
+			h.hostPatternIgnoringCase = h.Pattern.caseInsensitive()
 		}
 		if h.Name == "" || h.Test > HeaderInRange {
 			return nil, fmt.Errorf("header %q: the name is empty or the match type is unknown", c.Name)
@@ -152,7 +152,7 @@ func simplifyLeaf(c Clause) (Clause, error) {
 		if m.Path = slices.Clone(c.Path); len(m.Path) == 0 {
 			return nil, fmt.Errorf("metadata %q: path must not be empty", c.Filter)
 		}
-		value, err := copyValueTest(c.Value)
+		value, err := validateAndCopyValueMatcher(c.Value)
 		m.Value = value
 		return &m, err
 	}

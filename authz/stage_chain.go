@@ -75,7 +75,7 @@ func (v Verdict) String() string {
 func (c Chain) Decide(r *Request) Verdict {
 	v := Verdict{Decision: Decision{Allowed: true}, Stage: -1}
 	for i := range c {
-		if !v.applyStage(i, &c[i], r) {
+		if !v.evaluateAuthzFilter(i, &c[i], r) {
 			break
 		}
 	}
@@ -85,7 +85,7 @@ func (c Chain) Decide(r *Request) Verdict {
 // applyStage evaluates the policies of s, the i-th authorization filter of a
 // chain, for the request r and records the result in v. It reports whether the
 // request continues to the next filter.
-func (v *Verdict) applyStage(i int, s *Stage, r *Request) bool {
+func (v *Verdict) evaluateAuthzFilter(i int, s *Stage, r *Request) bool {
 	if s.Shadow != nil {
 		d := s.Shadow.decide(r)
 		switch {
@@ -155,7 +155,7 @@ func (c Chain) ExplainTop(r *Request, n int) ChainExplanation {
 		}
 		x.Stages = append(x.Stages, s)
 		if reached {
-			reached = x.Verdict.applyStage(i, &c[i], r)
+			reached = x.Verdict.evaluateAuthzFilter(i, &c[i], r)
 		}
 	}
 	return x

@@ -13,19 +13,19 @@ import (
 // one with [Exact], [Prefix], [Suffix], [Contains] or [Regex]. A Pattern is
 // immutable. The zero Pattern matches only the empty string.
 type Pattern struct {
-	matchOp     patternOp
+	matchOp     stringMatchType
 	ignoreCase  bool           // applies to ASCII letters only
-	text        string         // lowercase if ignoreCase is set
+	textToMatch string         // lowercase if ignoreCase is set
 	displayText string         // original spelling; if empty, use text
 	regex       *compiledRegex // for opRegex
 	// addressRanges holds the address ranges for opAddressInRanges.
 	addressRanges []netip.Prefix
 }
 
-type patternOp uint8
+type stringMatchType uint8
 
 const (
-	opExact patternOp = iota
+	opExact stringMatchType = iota
 	opPrefix
 	opSuffix
 	opContains
@@ -34,16 +34,16 @@ const (
 )
 
 // Exact returns a pattern that matches only the string s.
-func Exact(s string) Pattern { return Pattern{matchOp: opExact, text: s} }
+func Exact(s string) Pattern { return Pattern{matchOp: opExact, textToMatch: s} }
 
 // Prefix returns a pattern that matches strings that start with s.
-func Prefix(s string) Pattern { return Pattern{matchOp: opPrefix, text: s} }
+func Prefix(s string) Pattern { return Pattern{matchOp: opPrefix, textToMatch: s} }
 
 // Suffix returns a pattern that matches strings that end with s.
-func Suffix(s string) Pattern { return Pattern{matchOp: opSuffix, text: s} }
+func Suffix(s string) Pattern { return Pattern{matchOp: opSuffix, textToMatch: s} }
 
 // Contains returns a pattern that matches strings that contain s.
-func Contains(s string) Pattern { return Pattern{matchOp: opContains, text: s} }
+func Contains(s string) Pattern { return Pattern{matchOp: opContains, textToMatch: s} }
 
 // Regex returns a pattern that matches strings that the RE2 expression expr
 // matches in full, like Envoy's safe_regex. A dot does not match a newline
@@ -58,7 +58,7 @@ func Regex(expr string) (Pattern, error) {
 	if err != nil {
 		return Pattern{}, err
 	}
-	return Pattern{matchOp: opRegex, text: expr, regex: x}, nil
+	return Pattern{matchOp: opRegex, textToMatch: expr, regex: x}, nil
 }
 
 // AddressIn returns a pattern that matches the string form of an IP address in
@@ -69,7 +69,7 @@ func Regex(expr string) (Pattern, error) {
 // allow a request, only if it is in a range as written. It is a possible match,
 // which is enough to deny a request, if its IPv4 form is in a range.
 func AddressIn(ranges ...netip.Prefix) Pattern {
-	return Pattern{matchOp: opAddressInRanges, text: fmt.Sprint(ranges), addressRanges: slices.Clone(ranges)}
+	return Pattern{matchOp: opAddressInRanges, textToMatch: fmt.Sprint(ranges), addressRanges: slices.Clone(ranges)}
 }
 
 // IgnoreCase returns a copy of p that compares ASCII letters
@@ -78,7 +78,7 @@ func AddressIn(ranges ...netip.Prefix) Pattern {
 // instead.
 func (p Pattern) IgnoreCase() Pattern {
 	if p.matchOp < opRegex {
-		p.ignoreCase, p.displayText, p.text = true, p.text, lowerASCII(p.text)
+		p.ignoreCase, p.displayText, p.textToMatch = true, p.textToMatch, lowerASCII(p.textToMatch)
 	}
 	return p
 }
@@ -93,7 +93,7 @@ func (p Pattern) caseInsensitive() *Pattern {
 	case p.matchOp != opRegex:
 		p = p.IgnoreCase()
 	default:
-		folded, err := Regex("(?i)" + p.text)
+		folded, err := Regex("(?i)" + p.textToMatch)
 		if err != nil { // the (?i) prefix made it too long
 			return nil
 		}
@@ -106,19 +106,19 @@ func (p Pattern) caseInsensitive() *Pattern {
 // Envoy's.
 func (p *Pattern) Match(v string) bool { return p.match(v, certainMatch) }
 
-func (p *Pattern) match(v string, r matchMode) bool {
+func (p *Pattern) match(v string, r matchCertainty) bool {
 	if p.ignoreCase {
 		return p.matchIgnoringCase(v)
 	}
 	switch p.matchOp {
 	case opExact:
-		return v == p.text
+		return v == p.textToMatch
 	case opPrefix:
-		return strings.HasPrefix(v, p.text)
+		return strings.HasPrefix(v, p.textToMatch)
 	case opSuffix:
-		return strings.HasSuffix(v, p.text)
+		return strings.HasSuffix(v, p.textToMatch)
 	case opContains:
-		return strings.Contains(v, p.text)
+		return strings.Contains(v, p.textToMatch)
 	case opAddressInRanges:
 		return addressStringInRanges(v, p.addressRanges, r)
 	default:
@@ -126,27 +126,27 @@ func (p *Pattern) match(v string, r matchMode) bool {
 	}
 }
 
-func addressStringInRanges(v string, ranges []netip.Prefix, r matchMode) bool {
+func addressStringInRanges(v string, ranges []netip.Prefix, r matchCertainty) bool {
 	addr, err := netip.ParseAddr(v)
 	return err == nil &&
 		slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return addressInRange(addr, rng, r) })
 }
 
 func (p *Pattern) matchIgnoringCase(v string) bool {
-	n := len(p.text)
+	n := len(p.textToMatch)
 	if len(v) < n {
 		return false
 	}
 	switch p.matchOp {
 	case opExact:
-		return len(v) == n && equalFoldASCII(v, p.text)
+		return len(v) == n && equalFoldASCII(v, p.textToMatch)
 	case opPrefix:
-		return equalFoldASCII(v[:n], p.text)
+		return equalFoldASCII(v[:n], p.textToMatch)
 	case opSuffix:
-		return equalFoldASCII(v[len(v)-n:], p.text)
+		return equalFoldASCII(v[len(v)-n:], p.textToMatch)
 	default:
 		for i := 0; i+n <= len(v); i++ {
-			if equalFoldASCII(v[i:i+n], p.text) {
+			if equalFoldASCII(v[i:i+n], p.textToMatch) {
 				return true
 			}
 		}
@@ -161,9 +161,9 @@ func (p *Pattern) String() string {
 		opExact: "", opPrefix: "prefix ", opSuffix: "suffix ", opContains: "containing ", opRegex: "regex ",
 	}
 	if p.matchOp == opAddressInRanges {
-		return "an address in " + p.text
+		return "an address in " + p.textToMatch
 	}
-	s := form[p.matchOp] + strconv.Quote(cmp.Or(p.displayText, p.text))
+	s := form[p.matchOp] + strconv.Quote(cmp.Or(p.displayText, p.textToMatch))
 	if p.ignoreCase {
 		s += " in any case"
 	}

@@ -142,7 +142,7 @@ func FuzzWithoutFolding(f *testing.F) {
 		f.Add(expr, "aBc")
 	}
 	f.Fuzz(func(t *testing.T, expr, v string) {
-		expr, v = bytesToRunes(expr), strings.ToValidUTF8(v, "")
+		expr, v = latin1ToUTF8(expr), strings.ToValidUTF8(v, "")
 		plain, err := regexp.Compile(expr)
 		if _, wide := findNonLatin1Escape(expr); err != nil || wide || !isASCII(v) || len(expr) > 50 {
 			return
@@ -224,7 +224,7 @@ func FuzzRegex(f *testing.F) {
 			// TestRegexMatchesLatin1Bytes.
 			return
 		}
-		want := regexp.MustCompile(`\A(?:` + bytesToRunes(expr) + `)\z`).MatchString(bytesToRunes(v))
+		want := regexp.MustCompile(`\A(?:` + latin1ToUTF8(expr) + `)\z`).MatchString(latin1ToUTF8(v))
 		if got := p.Match(v); got != want {
 			t.Errorf("%q on %q: %v, regexp says %v", expr, v, got, want)
 		}
@@ -291,10 +291,10 @@ func TestGlobsMatchLikeRegexp(t *testing.T) {
 			continue
 		}
 		globs++
-		plain := regexp.MustCompile(`\A(?:` + bytesToRunes(expr) + `)\z`)
+		plain := regexp.MustCompile(`\A(?:` + latin1ToUTF8(expr) + `)\z`)
 		for range 10 {
 			v := join(letters[:5+rnd.IntN(6)], 8)
-			want := plain.MatchString(bytesToRunes(v))
+			want := plain.MatchString(latin1ToUTF8(v))
 			if want {
 				matched++
 			}

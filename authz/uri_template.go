@@ -22,9 +22,9 @@ type Template struct {
 	// consists of literals, which include their slashes, and "*" wildcards.
 	// hasMultiSegmentWildcard reports whether "**" follows it. suffix is the
 	// literal that must end the path.
-	leadingLiteralsAndWildcards []string
-	hasMultiSegmentWildcard     bool
-	literalSuffix               string
+	pathPrefixTokens        []string
+	hasMultiSegmentWildcard bool
+	literalSuffix           string
 }
 
 const (
@@ -41,7 +41,7 @@ func (t *Template) Match(path string) bool {
 	if !ok {
 		return false
 	}
-	for _, part := range t.leadingLiteralsAndWildcards {
+	for _, part := range t.pathPrefixTokens {
 		if part != segmentWildcard {
 			if path, ok = strings.CutPrefix(path, part); !ok {
 				return false
@@ -110,7 +110,7 @@ func ParseTemplate(text string) (Template, error) {
 			segment, rest = consumeWildcard(rest)
 		case '{':
 			var name string
-			if name, segment, rest, err = consumeVariable(rest); err != nil {
+			if name, segment, rest, err = parseURITemplateVariable(rest); err != nil {
 				return fail("%w", err)
 			}
 			if slices.Contains(names, name) {
@@ -156,16 +156,16 @@ func newTemplate(text string, parts []string) (Template, error) {
 			}
 			t.literalSuffix += part
 		}
-		t.leadingLiteralsAndWildcards = parts[:at]
+		t.pathPrefixTokens = parts[:at]
 		return t, nil
 	}
-	t.leadingLiteralsAndWildcards = parts
+	t.pathPrefixTokens = parts
 	// Match a literal after the last wildcard as a suffix, as in /*.html.
 	// Otherwise the wildcard would consume it.
 	if at := slices.Index(parts, segmentWildcard); at >= 0 {
 		for i := len(parts) - 1; parts[i] != segmentWildcard; i-- {
 			t.literalSuffix = parts[i] + t.literalSuffix
-			t.leadingLiteralsAndWildcards = parts[:i]
+			t.pathPrefixTokens = parts[:i]
 		}
 	}
 	return t, nil
@@ -204,7 +204,7 @@ func consumeLiteral(s string) (segment []string, rest string, err error) {
 	return []string{s[:n]}, s[n:], nil
 }
 
-func consumeVariable(s string) (name string, segment []string, rest string, err error) {
+func parseURITemplateVariable(s string) (name string, segment []string, rest string, err error) {
 	body, rest, ok := strings.Cut(s[1:], "}")
 	if !ok {
 		return "", nil, "", errors.New("missing closing }")

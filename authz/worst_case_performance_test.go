@@ -10,20 +10,20 @@ import (
 
 // countingAttributes implements Headers and FilterState, and counts the calls
 // to each.
-type countingAttributes struct {
-	mapHeaders
-	mapFilterState
+type attributeLookupCounter struct {
+	fakeHeaders
+	fakeFilterState
 	headerReads, filterStateReads int
 }
 
-func (c *countingAttributes) Header(name string, i int) (string, bool) {
+func (c *attributeLookupCounter) Header(name string, i int) (string, bool) {
 	c.headerReads++
-	return c.mapHeaders.Header(name, i)
+	return c.fakeHeaders.Header(name, i)
 }
 
-func (c *countingAttributes) FilterState(key string) (string, bool) {
+func (c *attributeLookupCounter) FilterState(key string) (string, bool) {
 	c.filterStateReads++
-	return c.mapFilterState.FilterState(key)
+	return c.fakeFilterState.FilterState(key)
 }
 
 func numberedHeaderLines(prefix string, n int) []string {
@@ -46,7 +46,7 @@ func TestRepeatedHeaderIsReadOnce(t *testing.T) {
 		})
 	}
 	for _, action := range []Action{Allow, Deny} {
-		r := &countingAttributes{mapHeaders: mapHeaders{"x-a": numberedHeaderLines("a", lines)}}
+		r := &attributeLookupCounter{fakeHeaders: fakeHeaders{"x-a": numberedHeaderLines("a", lines)}}
 		mustCompileSet(action, all...).Decide(&Request{HTTP: true, Headers: r})
 		if limit := 2*policies + 2*lines; r.headerReads > limit {
 			t.Errorf("%v: lines are read %d times, want %d at most", action, r.headerReads, limit)
@@ -71,12 +71,12 @@ func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 			all = append(all, Policy{fmt.Sprint("p", i), []Clause{And{tried, clause}}, []Clause{Always{}}})
 		}
 		for _, policy := range []Policy{{}, all[policies/2]} { // no policy matches, or one does
-			r := &countingAttributes{
-				mapHeaders:     mapHeaders{"x-a": numberedHeaderLines("a", lines)},
-				mapFilterState: mapFilterState{"k": "none"},
+			r := &attributeLookupCounter{
+				fakeHeaders:     fakeHeaders{"x-a": numberedHeaderLines("a", lines)},
+				fakeFilterState: fakeFilterState{"k": "none"},
 			}
 			if policy.Name != "" {
-				r.mapFilterState["k"] = fmt.Sprintf("z%03d", policies/2)
+				r.fakeFilterState["k"] = fmt.Sprintf("z%03d", policies/2)
 			}
 			d := mustCompileSet(Deny, all...).Decide(&Request{HTTP: true, Headers: r, FilterState: r})
 			if d.Policy != policy.Name {
@@ -93,13 +93,13 @@ func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 // different headers do not multiply the search cost. Without the step limit,
 // the index would try 10^12 combinations of lines before it found that no
 // policy matches the path.
-func TestSeveralRepeatedHeadersDoNotMultiplyLookups(t *testing.T) {
+func TestRepeatedHeadersDoNotCauseExponentialSearch(t *testing.T) {
 	const headers, lines = 12, 10
-	request := &Request{HTTP: true, Path: "/none", Headers: mapHeaders{}}
+	request := &Request{HTTP: true, Path: "/none", Headers: fakeHeaders{}}
 	var shared And
 	for i := range headers {
 		name := fmt.Sprint("x-", i)
-		request.Headers.(mapHeaders)[name] = numberedHeaderLines("a", lines)
+		request.Headers.(fakeHeaders)[name] = numberedHeaderLines("a", lines)
 		var values Or
 		for _, line := range numberedHeaderLines("a", lines) {
 			values = append(values, &Header{Name: name, Pattern: Exact(line)})
@@ -135,7 +135,7 @@ func BenchmarkExplainManyPrincipals(b *testing.B) {
 			})
 		}
 		s := mustCompileSet(Allow, Policy{"p", []Clause{Always{}}, principals})
-		r := &Request{FilterState: mapFilterState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/x"}}
+		r := &Request{FilterState: fakeFilterState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/x"}}
 		b.Run(fmt.Sprint("principals-", n), func(b *testing.B) {
 			for b.Loop() {
 				s.Explain(r)
@@ -155,7 +155,7 @@ func BenchmarkRepeatedHeaders(b *testing.B) {
 	s := mustCompileSet(Deny, all...)
 	for _, lines := range []int{1, 10, 50} {
 		r := &Request{
-			HTTP: true, Headers: mapHeaders{
+			HTTP: true, Headers: fakeHeaders{
 				"x-a": numberedHeaderLines("a", lines), "x-b": numberedHeaderLines("b", lines),
 			},
 		}

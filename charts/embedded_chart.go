@@ -19,7 +19,7 @@ var chartFiles embed.FS
 
 // Waypoint returns the files of the waypoint chart, rooted at the chart's
 // directory.
-func Waypoint() fs.FS {
+func WaypointChartFS() fs.FS {
 	sub, err := fs.Sub(chartFiles, "waypoint")
 	if err != nil {
 		panic(err) // the path is a valid constant

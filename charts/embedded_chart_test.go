@@ -34,7 +34,7 @@ func TestChartImageAndBinaryVersionsMatch(t *testing.T) {
 
 func TestEmbeddedChartIncludesHelperFiles(t *testing.T) {
 	for _, name := range []string{"Chart.yaml", "values.schema.json", "templates/_helpers.tpl", ".helmignore"} {
-		if _, err := fs.Stat(Waypoint(), name); err != nil {
+		if _, err := fs.Stat(WaypointChartFS(), name); err != nil {
 			t.Error(err)
 		}
 	}

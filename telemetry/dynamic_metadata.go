@@ -15,7 +15,7 @@ const FailureNamespace = "failure"
 
 // failureMetadataValue returns the value of the key name in the
 // [FailureNamespace] metadata for f, or "" if there is no such key.
-func failureMetadataValue(f *failures.Failure, name string) string {
+func failureFieldByMetadataKey(f *failures.Failure, name string) string {
 	switch name {
 	case "cause":
 		return f.Cause.String()
@@ -27,10 +27,10 @@ func failureMetadataValue(f *failures.Failure, name string) string {
 	return ""
 }
 
-func failureMetadataStruct(f *failures.Failure) *structpb.Struct {
+func failureAsDynamicMetadata(f *failures.Failure) *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range [...]string{"cause", "reason", "look_at"} {
-		s.Fields[name] = structpb.NewStringValue(failureMetadataValue(f, name))
+		s.Fields[name] = structpb.NewStringValue(failureFieldByMetadataKey(f, name))
 	}
 	return s
 }
@@ -45,9 +45,9 @@ func (r *Record) hasBuiltinMetadataNamespace(namespace string) bool {
 // builtinMetadataNamespace returns the contents of the metadata namespace
 // [AuthzNamespace] or [FailureNamespace]. The caller must have checked
 // hasBuiltinMetadataNamespace.
-func (r *Record) builtinMetadataNamespace(namespace string) *structpb.Struct {
+func (r *Record) authzOrFailureDynamicMetadata(namespace string) *structpb.Struct {
 	if namespace == FailureNamespace {
-		return failureMetadataStruct(r.Failure)
+		return failureAsDynamicMetadata(r.Failure)
 	}
 	return r.Authz.Struct()
 }
@@ -58,11 +58,11 @@ func (r *Record) builtinMetadataNamespace(namespace string) *structpb.Struct {
 func (r *Record) MetadataValue(source MetadataSource, namespace string, path []string) *structpb.Value {
 	if source == MetadataRequest && r.hasBuiltinMetadataNamespace(namespace) {
 		if len(path) == 0 {
-			return structpb.NewStructValue(r.builtinMetadataNamespace(namespace))
+			return structpb.NewStructValue(r.authzOrFailureDynamicMetadata(namespace))
 		}
 		v := ""
 		if namespace == FailureNamespace {
-			v = failureMetadataValue(r.Failure, path[0])
+			v = failureFieldByMetadataKey(r.Failure, path[0])
 		} else {
 			v = r.Authz.Field(path[0])
 		}
@@ -90,7 +90,7 @@ func (r *Record) MetadataNamespaces(yield func(namespace string, s *structpb.Str
 	}
 	for _, name := range [...]string{AuthzNamespace, FailureNamespace} {
 		if more && r.hasBuiltinMetadataNamespace(name) {
-			more = yield(name, r.builtinMetadataNamespace(name))
+			more = yield(name, r.authzOrFailureDynamicMetadata(name))
 		}
 	}
 }

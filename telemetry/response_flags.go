@@ -147,7 +147,7 @@ func (s *Flags) Set(f Flag) {
 		return
 	}
 	for i := range maxFlagsPerSet {
-		switch s.flagAt(i) {
+		switch s.nthResponseFlag(i) {
 		case f:
 			return
 		case FlagNone:
@@ -160,7 +160,7 @@ func (s *Flags) Set(f Flag) {
 // Has reports whether f is in the set.
 func (s Flags) Has(f Flag) bool {
 	for i := range maxFlagsPerSet {
-		switch s.flagAt(i) {
+		switch s.nthResponseFlag(i) {
 		case FlagNone:
 			return false
 		case f:
@@ -176,14 +176,14 @@ func (s Flags) Has(f Flag) bool {
 func (s Flags) Bits() uint64 {
 	var bits uint64
 	for i := range maxFlagsPerSet {
-		if f := s.flagAt(i); f != FlagNone {
+		if f := s.nthResponseFlag(i); f != FlagNone {
 			bits |= 1 << (f - 1)
 		}
 	}
 	return bits
 }
 
-func (s Flags) flagAt(i int) Flag { return Flag(s >> (8 * i)) }
+func (s Flags) nthResponseFlag(i int) Flag { return Flag(s >> (8 * i)) }
 
 // Append appends the comma-separated short names of the flags to dst, or "-" if
 // the set is empty.
@@ -196,11 +196,11 @@ func (s Flags) appendNames(dst []byte, name func(Flag) string) []byte {
 	if s == 0 {
 		return append(dst, '-')
 	}
-	for i := 0; i < maxFlagsPerSet && s.flagAt(i) != FlagNone; i++ {
+	for i := 0; i < maxFlagsPerSet && s.nthResponseFlag(i) != FlagNone; i++ {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = append(dst, name(s.flagAt(i))...)
+		dst = append(dst, name(s.nthResponseFlag(i))...)
 	}
 	return dst
 }
@@ -209,11 +209,11 @@ func (s Flags) appendNames(dst []byte, name func(Flag) string) []byte {
 // example "no healthy upstream (UH)". It returns "" if the set is empty.
 func (s Flags) Words() string {
 	var dst []byte
-	for i := 0; i < maxFlagsPerSet && s.flagAt(i) != FlagNone; i++ {
+	for i := 0; i < maxFlagsPerSet && s.nthResponseFlag(i) != FlagNone; i++ {
 		if i > 0 {
 			dst = append(dst, ", "...)
 		}
-		dst = append(s.flagAt(i).appendReadableName(dst), " ("+s.flagAt(i).String()+")"...)
+		dst = append(s.nthResponseFlag(i).appendReadableName(dst), " ("+s.nthResponseFlag(i).String()+")"...)
 	}
 	return string(dst)
 }
@@ -226,7 +226,7 @@ func (s Flags) String() string {
 		return "-"
 	case s>>8 == 0:
 		// A single flag is the common case and needs no allocation.
-		return s.flagAt(0).String()
+		return s.nthResponseFlag(0).String()
 	}
 	return string(s.Append(nil))
 }

@@ -11,15 +11,19 @@ type RelativeTime time.Duration
 func At(d time.Duration) RelativeTime { return RelativeTime(max(d, 0) + 1) }
 
 // Before returns the RelativeTime that is d before Record.Start.
-func Before(d time.Duration) RelativeTime { return min(relativeTimeAtStart-RelativeTime(d), -1) }
+func Before(d time.Duration) RelativeTime {
+	return min(encodedZeroOffsetFromRequestStart-RelativeTime(d), -1)
+}
 
 // SinceStart returns the time from Record.Start to m. The result is absent if m
 // is unknown or precedes the start.
-func (m RelativeTime) SinceStart() Millis { return m.After(relativeTimeAtStart) }
+func (m RelativeTime) SinceStart() Millis { return m.After(encodedZeroOffsetFromRequestStart) }
 
 // Offset returns the time from Record.Start to m. It is negative if m precedes
 // the start.
-func (m RelativeTime) Offset() time.Duration { return time.Duration(m - relativeTimeAtStart) }
+func (m RelativeTime) Offset() time.Duration {
+	return time.Duration(m - encodedZeroOffsetFromRequestStart)
+}
 
 // After returns m minus since, the time that elapsed between two events of a
 // request. The result is absent if either time is unknown or if the difference
@@ -74,7 +78,7 @@ type Timing struct {
 }
 
 // relativeTimeAtStart is Record.Start expressed as a RelativeTime.
-const relativeTimeAtStart RelativeTime = 1
+const encodedZeroOffsetFromRequestStart RelativeTime = 1
 
 // A Hop is one named phase of a request, such as connecting to the endpoint.
 // See [Record.Hops].
@@ -97,7 +101,7 @@ func (r *Record) Hops(yield func(Hop) bool) {
 		pooled = t.ConnectStart
 	}
 	for _, h := range [...]Hop{
-		{"tunnel_wait", t.TunnelStart, relativeTimeAtStart}, {"policy", t.PolicyStart, t.PolicyEnd},
+		{"tunnel_wait", t.TunnelStart, encodedZeroOffsetFromRequestStart}, {"policy", t.PolicyStart, t.PolicyEnd},
 		{"pool_wait", t.PoolWait, pooled},
 		{"connect", t.ConnectStart, t.ConnectEnd}, {"first_byte", t.UpstreamFirstTx, t.UpstreamFirstRx},
 		{"body", t.UpstreamFirstRx, t.UpstreamLastRx},
@@ -116,7 +120,7 @@ var commonDurationTimePoints = []struct {
 	name string
 	get  func(*Timing) RelativeTime
 }{
-	{"DS_RX_BEG", func(*Timing) RelativeTime { return relativeTimeAtStart }},
+	{"DS_RX_BEG", func(*Timing) RelativeTime { return encodedZeroOffsetFromRequestStart }},
 	{"DS_RX_END", func(t *Timing) RelativeTime { return t.DownstreamLastRx }},
 	{"US_CX_BEG", func(t *Timing) RelativeTime { return t.ConnectStart }},
 	{"US_CX_END", func(t *Timing) RelativeTime { return t.ConnectEnd }},
@@ -129,7 +133,7 @@ var commonDurationTimePoints = []struct {
 	{"DS_TX_BEG", func(t *Timing) RelativeTime { return t.DownstreamFirstTx }},
 	{"DS_TX_END", func(t *Timing) RelativeTime { return t.DownstreamLastTx }},
 	// Known only for TCP.
-	{"DS_CX_BEG", func(t *Timing) RelativeTime { return min(t.SessionEnd, relativeTimeAtStart) }},
+	{"DS_CX_BEG", func(t *Timing) RelativeTime { return min(t.SessionEnd, encodedZeroOffsetFromRequestStart) }},
 	{"DS_CX_END", func(t *Timing) RelativeTime { return t.SessionEnd }},
 	{"TUNNEL_BEG", func(t *Timing) RelativeTime { return t.TunnelStart }},
 	{"POLICY_BEG", func(t *Timing) RelativeTime { return t.PolicyStart }},

@@ -25,11 +25,13 @@ func (s *Server) CompiledConfig() *compiled.Config { return s.activeConfig.Load(
 
 // SupportReport returns the report that lists the unsupported settings in the
 // active configuration.
-func (s *Server) SupportReport() *config.Report { return s.configUpdater.UnsupportedConfigReport() }
+func (s *Server) UnsupportedConfigReport() *config.UnsupportedConfigReport {
+	return s.configUpdater.UnsupportedConfigReport()
+}
 
 // Problems returns the list of current operational problems of the proxy, as
 // opposed to failures of individual requests.
-func (s *Server) Problems() *problems.List { return s.operationalProblems }
+func (s *Server) Problems() *problems.Tracker { return s.problemTracker }
 
 // FailureLog returns the log of failed requests and TCP sessions, with their
 // causes.
@@ -40,20 +42,20 @@ func (s *Server) FailureLog() *diagnosis.Log { return s.telemetry.failureLog }
 func (s *Server) Clusters() *cluster.Manager { return s.clusters }
 
 // Secrets returns the certificate store.
-func (s *Server) Secrets() *identity.Store { return s.secrets }
+func (s *Server) CertificateStore() *identity.SecretStore { return s.secrets }
 
 // XDS returns the xDS client that receives configuration from istiod.
-func (s *Server) XDS() *xdsclient.Client { return s.xds }
+func (s *Server) XDSClient() *xdsclient.Client { return s.xds }
 
 // ReopenLogs reopens the access log files. Call it after log rotation.
 func (s *Server) ReopenLogs() error { return s.telemetry.logFiles.Reopen() }
 
 // Tap returns the live feed of completed requests, to which admin clients can
 // subscribe.
-func (s *Server) Tap() *tap.Tap { return &s.telemetry.liveRequestTap }
+func (s *Server) LiveRequestTap() *tap.Tap { return &s.telemetry.liveRequestTap }
 
 // Registry returns the metrics registry.
-func (s *Server) Registry() *metrics.Registry { return s.telemetry.metricsRegistry }
+func (s *Server) MetricsRegistry() *metrics.Registry { return s.telemetry.metricsRegistry }
 
 // Node returns the xDS node that identifies this proxy to istiod.
 func (s *Server) Node() *corev3.Node { return s.cfg.Node }

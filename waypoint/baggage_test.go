@@ -55,7 +55,7 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		var b bytes.Buffer
 		testutil.Eventually(t, "four requests that are counted, which is after their answers", func() error {
 			b.Reset()
-			if err := m.server.Registry().WriteProxy(&b); err != nil ||
+			if err := m.server.MetricsRegistry().WriteProxy(&b); err != nil ||
 				strings.Contains(b.String(), `mutual_tls"} 4`+"\n") {
 				return err
 			}

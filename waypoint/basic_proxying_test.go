@@ -42,7 +42,7 @@ const (
 // newSampleMesh returns a test mesh with configuration recorded from a real
 // istiod: a GET-only policy and an HTTPRoute for /hello. It applies each edit
 // to the main_internal listener.
-func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
+func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *fakeMeshEnvironment {
 	m := newTestMesh(t)
 	for _, f := range []string{"cds", "eds", "lds"} {
 		m.ads.publishResourcesFromFile("config/testdata/" + f + ".json")
@@ -55,12 +55,12 @@ func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
 
 // editMainListener calls each of the given functions on the main_internal
 // listener, and then pushes the modified listener to the waypoint.
-func (m *testMesh) editMainListener(edit ...func(*listenerv3.Listener)) {
+func (m *fakeMeshEnvironment) editMainListener(edit ...func(*listenerv3.Listener)) {
 	m.t.Helper()
 	m.editListener("main_internal", edit...)
 }
 
-func (m *testMesh) editListener(name string, edit ...func(*listenerv3.Listener)) {
+func (m *fakeMeshEnvironment) editListener(name string, edit ...func(*listenerv3.Listener)) {
 	m.t.Helper()
 	m.ads.mu.Lock()
 	var l listenerv3.Listener
@@ -134,7 +134,7 @@ func helloHandler(version string) http.Handler {
 	})
 }
 
-func (m *testMesh) startHelloPods() {
+func (m *fakeMeshEnvironment) startHelloPods() {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.startNonHBONEPod(podV2IP+":5000", helloHandler("v2"))
 }

@@ -34,7 +34,7 @@ import (
 // proxy buffer request or response bodies.
 type bodyBufferingCase struct {
 	name          string
-	configureMesh func(*testMesh)
+	configureMesh func(*fakeMeshEnvironment)
 	// buffersResponse is true if the response body is buffered instead of the
 	// request body.
 	buffersResponse bool
@@ -44,36 +44,36 @@ type bodyBufferingCase struct {
 }
 
 func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
-	with := func(config proto.Message, json string) func(*testMesh) {
+	with := func(config proto.Message, json string) func(*fakeMeshEnvironment) {
 		filtertest.ParseJSON(t, config, json)
-		return func(m *testMesh) { m.prependHTTPFilter("holder", config) }
+		return func(m *fakeMeshEnvironment) { m.prependHTTPFilter("holder", config) }
 	}
-	script := func(code string) func(*testMesh) {
-		return func(m *testMesh) { m.prependHTTPFilter("lua", luaScript(code)) }
+	script := func(code string) func(*fakeMeshEnvironment) {
+		return func(m *fakeMeshEnvironment) { m.prependHTTPFilter("lua", luaScript(code)) }
 	}
-	plugin := func(m *testMesh) {
+	plugin := func(m *fakeMeshEnvironment) {
 		m.prependHTTPFilter("wasm", wasmFilter("hold", wasmModuleFileSource("wat/hold-body.wasm")))
 	}
-	processor := func(mode, fields string) func(*testMesh) {
-		return func(m *testMesh) {
+	processor := func(mode, fields string) func(*fakeMeshEnvironment) {
+		return func(m *fakeMeshEnvironment) {
 			m.addExtProcFilter(`"processing_mode": {"request_header_mode": "SKIP", "response_header_mode": "SKIP", ` +
 				mode + `}` + fields)
 		}
 	}
-	middleware := func(handle func(http.Handler, http.ResponseWriter, *http.Request)) func(*testMesh) {
-		return func(m *testMesh) {
+	middleware := func(handle func(http.Handler, http.ResponseWriter, *http.Request)) func(*fakeMeshEnvironment) {
+		return func(m *fakeMeshEnvironment) {
 			m.extensions = append(m.extensions, newMiddlewareExtension("hold", handle))
 			m.pushWasmPluginConfig("oci://gowaypoint.invalid/hold", "")
 			m.editMainListener(addWasmPluginFilter)
 		}
 	}
-	transcoder := func(streaming bool) func(*testMesh) {
+	transcoder := func(streaming bool) func(*fakeMeshEnvironment) {
 		set, err := proto.Marshal(filtertest.ParseJSON(t, &descriptorpb.FileDescriptorSet{}, fmt.Sprintf(`{"file": [{
 			"name": "a.proto", "package": "hello", "syntax": "proto3", "messageType": [{"name": "Item"}],
 			"service": [{"name": "Shop", "method": [{"name": "Put", "inputType": ".hello.Item", "outputType": ".hello.Item",
 				"clientStreaming": %[1]t, "serverStreaming": %[1]t}]}]}]}`, streaming)))
 		testutil.NoError(t, err)
-		return func(m *testMesh) {
+		return func(m *fakeMeshEnvironment) {
 			m.prependHTTPFilter("transcoder", &transcoderv3.GrpcJsonTranscoder{
 				AutoMapping: true, Services: []string{"hello.Shop"},
 				DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: set},
@@ -120,7 +120,7 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 			configureMesh: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 				http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
 			})},
-		{name: "retries", succeedsWhenOutOfMemory: true, configureMesh: func(m *testMesh) {
+		{name: "retries", succeedsWhenOutOfMemory: true, configureMesh: func(m *fakeMeshEnvironment) {
 			m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 					for _, r := range host.GetRoutes() {

@@ -178,7 +178,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 			}()
 			done := time.AfterFunc(time.Duration(rand.IntN(5000))*time.Microsecond, func() {
 				if rand.IntN(2) == 0 {
-					conn.(message.Conn).Reset(message.Cancel)
+					conn.(message.TransportConn).Reset(message.Cancel)
 				} else {
 					_ = conn.Close()
 				}
@@ -214,9 +214,9 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 
 // checkInFlightGaugesZero returns an error if any gauge of in-flight requests,
 // connections or buffered bytes is not zero.
-func (m *testMesh) checkInFlightGaugesZero() error {
+func (m *fakeMeshEnvironment) checkInFlightGaugesZero() error {
 	var b strings.Builder
-	if err := m.server.Registry().WriteProxy(&b); err != nil {
+	if err := m.server.MetricsRegistry().WriteProxy(&b); err != nil {
 		return err
 	}
 	for _, name := range []string{"requests_active", "hbone_streams_active", "hbone_connections_active",

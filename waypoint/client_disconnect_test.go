@@ -132,7 +132,7 @@ func (c *bufferedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 // disconnects. If the argument response is not empty, it first waits for that
 // response. It returns an error if the waypoint ends the tunnel in a way that
 // ztunnel logs as an error.
-func (m *testMesh) sendAndDisconnect(t *testing.T, targetAddr, payload, response string) error {
+func (m *fakeMeshEnvironment) sendAndDisconnect(t *testing.T, targetAddr, payload, response string) error {
 	s, err := m.newHBONEClient("sleep").conn.Open()
 	testutil.NoError(t, err)
 	tunnel, err := hbone.Connect(context.Background(), s, targetAddr, nil, false)

@@ -19,7 +19,7 @@ import (
 // configuration, and a list of each use of an unsupported field. It assumes
 // that all secrets exist. Only the Node, Compressors and Extensions fields of c
 // are used.
-func DryRun(c Config, res config.Resources) (*config.Report, []config.UnsupportedFieldFinding, error) {
+func DryRun(c Config, res config.Resources) (*config.UnsupportedConfigReport, []config.UnsupportedFieldInResource, error) {
 	s, err := New(Config{
 		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,
 		Extensions: c.Extensions, dryRun: true,
@@ -33,7 +33,7 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.Unsupporte
 	options := s.compilerOptions()
 	options.CheckSecret = nil
 	compile := options.CompileAccessLogs
-	options.CompileAccessLogs = func(list []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
+	options.CompileAccessLogs = func(list []*accesslogv3.AccessLog) ([]filter.AccessLogger, []string, error) {
 		return compile(redirectLogsToDevNull(list))
 	}
 	compiler := config.New(options)

@@ -22,38 +22,38 @@ func (s *Server) compilerOptions() config.Options {
 	baggage := peermetadata.Baggage(s.cfg.Node)
 	return config.Options{
 		EnableFilterChainWarming: !s.cfg.dryRun,
-		Baggage:                  baggage,
+		LocalPeerBaggageHeader:   baggage,
 		CheckSecret: func(name string) error {
-			s.secrets.RequireSecret(name) // reads file-based secrets
+			s.secrets.MarkSecretRequired(name) // reads file-based secrets
 			return s.secrets.SecretError(name)
 		},
-		FilterRegistry: builtin.Registry(builtin.Dependencies{
+		FilterRegistry: builtin.NewFilterRegistry(builtin.Dependencies{
 			FormatOptions: out.formatOptions, Stats: out.metricsRegistry.Stats, MeshMetrics: out.metricsRegistry.Mesh,
 			LookupPeer: s.peerResolver.peerByAddr,
 			Network:    s.cfg.Network, AuditLogWriter: out.logFiles.Stdout(),
 			AuthzDecisionMetrics: out.metricsRegistry.Decisions, DenialLogger: out.denialLogger, Clusters: s.clusters,
-			Node: s.cfg.Node.GetCluster(), Log: s.log, OutageTracker: &s.externalServiceOutages,
+			NodeClusterName: s.cfg.Node.GetCluster(), Log: s.log, OutageTracker: &s.externalServiceOutages,
 			Baggage: baggage, CompressionLibraries: s.cfg.Compressors, MemoryBudget: s.h2Options.Budget,
 			WasmOptions: wasm.Options{
 				RateLimits: out.callerRateLimits,
-				Extensions: s.cfg.Extensions, PullSecrets: &s.wasmPullSecrets, SkipModuleFetch: s.cfg.dryRun,
+				Extensions: s.cfg.Extensions, PullSecrets: &s.wasmPullSecrets, CompilePluginsAsNoops: s.cfg.dryRun,
 				MemoryLimit: s.memoryLimit.Load,
 				Fetcher: &fetch.Fetcher{
 					InsecureHosts: s.cfg.InsecureRegistries, BlockedRanges: s.cfg.WasmBlockedRanges,
 					MaxModuleBytes: s.cfg.WasmMaxBytes,
 				},
-				OnChange: func() { s.configUpdater.RecompileForFilterChange() },
+				OnRecompileNeeded: func() { s.configUpdater.ScheduleRecompile() },
 			},
 		}),
 		RouteOptions: route.Options{Format: out.formatOptions, NodeCluster: s.cfg.Node.GetCluster()},
-		CompileAccessLogs: func(list []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
+		CompileAccessLogs: func(list []*accesslogv3.AccessLog) ([]filter.AccessLogger, []string, error) {
 			logs, notes := accesslog.Compile(list, accesslog.Outputs{
 				Files: out.logFiles, Services: out.accessLogServices, Reasons: s.cfg.LogDenialReasons,
 			}, out.formatOptions)
 			if logs.Empty() {
 				return nil, notes, nil
 			}
-			return []filter.AccessLog{logs}, notes, nil
+			return []filter.AccessLogger{logs}, notes, nil
 		},
 		CompileTracer: func(m *hcmv3.HttpConnectionManager) (*tracing.Tracer, []string, error) {
 			id, err := tracing.CompileRequestID(m.GetRequestIdExtension())

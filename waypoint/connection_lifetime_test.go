@@ -30,7 +30,7 @@ import (
 // waypoint for as long as that connection accepts new tunnels, and then
 // connects to the next waypoint replica. It never resends data.
 type fakeZtunnel struct {
-	waypointReplicas []*testMesh
+	waypointReplicas []*fakeMeshEnvironment
 
 	mu           sync.Mutex
 	activeClient *hboneClient

@@ -172,7 +172,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		t.Error("the log of denials has a query")
 	}
 	var b bytes.Buffer
-	testutil.NoError(t, m.server.Registry().WriteProxy(&b))
+	testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
 	for _, want := range []string{
 		`waypoint_authz_decisions_total{policy="default/allow-get",action="ALLOW",result="allowed",enforcement="enforced"} 1`,
 		`waypoint_authz_decisions_total{policy="none",action="ALLOW",result="denied",enforcement="enforced"} 2`,

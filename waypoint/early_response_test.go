@@ -90,7 +90,7 @@ func TestDurationMetricStopsAtEarlyResponse(t *testing.T) {
 	const name = "istio_request_duration_milliseconds_sum{"
 	testutil.Eventually(t, "the request's metrics", func() error {
 		var b strings.Builder
-		testutil.NoError(t, m.server.Registry().WriteProxy(&b))
+		testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
 		_, rest, found := strings.Cut(b.String(), name)
 		if !found {
 			return fmt.Errorf("no %s", name)
@@ -161,7 +161,7 @@ func TestDeniedUploadReceivesResponse(t *testing.T) {
 				return err
 			})
 			done := make(chan struct{})
-			connectTunnelToApp(conn.(message.Conn), func(c net.Conn) {
+			connectTunnelToApp(conn.(message.TransportConn), func(c net.Conn) {
 				defer close(done)
 				defer func() { _ = c.Close() }()
 				_ = c.SetDeadline(time.Now().Add(20 * time.Second))

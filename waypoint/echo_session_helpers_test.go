@@ -21,9 +21,9 @@ type echoSession struct {
 	r     *bufio.Reader
 	close func()
 
-	requestID                string // the X-Id header; empty for TCP
-	awaitingResponseHeaders  bool   // the response headers have not arrived yet
-	configFeaturesWhenOpened configFeatureList
+	requestID               string // the X-Id header; empty for TCP
+	awaitingResponseHeaders bool   // the response headers have not arrived yet
+	serviceConfigWhenOpened listenerSettings
 }
 
 // A sessionAdmissionResult describes whether a waypoint accepted a new session,
@@ -37,7 +37,7 @@ const (
 	sessionGotLocalReply sessionAdmissionResult = "rejected"
 )
 
-const sessionKindAwaitingResponse = "POST awaiting its response"
+const postAwaitingResponseLabel = "POST awaiting its response"
 
 // sessionOpenFuncsByKind holds, for each kind of session, a function that opens
 // such a session to a Service. The function returns a nil session unless the
@@ -50,12 +50,12 @@ var sessionOpenFuncsByKind = map[string]func(c *hboneClient, service int) (*echo
 		}
 		return (&echoSession{
 			w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() },
-		}).probeAdmission()
+		}).checkAllowedByEchoing()
 	},
-	"WebSocket to /":  http1SessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
-	"WebSocket to /a": http1SessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
+	"WebSocket to /":  newHTTP1EchoSessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
+	"WebSocket to /a": newHTTP1EchoSessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
 	// The upstream's "100 Continue" shows that it has received the request.
-	sessionKindAwaitingResponse: http1SessionOpener("POST /b/x",
+	postAwaitingResponseLabel: newHTTP1EchoSessionOpener("POST /b/x",
 		"X-Await: yes\r\nExpect: 100-continue\r\nContent-Length: 5\r\n", http.StatusContinue),
 	"stream to /":    http2StreamOpener("/"),
 	"stream to /odd": http2StreamOpener("/odd"),
@@ -63,7 +63,7 @@ var sessionOpenFuncsByKind = map[string]func(c *hboneClient, service int) (*echo
 
 const webSocketHeaders = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
 
-func http1SessionOpener(
+func newHTTP1EchoSessionOpener(
 	request, headers string, want int,
 ) func(*hboneClient, int) (*echoSession, sessionAdmissionResult) {
 	return func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
@@ -81,12 +81,12 @@ func http1SessionOpener(
 		defer func() { _ = resp.Body.Close() }()
 		if resp.StatusCode != want {
 			defer s.closeIfOpen()
-			return nil, admissionResultFromLocalReply(resp)
+			return nil, classifyLocalReply(resp)
 		}
 		if s.awaitingResponseHeaders = want == http.StatusContinue; s.awaitingResponseHeaders {
 			return s, sessionAdmitted
 		}
-		return s.probeAdmission()
+		return s.checkAllowedByEchoing()
 	}
 }
 
@@ -111,15 +111,15 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessi
 		s.close = func() { cancel(); _ = resp.Body.Close(); h.CloseIdleConnections() }
 		if resp.StatusCode != http.StatusOK {
 			defer s.closeIfOpen()
-			return nil, admissionResultFromLocalReply(resp)
+			return nil, classifyLocalReply(resp)
 		}
-		return s.probeAdmission()
+		return s.checkAllowedByEchoing()
 	}
 }
 
 // admissionResultFromLocalReply returns the admission result for a response
 // that the waypoint generated itself.
-func admissionResultFromLocalReply(resp *http.Response) sessionAdmissionResult {
+func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
 	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
 		return sessionDenied
 	}
@@ -129,7 +129,7 @@ func admissionResultFromLocalReply(resp *http.Response) sessionAdmissionResult {
 // probeAdmission determines whether the waypoint allowed the session s by
 // sending a line on it. If the line is echoed, it returns s and
 // sessionAdmitted. Otherwise it closes s and returns sessionDenied.
-func (s *echoSession) probeAdmission() (*echoSession, sessionAdmissionResult) {
+func (s *echoSession) checkAllowedByEchoing() (*echoSession, sessionAdmissionResult) {
 	if s.echo() != nil {
 		s.closeIfOpen()
 		return nil, sessionDenied

@@ -56,7 +56,7 @@ func editHTTPConnManager(edit func(*hcmv3.HttpConnectionManager)) func(*listener
 	}
 }
 
-func (m *testMesh) waitForNACK(t *testing.T, words ...string) {
+func (m *fakeMeshEnvironment) waitForNACK(t *testing.T, words ...string) {
 	t.Helper()
 	testutil.Eventually(t, "a NACK with "+strings.Join(words, ", "), func() error {
 		m.ads.mu.Lock()
@@ -74,7 +74,7 @@ func (m *testMesh) waitForNACK(t *testing.T, words ...string) {
 	})
 }
 
-func (m *testMesh) waitForNewConfig(t *testing.T, before uint64) {
+func (m *fakeMeshEnvironment) waitForNewConfig(t *testing.T, before uint64) {
 	t.Helper()
 	testutil.Eventually(t, "another program", func() error {
 		if m.server.CompiledConfig().Version == before {
@@ -88,7 +88,7 @@ func (m *testMesh) waitForNewConfig(t *testing.T, before uint64) {
 // resource is reported with the resource's name and field, and that the other
 // services keep working.
 func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
-	healthy := func(t *testing.T, m *testMesh) {
+	healthy := func(t *testing.T, m *fakeMeshEnvironment) {
 		t.Helper()
 		conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)
 		testutil.NoError(t, err)
@@ -97,14 +97,14 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 			t.Errorf("the TCP service: %q %v", line, err)
 		}
 	}
-	start := func(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
+	start := func(t *testing.T, edit ...func(*listenerv3.Listener)) *fakeMeshEnvironment {
 		m := newSampleMesh(t, append(edit, removeRBACFilters)...)
 		m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 		m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
 		m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 		return m
 	}
-	get := func(t *testing.T, m *testMesh) (int, string) {
+	get := func(t *testing.T, m *fakeMeshEnvironment) (int, string) {
 		return doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 			"http://helloworld:5000/hello", "")
 	}
@@ -121,12 +121,12 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 			t.Errorf("a chain with a filter that is not there must refuse: %d %q", s, body)
 		}
 		found := false
-		for _, r := range m.server.SupportReport().FailClosedResources {
+		for _, r := range m.server.UnsupportedConfigReport().FailClosedResources {
 			found = found ||
-				strings.Contains(r.Resource, httpFilterChainName) && strings.Contains(r.Reason, "my.processor")
+				strings.Contains(r.KindAndName, httpFilterChainName) && strings.Contains(r.Reason, "my.processor")
 		}
 		if !found {
-			t.Errorf("the census does not name it: %v", m.server.SupportReport().FailClosedResources)
+			t.Errorf("the census does not name it: %v", m.server.UnsupportedConfigReport().FailClosedResources)
 		}
 		healthy(t, m)
 	})
@@ -222,7 +222,7 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 // startChunkedUpload starts the waypoint and a pod, and sends the first chunk
 // of a request body. It returns the tunnel once the pod has received the
 // request.
-func (m *testMesh) startChunkedUpload(t *testing.T) net.Conn {
+func (m *fakeMeshEnvironment) startChunkedUpload(t *testing.T) net.Conn {
 	t.Helper()
 	var forwarded atomic.Bool
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -31,7 +31,7 @@ import (
 // startWithExtension starts a test waypoint that runs the Go extension e with
 // the given configuration. It returns the test mesh, and a function that sends
 // one request through the waypoint and returns the response status.
-func startWithExtension(t *testing.T, e extend.Extension, config string) (*testMesh, func() int) {
+func startWithExtension(t *testing.T, e extend.Extension, config string) (*fakeMeshEnvironment, func() int) {
 	t.Helper()
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	m.extensions = append(m.extensions, e)
@@ -108,7 +108,7 @@ func newMiddlewareExtension(
 // TestExtensionIsConfiguredOnce verifies that an extension is reconfigured only
 // when its own configuration changes. While the reconfiguration is in progress,
 // the previous version serves requests and other Services are updated.
-func TestExtensionIsConfiguredOnce(t *testing.T) {
+func TestExtensionReconfiguredOnlyWhenItsConfigChanges(t *testing.T) {
 	var calls atomic.Int32
 	release := make(chan struct{})
 	m, request := startWithExtension(t, extend.Filter("status", func(c struct{ Status int }) extend.Hooks {
@@ -146,7 +146,7 @@ func TestExtensionMetrics(t *testing.T) {
 		}).WithCollectors(counter, panickingCollector{broken}), "")
 	request()
 	page := httptest.NewRecorder()
-	m.server.Registry().MergedHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	m.server.MetricsRegistry().MergedHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	for _, want := range []string{"\ntenant_requests_total 1\n", "\nwaypoint_requests_active "} {
 		if !strings.Contains(page.Body.String(), want) {
 			t.Errorf("the metrics lack %q", want)
@@ -298,7 +298,7 @@ func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 // TestPluginHoldsHeadersUntilBody verifies that, with
 // allow_on_headers_stop_iteration, a request that the plugin denies because of
 // its body never reaches the upstream.
-func TestPluginHoldsHeadersUntilBody(t *testing.T) {
+func TestRequestDeniedByWasmBodyCheckNeverReachesUpstream(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	var arrived atomic.Int32
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

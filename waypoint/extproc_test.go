@@ -49,7 +49,7 @@ func (p scriptedExtProcServer) Process(s procv3.ExternalProcessor_ProcessServer)
 }
 
 // prependHTTPFilter inserts an HTTP filter before all others.
-func (m *testMesh) prependHTTPFilter(name string, config proto.Message) {
+func (m *fakeMeshEnvironment) prependHTTPFilter(name string, config proto.Message) {
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(m.t, name, config)}, h.HttpFilters...)
 	}))
@@ -58,7 +58,7 @@ func (m *testMesh) prependHTTPFilter(name string, config proto.Message) {
 // addExtProcFilter starts a scriptedExtProcServer with the given responses and
 // adds an ext_proc filter that calls it. fields holds additional filter
 // settings. Both fields and responses are in JSON.
-func (m *testMesh) addExtProcFilter(fields string, responses ...string) {
+func (m *fakeMeshEnvironment) addExtProcFilter(fields string, responses ...string) {
 	var p scriptedExtProcServer
 	for _, r := range responses {
 		p.responses = append(p.responses, filtertest.ParseJSON(m.t, &procv3.ProcessingResponse{}, r))

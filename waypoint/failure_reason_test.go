@@ -70,7 +70,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 				t.Errorf("the log has\n%s", log.String())
 			}
 			var b bytes.Buffer
-			testutil.NoError(t, m.server.Registry().WriteProxy(&b))
+			testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
 			for _, want := range []string{
 				`waypoint_failures_total{cause="no_endpoints"} 1`, `waypoint_failures_total{cause="no_route"} 0`,
 			} {

@@ -28,7 +28,7 @@ import (
 
 // editClusterHTTP1Options applies edit to the HTTP/1.1 protocol options of the
 // named cluster.
-func (m *testMesh) editClusterHTTP1Options(
+func (m *fakeMeshEnvironment) editClusterHTTP1Options(
 	name string, edit func(*upstreamv3.HttpProtocolOptions, *corev3.Http1ProtocolOptions),
 ) {
 	m.t.Helper()
@@ -61,7 +61,7 @@ func (m *testMesh) editClusterHTTP1Options(
 // startRawResponsePod starts a pod that replies to each request with the
 // literal bytes of response. The returned channel receives the first ten
 // request header blocks.
-func (m *testMesh) startRawResponsePod(response string) <-chan string {
+func (m *fakeMeshEnvironment) startRawResponsePod(response string) <-chan string {
 	heads := make(chan string, 10)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		defer func() { _ = c.Close() }()

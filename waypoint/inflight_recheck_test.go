@@ -44,7 +44,7 @@ func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*aut
 
 // startExtAuthzServer runs an authorization service behind the cluster
 // "authorizer".
-func (m *testMesh) startExtAuthzServer(check authzCheckFunc) {
+func (m *fakeMeshEnvironment) startExtAuthzServer(check authzCheckFunc) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
 	server := grpc.NewServer()
@@ -81,7 +81,7 @@ func luaScript(source string) *luav3.Lua {
 // listenerEditAddingUnrelatedRoute returns a function that adds a route to a
 // listener. No request in these tests matches the route.
 func listenerEditAddingUnrelatedRoute() func(*listenerv3.Listener) {
-	return editHTTPConnManager(hcmEditAddingRoute("/elsewhere", directResponseRoute(http.StatusOK)))
+	return editHTTPConnManager(newRoutePrepender("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
 // listenerEditDenyingTCP returns a function that modifies a listener so that it
@@ -118,7 +118,7 @@ func TestPushKeepsResponseOfForwardedRequest(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
 	for name, edit := range map[string]func(*listenerv3.Listener){
-		"a redirect":    editHTTPConnManager(hcmEditAddingRoute("/hello/order", redirect)),
+		"a redirect":    editHTTPConnManager(newRoutePrepender("/hello/order", redirect)),
 		"a DENY policy": listenerEditDenyingPath(t, "/hello/order"),
 		"no route": editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.GetRouteConfig().VirtualHosts = nil
@@ -309,12 +309,12 @@ func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
 			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 			tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
-			guard := configFeatureList{
-				{editHCM: hcmEditAddingHTTPFilter(luaScript(`function envoy_on_request(h) end`))},
+			guard := listenerSettings{
+				{applyToHTTPConnManager: hcmEditAddingHTTPFilter(luaScript(`function envoy_on_request(h) end`))},
 			}
 			m.pushConfigAndWait(t, func() {
 				m.editListener("connect_terminate", func(l *listenerv3.Listener) {
-					l.FilterChains[0] = guard.buildHTTPChain(t, l.FilterChains[0], false)
+					l.FilterChains[0] = guard.buildHTTPFilterChain(t, l.FilterChains[0], false)
 				})
 			})
 			_, _ = io.WriteString(tunnel, "GET /hello HTTP/1.1\r\nhost: helloworld\r\n\r\n")

@@ -18,25 +18,25 @@ import (
 // An hboneClient imitates the ztunnel of a client pod. It has one HBONE
 // connection.
 type hboneClient struct {
-	mesh *testMesh
+	mesh *fakeMeshEnvironment
 	conn *h2.Conn
 }
 
-func (m *testMesh) newHBONEClient(sa string) *hboneClient {
+func (m *fakeMeshEnvironment) newHBONEClient(sa string) *hboneClient {
 	m.t.Helper()
 	return m.dialHBONE(sa, *m.hboneAddr.Load())
 }
 
 // newDirectPodClient returns a client that connects directly to the HBONE port
 // of pod, bypassing the waypoint.
-func (m *testMesh) newDirectPodClient(pod string) *hboneClient {
+func (m *fakeMeshEnvironment) newDirectPodClient(pod string) *hboneClient {
 	m.t.Helper()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.dialHBONE("sleep", m.loopbackAddrByPodAddr[pod+":15008"])
 }
 
-func (m *testMesh) dialHBONE(sa, addr string) *hboneClient {
+func (m *fakeMeshEnvironment) dialHBONE(sa, addr string) *hboneClient {
 	m.t.Helper()
 	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/"+sa, tls.NoClientCert)
 	cfg.InsecureSkipVerify = true

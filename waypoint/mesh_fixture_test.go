@@ -45,7 +45,7 @@ import (
 // scripted control plane with a real ADS stream, a CA, clients with
 // certificates, and pods behind HBONE terminators. Pod addresses are virtual,
 // and Config.Dialer maps them to loopback sockets.
-type testMesh struct {
+type fakeMeshEnvironment struct {
 	t                 *testing.T
 	ca                *testpki.Certificate
 	ads               *fakeADS
@@ -71,8 +71,8 @@ type testMesh struct {
 	loopbackAddrByPodAddr map[string]string // "10.244.0.2:15008" → loopback address
 }
 
-func newTestMesh(t *testing.T) *testMesh {
-	m := &testMesh{
+func newTestMesh(t *testing.T) *fakeMeshEnvironment {
+	m := &fakeMeshEnvironment{
 		t: t, ca: testpki.NewCA("test"), loopbackAddrByPodAddr: map[string]string{},
 		waypointExitErr: make(chan error, 1),
 	}
@@ -82,7 +82,7 @@ func newTestMesh(t *testing.T) *testMesh {
 
 // startWaypoint runs a waypoint against the control plane and waits until it is
 // ready.
-func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
+func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 	m.t.Helper()
 	store := identity.NewStore(identity.StoreOptions{})
 	cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", time.Hour)
@@ -147,7 +147,7 @@ func (m *testMesh) startWaypoint(drain waypoint.DrainOptions) {
 
 // DialContext connects to the loopback socket that the virtual pod address is
 // mapped to.
-func (m *testMesh) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+func (m *fakeMeshEnvironment) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	m.mu.Lock()
 	real, ok := m.loopbackAddrByPodAddr[address]
 	m.mu.Unlock()
@@ -161,7 +161,7 @@ func (m *testMesh) DialContext(ctx context.Context, network, address string) (ne
 // startHBONEPod starts an HBONE terminator at ip:15008 and calls app for each
 // tunnel. Like ztunnel, the terminator connects to the application over a
 // socket.
-func (m *testMesh) startHBONEPod(ip string, app func(net.Conn)) *hbonePod {
+func (m *fakeMeshEnvironment) startHBONEPod(ip string, app func(net.Conn)) *hbonePod {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
@@ -184,7 +184,7 @@ func (m *testMesh) startHBONEPod(ip string, app func(net.Conn)) *hbonePod {
 			if s.WriteHead(&ok, false) != nil || s.Flush() != nil {
 				return
 			}
-			connectTunnelToApp(s.Tunnel(), app)
+			connectTunnelToApp(s.AsTunnelConn(), app)
 		},
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -200,14 +200,14 @@ type hbonePod struct {
 	connectionCount, tunnelCount atomic.Int64
 }
 
-func (m *testMesh) mapPodAddrToLoopback(virtual, real string) {
+func (m *fakeMeshEnvironment) mapPodAddrToLoopback(virtual, real string) {
 	m.mu.Lock()
 	m.loopbackAddrByPodAddr[virtual] = real
 	m.mu.Unlock()
 }
 
 // startNonHBONEPod serves h at the virtual pod address addr, without HBONE.
-func (m *testMesh) startNonHBONEPod(addr string, h http.Handler) {
+func (m *fakeMeshEnvironment) startNonHBONEPod(addr string, h http.Handler) {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
@@ -219,7 +219,7 @@ func (m *testMesh) startNonHBONEPod(addr string, h http.Handler) {
 
 // connectTunnelToApp connects the tunnel t to app over a TCP connection, and
 // propagates half-closes.
-func connectTunnelToApp(t message.Conn, app func(net.Conn)) {
+func connectTunnelToApp(t message.TransportConn, app func(net.Conn)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return
@@ -276,14 +276,14 @@ func (l *singleConnListener) Addr() net.Addr            { return &net.TCPAddr{} 
 
 // Certificates.
 
-func (m *testMesh) issueCert(id string, life time.Duration) (certPEM, keyPEM []byte) {
+func (m *fakeMeshEnvironment) issueCert(id string, life time.Duration) (certPEM, keyPEM []byte) {
 	template := testpki.WorkloadTemplate(id)
 	template.NotBefore, template.NotAfter = time.Now().Add(-time.Minute), time.Now().Add(life)
 	c := m.ca.Issue(template)
 	return c.PEM(), c.KeyPEM()
 }
 
-func (m *testMesh) tlsConfig(id string, auth tls.ClientAuthType) *tls.Config {
+func (m *fakeMeshEnvironment) tlsConfig(id string, auth tls.ClientAuthType) *tls.Config {
 	c, k := m.issueCert(id, time.Hour)
 	pair, err := tls.X509KeyPair(c, k)
 	testutil.NoError(m.t, err)
@@ -363,7 +363,7 @@ func (a *fakeADS) publishResourcesFromFile(path string) {
 }
 
 // setEndpoints makes the given HBONE pods the only endpoints of cluster.
-func (m *testMesh) setEndpoints(cluster string, pods ...string) {
+func (m *fakeMeshEnvironment) setEndpoints(cluster string, pods ...string) {
 	m.t.Helper()
 	cla := &endpointv3.ClusterLoadAssignment{ClusterName: cluster, Endpoints: []*endpointv3.LocalityLbEndpoints{{}}}
 	for _, p := range pods {

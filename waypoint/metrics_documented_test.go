@@ -55,10 +55,10 @@ func exportedMetrics(t *testing.T) map[string]string {
 		t.Fatal(err)
 	}
 	// The decision counter has no series, and so no labels, without a policy.
-	_, release := s.Registry().Decisions.Use([]metrics.DecisionLabels{{Policy: "shop/read", Action: "ALLOW"}})
+	_, release := s.MetricsRegistry().Decisions.Use([]metrics.DecisionLabels{{Policy: "shop/read", Action: "ALLOW"}})
 	defer release()
 	var scrape strings.Builder
-	if err := s.Registry().WriteProxy(&scrape); err != nil {
+	if err := s.MetricsRegistry().WriteProxy(&scrape); err != nil {
 		t.Fatal(err)
 	}
 

@@ -46,7 +46,7 @@ func (a *fakeAuthorizer) Check(context.Context, *authv3.CheckRequest) (*authv3.C
 // request. The test adds the filter both to the Service's HTTP filter chain and
 // to the chain that terminates CONNECT. The ext_authz service is called only
 // once, however many pushes follow.
-func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
+func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 	for name, listener := range map[string]string{
 		"in front of HTTP": "main_internal", "in front of the CONNECT": "connect_terminate",
 	} {

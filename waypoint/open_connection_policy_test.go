@@ -34,7 +34,7 @@ import (
 
 // pushConfigAndWait calls edit, which must change the configuration, and waits
 // until a new configuration is active.
-func (m *testMesh) pushConfigAndWait(t *testing.T, edit func()) {
+func (m *fakeMeshEnvironment) pushConfigAndWait(t *testing.T, edit func()) {
 	t.Helper()
 	before := m.server.CompiledConfig().Version
 	edit()
@@ -225,15 +225,15 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 // CONNECT requests, for connections to the HBONE port and for connections to an
 // HTTP chain, and the removal of the Service.
 func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
-	for what, deny := range map[string]func(m *testMesh){
-		"on the CONNECT": func(m *testMesh) {
+	for what, deny := range map[string]func(m *fakeMeshEnvironment){
+		"on the CONNECT": func(m *fakeMeshEnvironment) {
 			m.editListener("connect_terminate", listenerEditDenyingPath(t, ""))
 		},
-		"for connections to the port": func(m *testMesh) {
+		"for connections to the port": func(m *fakeMeshEnvironment) {
 			m.editListener("connect_terminate", listenerEditDenyingConnections(t))
 		},
-		"for connections, in the mesh": func(m *testMesh) { m.editMainListener(listenerEditDenyingConnections(t)) },
-		"none: the service has left":   func(m *testMesh) { m.editMainListener(listenerEditRemovingService(t)) },
+		"for connections, in the mesh": func(m *fakeMeshEnvironment) { m.editMainListener(listenerEditDenyingConnections(t)) },
+		"none: the service has left":   func(m *fakeMeshEnvironment) { m.editMainListener(listenerEditRemovingService(t)) },
 	} {
 		t.Run(what, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters)

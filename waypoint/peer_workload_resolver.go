@@ -23,7 +23,7 @@ type peerResolver struct {
 	// peersByMetadata caches the peers parsed from istiod's endpoint metadata
 	// and from other proxies' baggage headers. It maps [hbone.PeerInfo] to
 	// *telemetry.Peer, and is cleared whenever the workloads change.
-	peersByMetadata sync.Map
+	parsedPeerMetadataCache sync.Map
 }
 
 func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
@@ -85,10 +85,10 @@ func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerIn
 // cacheKey. If there is none, it calls the function parse and caches the
 // result. Equal keys yield the same pointer.
 func (t *peerResolver) loadOrParsePeer(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
-	if peer, ok := t.peersByMetadata.Load(cacheKey); ok {
+	if peer, ok := t.parsedPeerMetadataCache.Load(cacheKey); ok {
 		return peer.(*telemetry.Peer)
 	}
-	peer, _ := t.peersByMetadata.LoadOrStore(cacheKey, parse())
+	peer, _ := t.parsedPeerMetadataCache.LoadOrStore(cacheKey, parse())
 	return peer.(*telemetry.Peer)
 }
 
@@ -116,7 +116,7 @@ func parseWorkloadMetadata(s string) *telemetry.Peer {
 // data.
 func (t *peerResolver) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 	rejected := t.workloadTable.Apply(u)
-	t.peersByMetadata.Clear()
+	t.parsedPeerMetadataCache.Clear()
 	t.peersByWorkload.Range(func(key, _ any) bool {
 		w := key.(*wds.Workload)
 		if t.workloadTable.ByUID(w.UID) != w {

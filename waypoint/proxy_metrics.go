@@ -27,28 +27,28 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 	x, tcp, t, out := &s.httpProxyDeps.Stats, &s.tcpProxyDeps.Stats, s.tunnelServer, s.telemetry
 	return []promfunc.Metric{
 		{
-			Name: "config_fields", Labels: []string{"class"}, Collect: s.collectXDSFieldsBySupportClass, Type: gauge,
+			Name: "config_fields", Labels: []string{"class"}, Collect: s.collectXDSFieldsBySupportClass, Type: gaugeMetricType,
 			Help: "xDS fields set in the active configuration, by support class.",
 		},
 		promfunc.Gauge("config_refusals", func() int {
-			return len(s.SupportReport().FailClosedResources)
+			return len(s.UnsupportedConfigReport().FailClosedResources)
 		}, "Filter chains, routes and other resources that reject traffic because their configuration is "+
 			"unsupported; see /census."),
-		{Name: "config_behind", Labels: []string{"serves"}, Collect: s.collectUnappliedConfigCount, Type: gauge,
+		{Name: "config_behind", Labels: []string{"serves"}, Collect: s.collectUnappliedConfigCount, Type: gaugeMetricType,
 			Help: "Resources whose latest configuration is invalid or unsupported. The serves label is last_good " +
 				"if the previous version is still active, or nobody if the resource fails closed."},
 		{Name: "config_behind_seconds", Labels: []string{"part", "serves"},
-			Collect: s.collectUnappliedConfigAge, Type: gauge,
+			Collect: s.collectUnappliedConfigAge, Type: gaugeMetricType,
 			Help: "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest " +
 				"are exported."},
-		{Name: "problems", Labels: []string{"problem"}, Collect: s.collectProblemsByKind, Type: gauge,
+		{Name: "problems", Labels: []string{"problem"}, Collect: s.collectProblemsByKind, Type: gaugeMetricType,
 			Help: "Current problems of the waypoint, by kind. The value is the number of affected resources, or 1 " +
 				"if the whole waypoint is affected. See /top for details."},
 		promfunc.Counter("config_compiles_total", s.configUpdater.CompileCount.Load, "Configuration compilations."),
 		promfunc.Gauge("config_compile_seconds", func() float64 {
 			return time.Duration(s.configUpdater.LastCompileNanos.Load()).Seconds()
 		}, "Duration of the last configuration compilation."),
-		{Name: "config_age_seconds", Type: gauge, Help: "Seconds since the active configuration was applied.",
+		{Name: "config_age_seconds", Type: gaugeMetricType, Help: "Seconds since the active configuration was applied.",
 			Collect: func(emit promfunc.EmitFunc) {
 				if at := s.configUpdater.LastActivatedUnixNanos.Load(); at != 0 {
 					emit(time.Since(time.Unix(0, at)).Seconds())
@@ -72,14 +72,14 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Counter("mirrored_requests_total", x.Mirrors.Load, "Mirrored requests sent."),
 		promfunc.Counter("mirrored_requests_left_out_total", x.MirrorsLeftOut.Load,
 			"Requests not mirrored because the mirror cluster does not exist or the request is a protocol upgrade."),
-		{Name: "rate_limited_requests_total", Labels: []string{"plugin", "limit", "dry_run"}, Type: counter,
+		{Name: "rate_limited_requests_total", Labels: []string{"plugin", "limit", "dry_run"}, Type: counterMetricType,
 			Help: "Requests that exceeded a limit of the built-in rate limit filter.",
 			Collect: func(emit promfunc.EmitFunc) {
 				for series, n := range out.callerRateLimits.ExceededCounts {
 					emit(float64(n), series.Plugin, series.Limit, strconv.FormatBool(series.DryRun))
 				}
 			}},
-		{Name: "failures_total", Labels: []string{"cause"}, Type: counter,
+		{Name: "failures_total", Labels: []string{"cause"}, Type: counterMetricType,
 			Help: "Failed requests and TCP sessions by cause, excluding policy denials. The causes are listed in " +
 				"docs/guides/troubleshooting.md.",
 			Collect: func(emit promfunc.EmitFunc) {
@@ -110,7 +110,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			"Downstream connections rejected because globalDownstreamConnectionLimit was reached."),
 		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.EvictedCount.Load,
 			"Connections closed before their first tunnel because one client had too many such connections."),
-		promfunc.Counter("tunnels_ended_for_memory_total", t.FairShare.EvictedTunnels.Load,
+		promfunc.Counter("tunnels_ended_for_memory_total", t.TunnelEvictor.EvictedTunnels.Load,
 			"Tunnels reset under memory pressure to admit clients that have fewer tunnels. Tunnels whose client is "+
 				"not reading are reset first."),
 		promfunc.Counter("hbone_streams_overload_total", t.OverloadRejectedTunnels.Load,
@@ -118,7 +118,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Gauge("hbone_streams_active", t.ActiveStreams, "Open HBONE tunnels."),
 		promfunc.Gauge("window_budget_bytes", s.h2Options.Budget.Limit,
 			"Memory budget for receive windows and queued data."),
-		promfunc.Gauge("window_grown_bytes", s.h2Options.Budget.WindowGrowthBytes,
+		promfunc.Gauge("window_grown_bytes", s.h2Options.Budget.RecvWindowGrowthBytes,
 			"Total growth of receive windows beyond their initial size."),
 		promfunc.Gauge("window_queued_bytes", func() int64 {
 			return s.h2Options.Budget.QueuedBytes() + s.h2Options.Budget.HeldBytes()
@@ -161,7 +161,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Counter("xds_connection_failures_total", func() uint64 {
 			return s.xds.Status().Failures
 		}, "Failed attempts to connect to istiod."),
-		{Name: "xds_last_update_timestamp_seconds", Labels: []string{"type"}, Type: gauge,
+		{Name: "xds_last_update_timestamp_seconds", Labels: []string{"type"}, Type: gaugeMetricType,
 			Help: "Unix time of the last update from istiod, by resource type.", Collect: func(emit promfunc.EmitFunc) {
 				for _, url := range s.xds.Types() {
 					if at := s.xds.Stats(url).LastUpdate; !at.IsZero() {
@@ -171,7 +171,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			}},
 		promfunc.Counter("connections_without_descriptor_total", s.fileDescriptorReserve.RejectedConns.Load,
 			"Downstream and upstream connections rejected because the process is close to its open file limit."),
-		{Name: "certificate_end_timestamp_seconds", Type: gauge,
+		{Name: "certificate_end_timestamp_seconds", Type: gaugeMetricType,
 			Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway " +
 				"through its lifetime.", Collect: func(emit promfunc.EmitFunc) {
 				if end, ok := s.secrets.Status(identity.WorkloadCertSecretName).Expiry(); ok {
@@ -185,7 +185,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			return readRuntimeMetric("/memory/classes/heap/objects:bytes")
 		}, "Memory used by heap objects, including garbage that has not been collected yet."),
 		{
-			Name: "memory_limit_bytes", Type: gauge,
+			Name: "memory_limit_bytes", Type: gaugeMetricType,
 			Help: "Soft memory limit of the garbage collector: GOMEMLIMIT, or a percentage of the container's " +
 				"memory limit.", Collect: func(emit promfunc.EmitFunc) {
 				// MaxInt64 means no limit.
@@ -211,13 +211,13 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Gauge("upstream_retries_active", s.sumOverClusters(func(c *cluster.Stats) int64 {
 			return c.RetriesActive.Load()
 		}), "Retries in flight."),
-		{Name: "endpoints", Labels: []string{"state"}, Collect: s.collectEndpointsByState, Type: gauge,
+		{Name: "endpoints", Labels: []string{"state"}, Collect: s.collectEndpointsByState, Type: gaugeMetricType,
 			Help: "Endpoints of all clusters, by state: healthy, unhealthy (reported by istiod), ejected (by " +
 				"outlier detection) or silent (not accepting connections or not responding to requests)."},
 	}
 }
 
-const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
+const counterMetricType, gaugeMetricType = prometheus.CounterValue, prometheus.GaugeValue
 
 func (s *Server) sumOverClusters(stat func(*cluster.Stats) int64) func() int64 {
 	return func() (n int64) {
@@ -244,14 +244,14 @@ func readRuntimeMetric(name string) uint64 {
 }
 
 func (s *Server) collectXDSFieldsBySupportClass(emit promfunc.EmitFunc) {
-	for class, n := range s.SupportReport().FieldCountsByClass {
-		emit(float64(n), xdsfields.SupportClass(class).String())
+	for class, n := range s.UnsupportedConfigReport().FieldCountBySupportLevel {
+		emit(float64(n), xdsfields.SupportLevel(class).String())
 	}
 }
 
-func (s *Server) countProblemsByKind() map[problems.Kind]float64 {
-	count := map[problems.Kind]float64{}
-	for _, p := range s.operationalProblems.Current() {
+func (s *Server) countProblemsByKind() map[problems.Category]float64 {
+	count := map[problems.Category]float64{}
+	for _, p := range s.problemTracker.Current() {
 		count[p.Kind]++
 	}
 	return count
@@ -275,16 +275,16 @@ func (s *Server) collectUnappliedConfigCount(emit promfunc.EmitFunc) {
 // maxUnappliedConfigSeries limits the number of time series of the metric
 // waypoint_config_behind_seconds, which reports how long a configuration update
 // has not been applied. A single misconfiguration can affect all services.
-const maxUnappliedConfigSeries = 100
+const maxStaleConfigMetricSeries = 100
 
 func (s *Server) collectUnappliedConfigAge(emit promfunc.EmitFunc) {
 	emitted := map[[2]string]bool{}
-	for _, p := range s.operationalProblems.Current() {
-		part := [2]string{p.AffectedScope, string(p.ServingState)}
+	for _, p := range s.problemTracker.Current() {
+		part := [2]string{p.AffectedScope, string(p.TrafficImpact)}
 		if (p.Kind == problems.ConfigStale || p.Kind == problems.ConfigFailsClosed) &&
 			// One resource can have several errors, but it gets only one
 			// series.
-			len(emitted) < maxUnappliedConfigSeries && !emitted[part] {
+			len(emitted) < maxStaleConfigMetricSeries && !emitted[part] {
 			emitted[part] = true
 			emit(time.Since(p.Since).Seconds(), part[0], part[1])
 		}

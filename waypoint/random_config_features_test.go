@@ -28,10 +28,10 @@ import (
 
 // A featureSupportKind classifies a configFeature by how the waypoint handles
 // it.
-type featureSupportKind uint8
+type configSupportLevel uint8
 
 const (
-	featureSupported   featureSupportKind = iota
+	featureSupported   configSupportLevel = iota
 	featureUnsupported                    // not supported, and could deny requests
 	featureIgnored                        // not supported, but affects no decision
 	featureInvalid                        // Envoy would also reject it
@@ -41,20 +41,20 @@ const (
 // random listener configurations. A network filter applies to both the HTTP
 // port and the TCP port of a test Service. Other features apply only to the
 // HTTP port.
-type configFeature struct {
-	name                  string
-	supportKind           featureSupportKind
-	editHCM               func(*hcmv3.HttpConnectionManager)
-	newNetworkFilter      func() *listenerv3.Filter
-	inFlightRequestEffect effectOnActiveRequests
+type listenerSetting struct {
+	name                     string
+	supportLevel             configSupportLevel
+	applyToHTTPConnManager   func(*hcmv3.HttpConnectionManager)
+	newNetworkFilter         func() *listenerv3.Filter
+	effectOnInFlightRequests pushEffectOnInFlightRequests
 }
 
 // An effectOnActiveRequests describes how adding a configFeature affects
 // in-flight requests.
-type effectOnActiveRequests uint8
+type pushEffectOnInFlightRequests uint8
 
 const (
-	effectUnclassified effectOnActiveRequests = iota
+	effectUnclassified pushEffectOnInFlightRequests = iota
 	// effectChangesAccessControl marks a filter that could reject requests.
 	// filterCallCounts counts its calls.
 	effectChangesAccessControl
@@ -66,9 +66,9 @@ const (
 
 // namesWithInFlightEffect returns the names of the features in s whose effect
 // on in-flight requests is one of the given effects.
-func (s configFeatureList) namesWithInFlightEffect(effects ...effectOnActiveRequests) (names []string) {
+func (s listenerSettings) namesByEffectOnRequests(effects ...pushEffectOnInFlightRequests) (names []string) {
 	for _, p := range s {
-		if slices.Contains(effects, p.inFlightRequestEffect) {
+		if slices.Contains(effects, p.effectOnInFlightRequests) {
 			names = append(names, p.name)
 		}
 	}
@@ -77,15 +77,15 @@ func (s configFeatureList) namesWithInFlightEffect(effects ...effectOnActiveRequ
 
 // A configFeatureList describes the configuration of a test Service as a list
 // of filters, routes and settings, in the order in which they are applied.
-type configFeatureList []*configFeature
+type listenerSettings []*listenerSetting
 
-func (s configFeatureList) String() string { return strings.Join(s.names(nil), ", ") }
+func (s listenerSettings) String() string { return strings.Join(s.names(nil), ", ") }
 
-func (s configFeatureList) names(exclude []featureSupportKind) (names []string) {
+func (s listenerSettings) names(exclude []configSupportLevel) (names []string) {
 next:
 	for _, p := range s {
 		for _, k := range exclude {
-			if p.supportKind == k {
+			if p.supportLevel == k {
 				continue next
 			}
 		}
@@ -98,20 +98,20 @@ next:
 // string, without the features that the waypoint ignores or rejects as invalid.
 // The result identifies the part of a test configuration that can affect
 // responses.
-func (s configFeatureList) joinEffectiveFeatureNames() string {
-	return strings.Join(s.names([]featureSupportKind{featureIgnored, featureInvalid}), ", ")
+func (s listenerSettings) describeAppliedSettings() string {
+	return strings.Join(s.names([]configSupportLevel{featureIgnored, featureInvalid}), ", ")
 }
 
-func (s configFeatureList) hasSupportKind(kind featureSupportKind) bool {
+func (s listenerSettings) anyHasSupportLevel(kind configSupportLevel) bool {
 	for _, p := range s {
-		if p.supportKind == kind {
+		if p.supportLevel == kind {
 			return true
 		}
 	}
 	return false
 }
 
-var serviceConfigFeatures = []configFeature{
+var serviceConfigFeatures = []listenerSetting{
 	{"DENY /a", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(&rbacv3.Permission{
 			Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
@@ -149,15 +149,15 @@ var serviceConfigFeatures = []configFeature{
 		"merge slashes", featureSupported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes },
 		nil, effectUnclassified,
 	},
-	{"403 for /b", featureSupported, hcmEditAddingRoute("/b", directResponseRoute(403)), nil, effectUnclassified},
+	{"403 for /b", featureSupported, newRoutePrepender("/b", directResponseRoute(403)), nil, effectUnclassified},
 	{
-		"redirect of /a", featureSupported, hcmEditAddingRoute("/a",
+		"redirect of /a", featureSupported, newRoutePrepender("/a",
 			&routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}),
 		nil, effectUnclassified,
 	},
-	{"403 for all", featureSupported, hcmEditAddingRoute("/", directResponseRoute(403)), nil, effectUnclassified},
+	{"403 for all", featureSupported, newRoutePrepender("/", directResponseRoute(403)), nil, effectUnclassified},
 	{
-		"DENY of all connections", featureSupported, nil, networkFilterFactory(&netrbacv3.RBAC{
+		"DENY of all connections", featureSupported, nil, newNetworkFilterBuilder(&netrbacv3.RBAC{
 			StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()},
 		}), effectUnclassified,
 	},
@@ -181,13 +181,13 @@ var serviceConfigFeatures = []configFeature{
 	},
 	{
 		"an unknown network filter", featureUnsupported, nil,
-		networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), effectUnclassified,
+		newNetworkFilterBuilder(emptyTypedStruct("example.com.NetworkFilter")), effectUnclassified,
 	},
 	{"another authority", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
 		h.PathNormalizationOptions = &hcmv3.HttpConnectionManager_PathNormalizationOptions{}
 	}, nil, effectUnclassified},
 	{
-		"an unknown action for /odd", featureUnsupported, hcmEditAddingRoute("/odd",
+		"an unknown action for /odd", featureUnsupported, newRoutePrepender("/odd",
 			&routev3.Route{
 				Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}},
 			}), nil, effectFailsMatchingRoute,
@@ -213,7 +213,7 @@ var serviceConfigFeatures = []configFeature{
 	},
 	{
 		"metadata exchange", featureIgnored, nil,
-		networkFilterFactory(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")),
+		newNetworkFilterBuilder(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")),
 		effectUnclassified,
 	},
 
@@ -231,7 +231,7 @@ var serviceConfigFeatures = []configFeature{
 
 // connectTerminateConfigFeatures lists the filters and settings that the tests
 // may add to the connect_terminate listener, which all tunnels pass through.
-var connectTerminateConfigFeatures = []configFeature{
+var connectTerminateSettings = []listenerSetting{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerPermission(":authority", &matcherv3.StringMatcher{
 			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, effectUnclassified},
@@ -261,7 +261,7 @@ func prependRoute(h *hcmv3.HttpConnectionManager, r *routev3.Route) {
 	h.GetRouteConfig().VirtualHosts[0].Routes = append([]*routev3.Route{r}, firstVirtualHostRoutes(h)...)
 }
 
-func hcmEditAddingRoute(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
+func newRoutePrepender(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
 	return func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(r)
 		r.Name, r.Match = path, prefixMatch(path)
@@ -295,7 +295,7 @@ func hcmEditAddingHTTPFilter(config proto.Message) func(*hcmv3.HttpConnectionMan
 	}
 }
 
-func networkFilterFactory(config proto.Message) func() *listenerv3.Filter {
+func newNetworkFilterBuilder(config proto.Message) func() *listenerv3.Filter {
 	return func() *listenerv3.Filter {
 		return &listenerv3.Filter{
 			Name: "network", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustPackAny(config)},

@@ -65,8 +65,8 @@ func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 	for seed := from; seed < from+max(1, n/(pushesPerSeed*servicesPerSeed)); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			x := &configPushSimulation{
-				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), testedCaseCounts: total,
-				hasShortDrainTime: seed%2 == 1,
+				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), countsByTestedScenario: total,
+				usesShortDrainTimeout: seed%2 == 1,
 			}
 			x.run()
 		})
@@ -87,23 +87,23 @@ func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 // A configPushSimulation holds the state of one waypoint that receives a
 // sequence of random configurations.
 type configPushSimulation struct {
-	t                 *testing.T
-	rng               *rand.Rand
-	testedCaseCounts  map[string]int
-	services          []*simulatedService
-	hasShortDrainTime bool
-	filterCalls       *filterCallCounts
+	t                      *testing.T
+	rng                    *rand.Rand
+	countsByTestedScenario map[string]int
+	services               []*serviceUnderTest
+	usesShortDrainTimeout  bool
+	filterCalls            *filterCallCounts
 	// connectTerminateFeatures is the current configuration of the
 	// connect_terminate listener, which all tunnels pass through.
 	// prevConnectTerminateFeatures is its configuration before the last push.
-	connectTerminateFeatures, prevConnectTerminateFeatures configFeatureList
+	connectTerminateFeatures, prevConnectTerminateFeatures listenerSettings
 }
 
 // A simulatedService is one of the Services in the random configuration push
 // test. It has an HTTP port and a TCP port, and holds the test clients that use
 // them.
-type simulatedService struct {
-	configFeatures, prevConfigFeatures configFeatureList
+type serviceUnderTest struct {
+	configFeatures, prevConfigFeatures listenerSettings
 	// By protocol; connections are reused.
 	httpClients        map[string]*http.Client
 	lastProbeResponses map[string]string       // by probe request
@@ -112,11 +112,11 @@ type simulatedService struct {
 
 func (x *configPushSimulation) run() {
 	m := x.newMeshWithEchoBackends()
-	if m.drainTime = time.Hour; x.hasShortDrainTime {
+	if m.drainTime = time.Hour; x.usesShortDrainTimeout {
 		m.drainTime = time.Nanosecond
 	}
 	for range servicesPerSeed {
-		x.services = append(x.services, &simulatedService{configFeatures: x.randomServiceConfigFeatures()})
+		x.services = append(x.services, &serviceUnderTest{configFeatures: x.randomServiceConfigFeatures()})
 	}
 	x.pushConfig(m, false)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
@@ -128,7 +128,7 @@ func (x *configPushSimulation) run() {
 		s.httpClients = map[string]*http.Client{
 			"HTTP/1.1": h1.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": h2.http2Client(serviceVIP(i) + ":5000"),
 		}
-		s.lastProbeResponses = s.sendProbes(x.t)
+		s.lastProbeResponses = s.sendTestRequests(x.t)
 		s.echoSessionsByKind = map[string]*echoSession{}
 		for kind := range sessionOpenFuncsByKind {
 			s.openSession(kind, long[kind], i)
@@ -136,11 +136,11 @@ func (x *configPushSimulation) run() {
 	}
 	for push := range pushesPerSeed {
 		for _, s := range x.services {
-			s.prevConfigFeatures, s.configFeatures = s.configFeatures, x.mutateConfigFeatures(s.configFeatures)
+			s.prevConfigFeatures, s.configFeatures = s.configFeatures, x.randomlyChangeSettings(s.configFeatures)
 		}
 		x.prevConnectTerminateFeatures = x.connectTerminateFeatures
 		if x.rng.IntN(3) == 0 {
-			x.connectTerminateFeatures = x.randomConnectTerminateFeatures()
+			x.connectTerminateFeatures = x.randomConnectTerminateSettings()
 		}
 		x.pushConfig(m, false)
 		m.server.RecheckActiveStreams()
@@ -160,17 +160,17 @@ func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[stri
 	fresh.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	c := fresh.newHBONEClient("sleep")
 	for i, s := range x.services {
-		fresh := &simulatedService{
+		fresh := &serviceUnderTest{
 			httpClients: map[string]*http.Client{
 				"HTTP/1.1": c.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": c.http2Client(serviceVIP(i) + ":5000"),
 			},
 		}
-		want, got := fresh.sendProbes(t), s.sendProbes(t)
-		mistake, same := s.configFeatures.hasSupportKind(featureInvalid),
-			s.configFeatures.joinEffectiveFeatureNames() == s.prevConfigFeatures.joinEffectiveFeatureNames() &&
-				!s.prevConfigFeatures.hasSupportKind(featureInvalid) &&
-				x.connectTerminateFeatures.joinEffectiveFeatureNames() ==
-					x.prevConnectTerminateFeatures.joinEffectiveFeatureNames()
+		want, got := fresh.sendTestRequests(t), s.sendTestRequests(t)
+		mistake, same := s.configFeatures.anyHasSupportLevel(featureInvalid),
+			s.configFeatures.describeAppliedSettings() == s.prevConfigFeatures.describeAppliedSettings() &&
+				!s.prevConfigFeatures.anyHasSupportLevel(featureInvalid) &&
+				x.connectTerminateFeatures.describeAppliedSettings() ==
+					x.prevConnectTerminateFeatures.describeAppliedSettings()
 		for q, w := range want {
 			switch g := got[q]; {
 			case mistake && !same && strings.HasPrefix(g, "500 "):
@@ -181,12 +181,12 @@ func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[stri
 				t.Errorf("service %d, %s: %s, and before the push %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
 					s.lastProbeResponses[q], s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
 			}
-			x.testedCaseCounts[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
+			x.countsByTestedScenario[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
 		}
 		s.lastProbeResponses = got
-		x.testedCaseCounts["pairs"]++
-		x.testedCaseCounts["mistake"] += map[bool]int{true: 1}[mistake]
-		x.testedCaseCounts["harmless"] += map[bool]int{true: 1}[same]
+		x.countsByTestedScenario["pairs"]++
+		x.countsByTestedScenario["mistake"] += map[bool]int{true: 1}[mistake]
+		x.countsByTestedScenario["harmless"] += map[bool]int{true: 1}[same]
 
 		x.checkSessionsAfterPush(t, i, c, long)
 	}
@@ -196,7 +196,7 @@ func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[stri
 // test mesh m. If that waypoint is running, pushConfig waits until they are
 // active. If skipInvalid is true, the main listener omits the features that
 // Envoy would reject.
-func (x *configPushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
+func (x *configPushSimulation) pushConfig(m *fakeMeshEnvironment, skipInvalid bool) {
 	x.t.Helper()
 	put := func(name string, l *listenerv3.Listener) {
 		if m.server == nil {
@@ -209,7 +209,7 @@ func (x *configPushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
 	}
 	if m.server == nil || x.connectTerminateFeatures.String() != x.prevConnectTerminateFeatures.String() {
 		l := m.sampleListener("connect_terminate")
-		l.FilterChains[0] = x.connectTerminateFeatures.buildHTTPChain(x.t, l.FilterChains[0], false)
+		l.FilterChains[0] = x.connectTerminateFeatures.buildHTTPFilterChain(x.t, l.FilterChains[0], false)
 		put("connect_terminate", l)
 	}
 	put("main_internal", x.buildMainListener(m, skipInvalid))
@@ -226,7 +226,7 @@ var probeRequests = []struct{ method, path, who string }{
 // sendProbes sends each of probeRequests with each protocol. It returns the
 // results by request. A result holds the status and the body, which shows the
 // request as the application received it.
-func (s *simulatedService) sendProbes(t *testing.T) map[string]string {
+func (s *serviceUnderTest) sendTestRequests(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	for protocol, c := range s.httpClients {
@@ -252,7 +252,7 @@ func (s *simulatedService) sendProbes(t *testing.T) map[string]string {
 
 // sampleListener returns an unmodified copy of the named listener from the
 // sample configuration.
-func (m *testMesh) sampleListener(name string) *listenerv3.Listener {
+func (m *fakeMeshEnvironment) sampleListener(name string) *listenerv3.Listener {
 	m.t.Helper()
 	samples := newFakeADS(m.t)
 	samples.publishResourcesFromFile("config/testdata/lds.json")
@@ -263,7 +263,7 @@ func (m *testMesh) sampleListener(name string) *listenerv3.Listener {
 
 // newMeshWithEchoBackends returns a test mesh with the sample clusters, whose
 // endpoints echo requests and data.
-func (x *configPushSimulation) newMeshWithEchoBackends() *testMesh {
+func (x *configPushSimulation) newMeshWithEchoBackends() *fakeMeshEnvironment {
 	m := newSampleMesh(x.t)
 	m.logger, m.disableFailureLog = slog.New(slog.DiscardHandler), true
 	x.filterCalls = m.countFilterCalls()
@@ -309,7 +309,7 @@ func serviceVIP(service int) string { return fmt.Sprint("10.97.0.", service+1) }
 // buildMainListener returns the main_internal listener with filter chains for
 // all services. If skipInvalid is true, it omits the features that Envoy would
 // reject.
-func (x *configPushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *listenerv3.Listener {
+func (x *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipInvalid bool) *listenerv3.Listener {
 	l := m.sampleListener("main_internal")
 	var web, tcp *listenerv3.FilterChain
 	for _, c := range l.GetFilterChains() {
@@ -329,7 +329,7 @@ func (x *configPushSimulation) buildMainListener(m *testMesh, skipInvalid bool) 
 		r.Ranges[0].AddressPrefix = serviceVIP(i)
 		ports := r.GetOnMatch().GetMatcher().GetMatcherTree().GetExactMatchMap()
 		for port, c := range map[string]*listenerv3.FilterChain{
-			"5000": s.configFeatures.buildHTTPChain(x.t, web, skipInvalid),
+			"5000": s.configFeatures.buildHTTPFilterChain(x.t, web, skipInvalid),
 			"9000": s.configFeatures.buildTCPChain(x.t, tcp),
 		} {
 			c.Name = fmt.Sprint("pair|", port, "|", i)
@@ -346,7 +346,7 @@ func (x *configPushSimulation) buildMainListener(m *testMesh, skipInvalid bool) 
 
 // mutateConfigFeatures returns a random configuration to push after the
 // configuration s. The result often differs only slightly from s.
-func (x *configPushSimulation) mutateConfigFeatures(s configFeatureList) configFeatureList {
+func (x *configPushSimulation) randomlyChangeSettings(s listenerSettings) listenerSettings {
 	s = slices.Clone(s)
 	at := x.rng.IntN(len(s) + 1)
 	switch x.rng.IntN(8) {
@@ -371,12 +371,12 @@ func (x *configPushSimulation) mutateConfigFeatures(s configFeatureList) configF
 	}
 }
 
-func (x *configPushSimulation) randomServiceConfigFeatures() (s configFeatureList) {
+func (x *configPushSimulation) randomServiceConfigFeatures() (s listenerSettings) {
 	for range x.rng.IntN(5) {
 		s = append(s, x.randomConfigFeature(featureSupported))
 	}
 	if x.rng.IntN(4) == 0 {
-		s = append(s, x.randomConfigFeature(featureSupportKind(x.rng.IntN(int(featureInvalid)+1))))
+		s = append(s, x.randomConfigFeature(configSupportLevel(x.rng.IntN(int(featureInvalid)+1))))
 	}
 	x.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
 	return s
@@ -384,9 +384,9 @@ func (x *configPushSimulation) randomServiceConfigFeatures() (s configFeatureLis
 
 // randomConnectTerminateFeatures returns a random configuration for the
 // connect_terminate listener.
-func (x *configPushSimulation) randomConnectTerminateFeatures() (s configFeatureList) {
-	for i := range connectTerminateConfigFeatures {
-		if p := &connectTerminateConfigFeatures[i]; p.supportKind != featureUnsupported && x.rng.IntN(3) == 0 ||
+func (x *configPushSimulation) randomConnectTerminateSettings() (s listenerSettings) {
+	for i := range connectTerminateSettings {
+		if p := &connectTerminateSettings[i]; p.supportLevel != featureUnsupported && x.rng.IntN(3) == 0 ||
 			x.rng.IntN(20) == 0 {
 			s = append(s, p)
 		}
@@ -394,10 +394,10 @@ func (x *configPushSimulation) randomConnectTerminateFeatures() (s configFeature
 	return s
 }
 
-func (x *configPushSimulation) randomConfigFeature(kind featureSupportKind) *configFeature {
-	var all []*configFeature
+func (x *configPushSimulation) randomConfigFeature(kind configSupportLevel) *listenerSetting {
+	var all []*listenerSetting
 	for i := range serviceConfigFeatures {
-		if serviceConfigFeatures[i].supportKind == kind {
+		if serviceConfigFeatures[i].supportLevel == kind {
 			all = append(all, &serviceConfigFeatures[i])
 		}
 	}
@@ -406,7 +406,7 @@ func (x *configPushSimulation) randomConfigFeature(kind featureSupportKind) *con
 
 // buildHTTPChain returns a copy of the HTTP filter chain template with the
 // features of s added.
-func (s configFeatureList) buildHTTPChain(
+func (s listenerSettings) buildHTTPFilterChain(
 	t *testing.T, template *listenerv3.FilterChain, skipInvalid bool,
 ) *listenerv3.FilterChain {
 	t.Helper()
@@ -421,8 +421,8 @@ func (s configFeatureList) buildHTTPChain(
 		first.Match = prefixMatch("/")
 	}
 	for _, p := range s {
-		if p.editHCM != nil && (!skipInvalid || p.supportKind != featureInvalid) {
-			p.editHCM(&h)
+		if p.applyToHTTPConnManager != nil && (!skipInvalid || p.supportLevel != featureInvalid) {
+			p.applyToHTTPConnManager(&h)
 		}
 	}
 	a, err := anypb.New(&h)
@@ -433,7 +433,7 @@ func (s configFeatureList) buildHTTPChain(
 
 // buildTCPChain returns a copy of the TCP filter chain template with the
 // network filters of s added.
-func (s configFeatureList) buildTCPChain(t *testing.T, template *listenerv3.FilterChain) *listenerv3.FilterChain {
+func (s listenerSettings) buildTCPChain(t *testing.T, template *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()
 	c := proto.CloneOf(template)
 	c.Filters = slices.DeleteFunc(c.Filters, func(f *listenerv3.Filter) bool {
@@ -444,7 +444,7 @@ func (s configFeatureList) buildTCPChain(t *testing.T, template *listenerv3.Filt
 
 // prependNetworkFilters inserts the network filters of s at the start of c, and
 // returns c.
-func (s configFeatureList) prependNetworkFilters(c *listenerv3.FilterChain) *listenerv3.FilterChain {
+func (s listenerSettings) prependNetworkFilters(c *listenerv3.FilterChain) *listenerv3.FilterChain {
 	for _, p := range s {
 		if p.newNetworkFilter != nil {
 			c.Filters = append([]*listenerv3.Filter{p.newNetworkFilter()}, c.Filters...)

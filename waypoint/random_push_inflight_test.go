@@ -33,7 +33,7 @@ func (c *filterCallCounts) recordCall(id, part string) {
 
 // countFilterCalls installs a Go middleware and an ext_authz service that both
 // count the requests that they see. It returns the counts.
-func (m *testMesh) countFilterCalls() *filterCallCounts {
+func (m *fakeMeshEnvironment) countFilterCalls() *filterCallCounts {
 	c := &filterCallCounts{byRequestID: map[string]map[string]int{}}
 	m.startExtAuthzServer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
 		c.recordCall(r.GetHeaders()["x-id"], "ext_authz")
@@ -54,10 +54,10 @@ func (m *testMesh) countFilterCalls() *filterCallCounts {
 // access control filters again for the open session s. Each such filter that
 // was configured when s was opened must have seen s exactly once, and no other
 // such filter may have seen it. It returns an error otherwise.
-func (c *filterCallCounts) checkAccessFiltersRanOnce(s *echoSession) error {
+func (c *filterCallCounts) checkPushDidNotRerunFilters(s *echoSession) error {
 	want := map[string]int{}
-	for _, p := range s.configFeaturesWhenOpened {
-		if p.inFlightRequestEffect == effectChangesAccessControl && s.requestID != "" {
+	for _, p := range s.serviceConfigWhenOpened {
+		if p.effectOnInFlightRequests == effectChangesAccessControl && s.requestID != "" {
 			want[p.name]++
 		}
 	}
@@ -84,32 +84,32 @@ const (
 // has the given kind and belongs to the Service s. freshResult tells whether a
 // newly started waypoint with the new configuration admits the same session.
 func (x *configPushSimulation) expectedSessionOutcome(
-	kind string, s *simulatedService, freshResult sessionAdmissionResult,
+	kind string, s *serviceUnderTest, freshResult sessionAdmissionResult,
 ) sessionOutcome {
 	isHTTP := kind != "TCP"
-	before, now := s.prevConfigFeatures.namesWithInFlightEffect(effectChangesAccessControl, effectRewritesHeaders),
-		s.configFeatures.namesWithInFlightEffect(effectChangesAccessControl, effectRewritesHeaders)
+	before, now := s.prevConfigFeatures.namesByEffectOnRequests(effectChangesAccessControl, effectRewritesHeaders),
+		s.configFeatures.namesByEffectOnRequests(effectChangesAccessControl, effectRewritesHeaders)
 	sameStages := !isHTTP || slices.Equal(before, now)
-	newGuard := isHTTP && slices.ContainsFunc(s.configFeatures.namesWithInFlightEffect(effectChangesAccessControl),
+	newGuard := isHTTP && slices.ContainsFunc(s.configFeatures.namesByEffectOnRequests(effectChangesAccessControl),
 		func(name string) bool {
 			return !slices.Contains(before, name)
 		})
-	failsClosed := x.connectTerminateFeatures.hasSupportKind(featureUnsupported) ||
-		slices.ContainsFunc(s.configFeatures, func(p *configFeature) bool {
-			return p.supportKind == featureUnsupported && p.inFlightRequestEffect != effectFailsMatchingRoute &&
+	failsClosed := x.connectTerminateFeatures.anyHasSupportLevel(featureUnsupported) ||
+		slices.ContainsFunc(s.configFeatures, func(p *listenerSetting) bool {
+			return p.supportLevel == featureUnsupported && p.effectOnInFlightRequests != effectFailsMatchingRoute &&
 				(isHTTP || p.newNetworkFilter != nil)
 		})
 	switch {
-	case freshResult == sessionAdmitted && !x.hasShortDrainTime:
+	case freshResult == sessionAdmitted && !x.usesShortDrainTimeout:
 		return sessionContinues
-	case isHTTP && s.configFeatures.hasSupportKind(featureInvalid):
+	case isHTTP && s.configFeatures.anyHasSupportLevel(featureInvalid):
 		// The chain either fails closed or keeps its last valid routes.
 		return sessionMayDrain
-	case x.hasShortDrainTime && (failsClosed || newGuard || freshResult == sessionDenied):
+	case x.usesShortDrainTimeout && (failsClosed || newGuard || freshResult == sessionDenied):
 		return sessionIsReset
 	case failsClosed:
 		return sessionContinues
-	case freshResult == sessionDenied && kind == sessionKindAwaitingResponse:
+	case freshResult == sessionDenied && kind == postAwaitingResponseLabel:
 		// The upstream already has the request, so it completes within the
 		// drain time.
 		return sessionContinues
@@ -138,7 +138,7 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 		reference.closeIfOpen()
 		if old := s.echoSessionsByKind[kind]; old != nil {
 			want := x.expectedSessionOutcome(kind, s, freshResult)
-			x.testedCaseCounts[kind+" "+string(want)]++
+			x.countsByTestedScenario[kind+" "+string(want)]++
 			var err error
 			switch want {
 			case sessionContinues:
@@ -147,17 +147,17 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 				err = old.waitForReset()
 			case sessionMayDrain:
 			}
-			if err = errors.Join(err, x.filterCalls.checkAccessFiltersRanOnce(old)); err != nil {
+			if err = errors.Join(err, x.filterCalls.checkPushDidNotRerunFilters(old)); err != nil {
 				t.Errorf("service %d, open %s (want: %s): %v\nbefore %v\nnow    %v\nCONNECT %v",
 					service, kind, want, err, s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
 			}
 			// Keep a session for the next push only if this one has not
 			// affected it.
 			unaffected := want == sessionContinues && freshResult == sessionAdmitted &&
-				kind != sessionKindAwaitingResponse &&
-				slices.Equal(s.prevConfigFeatures.namesWithInFlightEffect(effectChangesAccessControl,
+				kind != postAwaitingResponseLabel &&
+				slices.Equal(s.prevConfigFeatures.namesByEffectOnRequests(effectChangesAccessControl,
 					effectRewritesHeaders),
-					s.configFeatures.namesWithInFlightEffect(effectChangesAccessControl, effectRewritesHeaders))
+					s.configFeatures.namesByEffectOnRequests(effectChangesAccessControl, effectRewritesHeaders))
 			if unaffected {
 				continue
 			}
@@ -165,7 +165,7 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 		}
 		got := s.openSession(kind, existingClients[kind], service)
 		if (got == sessionAdmitted) != (freshResult == sessionAdmitted) &&
-			(!s.configFeatures.hasSupportKind(featureInvalid) || got == sessionAdmitted) {
+			(!s.configFeatures.anyHasSupportLevel(featureInvalid) || got == sessionAdmitted) {
 			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got,
 				freshResult, s.configFeatures)
 		}
@@ -175,10 +175,10 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 // openSession opens an echo session of the given kind to the Service, using the
 // client c. It stores the session in s.echoSessionsByKind, and returns whether
 // the waypoint admitted it.
-func (s *simulatedService) openSession(kind string, c *hboneClient, service int) sessionAdmissionResult {
+func (s *serviceUnderTest) openSession(kind string, c *hboneClient, service int) sessionAdmissionResult {
 	opened, result := sessionOpenFuncsByKind[kind](c, service)
 	if s.echoSessionsByKind[kind] = opened; opened != nil {
-		opened.configFeaturesWhenOpened = s.configFeatures
+		opened.serviceConfigWhenOpened = s.configFeatures
 	}
 	return result
 }

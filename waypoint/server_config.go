@@ -31,13 +31,13 @@ type Config struct {
 	XDS xdsclient.Config
 	// IdentitySource obtains and renews the workload certificate. If it is nil,
 	// the caller must add the certificate to Secrets.
-	IdentitySource identity.Source
+	IdentitySource identity.CertificateSource
 	// Secrets holds certificates by SDS name. If it is nil, [New] creates a
 	// store.
-	Secrets *identity.Store
+	Secrets *identity.SecretStore
 	// Registry collects the server's metrics. If it is nil, [New] creates one
 	// with [NewRegistry].
-	Registry *metrics.Registry
+	MetricsRegistry *metrics.Registry
 	// Network is the mesh network of this proxy (the NETWORK node metadata).
 	// Peers on other networks are not looked up by address.
 	Network string
@@ -83,7 +83,7 @@ type Config struct {
 	// Compressors holds compression libraries in addition to gzip and zstd,
 	// keyed by the type of their configuration. Package
 	// filters/compressor/brotli provides an example.
-	Compressors map[string]compressor.Library
+	Compressors map[string]compressor.CompressionLibrary
 	// Extensions are the custom filters that are compiled into the binary. A
 	// plugin selects an extension with the URL oci://gowaypoint.invalid/NAME.
 	Extensions []extend.Extension

@@ -37,8 +37,8 @@ type telemetryOutputs struct {
 	logFiles            *accesslog.Files
 	accessLogServices   *accesslog.Services
 	tracing             *tracing.Provider
-	callerRateLimits    *callerlimit.Registry
-	denialAndFailureLog *eventlog.Log // denials and failures
+	callerRateLimits    *callerlimit.RateLimiterStore
+	denialAndFailureLog *eventlog.RateLimitedLog // denials and failures
 	denialLogger        *rbac.DenialLogger
 	failureLog          *diagnosis.Log
 	liveRequestTap      tap.Tap
@@ -52,7 +52,7 @@ func newTelemetryOutputs(cfg *Config, clusters *cluster.Manager) *telemetryOutpu
 		formatOptions: format.Options{
 			Env: os.LookupEnv, Hostname: host, CEL: cel.NewEnv(cfg.Node), Find: exchange.HeaderGetter,
 		},
-		metricsRegistry: cfg.Registry, logFiles: cfg.LogFiles, denialAndFailureLog: eventlog.New(cfg.Logger),
+		metricsRegistry: cfg.MetricsRegistry, logFiles: cfg.LogFiles, denialAndFailureLog: eventlog.New(cfg.Logger),
 	}
 	o.denialLogger, o.failureLog = rbac.NewDenialLogger(o.denialAndFailureLog), diagnosis.NewLog(o.denialAndFailureLog)
 	o.callerRateLimits = callerlimit.NewRegistry(o.denialAndFailureLog)

@@ -108,7 +108,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 		var b bytes.Buffer
 		testutil.Eventually(t, "two requests that are counted, which is after their answers", func() error {
 			b.Reset()
-			if err := m.server.Registry().WriteProxy(&b); err != nil ||
+			if err := m.server.MetricsRegistry().WriteProxy(&b); err != nil ||
 				strings.Count(b.String(), "\nistio_requests_total{") == 2 {
 				return err
 			}
@@ -240,7 +240,7 @@ func TestTCPMetrics(t *testing.T) {
 	}
 	testutil.Eventually(t, "the session's metrics", func() error {
 		var b bytes.Buffer
-		testutil.NoError(t, m.server.Registry().WriteProxy(&b))
+		testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
 		for _, name := range []string{
 			"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total", "istio_tcp_sent_bytes_total",
 			"istio_tcp_received_bytes_total",

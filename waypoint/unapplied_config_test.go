@@ -31,10 +31,10 @@ func httpFilter(t *testing.T, name string, config proto.Message) *hcmv3.HttpFilt
 
 // findMetricLine returns the first line of the server's metrics that starts
 // with prefix, or "" if there is none.
-func (m *testMesh) findMetricLine(prefix string) string {
+func (m *fakeMeshEnvironment) findMetricLine(prefix string) string {
 	m.t.Helper()
 	var b strings.Builder
-	testutil.NoError(m.t, m.server.Registry().WriteProxy(&b))
+	testutil.NoError(m.t, m.server.MetricsRegistry().WriteProxy(&b))
 	for line := range strings.Lines(b.String()) {
 		if strings.HasPrefix(line, prefix) {
 			return strings.TrimSpace(line)
@@ -168,8 +168,8 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 		t.Fatal(s)
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("comes")) })
-	if s := get(); s != 200 || len(m.server.SupportReport().FailClosedResources) > 0 {
-		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.SupportReport().FailClosedResources)
+	if s := get(); s != 200 || len(m.server.UnsupportedConfigReport().FailClosedResources) > 0 {
+		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.UnsupportedConfigReport().FailClosedResources)
 	}
 	warm := func() error {
 		if len(m.server.CompiledConfig().WarmingChains) > 0 {

@@ -34,7 +34,7 @@ import (
 //
 // The returned counter counts the plaintext requests that were sent after a
 // configuration push. The test marks such requests with a header named "after".
-func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (plain *atomic.Int64) {
+func (m *fakeMeshEnvironment) startTLSPod(id string, behindHBONE bool, h http.Handler) (plain *atomic.Int64) {
 	m.t.Helper()
 	plain = new(atomic.Int64)
 	cfg := m.tlsConfig(id, tls.NoClientCert)
@@ -87,7 +87,7 @@ func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (pla
 
 // enableUpstreamTLS configures cluster to use TLS to its endpoints, inside
 // their tunnels. If edit is non-nil, it modifies the TLS context.
-func (m *testMesh) enableUpstreamTLS(cluster string, edit func(*tlsv3.UpstreamTlsContext)) {
+func (m *fakeMeshEnvironment) enableUpstreamTLS(cluster string, edit func(*tlsv3.UpstreamTlsContext)) {
 	m.t.Helper()
 	m.ads.mu.Lock()
 	var c clusterv3.Cluster

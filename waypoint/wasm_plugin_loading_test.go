@@ -40,7 +40,7 @@ func addWasmPluginFilter(l *listenerv3.Listener) {
 // pushWasmPluginConfig publishes the ECDS configuration for the filter that
 // addWasmPluginFilter adds. The plugin's module is at url, and greeting is its
 // configuration.
-func (m *testMesh) pushWasmPluginConfig(url, greeting string) {
+func (m *fakeMeshEnvironment) pushWasmPluginConfig(url, greeting string) {
 	m.t.Helper()
 	config, err := anypb.New(wrapperspb.String(greeting))
 	testutil.NoError(m.t, err)
@@ -185,7 +185,7 @@ func TestPullSecretIsRedacted(t *testing.T) {
 	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	testutil.Eventually(t, "the plugin", func() error {
-		r, ok := m.server.XDS().Get(xdsclient.TypeExtensionConfig, "ext")
+		r, ok := m.server.XDSClient().Get(xdsclient.TypeExtensionConfig, "ext")
 		if !ok {
 			return errors.New("has not come")
 		}

@@ -41,7 +41,7 @@ func (b Backoff) withDefaults() Backoff {
 // beforeFirstConfig returns the backoff settings to use until the client has
 // received its first configuration. They equal b, except that delays are capped
 // at b.Waiting.
-func (b Backoff) beforeFirstConfig() Backoff {
+func (b Backoff) cappedForStartup() Backoff {
 	b.Max, b.Initial = b.Waiting, min(b.Initial, b.Waiting)
 	return b
 }

@@ -78,7 +78,7 @@ type TypeSnapshot struct {
 
 // typeSnapshot returns a copy of the state of typeURL. The snapshot is empty if
 // the type has never been subscribed to.
-func (m *stateMachine) typeSnapshot(typeURL string) TypeSnapshot {
+func (m *stateMachine) snapshotForTypeURL(typeURL string) TypeSnapshot {
 	s := m.subsByType[typeURL]
 	if s == nil {
 		return TypeSnapshot{TypeURL: typeURL}
@@ -90,7 +90,7 @@ func (m *stateMachine) typeSnapshot(typeURL string) TypeSnapshot {
 	for _, name := range slices.Sorted(maps.Keys(s.entries)) {
 		e := s.entries[name]
 		out.Entries = append(out.Entries, Entry{
-			Name: name, Accepted: s.withoutDigest(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure,
+			Name: name, Accepted: s.resourceForCallers(e.lastAcceptedResource), LastUpdated: e.lastUpdated, Failure: e.failure,
 		})
 	}
 	return out
@@ -106,7 +106,7 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	for name, e := range s.entries {
 		if e.failure != nil {
 			out = append(out, Entry{
-				Name: name, Accepted: s.withoutDigest(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure,
+				Name: name, Accepted: s.resourceForCallers(e.lastAcceptedResource), LastUpdated: e.lastUpdated, Failure: e.failure,
 			})
 		}
 	}
@@ -115,20 +115,20 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 
 // acceptedResource returns the accepted version of the named resource, or false
 // if there is none.
-func (m *stateMachine) acceptedResource(typeURL, name string) (*Resource, bool) {
+func (m *stateMachine) lastAcceptedResource(typeURL, name string) (*Resource, bool) {
 	s := m.subsByType[typeURL]
-	if s == nil || s.entries[name] == nil || s.entries[name].accepted == nil {
+	if s == nil || s.entries[name] == nil || s.entries[name].lastAcceptedResource == nil {
 		return nil, false
 	}
-	return s.withoutDigest(s.entries[name].accepted), true
+	return s.resourceForCallers(s.entries[name].lastAcceptedResource), true
 }
 
 // withoutDigest returns the cached resource r in the form that callers of the
 // client may see. For a type in [Config.DigestOnly], the cached Value is only a
 // SHA-256 digest, so the result is a copy with Value unset. Any other resource
 // is returned unchanged.
-func (s *subscription) withoutDigest(r *Resource) *Resource {
-	if r == nil || !s.cachesDigestOnly {
+func (s *subscription) resourceForCallers(r *Resource) *Resource {
+	if r == nil || !s.cachesOnlyResourceHashes {
 		return r
 	}
 	return &Resource{TypeURL: r.TypeURL, Name: r.Name, Version: r.Version}

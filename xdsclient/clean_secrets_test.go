@@ -14,9 +14,9 @@ import (
 // reaches neither the handler nor the cache, whether the resource is accepted
 // or rejected. A resource that differs only in that data is treated as
 // unchanged.
-func TestCleanRemovesSecrets(t *testing.T) {
+func TestCleanCallbackKeepsSecretsFromHandlerAndCache(t *testing.T) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
-	m.cleanResource = func(typeURL string, value []byte) []byte {
+	m.sanitizeResource = func(typeURL string, value []byte) []byte {
 		if typeURL != TypeCluster {
 			t.Errorf("asked about %s", typeURL)
 		}
@@ -24,7 +24,7 @@ func TestCleanRemovesSecrets(t *testing.T) {
 		return []byte(text)
 	}
 	m.connect()
-	m.takeRequests()
+	m.takePendingXDSRequests()
 	send := func(value string) *Update {
 		return m.receiveResponse(&discoveryv3.DeltaDiscoveryResponse{
 			TypeUrl: TypeCluster, Resources: []*discoveryv3.Resource{
@@ -37,7 +37,7 @@ func TestCleanRemovesSecrets(t *testing.T) {
 		t.Errorf("the handler gets %q", got)
 	}
 	m.finishResponse(nil, time.Time{})
-	if r, _ := m.acceptedResource(TypeCluster, "a"); string(r.Value) != "plain " {
+	if r, _ := m.lastAcceptedResource(TypeCluster, "a"); string(r.Value) != "plain " {
 		t.Errorf("the cache has %q", r.Value)
 	}
 	if u := send("plain secret 2"); u != nil {

@@ -66,7 +66,7 @@ func TestReconnectsAreSpreadAfterOutage(t *testing.T) {
 		latest                 time.Duration
 		maxPerSlot, slotMillis int // limit on reconnects per time slot
 	}{
-		"waiting": {Backoff{}.withDefaults().beforeFirstConfig(), 2 * time.Second, 200, 100},
+		"waiting": {Backoff{}.withDefaults().cappedForStartup(), 2 * time.Second, 200, 100},
 		"serving": {Backoff{}.withDefaults(), 30 * time.Second, 100, 1000},
 	} {
 		slots := map[time.Duration]int{}
@@ -129,12 +129,12 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	const n = 40_000
 	m.connect()
-	m.takeRequests()
+	m.takePendingXDSRequests()
 	m.receiveResponse(clusterResponse(n))
 	m.finishResponse(nil, time.Now())
 
 	m.connect()
-	if got := m.takeRequests()[0]; len(got.GetInitialResourceVersions()) != 0 {
+	if got := m.takePendingXDSRequests()[0]; len(got.GetInitialResourceVersions()) != 0 {
 		t.Fatalf("%d names are told", len(got.GetInitialResourceVersions()))
 	}
 	u := m.receiveResponse(clusterResponse(n - 2))
@@ -142,7 +142,7 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 		t.Fatalf("update %v", u)
 	}
 	m.finishResponse(nil, time.Now())
-	if got := len(m.typeSnapshot(TypeCluster).Entries); got != n-2 {
+	if got := len(m.snapshotForTypeURL(TypeCluster).Entries); got != n-2 {
 		t.Errorf("%d are held", got)
 	}
 	// Only the first response is treated as complete.
@@ -157,13 +157,13 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 func BenchmarkUnchangedPush(b *testing.B) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	m.connect()
-	m.takeRequests()
+	m.takePendingXDSRequests()
 	resp := clusterResponse(10_000)
 	b.ReportAllocs()
 	for b.Loop() {
 		m.receiveResponse(resp)
 		m.finishResponse(nil, time.Time{})
-		m.takeRequests()
+		m.takePendingXDSRequests()
 	}
 }
 

@@ -30,7 +30,7 @@ import (
 
 // A controlPlane is go-control-plane's delta ADS server with TLS and a token
 // check.
-type controlPlane struct {
+type testADSServer struct {
 	cache  cache.SnapshotCache
 	nodeID string
 
@@ -40,19 +40,19 @@ type controlPlane struct {
 	version  int
 }
 
-func newControlPlane() *controlPlane {
-	return &controlPlane{
+func newControlPlane() *testADSServer {
+	return &testADSServer{
 		cache: cache.NewSnapshotCache(true, cache.IDHash{}, nil), token: "secret",
 		nodeID: "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local",
 	}
 }
 
 // serve starts the control plane on addr. The results are those of [serveADS].
-func (cp *controlPlane) serve(t *testing.T, p *testPKI, addr string) (string, func()) {
+func (cp *testADSServer) serve(t *testing.T, p *testPKI, addr string) (string, func()) {
 	return serveADS(t, p, addr, cp.newADSServer(t))
 }
 
-func (cp *controlPlane) newADSServer(t *testing.T) serverv3.Server {
+func (cp *testADSServer) newADSServer(t *testing.T) serverv3.Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
 	return serverv3.NewServer(ctx, cp.cache, serverv3.CallbackFuncs{
@@ -82,7 +82,7 @@ func (cp *controlPlane) newADSServer(t *testing.T) serverv3.Server {
 
 // setSnapshot publishes the given clusters, a ClusterLoadAssignment for each of
 // them, and the given listeners.
-func (cp *controlPlane) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster, listeners ...*listenerv3.Listener) {
+func (cp *testADSServer) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster, listeners ...*listenerv3.Listener) {
 	t.Helper()
 	cp.mu.Lock()
 	cp.version++
@@ -106,7 +106,7 @@ func (cp *controlPlane) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster,
 	}
 }
 
-func (cp *controlPlane) sawRequest(line string) bool {
+func (cp *testADSServer) sawRequest(line string) bool {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
 	for _, r := range cp.requests {

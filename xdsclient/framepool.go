@@ -20,15 +20,15 @@ import (
 // place. A block is reused when none of its buffers is in use, and is returned
 // to the operating system after blockIdleTimeout. Short frames use a small heap
 // block, which is never released.
-type framePool struct {
-	mu                     sync.Mutex
-	buffersInUse           int       // held by gRPC or a pooledResponse
-	currentBlock           *memBlock // the block for the next buffer
-	unallocatedSpace       []byte    // the unallocated rest of current
-	lastBufferEndedMessage bool      // the last buffer ended a message
-	heapBlock              *memBlock
-	offHeapBlocks          *memBlockList
-	idleBlockReleaseTimer  *time.Timer
+type grpcFrameBufferPool struct {
+	mu                    sync.Mutex
+	buffersInUse          int       // held by gRPC or a pooledResponse
+	currentBlock          *memBlock // the block for the next buffer
+	unallocatedSpace      []byte    // the unallocated rest of current
+	atGRPCMessageBoundary bool      // the last buffer ended a message
+	goHeapMemoryBlock     *memBlock
+	offHeapBlocks         *memBlockList
+	idleBlockReleaseTimer *time.Timer
 }
 
 const (
@@ -75,20 +75,20 @@ func (b *memBlockList) releaseUnused() {
 		if blk.buffersInUse > 0 {
 			return false
 		}
-		unmapMemory(blk.memory)
+		freeOffHeapMemory(blk.memory)
 		return true
 	})
 }
 
-func newFramePool() *framePool {
-	f := &framePool{heapBlock: &memBlock{memory: make([]byte, heapBlockSize)}, offHeapBlocks: &memBlockList{}}
+func newFramePool() *grpcFrameBufferPool {
+	f := &grpcFrameBufferPool{goHeapMemoryBlock: &memBlock{memory: make([]byte, heapBlockSize)}, offHeapBlocks: &memBlockList{}}
 	// When a connection breaks, gRPC drops undelivered buffers without
 	// returning them, so unmap the blocks once the pool is unreachable. This is
 	// safe because every holder of a buffer also references the pool in order
 	// to return the buffer.
 	runtime.AddCleanup(f, func(b *memBlockList) {
 		for _, blk := range b.blocks {
-			unmapMemory(blk.memory)
+			freeOffHeapMemory(blk.memory)
 		}
 	}, f.offHeapBlocks)
 	return f
@@ -98,37 +98,39 @@ func newFramePool() *framePool {
 // capacity is never 0, and extends to the end of the memory block that it was
 // allocated from. Only contiguousPrefix and memBlock.contains rely on that
 // extra capacity.
-func (f *framePool) Get(n int) *[]byte {
+func (f *grpcFrameBufferPool) Get(n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.buffersInUse == 0 {
-		f.switchToBlock(f.heapBlock)
+		f.switchToBlock(f.goHeapMemoryBlock)
 	}
 	long := n >= fullDataFrameSize
-	full := f.lastBufferEndedMessage && len(f.currentBlock.memory)-len(f.unallocatedSpace) > blockBytesBeforeSwitching
-	if n >= len(f.unallocatedSpace) || long && (f.currentBlock == f.heapBlock || full) {
+	full := f.atGRPCMessageBoundary && len(f.currentBlock.memory)-len(f.unallocatedSpace) > blockBytesBeforeSwitching
+	if n >= len(f.unallocatedSpace) || long && (f.currentBlock == f.goHeapMemoryBlock || full) {
 		f.switchToBlock(f.unusedLargeBlock(n))
 	}
-	f.lastBufferEndedMessage = !long
+	f.atGRPCMessageBoundary = !long
 	return f.allocate(n)
 }
 
-func (f *framePool) switchToBlock(b *memBlock) { f.currentBlock, f.unallocatedSpace = b, b.memory }
+func (f *grpcFrameBufferPool) switchToBlock(b *memBlock) {
+	f.currentBlock, f.unallocatedSpace = b, b.memory
+}
 
 // unusedLargeBlock returns a large block that has no buffers in use and can
 // hold n bytes. It maps a new block if necessary. The caller must hold f.mu.
-func (f *framePool) unusedLargeBlock(n int) *memBlock {
+func (f *grpcFrameBufferPool) unusedLargeBlock(n int) *memBlock {
 	for _, b := range f.offHeapBlocks.blocks {
 		if b.buffersInUse == 0 && n < len(b.memory) {
 			return b
 		}
 	}
-	b := &memBlock{memory: mapMemory(max(n+1, largeBlockSize))}
+	b := &memBlock{memory: allocOffHeapMemory(max(n+1, largeBlockSize))}
 	f.offHeapBlocks.blocks = append(f.offHeapBlocks.blocks, b)
 	return b
 }
 
-func (f *framePool) allocate(n int) *[]byte {
+func (f *grpcFrameBufferPool) allocate(n int) *[]byte {
 	part := f.unallocatedSpace[:n]
 	f.unallocatedSpace = f.unallocatedSpace[n:]
 	f.buffersInUse++
@@ -143,14 +145,14 @@ func (f *framePool) allocate(n int) *[]byte {
 //
 // Frames are not contiguous if the message crosses the end of a memory block,
 // or if gRPC allocated a short final frame outside the pool.
-func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free func()) {
+func (f *grpcFrameBufferPool) readMessage(message mem.BufferSlice) (b, last []byte, free func()) {
 	message.Ref()
-	b, rest := contiguousPrefix(message)
+	b, rest := splitContiguousLeadingBuffers(message)
 	if len(rest) == 0 {
 		return b, nil, message.Free
 	}
 	last = rest.Materialize()
-	if tail := f.allocateAdjacentTo(b, len(last)); tail != nil {
+	if tail := f.allocateDirectlyAfter(b, len(last)); tail != nil {
 		copy(*tail, last)
 		return b[:len(b)+len(last)], nil, func() { f.Put(tail); message.Free() }
 	}
@@ -159,10 +161,10 @@ func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free f
 
 // allocateAdjacentTo allocates the n bytes that directly follow b in the
 // current block. It returns nil if those bytes are not available.
-func (f *framePool) allocateAdjacentTo(b []byte, n int) *[]byte {
+func (f *grpcFrameBufferPool) allocateDirectlyAfter(b []byte, n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if n > len(f.unallocatedSpace) || !isAdjacent(b, f.unallocatedSpace[:n]) {
+	if n > len(f.unallocatedSpace) || !slicesAreAdjacentInMemory(b, f.unallocatedSpace[:n]) {
 		return nil
 	}
 	return f.allocate(n)
@@ -170,13 +172,13 @@ func (f *framePool) allocateAdjacentTo(b []byte, n int) *[]byte {
 
 // contiguousPrefix returns the longest prefix of message that is contiguous in
 // memory, and the remaining buffers.
-func contiguousPrefix(message mem.BufferSlice) (b []byte, rest mem.BufferSlice) {
+func splitContiguousLeadingBuffers(message mem.BufferSlice) (b []byte, rest mem.BufferSlice) {
 	for i, buffer := range message {
 		part := buffer.ReadOnlyData()
 		switch {
 		case i == 0:
 			b = part
-		case isAdjacent(b, part):
+		case slicesAreAdjacentInMemory(b, part):
 			b = b[:len(b)+len(part)]
 		case len(part) > 0:
 			return b, message[i:]
@@ -187,17 +189,17 @@ func contiguousPrefix(message mem.BufferSlice) (b []byte, rest mem.BufferSlice) 
 
 // isAdjacent reports whether the second slice starts exactly where the first
 // ends, within the same memory block.
-func isAdjacent(a, b []byte) bool {
+func slicesAreAdjacentInMemory(a, b []byte) bool {
 	return len(b) > 0 && cap(a) >= len(a)+len(b) && &a[:len(a)+1][len(a)] == &b[0]
 }
 
 // Put implements mem.BufferPool.
-func (f *framePool) Put(part *[]byte) {
+func (f *grpcFrameBufferPool) Put(part *[]byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.buffersInUse--
-	if f.heapBlock.contains(*part) {
-		f.heapBlock.buffersInUse--
+	if f.goHeapMemoryBlock.contains(*part) {
+		f.goHeapMemoryBlock.buffersInUse--
 		return
 	}
 	for _, b := range f.offHeapBlocks.blocks {
@@ -213,7 +215,7 @@ func (f *framePool) Put(part *[]byte) {
 
 // scheduleIdleBlockRelease arranges for releaseIdleBlocks to run after
 // blockIdleTimeout, replacing any earlier schedule. The caller must hold f.mu.
-func (f *framePool) scheduleIdleBlockRelease() {
+func (f *grpcFrameBufferPool) scheduleIdleBlockRelease() {
 	if f.idleBlockReleaseTimer == nil {
 		f.idleBlockReleaseTimer = time.AfterFunc(blockIdleTimeout, f.releaseIdleBlocks)
 	} else {
@@ -223,13 +225,13 @@ func (f *framePool) scheduleIdleBlockRelease() {
 
 // releaseIdleBlocks returns the large blocks that have no buffers in use to the
 // operating system.
-func (f *framePool) releaseIdleBlocks() {
+func (f *grpcFrameBufferPool) releaseIdleBlocks() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.currentBlock != nil && f.currentBlock != f.heapBlock && f.currentBlock.buffersInUse == 0 {
+	if f.currentBlock != nil && f.currentBlock != f.goHeapMemoryBlock && f.currentBlock.buffersInUse == 0 {
 		// Leave remaining empty, because the free space of the heap block is
 		// unknown while some of its buffers are in use.
-		f.currentBlock, f.unallocatedSpace = f.heapBlock, nil
+		f.currentBlock, f.unallocatedSpace = f.goHeapMemoryBlock, nil
 	}
 	f.offHeapBlocks.releaseUnused()
 }

@@ -4,7 +4,7 @@ import "golang.org/x/sys/unix"
 
 // mapMemory returns n bytes of memory outside the Go heap. The memory is valid
 // until it is passed to [unmapMemory].
-func mapMemory(n int) []byte {
+func allocOffHeapMemory(n int) []byte {
 	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		// Mapping fails near an address space limit. Fall back to the heap;
@@ -17,6 +17,6 @@ func mapMemory(n int) []byte {
 	return b
 }
 
-func unmapMemory(b []byte) {
+func freeOffHeapMemory(b []byte) {
 	_ = unix.Munmap(b) // fails for mapMemory's heap fallback
 }

@@ -83,14 +83,14 @@ func TestConsecutiveMessagesReusePoolMemory(t *testing.T) {
 // without copying, that the remaining frames are returned as a second slice,
 // and that all buffers are released.
 func TestMessagesAreReadWithoutCopying(t *testing.T) {
-	frame := func(f *framePool, what, n int) mem.Buffer {
+	frame := func(f *grpcFrameBufferPool, what, n int) mem.Buffer {
 		if n <= 1<<10 { // gRPC also bypasses the pool here
 			b := make([]byte, n)
-			fillBytes(b, byte(what))
+			setAllBytesTo(b, byte(what))
 			return mem.SliceBuffer(b)
 		}
 		p := f.Get(n)
-		fillBytes(*p, byte(what))
+		setAllBytesTo(*p, byte(what))
 		return mem.NewBuffer(p, f)
 	}
 	for _, c := range []struct {
@@ -142,7 +142,7 @@ func TestMessagesAreReadWithoutCopying(t *testing.T) {
 	}
 }
 
-func fillBytes(b []byte, with byte) {
+func setAllBytesTo(b []byte, with byte) {
 	for i := range b {
 		b[i] = with
 	}
@@ -156,7 +156,7 @@ func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 	for i := range values {
 		values[i] = bytes.Repeat([]byte{byte('a' + i)}, 5<<20)
 	}
-	served := func(stream deltaStream) error {
+	served := func(stream deltaADSServerStream) error {
 		if _, err := stream.Recv(); err != nil {
 			return err
 		}
@@ -177,7 +177,7 @@ func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 		return nil
 	}
 	p := newTestPKI()
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: served})
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: served})
 	c, _, _ := startClient(t, p, addr, func(c *Config) { c.Wildcard = []string{TypeListener} })
 	testutil.WaitFor(t, "four responses", func() bool { return c.Stats(TypeListener).Accepted == 4 })
 	runtime.GC()

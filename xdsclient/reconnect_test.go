@@ -21,7 +21,7 @@ import (
 
 // A scriptedConnectAttempt describes one connection attempt and the wait after
 // it.
-type scriptedConnectAttempt struct {
+type reconnectTestStep struct {
 	// code rejects the stream. With OK, the server sends one response and then
 	// closes the stream.
 	code            codes.Code
@@ -34,7 +34,7 @@ type scriptedConnectAttempt struct {
 // default Backoff.
 func TestReconnectBackoff(t *testing.T) {
 	const s, ok, down, denied = time.Second, codes.OK, codes.Unavailable, codes.Unauthenticated
-	for name, attempts := range map[string][]scriptedConnectAttempt{
+	for name, attempts := range map[string][]reconnectTestStep{
 		"rejected streams back off up to Max": {
 			{denied, 0, s / 2}, {denied, 0, s}, {denied, 0, 2 * s}, {denied, 0, 4 * s}, {denied, 0, 8 * s},
 			{denied, 0, 16 * s}, {denied, 0, 30 * s}, {denied, 0, 30 * s},
@@ -67,12 +67,12 @@ func TestReconnectBackoff(t *testing.T) {
 // The server handles each successive stream as the next scriptedConnectAttempt
 // specifies. It must run outside the synctest bubble, where a goroutine blocked
 // in Accept would stop the clock.
-func startScriptedADSServer(t *testing.T, attempts []scriptedConnectAttempt) string {
+func startScriptedADSServer(t *testing.T, attempts []reconnectTestStep) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	var streams atomic.Int32
 	server := grpc.NewServer()
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scriptedServer{script: func(s deltaStream) error {
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		if code := attempts[int(streams.Add(1)-1)%len(attempts)].code; code != codes.OK {
 			return status.Error(code, "rejected by the script")
 		}
@@ -87,7 +87,7 @@ func startScriptedADSServer(t *testing.T, attempts []scriptedConnectAttempt) str
 // returns how long the client waits after each of the scripted connection
 // attempts. Simulated time does not advance while the client's socket is open,
 // so the time between the ends of two attempts is exactly the wait.
-func measureReconnectDelays(t *testing.T, target string, attempts []scriptedConnectAttempt) (waits []time.Duration) {
+func measureReconnectDelays(t *testing.T, target string, attempts []reconnectTestStep) (waits []time.Duration) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var c *Client

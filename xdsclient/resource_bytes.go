@@ -59,10 +59,10 @@ func (r *Resource) equalsBytes(value []byte) bool {
 // setValue stores a copy of the serialized message in r. For a large message,
 // the fields that are unchanged from the accepted version in the given cache
 // entry are shared instead of copied. The cache entry may be nil.
-func (r *Resource) setValue(value []byte, cached *cacheEntry) {
+func (r *Resource) storeSerializedMessage(value []byte, cached *cacheEntry) {
 	if len(value) >= largeResourceThresholdBytes {
-		if cached != nil && cached.accepted != nil {
-			r.reuseUnchangedFields(value, cached.accepted)
+		if cached != nil && cached.lastAcceptedResource != nil {
+			r.storeSharingUnchangedFields(value, cached.lastAcceptedResource)
 		}
 		if r.Fields == nil {
 			r.copyFields(value)
@@ -76,9 +76,9 @@ func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 // A resourceBackingArray describes the single allocation that holds the copy of
 // a large serialized xDS resource. The entire allocation stays in memory as
 // long as any protobuf field in it is in use.
-type resourceBackingArray struct {
-	size       int
-	holdsField []bool // whether Fields[i] is in the allocation
+type largeResourceAllocation struct {
+	sizeBytes                 int
+	containsProtoFieldAtIndex []bool // whether Fields[i] is in the allocation
 }
 
 // copyFields copies the given serialized message into a single allocation,
@@ -90,7 +90,7 @@ func (r *Resource) copyFields(value []byte) {
 		out = append(out, field[:len(field):len(field)])
 		return nil
 	}) == nil {
-		r.Fields, r.backingArray = out, resourceBackingArray{len(value), slices.Repeat([]bool{true}, len(out))}
+		r.Fields, r.fieldsAllocation = out, largeResourceAllocation{len(value), slices.Repeat([]bool{true}, len(out))}
 	}
 }
 
@@ -103,7 +103,7 @@ func (r *Resource) copyFields(value []byte) {
 // It leaves r unchanged if the message is invalid. It also does so if sharing
 // would keep the previous version's memory alive with at least half of it
 // unused.
-func (r *Resource) reuseUnchangedFields(value []byte, old *Resource) {
+func (r *Resource) storeSharingUnchangedFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0
 	err := forEachField(value, func(_ protowire.Number, field, _ []byte) error {
@@ -114,14 +114,14 @@ func (r *Resource) reuseUnchangedFields(value []byte, old *Resource) {
 			return nil
 		}
 		next += k
-		out, in = append(out, old.Fields[next]), append(in, old.backingArray.holdsField[next])
-		if old.backingArray.holdsField[next] {
+		out, in = append(out, old.Fields[next]), append(in, old.fieldsAllocation.containsProtoFieldAtIndex[next])
+		if old.fieldsAllocation.containsProtoFieldAtIndex[next] {
 			used += len(field)
 		}
 		next++
 		return nil
 	})
-	if err == nil && used > old.backingArray.size/2 {
-		r.Fields, r.backingArray = out, resourceBackingArray{old.backingArray.size, in}
+	if err == nil && used > old.fieldsAllocation.sizeBytes/2 {
+		r.Fields, r.fieldsAllocation = out, largeResourceAllocation{old.fieldsAllocation.sizeBytes, in}
 	}
 }

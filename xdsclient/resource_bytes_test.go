@@ -23,7 +23,7 @@ func randomField(seed, n int) []byte {
 // TestLargeValuesShareUnchangedFields verifies that a large message shares its
 // unchanged fields with the previous version, and that no version is affected
 // when the receive buffer is reused.
-func TestLargeValuesShareUnchangedFields(t *testing.T) {
+func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var parts [][]byte
 	for i := range 800 {
@@ -50,7 +50,7 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 		message := bytes.Join(parts, nil)
 		value := receiveBuffer[:copy(receiveBuffer, message)]
 		res := &Resource{}
-		res.setValue(value, last)
+		res.storeSerializedMessage(value, last)
 		clear(receiveBuffer)
 		if len(res.Fields) != len(parts) || res.Value != nil || !res.equalsBytes(message) || res.Len() != len(message) {
 			t.Fatalf("push %d: %d fields of %d", push, len(res.Fields), len(parts))
@@ -58,7 +58,7 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 		if last != nil {
 			copied := 0
 			for _, f := range res.Fields {
-				if !slices.ContainsFunc(last.accepted.Fields, func(o []byte) bool { return &o[0] == &f[0] }) {
+				if !slices.ContainsFunc(last.lastAcceptedResource.Fields, func(o []byte) bool { return &o[0] == &f[0] }) {
 					copied += len(f)
 				}
 			}
@@ -68,7 +68,7 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 				t.Errorf("push %d: %d bytes are copied", push, copied)
 			}
 		}
-		versions, want, last = append(versions, res), append(want, message), &cacheEntry{accepted: res}
+		versions, want, last = append(versions, res), append(want, message), &cacheEntry{lastAcceptedResource: res}
 	}
 	for i, v := range versions {
 		if !bytes.Equal(v.Bytes(), want[i]) {
@@ -79,8 +79,8 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 	// message is copied, which limits the wasted memory.
 	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
-	if res.setValue(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.accepted.Fields[0][0] ||
-		res.backingArray.size != len(rest) {
+	if res.storeSerializedMessage(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.lastAcceptedResource.Fields[0][0] ||
+		res.fieldsAllocation.sizeBytes != len(rest) {
 		t.Error("what has gone is kept by what has stayed")
 	}
 	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) ||
@@ -92,11 +92,11 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 // TestSmallAndInvalidValuesAreCopied verifies that small values, and large ones
 // that are not valid protobuf, are copied into Value unchanged. The handler
 // needs to see an invalid value in order to reject it.
-func TestSmallAndInvalidValuesAreCopied(t *testing.T) {
+func TestSmallOrInvalidResourcesAreStoredAsPlainCopy(t *testing.T) {
 	for _, value := range [][]byte{bytes.Repeat([]byte{0xff}, largeResourceThresholdBytes), randomField(1, 100), {}} {
 		want := bytes.Clone(value)
 		r := &Resource{}
-		r.setValue(value, nil)
+		r.storeSerializedMessage(value, nil)
 		clear(value)
 		if r.Fields != nil || !bytes.Equal(r.Value, want) || !r.equalsBytes(want) || r.Len() != len(want) {
 			t.Errorf("of %d bytes, %d are kept, in %d fields", len(want), len(r.Value), len(r.Fields))

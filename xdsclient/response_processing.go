@@ -12,7 +12,7 @@ import (
 // An inflightResponse holds the state of the xDS response that is being
 // processed, between the calls to [stateMachine.receiveResponse] and
 // [stateMachine.finishResponse].
-type inflightResponse struct {
+type responseBeingProcessed struct {
 	subscription *subscription
 	response     *discoveryv3.DeltaDiscoveryResponse
 	update       *Update
@@ -38,16 +38,16 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		return nil
 	}
 	s.stats.Attempts++
-	f := &inflightResponse{subscription: s, response: resp, update: &Update{
+	f := &responseBeingProcessed{subscription: s, response: resp, update: &Update{
 		TypeURL:       s.typeURL,
 		First:         !s.stats.Received,
 		SystemVersion: resp.GetSystemVersionInfo(),
 	}}
 	m.inflightResponse = f
-	if m.cleanResource != nil {
+	if m.sanitizeResource != nil {
 		for _, r := range resp.GetResources() {
 			if got := r.GetResource(); got != nil {
-				got.Value = m.cleanResource(got.GetTypeUrl(), got.GetValue())
+				got.Value = m.sanitizeResource(got.GetTypeUrl(), got.GetValue())
 			}
 		}
 	}
@@ -76,7 +76,7 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 	}
 	alreadyRemoved := make(map[string]bool, len(removed))
 	for _, name := range removed {
-		if e := s.entries[name]; e != nil && e.accepted != nil && first[name] == nil && !alreadyRemoved[name] {
+		if e := s.entries[name]; e != nil && e.lastAcceptedResource != nil && first[name] == nil && !alreadyRemoved[name] {
 			alreadyRemoved[name] = true // report each removal only once
 			f.update.Removed = append(f.update.Removed, name)
 		}
@@ -99,13 +99,13 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 // changed or malformed, and records the result in f. If the string argument is
 // not empty, the response uses r's name ambiguously, and r is rejected with
 // that string as the reason.
-func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous string) {
+func (f *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambiguous string) {
 	s := f.subscription
 	e := s.entries[r.GetName()]
-	hasAccepted := e != nil && e.accepted != nil
+	hasAccepted := e != nil && e.lastAcceptedResource != nil
 	candidate := func() *Resource {
 		res := &Resource{TypeURL: s.typeURL, Name: r.GetName(), Version: r.GetVersion()}
-		res.setValue(r.GetResource().GetValue(), e)
+		res.storeSerializedMessage(r.GetResource().GetValue(), e)
 		f.resourcesToCache = append(f.resourcesToCache, res)
 		return res
 	}
@@ -128,14 +128,14 @@ func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous s
 	case got.GetTypeUrl() != s.typeURL:
 		malformed("resource.type_url",
 			fmt.Sprintf("%q differs from the response's type %q", got.GetTypeUrl(), s.typeURL))
-	case hasAccepted && s.isUnchanged(e.accepted, got.GetValue()):
+	case hasAccepted && s.matchesCachedResource(e.lastAcceptedResource, got.GetValue()):
 		s.stats.Unchanged++
 		// Only the version string can differ. If a rejected version has been
 		// reverted, its failure is cleared.
-		if e.accepted.Version != r.GetVersion() {
-			next := *e.accepted // copy, because Resources are immutable
+		if e.lastAcceptedResource.Version != r.GetVersion() {
+			next := *e.lastAcceptedResource // copy, because Resources are immutable
 			next.Version = r.GetVersion()
-			e.accepted = &next
+			e.lastAcceptedResource = &next
 		}
 		e.failure = nil
 	default:
@@ -190,7 +190,7 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 		}
 	}
 	if !s.gotResponse && s.wildcard {
-		s.dropNeverAcceptedEntries()
+		s.forgetAlwaysRejectedResources()
 	}
 	s.gotResponse, s.stats.Received = true, true
 	for _, r := range f.resourcesToCache {
@@ -207,13 +207,13 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 			e.failure = fail
 			continue
 		}
-		e.accepted, e.lastUpdated, e.failure = s.toCachedForm(r), now, nil
+		e.lastAcceptedResource, e.lastUpdated, e.failure = s.resourceOrDigestToCache(r), now, nil
 	}
 	for _, name := range f.update.Removed {
 		delete(s.entries, name)
 	}
 	for _, name := range f.response.GetRemovedResources() {
-		if e := s.entries[name]; e != nil && e.accepted == nil && failures[name] == nil {
+		if e := s.entries[name]; e != nil && e.lastAcceptedResource == nil && failures[name] == nil {
 			// The resource was never accepted, so the handler need not be
 			// notified. This only clears its failure.
 			delete(s.entries, name)
@@ -225,7 +225,7 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 // queueAckOrNack queues the reply to the xDS response f and updates the
 // counters of its resource type. The reply is an ACK if both lists of
 // rejections are empty, and a NACK otherwise.
-func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied []Rejection, now time.Time) {
+func (m *stateMachine) queueAckOrNack(f *responseBeingProcessed, rejected, unapplied []Rejection, now time.Time) {
 	s, resp := f.subscription, f.response
 	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: resp.GetNonce()}
 	s.stats.Nonce = resp.GetNonce()
@@ -258,9 +258,9 @@ func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied [
 // only ever been rejected. After a reconnect, the client does not list such
 // resources to the server, so the server would never report their removal. If
 // they still exist, the first response on the new stream includes them again.
-func (s *subscription) dropNeverAcceptedEntries() {
+func (s *subscription) forgetAlwaysRejectedResources() {
 	for name, e := range s.entries {
-		if e.accepted == nil {
+		if e.lastAcceptedResource == nil {
 			delete(s.entries, name)
 		}
 	}
@@ -268,8 +268,8 @@ func (s *subscription) dropNeverAcceptedEntries() {
 
 // toCachedForm returns the form in which the accepted resource r is cached: r
 // itself, or a copy whose Value is the SHA-256 digest for a digest-only type.
-func (s *subscription) toCachedForm(r *Resource) *Resource {
-	if !s.cachesDigestOnly {
+func (s *subscription) resourceOrDigestToCache(r *Resource) *Resource {
+	if !s.cachesOnlyResourceHashes {
 		return r
 	}
 	sum := sha256.Sum256(r.Bytes())
@@ -278,8 +278,8 @@ func (s *subscription) toCachedForm(r *Resource) *Resource {
 
 // isUnchanged reports whether the serialized message value equals the given
 // cached resource. For a type in [Config.DigestOnly] it compares digests.
-func (s *subscription) isUnchanged(kept *Resource, value []byte) bool {
-	if s.cachesDigestOnly {
+func (s *subscription) matchesCachedResource(kept *Resource, value []byte) bool {
+	if s.cachesOnlyResourceHashes {
 		sum := sha256.Sum256(value)
 		return bytes.Equal(kept.Value, sum[:])
 	}

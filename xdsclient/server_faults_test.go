@@ -34,7 +34,7 @@ func mutexGuardedRootCAs(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.Ce
 // recvUntil reads from stream until it receives a request for typeURL that
 // satisfies ok, and returns that request.
 func recvUntil(
-	stream deltaStream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool,
+	stream deltaADSServerStream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool,
 ) (*discoveryv3.DeltaDiscoveryRequest, error) {
 	for {
 		r, err := stream.Recv()
@@ -68,7 +68,7 @@ func TestMalformedResourcesAreRejected(t *testing.T) {
 			{Name: "wrong-type", Resource: &anypb.Any{TypeUrl: TypeListener}},
 		}}
 	nackMessage := make(chan string, 1)
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
@@ -114,7 +114,7 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 		status.Error(codes.Unknown, "server is not ready to serve discovery information"),
 	}
 	var attempt atomic.Int32
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		if n := int(attempt.Add(1)); n <= len(streamErrors) {
 			return streamErrors[n-1]
 		}
@@ -150,7 +150,7 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 func TestClientWaitsForSilentServer(t *testing.T) {
 	p := newTestPKI()
 	subscribed := make(chan struct{})
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		_, err := recvUntil(s, TypeSecret, func(r *discoveryv3.DeltaDiscoveryRequest) bool {
 			return len(r.GetResourceNamesSubscribe()) == 1 && r.GetResourceNamesSubscribe()[0] == "kubernetes://tls"
 		})
@@ -192,7 +192,7 @@ func TestStalledTLSHandshakeTimesOut(t *testing.T) {
 func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
 	p := newTestPKI()
 	const responses = 3000
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
@@ -225,7 +225,7 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
@@ -256,7 +256,7 @@ func TestSubscribeConcurrently(t *testing.T) {
 	p := newTestPKI()
 	const goroutines, names = 8, 20
 	var known sync.Map
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		go func() {
 			for i := 0; s.Context().Err() == nil; i++ {
 				if s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: fmt.Sprint(i),
@@ -320,7 +320,7 @@ func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 	}
 	server := grpc.NewServer()
 	token := make(chan string, 1)
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scriptedServer{script: func(s deltaStream) error {
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		token <- callerMetadata(s.Context(), "authorization")
 		<-s.Context().Done()
 		return nil

@@ -22,15 +22,15 @@ import (
 // that the ACK is sent before any subscriptions that Apply made. All methods
 // must be called under one lock or from one goroutine.
 type stateMachine struct {
-	node            *corev3.Node
-	subsByType      map[string]*subscription
-	subsInPushOrder []*subscription // also the order of requests
+	node                        *corev3.Node
+	subsByType                  map[string]*subscription
+	subscriptionsInRequestOrder []*subscription // also the order of requests
 
 	streamOpen       bool
 	nodeSent         bool // only a stream's first request has the node
 	pendingAcks      []*discoveryv3.DeltaDiscoveryRequest
-	inflightResponse *inflightResponse
-	cleanResource    func(typeURL string, value []byte) []byte // Config.Clean
+	inflightResponse *responseBeingProcessed
+	sanitizeResource func(typeURL string, value []byte) []byte // Config.Clean
 
 	warnings []string // messages for the Client to log
 }
@@ -45,7 +45,7 @@ func newStateMachine(node *corev3.Node, wildcard, digestOnly []string) *stateMac
 		m.getOrCreateSubscription(url).wildcard = true
 	}
 	for _, url := range digestOnly {
-		m.getOrCreateSubscription(url).cachesDigestOnly = true
+		m.getOrCreateSubscription(url).cachesOnlyResourceHashes = true
 	}
 	return m
 }
@@ -57,8 +57,8 @@ func (m *stateMachine) getOrCreateSubscription(typeURL string) *subscription {
 	if !ok {
 		s = newSubscription(typeURL)
 		m.subsByType[typeURL] = s
-		m.subsInPushOrder = append(m.subsInPushOrder, s)
-		slices.SortFunc(m.subsInPushOrder, func(a, b *subscription) int {
+		m.subscriptionsInRequestOrder = append(m.subscriptionsInRequestOrder, s)
+		slices.SortFunc(m.subscriptionsInRequestOrder, func(a, b *subscription) int {
 			return cmp.Or(cmp.Compare(pushOrderIndex(a.typeURL), pushOrderIndex(b.typeURL)),
 				strings.Compare(a.typeURL, b.typeURL))
 		})
@@ -70,7 +70,7 @@ func (m *stateMachine) getOrCreateSubscription(typeURL string) *subscription {
 // subscriptions must be requested again.
 func (m *stateMachine) connect() {
 	m.streamOpen, m.nodeSent, m.pendingAcks = true, false, nil
-	for _, s := range m.subsInPushOrder {
+	for _, s := range m.subscriptionsInRequestOrder {
 		s.resetStreamState()
 	}
 }
@@ -85,14 +85,14 @@ func (m *stateMachine) disconnect() {
 // ACKs and NACKs are first, in the order of their responses. Then there is one
 // request for each resource type whose subscription has changed. A type gets
 // two requests if a name was unsubscribed and then subscribed again.
-func (m *stateMachine) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
+func (m *stateMachine) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	if !m.streamOpen || m.inflightResponse != nil {
 		return nil
 	}
 	out := m.pendingAcks
 	m.pendingAcks = nil
-	for _, s := range m.subsInPushOrder {
-		out = append(out, s.takeRequests()...)
+	for _, s := range m.subscriptionsInRequestOrder {
+		out = append(out, s.takePendingXDSRequests()...)
 	}
 	if len(out) > 0 && !m.nodeSent {
 		out[0].Node, m.nodeSent = m.node, true
@@ -102,7 +102,7 @@ func (m *stateMachine) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 
 // setNames replaces the set of subscribed names for typeURL with names.
 func (m *stateMachine) setNames(typeURL string, names []string) {
-	s := m.namedSubscription(typeURL)
+	s := m.nonWildcardSubscription(typeURL)
 	keep := make(map[string]bool, len(names))
 	for _, n := range names {
 		keep[n] = true
@@ -117,7 +117,7 @@ func (m *stateMachine) setNames(typeURL string, names []string) {
 
 // subscribe adds names to the subscription for typeURL.
 func (m *stateMachine) subscribe(typeURL string, names []string) {
-	s := m.namedSubscription(typeURL)
+	s := m.nonWildcardSubscription(typeURL)
 	for _, n := range names {
 		m.addName(s, n)
 	}
@@ -125,7 +125,7 @@ func (m *stateMachine) subscribe(typeURL string, names []string) {
 
 // unsubscribe removes names from the subscription for typeURL.
 func (m *stateMachine) unsubscribe(typeURL string, names []string) {
-	s := m.namedSubscription(typeURL)
+	s := m.nonWildcardSubscription(typeURL)
 	for _, n := range names {
 		s.remove(n)
 	}
@@ -145,7 +145,7 @@ func (m *stateMachine) addName(s *subscription, name string) {
 
 // namedSubscription returns the subscription for a type that is subscribed to
 // by name. It panics for a wildcard type, because that is a programming error.
-func (m *stateMachine) namedSubscription(typeURL string) *subscription {
+func (m *stateMachine) nonWildcardSubscription(typeURL string) *subscription {
 	s := m.getOrCreateSubscription(typeURL)
 	if s.wildcard {
 		panic("xdsclient: " + typeURL + " has a wildcard subscription; its resources cannot be subscribed to by name")

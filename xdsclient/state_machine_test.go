@@ -120,7 +120,7 @@ func (w *scriptRunner) runCommand(command string) {
 		}
 		w.machine.finishResponse(rejected, w.now)
 	case "show":
-		w.printSnapshot(w.machine.typeSnapshot(typeURLFor(w.t, args[0])))
+		w.printSnapshot(w.machine.snapshotForTypeURL(typeURLFor(w.t, args[0])))
 	default:
 		w.t.Fatalf("unknown input %q", command)
 	}
@@ -131,7 +131,7 @@ func (w *scriptRunner) runCommand(command string) {
 	if hold {
 		return
 	}
-	for _, r := range w.machine.takeRequests() {
+	for _, r := range w.machine.takePendingXDSRequests() {
 		w.printf("%s", formatRequest(r))
 	}
 }

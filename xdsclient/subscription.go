@@ -17,9 +17,9 @@ import (
 // notified. toUnsubscribe holds the names whose removal has not been sent yet,
 // and is a subset of namesKnownToServer.
 type subscription struct {
-	typeURL          string
-	wildcard         bool
-	cachesDigestOnly bool
+	typeURL                  string
+	wildcard                 bool
+	cachesOnlyResourceHashes bool
 
 	wantedNames map[string]bool
 
@@ -39,9 +39,9 @@ type subscription struct {
 // A cacheEntry holds the accepted version of a resource, its latest rejected
 // version, or both.
 type cacheEntry struct {
-	accepted    *Resource // Value is the SHA-256 if digestOnly is set
-	lastUpdated time.Time
-	failure     *Failure
+	lastAcceptedResource *Resource // Value is the SHA-256 if digestOnly is set
+	lastUpdated          time.Time
+	failure              *Failure
 }
 
 func newSubscription(typeURL string) *subscription {
@@ -93,7 +93,7 @@ func (s *subscription) resetStreamState() {
 // takeRequests returns the requests that inform the server of the changes to
 // the subscription, and marks those changes as sent. On a new stream it returns
 // the initial request.
-func (s *subscription) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
+func (s *subscription) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	if !s.initialRequestSent {
 		if !s.wildcard && len(s.wantedNames) == 0 {
 			// An initial request without names would subscribe to all
@@ -151,9 +151,9 @@ func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
 	versions := make(map[string]string, len(s.entries))
 	size := 0
 	for name, e := range s.entries {
-		if e.accepted != nil {
-			versions[name] = e.accepted.Version
-			size += len(name) + len(e.accepted.Version) + 8 // 8 bytes of encoding overhead
+		if e.lastAcceptedResource != nil {
+			versions[name] = e.lastAcceptedResource.Version
+			size += len(name) + len(e.lastAcceptedResource.Version) + 8 // 8 bytes of encoding overhead
 		}
 	}
 	s.initialVersionsOmitted = size > maxInitialVersionsBytes

@@ -44,16 +44,18 @@ func newTestPKI() *testPKI {
 	return &testPKI{roots: ca.Pool(), serverCert: ca.Issue(template).TLS()}
 }
 
-type deltaStream = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
+type deltaADSServerStream = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
 
 // A scriptedServer is an ADS server that handles each delta stream by calling
 // script.
-type scriptedServer struct {
+type scriptedADSServer struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
-	script func(deltaStream) error
+	script func(deltaADSServerStream) error
 }
 
-func (s *scriptedServer) DeltaAggregatedResources(stream deltaStream) error { return s.script(stream) }
+func (s *scriptedADSServer) DeltaAggregatedResources(stream deltaADSServerStream) error {
+	return s.script(stream)
+}
 
 // serveADS starts an ADS server with TLS on a real socket. It returns the
 // server's address and a function that stops the server abruptly. addr is

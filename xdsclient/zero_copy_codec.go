@@ -35,12 +35,12 @@ func (r *pooledResponse) release() {
 
 // A zeroCopyCodec wraps gRPC's protobuf codec and decodes a [pooledResponse]
 // without copying its resource values.
-type zeroCopyCodec struct {
+type zeroCopyProtoCodec struct {
 	encoding.CodecV2
-	pool *framePool
+	pool *grpcFrameBufferPool
 }
 
-func (c zeroCopyCodec) Unmarshal(data mem.BufferSlice, v any) error {
+func (c zeroCopyProtoCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	r, ok := v.(*pooledResponse)
 	if !ok {
 		return c.CodecV2.Unmarshal(data, v)
@@ -89,7 +89,7 @@ func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) 
 		}
 		r := &discoveryv3.Resource{}
 		resources = append(resources, r)
-		if !decodeSimpleResource(value, r, &typeURL) {
+		if !decodeResourceFastPath(value, r, &typeURL) {
 			proto.Reset(r)
 			return proto.Unmarshal(value, r)
 		}
@@ -110,11 +110,11 @@ func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) 
 // version and a value, and returns false for any other or invalid input.
 // *typeURL holds the previous resource's type URL, so that consecutive
 // resources can share that string.
-func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) bool {
+func decodeResourceFastPath(raw []byte, r *discoveryv3.Resource, typeURL *string) bool {
 	err := forEachField(raw, func(num protowire.Number, _, v []byte) error {
 		switch {
 		case v == nil:
-			return errNotSimpleResource
+			return errFastPathNotApplicable
 		case num == resourceNameField && utf8.Valid(v):
 			r.Name = string(v)
 		case num == resourceVersionField && utf8.Valid(v):
@@ -124,7 +124,7 @@ func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) 
 			return forEachField(v, func(num protowire.Number, _, v []byte) error {
 				switch {
 				case v == nil:
-					return errNotSimpleResource
+					return errFastPathNotApplicable
 				case num == anyTypeURLField && utf8.Valid(v):
 					if *typeURL != string(v) {
 						*typeURL = string(v)
@@ -133,19 +133,19 @@ func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) 
 				case num == anyValueField:
 					r.Resource.Value = v[:len(v):len(v)]
 				default:
-					return errNotSimpleResource
+					return errFastPathNotApplicable
 				}
 				return nil
 			})
 		default:
-			return errNotSimpleResource
+			return errFastPathNotApplicable
 		}
 		return nil
 	})
 	return err == nil
 }
 
-var errNotSimpleResource = errors.New("not a plain resource")
+var errFastPathNotApplicable = errors.New("not a plain resource")
 
 // forEachField calls f for each field of a serialized protobuf message. f
 // receives the field number, the field's complete encoding including its tag,

@@ -12,7 +12,7 @@ import (
 // proto.Unmarshal and produces the same result.
 func FuzzDecodeResponse(f *testing.F) {
 	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{
-		responseWithValueSizes(), responseWithValueSizes(5), responseWithValueSizes(0, 20, 3),
+		responseWithResourceSizes(), responseWithResourceSizes(5), responseWithResourceSizes(0, 20, 3),
 	} {
 		raw, err := proto.Marshal(r)
 		if err != nil {

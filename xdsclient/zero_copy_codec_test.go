@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-func responseWithValueSizes(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
+func responseWithResourceSizes(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
 	r := &discoveryv3.DeltaDiscoveryResponse{
 		SystemVersionInfo: "7", TypeUrl: TypeListener, Nonce: "n", RemovedResources: []string{"gone", "too"},
 		ControlPlane: nil,
@@ -32,8 +32,8 @@ func responseWithValueSizes(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
 func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 	var cases [][]byte
 	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{
-		{}, responseWithValueSizes(), responseWithValueSizes(0), responseWithValueSizes(3000),
-		responseWithValueSizes(10, 3000, 20), responseWithValueSizes(3000, 3000), responseWithValueSizes(1, 2, 3),
+		{}, responseWithResourceSizes(), responseWithResourceSizes(0), responseWithResourceSizes(3000),
+		responseWithResourceSizes(10, 3000, 20), responseWithResourceSizes(3000, 3000), responseWithResourceSizes(1, 2, 3),
 		{
 			Resources: []*discoveryv3.Resource{
 				{Name: "no resource at all, and yet the longest field of the message by far"},

@@ -57,7 +57,7 @@ func Run(t *testing.T, dir, casesFile string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	against := policytest.Environment{Manifests: set, PathOptions: paths}
+	against := policytest.MeshUnderTest{Manifests: set, PathOptions: paths}
 	result, err := against.Run(cases)
 	if err != nil {
 		t.Fatal(err)

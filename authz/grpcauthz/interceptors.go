@@ -183,7 +183,7 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 		if err != nil {
 			return nil, err
 		}
-		if r.Metadata, err = guard.ClaimsMetadata(claims); err != nil {
+		if r.Metadata, err = guard.JWTClaimsToMetadata(claims); err != nil {
 			return nil, err
 		}
 	}
@@ -202,7 +202,7 @@ func (o *Options) authorize(ctx context.Context, source Source, method string) e
 		if source != nil {
 			chain = source.Current()
 		}
-		verdict = guard.Decide(chain, r)
+		verdict = guard.AuthorizeRequest(chain, r)
 	}
 	if verdict.Allowed && !verdict.DeniedByDryRun {
 		return nil
@@ -221,7 +221,7 @@ func (o *Options) authorize(ctx context.Context, source Source, method string) e
 	}
 	if r != nil {
 		host = r.Authority
-		if id, ok := r.FilterState.(guard.IdentityFilterState); ok {
+		if id, ok := r.FilterState.(guard.PeerIdentityFilterState); ok {
 			identity = string(id)
 		}
 	}

@@ -41,7 +41,7 @@ type parsedRequest struct {
 // requestsToAuthorize returns the request as it was sent, followed by one copy
 // for each other path that a handler might derive from it, such as /a/b for
 // /a%2Fb. The policies must allow all of them.
-func (r *parsedRequest) requestsToAuthorize() []*authz.Request {
+func (r *parsedRequest) requestPerPathInterpretation() []*authz.Request {
 	all := []*authz.Request{r.authzRequest}
 	for _, target := range r.alternateRequestTargets {
 		other := *r.authzRequest
@@ -75,7 +75,7 @@ func (o *Options) parseRequest(r *http.Request) (*parsedRequest, *requestError) 
 	if o.Claims != nil {
 		claims, callbackErr := o.Claims(r)
 		if callbackErr == nil {
-			out.authzRequest.Metadata, callbackErr = guard.ClaimsMetadata(claims)
+			out.authzRequest.Metadata, callbackErr = guard.JWTClaimsToMetadata(claims)
 		}
 		if callbackErr != nil {
 			return nil, &requestError{http.StatusForbidden, callbackErr.Error()}
@@ -146,7 +146,7 @@ func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError
 		for _, resolved := range others.resolvedPaths {
 			out.alternateRequestTargets = append(out.alternateRequestTargets, resolved+query)
 		}
-		out.authzRequest.OtherPaths = others.encodingVariants
+		out.authzRequest.OtherPaths = others.percentEncodingVariants
 	}
 	if path != u.EscapedPath() || u.Host != "" || u.Scheme != "" {
 		forward, err := withPath(r, path, query)

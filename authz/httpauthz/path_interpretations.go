@@ -24,7 +24,7 @@ type pathInterpretations struct {
 	// encodingVariants lists every interpretation in every spelling that a
 	// policy might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them
 	// may be denied.
-	encodingVariants []string
+	percentEncodingVariants []string
 }
 
 // maxAmbiguousPathLength is the maximum length in bytes of a path that has more
@@ -51,7 +51,7 @@ func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool
 		asURL = decoded[:i]
 	}
 	for _, text := range []string{decoded, percentDecode(asURL)} {
-		resolved, _, ok := pathnorm.Normalize(decodedPathEscaper.Replace(text), pathnorm.DecodeAndMergeSlashes)
+		resolved, _, ok := pathnorm.Normalize(percentAndQuestionMarkEscaper.Replace(text), pathnorm.DecodeAndMergeSlashes)
 		if !ok {
 			return r, false
 		}
@@ -68,7 +68,7 @@ func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool
 
 // decodedPathEscaper escapes the characters of a decoded path that would
 // otherwise be read as URL syntax and that pathnorm does not escape itself.
-var decodedPathEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
+var percentAndQuestionMarkEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
 
 // isUnambiguousPath reports whether every handler interprets p in the same way.
 // That is the case if p has only unreserved characters and single slashes, and
@@ -93,8 +93,8 @@ func isUnreserved(c byte) bool {
 // segments escapes them too. A form that equals normalizedPath is skipped.
 func (r *pathInterpretations) addEncodingVariants(normalizedPath, text string) {
 	add := func(s string) {
-		if s != normalizedPath && !slices.Contains(r.encodingVariants, s) {
-			r.encodingVariants = append(r.encodingVariants, s)
+		if s != normalizedPath && !slices.Contains(r.percentEncodingVariants, s) {
+			r.percentEncodingVariants = append(r.percentEncodingVariants, s)
 		}
 	}
 	add(text)

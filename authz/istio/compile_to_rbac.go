@@ -137,9 +137,9 @@ type Rules struct {
 	Skipped []Skipped
 	Notes   []Note
 
-	forTCP     bool
-	forZtunnel bool
-	version    Version
+	isForTCPFilterChain bool
+	forZtunnel          bool
+	version             Version
 }
 
 // Compile translates the policies that apply to the target t into RBAC rules.
@@ -147,7 +147,7 @@ type Rules struct {
 // [errors.Join].
 func Compile(policies []Policy, t Target) (*Rules, error) {
 	t = t.withDefaults()
-	out := &Rules{forTCP: t.TCP, forZtunnel: t.isZtunnel(), version: t.Version}
+	out := &Rules{isForTCPFilterChain: t.TCP, forZtunnel: t.isZtunnel(), version: t.Version}
 	var custom []*Policy
 	var errs []error
 	for i := range policies {
@@ -158,7 +158,7 @@ func Compile(policies []Policy, t Target) (*Rules, error) {
 		}
 		reason := t.policyNotApplicableReason("AuthorizationPolicy", p.Namespace, p.Spec)
 		if reason == "" {
-			reason = t.ztunnelExclusionReason(p)
+			reason = t.reasonPolicyNotSentToZtunnel(p)
 		}
 		if reason != "" {
 			out.recordSkippedPolicy(p, reason)
@@ -243,7 +243,7 @@ func (r *Rules) addPolicy(p *Policy, t *Target) error {
 	default:
 		return unknownActionError(p)
 	}
-	return r.translatePolicy(p, t, pair.getOrCreateRBAC(r.isDryRun(p), action), "")
+	return r.translatePolicy(p, t, pair.ensureEnforcedOrShadowRules(r.isDryRun(p), action), "")
 }
 
 // isDryRun reports whether p is a dry run according to its annotation. If the
@@ -264,7 +264,7 @@ func (r *Rules) isDryRun(p *Policy) bool {
 // getOrCreateRBAC returns the shadow rules of p if dryRun is set, and the
 // enforced rules otherwise. It creates them with the given action if they are
 // nil.
-func (p *Pair) getOrCreateRBAC(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
+func (p *Pair) ensureEnforcedOrShadowRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {
 		rules = &p.Shadow
@@ -289,7 +289,7 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, pref
 		}
 		if t.isZtunnel() {
 			var reason string
-			if rule, reason = rulePartEnforcedByZtunnel(rule, tr.isAllowPolicy); reason != "" {
+			if rule, reason = reduceRuleForZtunnel(rule, tr.isAllowPolicy); reason != "" {
 				r.recordSkippedPolicy(p, fmt.Sprintf("rules[%d]: %s", i, reason))
 			}
 			if rule == nil {
@@ -300,7 +300,7 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, pref
 		if err != nil {
 			return fmt.Errorf("rules[%d].%w", i, err)
 		}
-		for _, reason := range tr.droppedValueOrRuleReasons {
+		for _, reason := range tr.reasonsIstiodDropsRuleParts {
 			r.recordSkippedPolicy(p, fmt.Sprintf("rules[%d]: %s", i, reason))
 		}
 		for _, text := range tr.overlyBroadValueNotes {

@@ -54,7 +54,7 @@ type Custom struct {
 // addCustomActionPolicies translates policies, the CUSTOM policies that apply
 // to t, and appends the result to r.Custom.
 func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
-	groups := map[string]*customPolicyGroup{}
+	groups := map[string]*extAuthzPolicyGroup{}
 	for _, p := range policies {
 		// Before 1.30, all policies form one group, which supports only one
 		// provider.
@@ -67,10 +67,10 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 		}
 		g := groups[key]
 		if g == nil {
-			g = &customPolicyGroup{}
+			g = &extAuthzPolicyGroup{}
 			groups[key] = g
 		}
-		g.providerNames = insertSorted(g.providerNames, name)
+		g.extensionProviderNames = insertSorted(g.extensionProviderNames, name)
 		dry := r.isDryRun(p)
 		if dry && t.Version.groupsCustomPoliciesByProvider() {
 			r.addNote(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
@@ -78,7 +78,7 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
 				"provider nor logged")
 		}
-		if err := r.translatePolicy(p, t, g.rules.getOrCreateRBAC(dry, rbacv3.RBAC_DENY), prefix); err != nil {
+		if err := r.translatePolicy(p, t, g.enforcedAndDryRunRules.ensureEnforcedOrShadowRules(dry, rbacv3.RBAC_DENY), prefix); err != nil {
 			return p.wrapError(err)
 		}
 	}
@@ -99,9 +99,9 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 // filter. Its rules are split into enforced and dry-run rules as the policies
 // specify. istiod's special cases, such as denying requests if the provider is
 // unusable, are applied later by buildFilters.
-type customPolicyGroup struct {
-	providerNames []string // sorted
-	rules         Pair
+type extAuthzPolicyGroup struct {
+	extensionProviderNames []string // sorted
+	enforcedAndDryRunRules Pair
 }
 
 func insertSorted(sorted []string, s string) []string {
@@ -116,14 +116,14 @@ func insertSorted(sorted []string, s string) []string {
 // CUSTOM policies in g. The argument groups lists the names of all CUSTOM
 // policy groups that apply to t. buildFilters returns nil if istiod generates
 // no filter, which is the case for an HTTP extension provider on a TCP port.
-func (g *customPolicyGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
-	c := &Custom{Provider: g.providerNames[0]}
+func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
+	c := &Custom{Provider: g.extensionProviderNames[0]}
 	p := providers[c.Provider]
 	switch {
-	case len(g.providerNames) > 1:
+	case len(g.extensionProviderNames) > 1:
 		c.Provider = ""
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s "+
-			"supports only one", strings.Join(g.providerNames, ", "), t.Version)
+			"supports only one", strings.Join(g.extensionProviderNames, ", "), t.Version)
 	case len(groups) > 1 && !t.MultipleProviders:
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod",
 			strings.Join(groups, ", "), multipleProvidersEnvVar)
@@ -134,18 +134,18 @@ func (g *customPolicyGroup) buildFilters(providers map[string]*extAuthzProvider,
 		c.Bad = fmt.Sprintf("extension provider %q: %v", c.Provider, p.err)
 	}
 	if c.Bad != "" {
-		c.Enforced = denyRulesForBadProvider(g.rules.Enforced)
+		c.Enforced = denyRulesForBadProvider(g.enforcedAndDryRunRules.Enforced)
 		return c
 	}
 	prefix := extAuthzPolicyNamePrefix
-	c.Shadow = g.rules.Enforced
+	c.Shadow = g.enforcedAndDryRunRules.Enforced
 	if t.Version.groupsCustomPoliciesByProvider() {
 		prefix += "-" + c.Provider
 		if c.Shadow == nil {
 			c.Shadow = &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}
 		}
-		if len(g.rules.Shadow.GetPolicies()) > 0 {
-			c.Enforced = g.rules.Shadow
+		if len(g.enforcedAndDryRunRules.Shadow.GetPolicies()) > 0 {
+			c.Enforced = g.enforcedAndDryRunRules.Shadow
 		}
 	}
 	if !t.TCP {
@@ -192,7 +192,7 @@ func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 // extAuthzEnableMatcher returns the metadata matcher that enables an ext_authz
 // filter. It matches if the named RBAC filter matched a policy whose key starts
 // with policyPrefix.
-func extAuthzEnableMatcher(filter, policyPrefix string) *matcherv3.MetadataMatcher {
+func matcherThatEnablesExtAuthz(filter, policyPrefix string) *matcherv3.MetadataMatcher {
 	return metadataMatcher(filter, []string{extAuthzPolicyIDMetadataKey},
 		stringValueMatcher(prefixMatcher(policyPrefix)))
 }

@@ -37,14 +37,14 @@ func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 }
 
 func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
-	e := &enforcementQuery{
+	e := &policyEnforcementAnalyzer{
 		mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace,
 		seenEnforcers: map[EnforcedBy]bool{},
 	}
 	if e.rootNamespace == "" {
 		e.rootNamespace = "istio-system"
 	}
-	e.result.Policy = Object{
+	e.enforcersAndPitfalls.Policy = Object{
 		Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name,
 	}
 	if len(targetRefs(p.Spec)) > 0 {
@@ -53,52 +53,52 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 		e.analyzeSelectorPolicy()
 	}
 	e.reportRuleValuePitfalls()
-	slices.SortStableFunc(e.result.Traps, func(a, b Pitfall) int {
-		return slices.Index(pitfallIDsBySeverity, a.ID) - slices.Index(pitfallIDsBySeverity, b.ID)
+	slices.SortStableFunc(e.enforcersAndPitfalls.Traps, func(a, b Pitfall) int {
+		return slices.Index(misconfigurationIDsBySeverity, a.ID) - slices.Index(misconfigurationIDsBySeverity, b.ID)
 	})
-	return e.result
+	return e.enforcersAndPitfalls
 }
 
 // An enforcementQuery holds the state for determining which proxies enforce one
 // policy.
-type enforcementQuery struct {
-	mesh          *meshIndex
-	policy        *Policy
-	version       Version
-	rootNamespace string
-	result        Enforcement
-	seenEnforcers map[EnforcedBy]bool // the entries of result.By
+type policyEnforcementAnalyzer struct {
+	mesh                 *meshIndex
+	policy               *Policy
+	version              Version
+	rootNamespace        string
+	enforcersAndPitfalls Enforcement
+	seenEnforcers        map[EnforcedBy]bool // the entries of result.By
 }
 
-func (e *enforcementQuery) action() securityv1beta1.AuthorizationPolicy_Action {
+func (e *policyEnforcementAnalyzer) action() securityv1beta1.AuthorizationPolicy_Action {
 	return e.policy.Spec.GetAction()
 }
 
-func (e *enforcementQuery) isAllowPolicy() bool {
+func (e *policyEnforcementAnalyzer) isAllowPolicy() bool {
 	return e.action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
 // isDryRun reports whether the policy is annotated as a dry run.
-func (e *enforcementQuery) isDryRun() bool {
+func (e *policyEnforcementAnalyzer) isDryRun() bool {
 	dry, _ := strconv.ParseBool(e.policy.Annotations[DryRun]) // an invalid value means false
 	return dry
 }
 
-func (e *enforcementQuery) addEnforcer(enforcer Enforcer, name, guards Object, l7 bool) {
+func (e *policyEnforcementAnalyzer) addEnforcer(enforcer Enforcer, name, guards Object, l7 bool) {
 	b := EnforcedBy{Enforcer: enforcer, Name: name, Guards: guards, L7: l7}
 	if !e.seenEnforcers[b] {
 		e.seenEnforcers[b] = true
-		e.result.By = append(e.result.By, b)
+		e.enforcersAndPitfalls.By = append(e.enforcersAndPitfalls.By, b)
 	}
 }
 
-func (e *enforcementQuery) recordMissingObject(o Object) {
-	if !slices.Contains(e.result.Unknown, o) {
-		e.result.Unknown = append(e.result.Unknown, o)
+func (e *policyEnforcementAnalyzer) recordMissingObject(o Object) {
+	if !slices.Contains(e.enforcersAndPitfalls.Unknown, o) {
+		e.enforcersAndPitfalls.Unknown = append(e.enforcersAndPitfalls.Unknown, o)
 	}
 }
 
-func namespaceObject(name string) Object { return Object{Kind: "Namespace", Name: name} }
+func namespaceObjectRef(name string) Object { return Object{Kind: "Namespace", Name: name} }
 
 func (g *Gateway) toObject() Object {
 	return Object{Group: gatewayGroup, Kind: "Gateway", Namespace: g.Namespace, Name: g.Name}

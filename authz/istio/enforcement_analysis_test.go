@@ -52,7 +52,7 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 // testdata/enforce, and that these fixtures cover every kind of [Pitfall]. Each
 // fixture starts with a description. It continues with a "mesh" section,
 // followed by pairs of a "policy" section and the expected "answer" section.
-func TestWhoEnforces(t *testing.T) {
+func TestEnforcingProxiesMatchGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/enforce/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no fixtures", err)
@@ -100,7 +100,7 @@ func TestWhoEnforces(t *testing.T) {
 		return // -run selected only some fixtures
 	}
 	argument := regexp.MustCompile(`\\\{\d\\\}`)
-	for _, kind := range pitfallMessageTemplates {
+	for _, kind := range misconfigurationMessageTemplates {
 		textPattern := regexp.MustCompile("^" + argument.ReplaceAllString(regexp.QuoteMeta(kind.text), ".+") + "$")
 		matches := func(t Pitfall) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }
 		if !slices.ContainsFunc(seen, matches) {

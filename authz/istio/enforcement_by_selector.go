@@ -15,7 +15,7 @@ const (
 // analyzeSelectorPolicy analyzes a policy without targetRefs. Such a policy
 // applies to the workloads that its selector matches or, without a selector, to
 // its whole namespace or the whole mesh.
-func (e *enforcementQuery) analyzeSelectorPolicy() {
+func (e *policyEnforcementAnalyzer) analyzeSelectorPolicy() {
 	if SelectsNobody(e.policy.Spec.GetSelector()) {
 		e.addPitfall(pitfallEmptySelector, "selector")
 	}
@@ -38,7 +38,7 @@ func (e *enforcementQuery) analyzeSelectorPolicy() {
 		case w.Mode == Ambient:
 			ambient = append(ambient, w)
 		case w.Mode == ModeUnknown:
-			e.recordMissingObject(namespaceObject(w.Namespace))
+			e.recordMissingObject(namespaceObjectRef(w.Namespace))
 		default:
 			outside = append(outside, w)
 		}
@@ -70,7 +70,7 @@ func (e *enforcementQuery) analyzeSelectorPolicy() {
 // namespace-wide or mesh-wide policy. Such a policy applies to a gateway's pods
 // as it does to any other pod. For an ALLOW policy that restricts clients, it
 // also reports that the restriction applies to the gateway.
-func (e *enforcementQuery) addGatewayEnforcers() {
+func (e *policyEnforcementAnalyzer) addGatewayEnforcers() {
 	for i := range e.mesh.Gateways {
 		g := &e.mesh.Gateways[i]
 		if g.IsWaypoint() || g.Class == eastWestGatewayClass || !e.appliesToNamespace(g.Namespace) {
@@ -89,18 +89,18 @@ func (e *enforcementQuery) addGatewayEnforcers() {
 
 // appliesToNamespace reports whether the policy can apply to workloads in
 // namespace.
-func (e *enforcementQuery) appliesToNamespace(namespace string) bool {
+func (e *policyEnforcementAnalyzer) appliesToNamespace(namespace string) bool {
 	return e.policy.Namespace == namespace || e.policy.Namespace == e.rootNamespace
 }
 
 // selectsWorkload reports whether the policy applies to w.
-func (e *enforcementQuery) selectsWorkload(w *Workload) bool {
+func (e *policyEnforcementAnalyzer) selectsWorkload(w *Workload) bool {
 	return e.appliesToNamespace(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
 }
 
 // gatewayOfWorkload returns the Gateway that the workload w belongs to, or nil
 // if w is not the pod of a Gateway.
-func (e *enforcementQuery) gatewayOfWorkload(w *Workload) *Gateway {
+func (e *policyEnforcementAnalyzer) gatewayOfWorkload(w *Workload) *Gateway {
 	name, ok := w.Labels[gatewayNameLabel]
 	if !ok {
 		return nil
@@ -110,13 +110,13 @@ func (e *enforcementQuery) gatewayOfWorkload(w *Workload) *Gateway {
 
 // analyzeZtunnelEnforcement analyzes how ztunnel enforces the policy for the
 // given ambient workloads.
-func (e *enforcementQuery) analyzeZtunnelEnforcement(workloads []*Workload) {
+func (e *policyEnforcementAnalyzer) analyzeZtunnelEnforcement(workloads []*Workload) {
 	if e.action() == customAction || e.action() == auditAction {
 		e.addPitfall(pitfallZtunnelUnsupportedAction, "action", e.action(), joinWorkloadNames(workloads))
 		return
 	}
 	if e.isDryRun() {
-		if e.version.checksDryRunForZtunnel() {
+		if e.version.omitsDryRunPoliciesFromZtunnel() {
 			e.addPitfall(pitfallDryRunNotSentToZtunnel, "")
 			return
 		}
@@ -128,20 +128,20 @@ func (e *enforcementQuery) analyzeZtunnelEnforcement(workloads []*Workload) {
 	for i, r := range e.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d]", i)
 		effect := analyzeRuleForZtunnel(r, e.isAllowPolicy())
-		if len(effect.httpOnlyFields) > 0 {
+		if len(effect.unsupportedL7Fields) > 0 {
 			id := pitfallL7AllowAtZtunnel
 			if !e.isAllowPolicy() {
 				id = pitfallL7DenyAtZtunnel
-				if effect.neverMatches {
+				if effect.matchesNoConnection {
 					id = pitfallL7DenyNeverMatches
 				}
 			}
-			e.addPitfall(id, path+"."+effect.httpOnlyFields[0], joinNames(effect.httpOnlyFields),
+			e.addPitfall(id, path+"."+effect.unsupportedL7Fields[0], joinNames(effect.unsupportedL7Fields),
 				joinWorkloadNames(workloads))
 		}
-		for _, f := range effect.silentlyDroppedFields {
+		for _, f := range effect.fieldsIstiodSilentlyDrops {
 			id := pitfallTrustDomainAtZtunnel
-			if effect.neverMatches {
+			if effect.matchesNoConnection {
 				id = pitfallTrustDomainNeverMatches
 			}
 			e.addPitfall(id, path+"."+f)
@@ -153,7 +153,7 @@ func (e *enforcementQuery) analyzeZtunnelEnforcement(workloads []*Workload) {
 // appears to protect, but whose waypoint does not enforce it. The ztunnels of
 // the given workloads do enforce the policy. However, they see the waypoint as
 // the client, not the original caller.
-func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) {
+func (e *policyEnforcementAnalyzer) reportWaypointsIgnoringPolicy(workloads []*Workload) {
 	var gateways []*Gateway
 	services := map[*Gateway][]Object{}
 	ambient := map[*Gateway][]*Workload{} // ambient workloads behind each waypoint
@@ -210,8 +210,8 @@ func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) 
 		}
 		e.addPitfall(id, "", g.toObject(), joinObjectNames(services[g]), g.Name)
 		if len(ambient[g]) > 0 && e.action() != customAction && e.action() != auditAction &&
-			(!e.isDryRun() || !e.version.checksDryRunForZtunnel()) {
-			e.checkSourceRulesBehindWaypoint(g, ambient[g])
+			(!e.isDryRun() || !e.version.omitsDryRunPoliciesFromZtunnel()) {
+			e.warnIfWaypointHidesClient(g, ambient[g])
 		}
 	}
 }
@@ -219,20 +219,20 @@ func (e *enforcementQuery) reportWaypointsIgnoringPolicy(workloads []*Workload) 
 // checkSourceRulesBehindWaypoint reports pitfalls in policy rules that test the
 // client, for workloads behind the waypoint g. The ztunnels that enforce the
 // policy for these workloads see g as the client, not the original caller.
-func (e *enforcementQuery) checkSourceRulesBehindWaypoint(g *Gateway, workloads []*Workload) {
+func (e *policyEnforcementAnalyzer) warnIfWaypointHidesClient(g *Gateway, workloads []*Workload) {
 	if e.isAllowPolicy() {
-		if !e.allWorkloadsAllowGateway(g, workloads) {
+		if !e.allWorkloadsAcceptGatewayTraffic(g, workloads) {
 			e.addPitfall(pitfallWaypointDeniedAsClient, "rules", g.toObject(), g.principal())
 		}
 		return
 	}
 	for i, r := range e.policy.Spec.GetRules() {
 		by := clientIdentityFieldPaths(r)
-		if len(by) == 0 || analyzeRuleForZtunnel(r, false).neverMatches {
+		if len(by) == 0 || analyzeRuleForZtunnel(r, false).matchesNoConnection {
 			continue
 		}
 		field := fmt.Sprintf("rules[%d].%s", i, by[0])
-		if mayMatchGateway(r, e.policy.Namespace, g, false) {
+		if ruleMayMatchTrafficFromGateway(r, e.policy.Namespace, g, false) {
 			e.addPitfall(pitfallWaypointDeniedByRule, field, g.toObject(), g.principal())
 		} else {
 			e.addPitfall(pitfallClientHiddenByWaypoint, field, g.toObject(), g.Name)
@@ -242,20 +242,20 @@ func (e *enforcementQuery) checkSourceRulesBehindWaypoint(g *Gateway, workloads 
 
 // policyMayAllowGatewayAsClient reports whether a rule of the policy may allow
 // g as a client.
-func (e *enforcementQuery) policyMayAllowGatewayAsClient(g *Gateway) bool {
+func (e *policyEnforcementAnalyzer) mayAllowTrafficFromGateway(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return !analyzeRuleForZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
+		return !analyzeRuleForZtunnel(r, true).matchesNoConnection && ruleMayMatchTrafficFromGateway(r, e.policy.Namespace, g, true)
 	})
 }
 
 // allWorkloadsAllowGateway reports whether g is allowed as a client of every
 // one of workloads, either by this policy or by another ALLOW policy.
-func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Workload) bool {
-	if e.policyMayAllowGatewayAsClient(g) {
+func (e *policyEnforcementAnalyzer) allWorkloadsAcceptGatewayTraffic(g *Gateway, workloads []*Workload) bool {
+	if e.mayAllowTrafficFromGateway(g) {
 		return true
 	}
 	for _, w := range workloads {
-		if !e.workloadAllowsGateway(g, w) {
+		if !e.workloadAcceptsGatewayTraffic(g, w) {
 			return false
 		}
 	}
@@ -264,9 +264,9 @@ func (e *enforcementQuery) allWorkloadsAllowGateway(g *Gateway, workloads []*Wor
 
 // workloadAllowsGateway reports whether some ALLOW policy for the workload w
 // allows g as a client.
-func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
+func (e *policyEnforcementAnalyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool {
-		return e.withPolicy(p).isAllowEnforcedOnWorkload(w) && e.withPolicy(p).policyMayAllowGatewayAsClient(g)
+		return e.newAnalyzerForPolicy(p).isAllowEnforcedOnWorkload(w) && e.newAnalyzerForPolicy(p).mayAllowTrafficFromGateway(g)
 	}
 	selecting, plain := e.candidatePoliciesForWorkload(w)
 	if slices.ContainsFunc(selecting, admits) {
@@ -277,10 +277,10 @@ func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
 		// namespace, except that an empty selector matches no ambient workload.
 		// The cache key therefore includes the mode.
 		key := gatewayAndNamespaceKey{g, fmt.Sprint(w.Namespace, i, w.Mode)}
-		found, known := e.mesh.namespaceAllowsGatewayCache[key]
+		found, known := e.mesh.namespaceAcceptsGatewayTraffic[key]
 		if !known {
 			found = slices.ContainsFunc(list, admits)
-			e.mesh.namespaceAllowsGatewayCache[key] = found
+			e.mesh.namespaceAcceptsGatewayTraffic[key] = found
 		}
 		if found {
 			return true
@@ -290,13 +290,13 @@ func (e *enforcementQuery) workloadAllowsGateway(g *Gateway, w *Workload) bool {
 }
 
 // withPolicy returns a new query for policy p on the same mesh.
-func (e *enforcementQuery) withPolicy(p *Policy) *enforcementQuery {
-	return &enforcementQuery{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
+func (e *policyEnforcementAnalyzer) newAnalyzerForPolicy(p *Policy) *policyEnforcementAnalyzer {
+	return &policyEnforcementAnalyzer{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
 }
 
 // isAllowEnforcedOnWorkload reports whether e.policy is an ALLOW policy that
 // the ztunnel or sidecar of the workload w enforces. The policy must not have
 // targetRefs.
-func (e *enforcementQuery) isAllowEnforcedOnWorkload(w *Workload) bool {
+func (e *policyEnforcementAnalyzer) isAllowEnforcedOnWorkload(w *Workload) bool {
 	return e.isAllowPolicy() && !e.isDryRun() && e.selectsWorkload(w)
 }

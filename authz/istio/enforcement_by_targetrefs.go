@@ -10,7 +10,7 @@ import (
 
 // analyzeTargetRefsPolicy analyzes a policy that has targetRefs. Waypoints and
 // other gateways enforce such policies, but ztunnels and sidecars do not.
-func (e *enforcementQuery) analyzeTargetRefsPolicy() {
+func (e *policyEnforcementAnalyzer) analyzeTargetRefsPolicy() {
 	if e.policy.Spec.GetSelector() != nil {
 		e.addPitfall(pitfallSelectorAndTargetRefs, "selector")
 	}
@@ -30,16 +30,16 @@ func (e *enforcementQuery) analyzeTargetRefsPolicy() {
 		}
 	}
 	if e.action() == customAction && e.isDryRun() && e.version.groupsCustomPoliciesByProvider() &&
-		len(e.result.By) > 0 {
+		len(e.enforcersAndPitfalls.By) > 0 {
 		e.addPitfall(pitfallDryRunCustomAction, "")
 	}
 }
 
 // checkGatewayClassRef analyzes ref, a reference to a GatewayClass. In the root
 // namespace, such a reference applies the policy to all waypoints.
-func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetReference, path string) {
+func (e *policyEnforcementAnalyzer) checkGatewayClassRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	switch {
-	case !e.version.hasNamespacedGatewayRefs():
+	case !e.version.requiresPolicyInGatewayNamespace():
 		e.addPitfall(pitfallGatewayClassUnsupported, path+".kind", e.version)
 		return
 	case ref.GetName() != WaypointClass:
@@ -52,7 +52,7 @@ func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetRef
 	found := false
 	for i := range e.mesh.Gateways {
 		if g := &e.mesh.Gateways[i]; g.IsWaypoint() {
-			e.analyzeWaypointWidePolicy(g)
+			e.analyzePolicyForWholeWaypoint(g)
 			found = true
 		}
 	}
@@ -61,7 +61,7 @@ func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetRef
 	}
 }
 
-func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path string) {
+func (e *policyEnforcementAnalyzer) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	want := Object{Group: gatewayGroup, Kind: "Gateway", Namespace: e.policy.Namespace, Name: ref.GetName()}
 	g := e.mesh.gateway(want.Namespace, want.Name)
 	if g == nil {
@@ -76,14 +76,14 @@ func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReferenc
 		e.addEnforcer(ByGateway, g.toObject(), g.toObject(), true)
 		return
 	}
-	e.analyzeWaypointWidePolicy(g)
+	e.analyzePolicyForWholeWaypoint(g)
 }
 
 // reportMissingTarget records that o, the object named by the policy's
 // targetRef at the given field path, was not found. If the Mesh lists only part
 // of the cluster, o is recorded as unknown. Otherwise it is reported as a
 // pitfall of the given kind.
-func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind pitfallKind) {
+func (e *policyEnforcementAnalyzer) reportMissingTarget(o Object, path string, kind policyMisconfigurationKind) {
 	if e.mesh.Partial {
 		e.recordMissingObject(o)
 		return
@@ -93,7 +93,7 @@ func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind pitfa
 
 // analyzeWaypointWidePolicy analyzes a policy that applies to all traffic
 // through the waypoint g.
-func (e *enforcementQuery) analyzeWaypointWidePolicy(g *Gateway) {
+func (e *policyEnforcementAnalyzer) analyzePolicyForWholeWaypoint(g *Gateway) {
 	if g.For == "none" {
 		e.addPitfall(pitfallWaypointHandlesNoTraffic, "", g.toObject())
 		return
@@ -108,10 +108,10 @@ func (e *enforcementQuery) analyzeWaypointWidePolicy(g *Gateway) {
 			if i == maxNamesPerMessage {
 				break
 			}
-			e.reportHTTPRulesOnTCPPorts(s)
+			e.warnAboutL7RulesOnTCPPorts(s)
 		}
 	}
-	for _, s := range e.servicesAllowingWaypointBypass(g) {
+	for _, s := range e.servicesReachableWithoutWaypoint(g) {
 		e.addPitfall(pitfallWaypointBypass, "", s.Object, g.principal())
 	}
 	used := len(e.mesh.servicesByWaypoint[g]) > 0 ||
@@ -121,7 +121,7 @@ func (e *enforcementQuery) analyzeWaypointWidePolicy(g *Gateway) {
 	}
 }
 
-func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReference, path string) {
+func (e *policyEnforcementAnalyzer) checkServiceRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	want := Object{
 		Group: targetGroupByKind[ref.GetKind()], Kind: ref.GetKind(), Namespace: e.policy.Namespace,
 		Name: ref.GetName(),
@@ -142,9 +142,9 @@ func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReferenc
 // checkServiceWaypoint analyzes a policy that targets the service s. It records
 // the service's waypoint as an enforcer, or the reason why no waypoint enforces
 // the policy.
-func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
+func (e *policyEnforcementAnalyzer) checkServiceWaypoint(s *Service, path string) {
 	if s.WaypointUnknown {
-		e.recordMissingObject(namespaceObject(s.Namespace))
+		e.recordMissingObject(namespaceObjectRef(s.Namespace))
 		return
 	}
 	if s.Waypoint == nil {
@@ -174,24 +174,24 @@ func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
 	}
 	http, _ := s.portsByProtocol()
 	e.addEnforcer(ByWaypoint, g.toObject(), s.Object, len(http) > 0)
-	e.reportHTTPRulesOnTCPPorts(s)
+	e.warnAboutL7RulesOnTCPPorts(s)
 	if s.Headless {
 		e.addPitfall(pitfallHeadlessService, path, s.Object)
 	}
-	e.checkWaypointBypass(s, g)
+	e.warnIfClientsCanBypassWaypoint(s, g)
 }
 
 // reportHTTPRulesOnTCPPorts reports the rules that use HTTP attributes and
 // apply to non-HTTP ports of s, where a waypoint cannot evaluate those
 // attributes.
-func (e *enforcementQuery) reportHTTPRulesOnTCPPorts(s *Service) {
+func (e *policyEnforcementAnalyzer) warnAboutL7RulesOnTCPPorts(s *Service) {
 	_, tcp := s.portsByProtocol()
 	if len(tcp) == 0 {
 		return
 	}
 	for i, r := range e.policy.Spec.GetRules() {
 		fields := httpOnlyFieldPaths(r)
-		if len(fields) == 0 || !mayMatchPorts(r, tcp) {
+		if len(fields) == 0 || !ruleMayMatchAnyOfPorts(r, tcp) {
 			continue
 		}
 		id := pitfallL7DenyOnTCP
@@ -204,7 +204,7 @@ func (e *enforcementQuery) reportHTTPRulesOnTCPPorts(s *Service) {
 
 // checkWaypointBypass reports a pitfall if clients can reach the workloads of s
 // without passing through its waypoint g.
-func (e *enforcementQuery) checkWaypointBypass(s *Service, g *Gateway) {
+func (e *policyEnforcementAnalyzer) warnIfClientsCanBypassWaypoint(s *Service, g *Gateway) {
 	if e.allowsWaypointBypass(s) {
 		e.addPitfall(pitfallWaypointBypass, "", s.Object, g.principal())
 	}
@@ -213,17 +213,17 @@ func (e *enforcementQuery) checkWaypointBypass(s *Service, g *Gateway) {
 // allowsWaypointBypass reports whether s has workloads in the mesh that any
 // client may connect to directly. It returns false if the mesh's policies are
 // not known.
-func (e *enforcementQuery) allowsWaypointBypass(s *Service) bool {
+func (e *policyEnforcementAnalyzer) allowsWaypointBypass(s *Service) bool {
 	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOfService(s), func(w *Workload) bool {
-		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.workloadRestrictsClients(w)
+		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.allowPoliciesLimitWorkloadAccess(w)
 	})
 }
 
 // servicesAllowingWaypointBypass returns up to maxNamesPerMessage services
 // behind the waypoint g whose workloads any client may connect to directly. The
 // result is cached.
-func (e *enforcementQuery) servicesAllowingWaypointBypass(g *Gateway) []*Service {
-	some, known := e.mesh.bypassableServicesByWaypoint[g]
+func (e *policyEnforcementAnalyzer) servicesReachableWithoutWaypoint(g *Gateway) []*Service {
+	some, known := e.mesh.servicesReachableWithoutWaypoint[g]
 	if known {
 		return some
 	}
@@ -234,14 +234,14 @@ func (e *enforcementQuery) servicesAllowingWaypointBypass(g *Gateway) []*Service
 			}
 		}
 	}
-	e.mesh.bypassableServicesByWaypoint[g] = some
+	e.mesh.servicesReachableWithoutWaypoint[g] = some
 	return some
 }
 
 // workloadRestrictsClients reports whether ALLOW policies restrict which
 // clients may connect to the workload w. The result is cached.
-func (e *enforcementQuery) workloadRestrictsClients(w *Workload) bool {
-	closed, known := e.mesh.workloadRestrictsClientsCache[w]
+func (e *policyEnforcementAnalyzer) allowPoliciesLimitWorkloadAccess(w *Workload) bool {
+	closed, known := e.mesh.isAccessRestrictedByWorkload[w]
 	if known {
 		return closed
 	}
@@ -249,7 +249,7 @@ func (e *enforcementQuery) workloadRestrictsClients(w *Workload) bool {
 	guarded, open := false, false
 	for _, list := range append(plain, selecting) {
 		for _, other := range list {
-			p := e.withPolicy(other)
+			p := e.newAnalyzerForPolicy(other)
 			if open || !p.isAllowEnforcedOnWorkload(w) {
 				continue
 			}
@@ -260,10 +260,10 @@ func (e *enforcementQuery) workloadRestrictsClients(w *Workload) bool {
 				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 {
 					return true
 				}
-				return len(clientIdentityFieldPaths(r)) == 0 && !analyzeRuleForZtunnel(r, true).neverMatches
+				return len(clientIdentityFieldPaths(r)) == 0 && !analyzeRuleForZtunnel(r, true).matchesNoConnection
 			})
 		}
 	}
-	e.mesh.workloadRestrictsClientsCache[w] = guarded && !open
+	e.mesh.isAccessRestrictedByWorkload[w] = guarded && !open
 	return guarded && !open
 }

@@ -21,10 +21,10 @@ type meshIndex struct {
 	servicesByWorkload       map[*Workload][]*Service
 	positionByService        map[*Service]int
 
-	workloadRestrictsClientsCache map[*Workload]bool
-	bypassableServicesByWaypoint  map[*Gateway][]*Service
-	tcpServicesByWaypoint         map[*Gateway][]*Service
-	namespaceAllowsGatewayCache   map[gatewayAndNamespaceKey]bool
+	isAccessRestrictedByWorkload     map[*Workload]bool
+	servicesReachableWithoutWaypoint map[*Gateway][]*Service
+	tcpServicesByWaypoint            map[*Gateway][]*Service
+	namespaceAcceptsGatewayTraffic   map[gatewayAndNamespaceKey]bool
 }
 
 // A gatewayAndNamespaceKey is the key of meshIndex.namespaceAllowsGatewayCache.
@@ -58,9 +58,9 @@ func (m *Mesh) buildIndex() *meshIndex {
 		servicesByWaypoint: map[*Gateway][]*Service{}, waypointsUsedByWorkloads: map[string]bool{},
 		workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{},
 		servicesByWorkload: map[*Workload][]*Service{}, positionByService: map[*Service]int{},
-		workloadRestrictsClientsCache: map[*Workload]bool{}, bypassableServicesByWaypoint: map[*Gateway][]*Service{},
-		tcpServicesByWaypoint:       map[*Gateway][]*Service{},
-		namespaceAllowsGatewayCache: map[gatewayAndNamespaceKey]bool{},
+		isAccessRestrictedByWorkload: map[*Workload]bool{}, servicesReachableWithoutWaypoint: map[*Gateway][]*Service{},
+		tcpServicesByWaypoint:          map[*Gateway][]*Service{},
+		namespaceAcceptsGatewayTraffic: map[gatewayAndNamespaceKey]bool{},
 	}
 	for i := len(m.Gateways) - 1; i >= 0; i-- { // the first gateway with a name wins
 		g := &m.Gateways[i]
@@ -152,7 +152,7 @@ func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]stri
 
 // selectedWorkloads returns the workloads that the policy applies to, in the
 // order of Mesh.Workloads.
-func (e *enforcementQuery) selectedWorkloads() []*Workload {
+func (e *policyEnforcementAnalyzer) selectedWorkloads() []*Workload {
 	var all []*Workload
 	if e.policy.Namespace != e.rootNamespace {
 		all = e.mesh.workloadsWithLabels(e.policy.Namespace, e.policy.Spec.GetSelector().GetMatchLabels())
@@ -166,7 +166,7 @@ func (e *enforcementQuery) selectedWorkloads() []*Workload {
 
 // servicesInScope returns the services in the policy's namespace, or all
 // services if the policy is in the root namespace.
-func (e *enforcementQuery) servicesInScope() []*Service {
+func (e *policyEnforcementAnalyzer) servicesInScope() []*Service {
 	if e.policy.Namespace != e.rootNamespace {
 		return e.mesh.servicesByNamespace[e.policy.Namespace]
 	}
@@ -181,7 +181,7 @@ func (e *enforcementQuery) servicesInScope() []*Service {
 // apply to w. The first result lists the policies that select one of the
 // workload's labels. The second result lists the policies without selector
 // labels, grouped by namespace.
-func (e *enforcementQuery) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
+func (e *policyEnforcementAnalyzer) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
 	scopes := []string{w.Namespace}
 	if w.Namespace != e.rootNamespace {
 		scopes = append(scopes, e.rootNamespace)

@@ -26,7 +26,7 @@ const (
 // shadowStatPrefix returns the shadow_rules_stat_prefix of the RBAC filter for
 // the rules p, which depends on the action of the dry-run rules. If there are
 // no dry-run rules, it returns the prefix for ALLOW, as istiod does.
-func (p Pair) shadowStatPrefix() string {
+func (p Pair) rbacShadowRulesStatPrefix() string {
 	switch p.Shadow.GetAction().String() {
 	case "DENY":
 		return dryRunDenyPrefix
@@ -39,7 +39,7 @@ func (p Pair) shadowStatPrefix() string {
 // shadowStatPrefix returns the prefix of the metadata keys under which the RBAC
 // filter passes its result to ext_authz. It is empty if the provider is
 // unusable.
-func (c *Custom) shadowStatPrefix() string {
+func (c *Custom) rbacShadowRulesStatPrefix() string {
 	if c.Bad != "" {
 		return ""
 	}
@@ -49,9 +49,9 @@ func (c *Custom) shadowStatPrefix() string {
 // An rbacFilter describes one RBAC filter and, for action CUSTOM, the ext_authz
 // filter that follows it.
 type rbacFilter struct {
-	enforcedAndShadowRules Pair
+	enforcedAndDryRunRules Pair
 	shadowStatPrefix       string
-	provider               string
+	extAuthzProviderName   string
 	extAuthz               proto.Message // nil if no provider is called
 }
 
@@ -60,7 +60,7 @@ type rbacFilter struct {
 func (r *Rules) auditDenyAllowFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
-			out = append(out, rbacFilter{enforcedAndShadowRules: p, shadowStatPrefix: p.shadowStatPrefix()})
+			out = append(out, rbacFilter{enforcedAndDryRunRules: p, shadowStatPrefix: p.rbacShadowRulesStatPrefix()})
 		}
 	}
 	return out
@@ -71,13 +71,13 @@ func (r *Rules) auditDenyAllowFilters() (out []rbacFilter) {
 func (r *Rules) customActionFilters() (out []rbacFilter) {
 	for i := range r.Custom {
 		c := &r.Custom[i]
-		f := rbacFilter{enforcedAndShadowRules: c.Pair, shadowStatPrefix: c.shadowStatPrefix()}
+		f := rbacFilter{enforcedAndDryRunRules: c.Pair, shadowStatPrefix: c.rbacShadowRulesStatPrefix()}
 		switch {
 		case c.Bad != "":
-		case r.forTCP:
-			f.provider, f.extAuthz = c.Provider, c.Network
+		case r.isForTCPFilterChain:
+			f.extAuthzProviderName, f.extAuthz = c.Provider, c.Network
 		default:
-			f.provider, f.extAuthz = c.Provider, c.HTTP
+			f.extAuthzProviderName, f.extAuthz = c.Provider, c.HTTP
 		}
 		out = append(out, f)
 	}
@@ -86,14 +86,14 @@ func (r *Rules) customActionFilters() (out []rbacFilter) {
 
 func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
 	return &httprbacv3.RBAC{
-		Rules: f.enforcedAndShadowRules.Enforced, ShadowRules: f.enforcedAndShadowRules.Shadow,
+		Rules: f.enforcedAndDryRunRules.Enforced, ShadowRules: f.enforcedAndDryRunRules.Shadow,
 		ShadowRulesStatPrefix: f.shadowStatPrefix,
 	}
 }
 
 func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 	return &networkrbacv3.RBAC{
-		Rules: f.enforcedAndShadowRules.Enforced, ShadowRules: f.enforcedAndShadowRules.Shadow,
+		Rules: f.enforcedAndDryRunRules.Enforced, ShadowRules: f.enforcedAndDryRunRules.Shadow,
 		ShadowRulesStatPrefix: f.shadowStatPrefix,
 		StatPrefix:            tcpStatPrefix,
 	}
@@ -180,18 +180,18 @@ func (r *Rules) Chain() (authz.Chain, error) {
 	var chain authz.Chain
 	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
 		compile := func() (*rbac.Filter, error) { return rbac.FromHTTP(f.httpConfig()) }
-		if r.forTCP {
+		if r.isForTCPFilterChain {
 			compile = func() (*rbac.Filter, error) { return rbac.FromNetwork(f.networkConfig()) }
 		}
 		compiled, err := compile()
 		if err != nil {
 			return nil, err
 		}
-		if !r.version.ignoresHostCase() { // match this release's Envoy waypoints
+		if !r.version.matchesHostHeaderIgnoringCase() { // match this release's Envoy waypoints
 			compiled.Shadow.KeepHostCase()
 			compiled.Enforced.KeepHostCase()
 		}
-		chain = append(chain, authz.Stage{Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.provider})
+		chain = append(chain, authz.Stage{Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.extAuthzProviderName})
 	}
 	return chain, nil
 }

@@ -46,7 +46,7 @@ func TestFiltersMarshalDeterministically(t *testing.T) {
 // TestUnmarshalableRulesPanic verifies that caller-built rules that cannot be
 // marshaled cause a panic. They must never result in an empty filter, which
 // would allow all requests.
-func TestUnmarshalableRulesPanic(t *testing.T) {
+func TestPanicsIfRBACRulesCannotBeMarshaled(t *testing.T) {
 	defer func() {
 		if got := fmt.Sprint(recover()); !strings.Contains(got, "UTF-8") {
 			t.Errorf("panic: %s", got)
@@ -67,7 +67,7 @@ func TestChainRejectsInvalidRules(t *testing.T) {
 		parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {paths: ["/{**}/{*}"]}}]}]`))
 	headers := mustCompile(t, target,
 		parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
-	headers.forTCP = true
+	headers.isForTCPFilterChain = true
 	for want, rules := range map[string]*Rules{
 		"** must be the last wildcard": template, "headers are not available in a network filter": headers,
 	} {

@@ -210,7 +210,7 @@ func deprecatedIncludeHeadersInCheck(c *httpProvider) []string {
 func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3.ExtAuthz {
 	out := &httpextauthzv3.ExtAuthz{
 		TransportApiVersion: corev3.ApiVersion_V3, StatusOnError: p.statusOnError,
-		FilterEnabledMetadata: extAuthzEnableMatcher(httpRBACFilter, policyPrefix),
+		FilterEnabledMetadata: matcherThatEnablesExtAuthz(httpRBACFilter, policyPrefix),
 	}
 	if c := p.grpcConfig; c != nil {
 		out.Services = &httpextauthzv3.ExtAuthz_GrpcService{GrpcService: p.grpcService()}
@@ -263,7 +263,7 @@ func (p *extAuthzProvider) networkFilterConfig(policyPrefix string) *networkexta
 	return &networkextauthzv3.ExtAuthz{
 		StatPrefix: tcpStatPrefix, FailureModeAllow: p.grpcConfig.GetFailOpen(),
 		TransportApiVersion: corev3.ApiVersion_V3,
-		GrpcService:         p.grpcService(), FilterEnabledMetadata: extAuthzEnableMatcher(tcpRBACFilter, policyPrefix),
+		GrpcService:         p.grpcService(), FilterEnabledMetadata: matcherThatEnablesExtAuthz(tcpRBACFilter, policyPrefix),
 	}
 }
 

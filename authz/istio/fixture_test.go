@@ -18,7 +18,7 @@ import (
 
 // targetSettings holds the "target" section of a fixture, which overrides the
 // default Target.
-type targetSettings struct {
+type fixtureProxySettings struct {
 	Version, WaypointNamespace string
 	TrustDomains               []string
 	Unvalidated                bool
@@ -30,7 +30,7 @@ type targetSettings struct {
 	Workload                   *Workload // an ambient pod, instead of the waypoint
 }
 
-func (s targetSettings) toTarget(t *testing.T) Target {
+func (s fixtureProxySettings) toTarget(t *testing.T) Target {
 	t.Helper()
 	v, err := ParseVersion(s.Version)
 	if err != nil {
@@ -75,7 +75,7 @@ func (s targetSettings) toTarget(t *testing.T) Target {
 func TestFixtures(t *testing.T) {
 	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.ParseSections(text)
-		var s targetSettings
+		var s fixtureProxySettings
 		if err := yaml.UnmarshalStrict([]byte(sections["target"]), &s); err != nil {
 			t.Fatal(err)
 		}

@@ -108,40 +108,42 @@ func (v Version) includesChangeIntroducedIn(releases ...Version) bool {
 	return v > releases[len(releases)-1]
 }
 
-func newVersion(minor, patch Version) Version { return minor<<8 | patch }
+func versionFromMinorAndPatch(minor, patch Version) Version { return minor<<8 | patch }
 
 // supportsServiceAccounts reports whether policies may match on service
 // accounts in release v.
 func (v Version) supportsServiceAccounts() bool {
-	return v.includesChangeIntroducedIn(newVersion(25, 0))
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 0))
 }
 
 // supportsTrustDomains reports whether policies may match on trust domains in
 // release v.
-func (v Version) supportsTrustDomains() bool { return v.includesChangeIntroducedIn(newVersion(30, 2)) }
+func (v Version) supportsTrustDomains() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 2))
+}
 
 // hasNamespacedGatewayRefs reports whether, in release v, a policy that targets
 // a Gateway must be in the Gateway's namespace, and a policy in the root
 // namespace may target the GatewayClass. In earlier releases, a service's
 // filter chains used only the policies in the service's namespace, and a
 // Gateway was matched by name regardless of its namespace.
-func (v Version) hasNamespacedGatewayRefs() bool {
-	return v.includesChangeIntroducedIn(newVersion(25, 0))
+func (v Version) requiresPolicyInGatewayNamespace() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 0))
 }
 
 // hasStrictPathTemplates reports whether release v requires that {**} is the
 // last wildcard in a path template, and that literal segments consist of valid
 // path characters.
-func (v Version) hasStrictPathTemplates() bool {
-	return v.includesChangeIntroducedIn(newVersion(25, 0))
+func (v Version) validatesPathTemplatesStrictly() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 0))
 }
 
 // escapesServiceAccountsInRegex reports whether release v escapes service
 // account names when it inserts them into a regular expression
 // (CVE-2026-39350). Namespaces and principals were fixed later; see
 // escapesAllNamesInRegex.
-func (v Version) escapesServiceAccountsInRegex() bool {
-	return v.includesChangeIntroducedIn(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
+func (v Version) regexEscapesServiceAccountNames() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 9), versionFromMinorAndPatch(28, 6), versionFromMinorAndPatch(29, 2))
 }
 
 // These constants list the first releases that escape names in regular
@@ -151,60 +153,60 @@ const (
 	releasesEscapingNamesInRegex    = "1.28.7, 1.29.3, 1.30"
 )
 
-func (v Version) escapesAllNamesInRegex() bool {
-	return v.includesChangeIntroducedIn(newVersion(28, 7), newVersion(29, 3))
+func (v Version) escapesNamespaceAndPrincipalRegex() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(28, 7), versionFromMinorAndPatch(29, 3))
 }
 
 // groupsCustomPoliciesByProvider reports whether release v groups CUSTOM
 // policies by extension provider and includes the provider's name in their
 // keys.
 func (v Version) groupsCustomPoliciesByProvider() bool {
-	return v.includesChangeIntroducedIn(newVersion(30, 0))
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 0))
 }
 
 // supportsSpaceDelimitedClaims reports whether a RequestAuthentication may
 // declare space-delimited claims in release v.
 func (v Version) supportsSpaceDelimitedClaims() bool {
-	return v.includesChangeIntroducedIn(newVersion(28, 0))
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(28, 0))
 }
 
 // supportsRequiredTokens reports whether a RequestAuthentication may require a
 // token in release v.
 func (v Version) supportsRequiredTokens() bool {
-	return v.includesChangeIntroducedIn(newVersion(32, 0))
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(32, 0))
 }
 
 // hasSafePlaceholderJWKS reports whether release v replaces a JWKS that it
 // could not fetch with a key whose private key was discarded. In earlier
 // releases, the private key was published in istiod's source code.
-func (v Version) hasSafePlaceholderJWKS() bool {
-	return v.includesChangeIntroducedIn(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
+func (v Version) usesSafeKeyOnJWKSFetchFailure() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 8), versionFromMinorAndPatch(28, 5), versionFromMinorAndPatch(29, 1))
 }
 
 // ignoresMethodCase reports whether release v matches methods
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
-func (v Version) ignoresMethodCase() bool {
-	return v.includesChangeIntroducedIn(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
+func (v Version) matchesHTTPMethodIgnoringCase() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(29, 9), versionFromMinorAndPatch(30, 6), versionFromMinorAndPatch(31, 2))
 }
 
 // ignoresHostCase reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
-func (v Version) ignoresHostCase() bool {
-	return v.includesChangeIntroducedIn(newVersion(30, 8), newVersion(31, 4))
+func (v Version) matchesHostHeaderIgnoringCase() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
 }
 
 // matchesIPBlocksOnTunnelPeer reports whether release v matches ipBlocks and
 // source.ip against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier
 // releases, an Envoy waypoint compared them with one of its internal addresses.
-func (v Version) matchesIPBlocksOnTunnelPeer() bool {
-	return v.includesChangeIntroducedIn(newVersion(30, 8), newVersion(31, 4))
+func (v Version) usesHBONEClientAsSourceIP() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
 }
 
 // checksDryRunForZtunnel reports whether release v checks the dry-run
 // annotation before it sends a policy to ztunnel. Earlier releases send dry-run
 // policies, and ztunnel enforces them.
-func (v Version) checksDryRunForZtunnel() bool {
-	return v.includesChangeIntroducedIn(newVersion(25, 2))
+func (v Version) omitsDryRunPoliciesFromZtunnel() bool {
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 2))
 }

@@ -81,7 +81,7 @@ const placeholderJWKS = `{
 // the rule's own jwks or the keys that istiod would fetch. If the fetch fails,
 // it returns placeholderJWKS and adds a note, or returns an error for releases
 // with an unsafe placeholder.
-func (a *Authentication) inlineJWKS(r jwtRuleWithOwner, t *Target) (string, error) {
+func (a *Authentication) inlineJWKS(r jwtRuleWithSourceResource, t *Target) (string, error) {
 	if keys := r.GetJwks(); keys != "" && (t.JWKSFetch == FetchByIstiod || r.GetJwksUri() == "") {
 		return keys, nil
 	}
@@ -89,7 +89,7 @@ func (a *Authentication) inlineJWKS(r jwtRuleWithOwner, t *Target) (string, erro
 	if err == nil {
 		return keys, nil
 	}
-	if !t.Version.hasSafePlaceholderJWKS() {
+	if !t.Version.usesSafeKeyOnJWKSFetchFailure() {
 		return "", fmt.Errorf("jwksUri: %w; istiod %s then substitutes a key whose private key is public, so anyone "+
 			"can forge tokens; put the keys in jwks, or upgrade to istiod 1.27.8, 1.28.5, 1.29.1, 1.30 or later",
 			err, t.Version)

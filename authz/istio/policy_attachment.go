@@ -23,7 +23,7 @@ var targetGroupByKind = map[string]string{
 
 // attachablePolicy is implemented by the specs of both AuthorizationPolicy and
 // RequestAuthentication.
-type attachablePolicy interface {
+type policyWithSelectorOrTargetRefs interface {
 	GetSelector() *typev1beta1.WorkloadSelector
 	GetTargetRef() *typev1beta1.PolicyTargetReference
 	GetTargetRefs() []*typev1beta1.PolicyTargetReference
@@ -31,7 +31,7 @@ type attachablePolicy interface {
 
 // targetRefs returns the resources that p targets. The older targetRef field is
 // used only if targetRefs is empty.
-func targetRefs(p attachablePolicy) []*typev1beta1.PolicyTargetReference {
+func targetRefs(p policyWithSelectorOrTargetRefs) []*typev1beta1.PolicyTargetReference {
 	refs := p.GetTargetRefs()
 	if len(refs) == 0 && p.GetTargetRef() != nil {
 		refs = []*typev1beta1.PolicyTargetReference{p.GetTargetRef()}
@@ -56,7 +56,7 @@ func canonicalGroup(group string) string {
 // policyNotApplicableReason returns the reason why p, a policy of the given
 // kind and namespace, does not apply to the target. It returns "" if the policy
 // applies.
-func (t *Target) policyNotApplicableReason(kind, namespace string, p attachablePolicy) string {
+func (t *Target) policyNotApplicableReason(kind, namespace string, p policyWithSelectorOrTargetRefs) string {
 	refs := targetRefs(p)
 	if t.Workload != nil && (len(refs) == 0 || t.Gateway.Name == "") {
 		return t.workloadExclusionReason(namespace, p)
@@ -67,11 +67,11 @@ func (t *Target) policyNotApplicableReason(kind, namespace string, p attachableP
 		}
 		return "has no targetRefs; waypoints do not enforce namespace-wide or mesh-wide policies"
 	}
-	if !t.usesPoliciesFromNamespace(kind, namespace) {
+	if !t.searchesNamespaceForPolicies(kind, namespace) {
 		return "is in a namespace from which this istiod version does not apply policies to this waypoint"
 	}
 	for _, ref := range refs {
-		if isSupportedTargetRef(ref) && t.isReferencedBy(ref, namespace) {
+		if isSupportedTargetRef(ref) && t.matchesTargetRef(ref, namespace) {
 			return ""
 		}
 	}
@@ -80,14 +80,14 @@ func (t *Target) policyNotApplicableReason(kind, namespace string, p attachableP
 
 // isReferencedBy reports whether ref, a targetRef of a policy in the given
 // namespace, refers to the target.
-func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
+func (t *Target) matchesTargetRef(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
 	switch ref.GetKind() {
 	case "Service", "ServiceEntry":
 		return slices.ContainsFunc(t.Objects, func(o Object) bool {
 			return o.Kind == ref.GetKind() && o.Name == ref.GetName() && o.Namespace == namespace
 		})
 	case "GatewayClass":
-		return t.Workload == nil && t.Version.hasNamespacedGatewayRefs() && namespace == t.RootNamespace &&
+		return t.Workload == nil && t.Version.requiresPolicyInGatewayNamespace() && namespace == t.RootNamespace &&
 			ref.GetName() == WaypointClass
 	}
 	if t.Gateway.Name == "" || ref.GetName() != t.Gateway.Name {
@@ -96,14 +96,14 @@ func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespac
 	if ns := ref.GetNamespace(); ns != "" && ns != t.Gateway.Namespace {
 		return false
 	}
-	return namespace == t.Gateway.Namespace || !t.Version.hasNamespacedGatewayRefs()
+	return namespace == t.Gateway.Namespace || !t.Version.requiresPolicyInGatewayNamespace()
 }
 
 // usesPoliciesFromNamespace reports whether istiod looks in the given namespace
 // when it collects the policies of the given resource kind for t. Since 1.25,
 // istiod looks in every namespace that can contain a matching policy.
-func (t *Target) usesPoliciesFromNamespace(kind, namespace string) bool {
-	if t.Version.hasNamespacedGatewayRefs() {
+func (t *Target) searchesNamespaceForPolicies(kind, namespace string) bool {
+	if t.Version.requiresPolicyInGatewayNamespace() {
 		return true
 	}
 	if kind == "AuthorizationPolicy" && len(t.Objects) > 0 {

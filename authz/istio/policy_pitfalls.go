@@ -9,13 +9,13 @@ import (
 // A pitfallKind identifies a common misconfiguration of an AuthorizationPolicy,
 // such as a targetRef to a missing Service. It is an index into
 // pitfallMessageTemplates.
-type pitfallKind uint8
+type policyMisconfigurationKind uint8
 
 // The kinds of pitfalls are ordered by severity. The first group leaves the
 // policy unenforced. The second group causes it to be enforced differently than
 // it is written. The last group lets clients bypass it.
 const (
-	pitfallServiceMissing pitfallKind = iota
+	pitfallServiceMissing policyMisconfigurationKind = iota
 	pitfallServiceInOtherNamespace
 	pitfallGatewayMissing
 	pitfallGatewayInOtherNamespace
@@ -65,7 +65,7 @@ const (
 // pitfallMessageTemplates holds the ID and the message templates for each kind
 // of pitfall. The placeholders {0}, {1} and so on are replaced with the
 // arguments of enforcementQuery.addPitfall.
-var pitfallMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
+var misconfigurationMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 	pitfallServiceMissing: {"target-missing",
 		"{0} does not exist, so this policy is not enforced.",
 		"Correct the name. A policy can only target resources in its own namespace."},
@@ -258,8 +258,8 @@ var pitfallMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 
 // pitfallIDsBySeverity lists the distinct values of Pitfall.ID, the most severe
 // misconfiguration first. It determines the order of Enforcement.Traps.
-var pitfallIDsBySeverity = func() (out []string) {
-	for _, t := range pitfallMessageTemplates {
+var misconfigurationIDsBySeverity = func() (out []string) {
+	for _, t := range misconfigurationMessageTemplates {
 		if !slices.Contains(out, t.id) {
 			out = append(out, t.id)
 		}
@@ -269,23 +269,23 @@ var pitfallIDsBySeverity = func() (out []string) {
 
 // TrapIDs returns the identifiers (Pitfall.ID) of all policy misconfigurations
 // that [Mesh.WhoEnforces] can report, the most severe first.
-func TrapIDs() []string { return slices.Clone(pitfallIDsBySeverity) }
+func TrapIDs() []string { return slices.Clone(misconfigurationIDsBySeverity) }
 
 // addPitfall adds a pitfall of the given kind to the result, unless an
 // identical one is already present. The argument field is the path of the
 // affected policy field, and args replace the placeholders in the messages.
-func (e *enforcementQuery) addPitfall(kind pitfallKind, field string, args ...any) {
+func (e *policyEnforcementAnalyzer) addPitfall(kind policyMisconfigurationKind, field string, args ...any) {
 	var pairs []string
 	for i, a := range args {
 		pairs = append(pairs, fmt.Sprintf("{%d}", i), fmt.Sprint(a))
 	}
 	r := strings.NewReplacer(pairs...)
 	t := Pitfall{
-		ID: pitfallMessageTemplates[kind].id, Field: field, Text: r.Replace(pitfallMessageTemplates[kind].text),
-		Fix: r.Replace(pitfallMessageTemplates[kind].fix),
+		ID: misconfigurationMessageTemplates[kind].id, Field: field, Text: r.Replace(misconfigurationMessageTemplates[kind].text),
+		Fix: r.Replace(misconfigurationMessageTemplates[kind].fix),
 	}
-	if !slices.Contains(e.result.Traps, t) {
-		e.result.Traps = append(e.result.Traps, t)
+	if !slices.Contains(e.enforcersAndPitfalls.Traps, t) {
+		e.enforcersAndPitfalls.Traps = append(e.enforcersAndPitfalls.Traps, t)
 	}
 }
 

@@ -58,7 +58,7 @@ func formatPitfalls(e Enforcement) string {
 	return strings.Join(all, " ")
 }
 
-func TestEnforcingProxyKindsAreReported(t *testing.T) {
+func TestReportsWhichProxyTypesEnforcePolicy(t *testing.T) {
 	m := newShopMesh("cart", "db")
 	m.Services[1].Ports = []Port{{3306, false}}
 	m.Gateways = append(m.Gateways, Gateway{Namespace: "shop", Name: "ingress", Class: "istio"})
@@ -94,7 +94,7 @@ func TestEnforcingProxyKindsAreReported(t *testing.T) {
 	}
 }
 
-func TestTargetRefsPitfallsAreReported(t *testing.T) {
+func TestMisconfiguredTargetRefsAreReported(t *testing.T) {
 	const custom = `, action: CUSTOM, provider: {name: opa}`
 	for _, c := range []struct {
 		version Version
@@ -341,7 +341,7 @@ func TestPitfallTextAbbreviatesServiceList(t *testing.T) {
 // TestPitfallsLimitedToFourServices verifies that each kind of policy
 // misconfiguration is reported only for the first four affected services behind
 // a waypoint.
-func TestPitfallsLimitedToFourServices(t *testing.T) {
+func TestPolicyWarningsListAtMostFourServices(t *testing.T) {
 	m := newShopMesh("fine", "s1", "s2", "s3", "s4", "s5", "s6")
 	m.Policies = []Policy{parsePolicy(t, "shop", `selector: {matchLabels: {app: fine}}, `+waypointSourceRulesYAML)}
 	for i := 1; i < len(m.Services); i++ {

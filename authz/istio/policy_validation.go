@@ -96,7 +96,7 @@ func (c *policyValidator) checkFieldValues(path string, values []string, validat
 
 // checkSelectorAndTargetRefs validates the selector, targetRef and targetRefs
 // of an AuthorizationPolicy or RequestAuthentication.
-func (c *policyValidator) checkSelectorAndTargetRefs(p attachablePolicy) {
+func (c *policyValidator) checkSelectorAndTargetRefs(p policyWithSelectorOrTargetRefs) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
 			c.addError("selector.matchLabels",
@@ -133,7 +133,7 @@ func (c *policyValidator) checkSelectorAndTargetRefs(p attachablePolicy) {
 			c.addError(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
 				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
 				ref.GetKind(), ref.GetGroup(), istioGroup, gatewayGroup))
-		case ref.GetKind() == "GatewayClass" && !c.version.hasNamespacedGatewayRefs():
+		case ref.GetKind() == "GatewayClass" && !c.version.requiresPolicyInGatewayNamespace():
 			c.addError(path+".kind",
 				fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
 					"1.25 or later", c.version))
@@ -203,7 +203,7 @@ func (c *policyValidator) checkOperation(path string, o *securityv1beta1.Operati
 		{"hosts", o.GetHosts(), nil}, {"notHosts", o.GetNotHosts(), nil},
 		{"ports", o.GetPorts(), validatePort}, {"notPorts", o.GetNotPorts(), validatePort},
 		{"methods", o.GetMethods(), nil}, {"notMethods", o.GetNotMethods(), nil},
-		{"paths", o.GetPaths(), c.validatePath}, {"notPaths", o.GetNotPaths(), c.validatePath},
+		{"paths", o.GetPaths(), c.validatePathOrPathTemplate}, {"notPaths", o.GetNotPaths(), c.validatePathOrPathTemplate},
 	}
 	empty := true
 	for _, l := range lists {
@@ -340,8 +340,8 @@ var pathSegmentRegexp = regexp.MustCompile(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
 
 // validatePath validates the path v, which may be a template. Braces are
 // allowed only as {*} or {**}, and only as a whole segment.
-func (c *policyValidator) validatePath(v string) error {
-	strict := c.version.hasStrictPathTemplates()
+func (c *policyValidator) validatePathOrPathTemplate(v string) error {
+	strict := c.version.validatesPathTemplatesStrictly()
 	path := v
 	if strict {
 		path = strings.Trim(v, "/")

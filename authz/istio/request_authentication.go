@@ -98,7 +98,7 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 		}
 		return out, nil
 	}
-	return out, out.buildConfig(t.sortedJWTRules(found), &t)
+	return out, out.buildConfig(t.jwtRulesSortedByIssuer(found), &t)
 }
 
 func (o *RequestAuthentication) wrapError(err error) error {
@@ -126,7 +126,7 @@ func (o *RequestAuthentication) ruleErrors(t *Target) []error {
 
 // A jwtRuleWithOwner is a JWT rule together with the object that contains it
 // and its field path in that object.
-type jwtRuleWithOwner struct {
+type jwtRuleWithSourceResource struct {
 	*securityv1beta1.JWTRule
 	owner     *RequestAuthentication
 	fieldPath string
@@ -136,7 +136,7 @@ type jwtRuleWithOwner struct {
 // sorted by issuer. Rules with the same issuer are in the order in which istiod
 // finds them: the waypoint's namespace, the root namespace, then the namespaces
 // of the services.
-func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []jwtRuleWithOwner {
+func (t *Target) jwtRulesSortedByIssuer(objects []*RequestAuthentication) []jwtRuleWithSourceResource {
 	namespaces := []string{t.Gateway.Namespace, t.RootNamespace}
 	for _, o := range t.Objects {
 		namespaces = append(namespaces, o.Namespace)
@@ -144,17 +144,17 @@ func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []jwtRuleWithO
 	slices.SortStableFunc(objects, func(a, b *RequestAuthentication) int {
 		return cmp.Compare(slices.Index(namespaces, a.Namespace), slices.Index(namespaces, b.Namespace))
 	})
-	var out []jwtRuleWithOwner
+	var out []jwtRuleWithSourceResource
 	for _, o := range objects {
 		for i, r := range o.Spec.GetJwtRules() {
 			if r != nil {
-				out = append(out, jwtRuleWithOwner{r, o, fmt.Sprintf("jwtRules[%d]", i)})
+				out = append(out, jwtRuleWithSourceResource{r, o, fmt.Sprintf("jwtRules[%d]", i)})
 			}
 		}
 	}
 	// The sort is not stable, so the order of rules with the same issuer
 	// depends on the algorithm. istiod uses the same algorithm.
-	slices.SortFunc(out, func(a, b jwtRuleWithOwner) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
+	slices.SortFunc(out, func(a, b jwtRuleWithSourceResource) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
 	return out
 }
 
@@ -165,7 +165,7 @@ func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []jwtRuleWithO
 // provider finds a token at all. Providers that read the same header therefore
 // do not reject each other's tokens. If any rule requires a token, one valid
 // token is not sufficient, and the request must satisfy every rule.
-func (a *Authentication) buildConfig(rules []jwtRuleWithOwner, t *Target) error {
+func (a *Authentication) buildConfig(rules []jwtRuleWithSourceResource, t *Target) error {
 	if len(rules) == 0 {
 		return nil
 	}
@@ -217,7 +217,7 @@ func anyOfJWTRequirement(list ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
 	}
 }
 
-func (a *Authentication) buildProvider(r jwtRuleWithOwner, t *Target) (*jwtv3.JwtProvider, error) {
+func (a *Authentication) buildProvider(r jwtRuleWithSourceResource, t *Target) (*jwtv3.JwtProvider, error) {
 	p := &jwtv3.JwtProvider{
 		Issuer: r.GetIssuer(), Audiences: r.GetAudiences(),
 		Forward: r.GetForwardOriginalToken(), ForwardPayloadHeader: r.GetOutputPayloadToHeader(),
@@ -247,7 +247,7 @@ func (a *Authentication) buildProvider(r jwtRuleWithOwner, t *Target) (*jwtv3.Jw
 
 // spaceDelimitedClaims returns the names of the claims whose value is a
 // space-delimited list, such as an OAuth scope.
-func spaceDelimitedClaims(r jwtRuleWithOwner, v Version) []string {
+func spaceDelimitedClaims(r jwtRuleWithSourceResource, v Version) []string {
 	if !v.supportsSpaceDelimitedClaims() {
 		return []string{"scope", "permission"}
 	}

@@ -84,9 +84,9 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	case key == "request.auth.principal":
 		f.httpOnly, f.buildListMatcher = true, jwtPrincipal
 	case key == "request.auth.audiences":
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(constantClaimPathFunc("aud"))
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedJWTClaimPath("aud"))
 	case key == "request.auth.presenter":
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(constantClaimPathFunc("azp"))
+		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedJWTClaimPath("azp"))
 	case strings.HasPrefix(key, "request.headers"):
 		f.httpOnly, f.buildValueMatcher = true, t.headerPrincipalBuilder(strings.TrimPrefix(key, "request.headers"))
 	case strings.HasPrefix(key, "request.auth.claims"):
@@ -104,18 +104,18 @@ func (t *ruleTranslator) translatePrincipalCondition(
 // square brackets, as in request.headers[name].
 func (t *ruleTranslator) headerPrincipalBuilder(bracketed string) func(string) (*rbacv3.Principal, error) {
 	return func(v string) (*rbacv3.Principal, error) {
-		name, err := parseBracketedName(bracketed)
+		name, err := trimEnclosingSquareBrackets(bracketed)
 		if err != nil {
 			return nil, err
 		}
 		m := headerMatcher(name, v)
 		switch strings.ToLower(name) {
 		case "host", ":authority": // Envoy treats these as the same header
-			if t.target.Version.ignoresHostCase() {
+			if t.target.Version.matchesHostHeaderIgnoringCase() {
 				m = withIgnoreCase(m)
 			}
 		case ":method":
-			if t.target.Version.ignoresMethodCase() {
+			if t.target.Version.matchesHTTPMethodIgnoringCase() {
 				m = withIgnoreCase(m)
 			}
 		}
@@ -135,13 +135,13 @@ func claimPrincipalBuilder(path func() ([]string, error)) func([]string) (*rbacv
 	}
 }
 
-func constantClaimPathFunc(names ...string) func() ([]string, error) {
+func fixedJWTClaimPath(names ...string) func() ([]string, error) {
 	return func() ([]string, error) { return names, nil }
 }
 
 // parseBracketedName returns the name in a string of the form "[name]". Inner
 // brackets are part of the name.
-func parseBracketedName(s string) (string, error) {
+func trimEnclosingSquareBrackets(s string) (string, error) {
 	if !strings.HasPrefix(s, "[") || !strings.HasSuffix(s, "]") {
 		return "", fmt.Errorf("%q must be a name in square brackets", s)
 	}
@@ -155,7 +155,7 @@ func parseClaimPath(s string) ([]string, error) {
 	for rest := s; rest != ""; {
 		end := strings.IndexByte(rest, ']')
 		if rest[0] != '[' || end < 0 || strings.Contains(rest[1:end], "[") {
-			name, err := parseBracketedName(s)
+			name, err := trimEnclosingSquareBrackets(s)
 			return []string{name}, err
 		}
 		out, rest = append(out, rest[1:end]), rest[end+1:]
@@ -197,7 +197,7 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 		return peerIdentityPrincipal(regexMatcher(".+"))
 	case strings.HasPrefix(v, "*"):
 		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" +
-			t.policyValueAsRegex(v[1:], t.target.Version.escapesAllNamesInRegex(), releasesEscapingNamesInRegex)))
+			t.policyValueAsRegex(v[1:], t.target.Version.escapesNamespaceAndPrincipalRegex(), releasesEscapingNamesInRegex)))
 	case strings.HasSuffix(v, "*"):
 		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v[:len(v)-1]))
 	}
@@ -207,7 +207,7 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 func (t *ruleTranslator) namespacePrincipal(v string) (*rbacv3.Principal, error) {
 	parts := strings.Split(v, "*")
 	for i := range parts {
-		parts[i] = t.policyValueAsRegex(parts[i], t.target.Version.escapesAllNamesInRegex(),
+		parts[i] = t.policyValueAsRegex(parts[i], t.target.Version.escapesNamespaceAndPrincipalRegex(),
 			releasesEscapingNamesInRegex)
 	}
 	return peerIdentityPrincipal(regexMatcher(".*/ns/" + strings.Join(parts, ".*") + "/.*"))
@@ -224,8 +224,8 @@ func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, e
 	if !ok {
 		ns, sa = t.policyNamespace, v
 	}
-	ns = t.policyValueAsRegex(ns, t.target.Version.escapesServiceAccountsInRegex(), releasesEscapingServiceAccounts)
-	sa = t.policyValueAsRegex(sa, t.target.Version.escapesServiceAccountsInRegex(), releasesEscapingServiceAccounts)
+	ns = t.policyValueAsRegex(ns, t.target.Version.regexEscapesServiceAccountNames(), releasesEscapingServiceAccounts)
+	sa = t.policyValueAsRegex(sa, t.target.Version.regexEscapesServiceAccountNames(), releasesEscapingServiceAccounts)
 	return peerIdentityPrincipal(regexMatcher("spiffe://.+/ns/" + ns + "/(.+/|)sa/" + sa + "(/.+)?"))
 }
 

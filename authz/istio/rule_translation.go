@@ -17,11 +17,11 @@ import (
 // Conditions ("when") are appended to every permission or to every principal,
 // depending on their attribute.
 type ruleTranslator struct {
-	target                    *Target
-	policyNamespace           string
-	isAllowPolicy             bool
-	droppedValueOrRuleReasons []string // one for each part that istiod drops
-	overlyBroadValueNotes     []string // values that match more than intended
+	target                      *Target
+	policyNamespace             string
+	isAllowPolicy               bool
+	reasonsIstiodDropsRuleParts []string // one for each part that istiod drops
+	overlyBroadValueNotes       []string // values that match more than intended
 }
 
 // A ruleField is one attribute of a rule, with the values that it must and must
@@ -53,13 +53,13 @@ func unsupportedFieldErrorf(format string, args ...any) error {
 
 // errRuleDropped indicates that istiod drops the whole rule. The reason has
 // already been recorded in ruleTranslator.droppedValueOrRuleReasons.
-var errRuleDropped = errors.New("rule left out")
+var errIstiodDropsRule = errors.New("rule left out")
 
 // translateRule translates r into an RBAC policy. It returns nil and no error
 // if istiod drops the rule.
 func (t *ruleTranslator) translateRule(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
 	p, err := t.buildPolicy(r)
-	if errors.Is(err, errRuleDropped) {
+	if errors.Is(err, errIstiodDropsRule) {
 		return nil, nil
 	}
 	return p, err
@@ -133,8 +133,8 @@ func (t *ruleTranslator) translateWhenConditions(
 }
 
 func (t *ruleTranslator) dropRule(reason string) error {
-	t.droppedValueOrRuleReasons = append(t.droppedValueOrRuleReasons, reason+": the rule is ignored")
-	return errRuleDropped
+	t.reasonsIstiodDropsRuleParts = append(t.reasonsIstiodDropsRuleParts, reason+": the rule is ignored")
+	return errIstiodDropsRule
 }
 
 // fieldMatchers translates fields into a list of matchers that must all match.
@@ -148,11 +148,11 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 		f := &fields[i]
 		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
 			if t.isAllowPolicy {
-				t.droppedValueOrRuleReasons = append(t.droppedValueOrRuleReasons,
+				t.reasonsIstiodDropsRuleParts = append(t.reasonsIstiodDropsRuleParts,
 					f.fieldPath+" applies only to HTTP, so on a TCP port the rule allows nothing")
-				return nil, errRuleDropped
+				return nil, errIstiodDropsRule
 			}
-			t.droppedValueOrRuleReasons = append(t.droppedValueOrRuleReasons,
+			t.reasonsIstiodDropsRuleParts = append(t.reasonsIstiodDropsRuleParts,
 				f.fieldPath+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
@@ -220,7 +220,7 @@ func (t *ruleTranslator) recordDroppedValue(path string, err error) error {
 	if t.isAllowPolicy {
 		return t.dropRule(fmt.Sprintf("%s: %v", path, err))
 	}
-	t.droppedValueOrRuleReasons = append(t.droppedValueOrRuleReasons,
+	t.reasonsIstiodDropsRuleParts = append(t.reasonsIstiodDropsRuleParts,
 		fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 // tunnel's client address, which the tunnel listener stores in filter state.
 // For older istiod releases, it tests the connection's peer instead.
 func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
-	if t.target.Version.matchesIPBlocksOnTunnelPeer() {
-		f.buildFieldMatchers = t.tunnelPeerPrincipals
+	if t.target.Version.usesHBONEClientAsSourceIP() {
+		f.buildFieldMatchers = t.rbacPrincipalsForHBONEClientIP
 	} else {
 		f.buildValueMatcher = directRemoteIPPrincipal
 	}
@@ -37,7 +37,7 @@ func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {
 // it is missing, even if the matcher is inverted. To fail closed in that case,
 // ALLOW rules use "address is in the ranges", and the other actions use "not
 // (address is outside the ranges)".
-func (t *ruleTranslator) tunnelPeerPrincipals(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
+func (t *ruleTranslator) rbacPrincipalsForHBONEClientIP(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
 	var out []*rbacv3.Principal
 	for _, side := range []struct {
 		values []string

@@ -41,7 +41,7 @@ func (t *Target) isZtunnel() bool { return t.Workload != nil && t.Workload.Mode 
 
 // workloadExclusionReason returns the reason why p, a policy in namespace, does
 // not apply to the proxy of t.Workload. It returns "" if the policy applies.
-func (t *Target) workloadExclusionReason(namespace string, p attachablePolicy) string {
+func (t *Target) workloadExclusionReason(namespace string, p policyWithSelectorOrTargetRefs) string {
 	switch {
 	case len(targetRefs(p)) > 0:
 		return "has targetRefs, so only waypoints and gateways enforce it"
@@ -55,7 +55,7 @@ func (t *Target) workloadExclusionReason(namespace string, p attachablePolicy) s
 
 // ztunnelExclusionReason returns the reason why istiod does not send p to
 // ztunnel. It returns "" if istiod sends it, or if the target is not a ztunnel.
-func (t *Target) ztunnelExclusionReason(p *Policy) string {
+func (t *Target) reasonPolicyNotSentToZtunnel(p *Policy) string {
 	if !t.isZtunnel() {
 		return ""
 	}
@@ -63,7 +63,7 @@ func (t *Target) ztunnelExclusionReason(p *Policy) string {
 		return fmt.Sprintf("has action %s, but ztunnel supports only ALLOW and DENY", action)
 	}
 	// An invalid value means false.
-	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.checksDryRunForZtunnel() {
+	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.omitsDryRunPoliciesFromZtunnel() {
 		return "is a dry run, which istiod does not send to ztunnel"
 	}
 	return ""
@@ -72,16 +72,16 @@ func (t *Target) ztunnelExclusionReason(p *Policy) string {
 // rulePartEnforcedByZtunnel returns the part of r that ztunnel enforces, or nil
 // if the rule matches nothing there. If ztunnel cannot evaluate some attributes
 // of r, reason names them.
-func rulePartEnforcedByZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
+func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
 	e := analyzeRuleForZtunnel(r, allow)
-	if lost := slices.Concat(e.httpOnlyFields, e.silentlyDroppedFields); len(lost) > 0 {
+	if lost := slices.Concat(e.unsupportedL7Fields, e.fieldsIstiodSilentlyDrops); len(lost) > 0 {
 		reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") +
 			", so the rule is enforced without that condition"
-		if e.neverMatches {
+		if e.matchesNoConnection {
 			reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule matches nothing"
 		}
 	}
-	if e.neverMatches || r == nil {
+	if e.matchesNoConnection || r == nil {
 		return nil, reason
 	}
 	reduced = &securityv1beta1.Rule{When: r.GetWhen()}
@@ -94,7 +94,7 @@ func rulePartEnforcedByZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *se
 		}
 	}
 	for _, from := range r.GetFrom() {
-		if len(nonEmptyFields("", l4SourceFields(from.GetSource()))) == 0 {
+		if len(nonEmptyFields("", sourceFieldsZtunnelSupports(from.GetSource()))) == 0 {
 			continue
 		}
 		s := proto.CloneOf(from.GetSource())

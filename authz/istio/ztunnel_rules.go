@@ -18,24 +18,24 @@ import (
 
 // A ztunnelRuleConversion describes how a rule changes when istiod converts it
 // for ztunnel.
-type ztunnelRuleConversion struct {
+type ztunnelRuleCompatibility struct {
 	// httpOnlyFields lists the fields that require HTTP. istiod drops an ALLOW
 	// rule that has any.
-	httpOnlyFields []string
+	unsupportedL7Fields []string
 	// silentlyDroppedFields lists the fields that istiod drops without a
 	// warning.
-	silentlyDroppedFields []string
+	fieldsIstiodSilentlyDrops []string
 	// neverMatches reports whether the remainder of the rule matches no
 	// connection.
-	neverMatches bool
+	matchesNoConnection bool
 }
 
-func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleConversion {
-	var e ztunnelRuleConversion
+func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleCompatibility {
+	var e ztunnelRuleCompatibility
 	tos, froms := 0, 0
 	for i, to := range r.GetTo() {
 		o := to.GetOperation()
-		e.httpOnlyFields = append(e.httpOnlyFields,
+		e.unsupportedL7Fields = append(e.unsupportedL7Fields,
 			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(o))...)
 		if len(o.GetPorts())+len(o.GetNotPorts()) > 0 {
 			tos++
@@ -44,31 +44,31 @@ func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleConve
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
 		path := fmt.Sprintf("from[%d].source.", i)
-		e.httpOnlyFields = append(e.httpOnlyFields, nonEmptyFields(path,
-			append(jwtSourceFields(s), policyListField{"remoteIpBlocks", s.GetRemoteIpBlocks()},
-				policyListField{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
-		e.silentlyDroppedFields = append(e.silentlyDroppedFields, nonEmptyFields(path, []policyListField{
+		e.unsupportedL7Fields = append(e.unsupportedL7Fields, nonEmptyFields(path,
+			append(jwtSourceFields(s), policyFieldNameAndValues{"remoteIpBlocks", s.GetRemoteIpBlocks()},
+				policyFieldNameAndValues{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
+		e.fieldsIstiodSilentlyDrops = append(e.fieldsIstiodSilentlyDrops, nonEmptyFields(path, []policyFieldNameAndValues{
 			{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
 		})...)
-		if len(nonEmptyFields("", l4SourceFields(s))) > 0 {
+		if len(nonEmptyFields("", sourceFieldsZtunnelSupports(s))) > 0 {
 			froms++
 		}
 	}
-	e.neverMatches = len(r.GetTo()) > 0 && tos == 0 || len(r.GetFrom()) > 0 && froms == 0
+	e.matchesNoConnection = len(r.GetTo()) > 0 && tos == 0 || len(r.GetFrom()) > 0 && froms == 0
 	for i, w := range r.GetWhen() {
 		switch w.GetKey() {
 		case "source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port":
 		default:
-			e.httpOnlyFields = append(e.httpOnlyFields, fmt.Sprintf("when[%d]", i))
-			e.neverMatches = true
+			e.unsupportedL7Fields = append(e.unsupportedL7Fields, fmt.Sprintf("when[%d]", i))
+			e.matchesNoConnection = true
 		}
 	}
-	e.neverMatches = e.neverMatches || allow && len(e.httpOnlyFields) > 0
+	e.matchesNoConnection = e.matchesNoConnection || allow && len(e.unsupportedL7Fields) > 0
 	return e
 }
 
 // A policyListField is the name and the values of a list field of a policy.
-type policyListField struct {
+type policyFieldNameAndValues struct {
 	name   string
 	values []string
 }
@@ -76,7 +76,7 @@ type policyListField struct {
 // nonEmptyFields returns the names of the given policy fields that have at
 // least one value. Each name is prefixed with path, the location of the fields
 // in the policy.
-func nonEmptyFields(path string, lists []policyListField) (out []string) {
+func nonEmptyFields(path string, lists []policyFieldNameAndValues) (out []string) {
 	for _, l := range lists {
 		if len(l.values) > 0 {
 			out = append(out, path+l.name)
@@ -86,8 +86,8 @@ func nonEmptyFields(path string, lists []policyListField) (out []string) {
 }
 
 // httpOperationFields returns the fields of o that require HTTP.
-func httpOperationFields(o *securityv1beta1.Operation) []policyListField {
-	return []policyListField{
+func httpOperationFields(o *securityv1beta1.Operation) []policyFieldNameAndValues {
+	return []policyFieldNameAndValues{
 		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()},
 		{"notMethods", o.GetNotMethods()},
 		{"paths", o.GetPaths()}, {"notPaths", o.GetNotPaths()},
@@ -96,16 +96,16 @@ func httpOperationFields(o *securityv1beta1.Operation) []policyListField {
 
 // jwtSourceFields returns the fields of s that match a JWT and therefore
 // require HTTP.
-func jwtSourceFields(s *securityv1beta1.Source) []policyListField {
-	return []policyListField{
+func jwtSourceFields(s *securityv1beta1.Source) []policyFieldNameAndValues {
+	return []policyFieldNameAndValues{
 		{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()},
 	}
 }
 
 // l4SourceFields returns the fields of s that ztunnel evaluates, which are
 // those that identify the client of a connection.
-func l4SourceFields(s *securityv1beta1.Source) []policyListField {
-	return []policyListField{
+func sourceFieldsZtunnelSupports(s *securityv1beta1.Source) []policyFieldNameAndValues {
+	return []policyFieldNameAndValues{
 		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()},
 		{"notNamespaces", s.GetNotNamespaces()},
 		{"serviceAccounts", s.GetServiceAccounts()}, {"notServiceAccounts", s.GetNotServiceAccounts()},
@@ -135,7 +135,7 @@ func httpOnlyFieldPaths(r *securityv1beta1.Rule) (out []string) {
 // the client of a connection.
 func clientIdentityFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
-		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceFields(from.GetSource()))...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), sourceFieldsZtunnelSupports(from.GetSource()))...)
 	}
 	for i, w := range r.GetWhen() {
 		if slices.Contains([]string{"source.ip", "source.namespace", "source.principal"}, w.GetKey()) {
@@ -151,7 +151,7 @@ func sourceIPFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
 		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i),
-			[]policyListField{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
+			[]policyFieldNameAndValues{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
 	}
 	for i, w := range r.GetWhen() {
 		if w.GetKey() == "source.ip" {
@@ -162,7 +162,7 @@ func sourceIPFieldPaths(r *securityv1beta1.Rule) (out []string) {
 }
 
 // mayMatchPorts reports whether r may match traffic to at least one of ports.
-func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
+func ruleMayMatchAnyOfPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	if len(r.GetTo()) == 0 {
 		return true
 	}
@@ -180,9 +180,9 @@ func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 // policy's namespace, and allow is true if its action is ALLOW. The gateway's
 // IP addresses are unknown, so address fields are assumed to match in an ALLOW
 // rule and not to match in a DENY rule.
-func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
+func ruleMayMatchTrafficFromGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
 	ns, sa := g.namespaceAndServiceAccount()
-	client := ztunnelClient{ns, sa, namespace, allow}
+	client := peerSeenByZtunnel{ns, sa, namespace, allow}
 	for _, w := range r.GetWhen() {
 		s := &securityv1beta1.Source{}
 		switch w.GetKey() {
@@ -200,19 +200,19 @@ func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allo
 		}
 	}
 	return len(r.GetFrom()) == 0 || slices.ContainsFunc(r.GetFrom(), func(f *securityv1beta1.Rule_From) bool {
-		return len(nonEmptyFields("", l4SourceFields(f.GetSource()))) > 0 && client.matchesSource(f.GetSource())
+		return len(nonEmptyFields("", sourceFieldsZtunnelSupports(f.GetSource()))) > 0 && client.matchesSource(f.GetSource())
 	})
 }
 
 // A ztunnelClient is the client of a connection as ztunnel sees it.
-type ztunnelClient struct {
+type peerSeenByZtunnel struct {
 	namespace, serviceAccount string
 	policyNamespace           string // default namespace for serviceAccounts
-	assumeAddressMatches      bool
+	assumeInEveryIPBlock      bool
 }
 
-func (c ztunnelClient) matchesSource(s *securityv1beta1.Source) bool {
-	address := func(string) bool { return c.assumeAddressMatches }
+func (c peerSeenByZtunnel) matchesSource(s *securityv1beta1.Source) bool {
+	address := func(string) bool { return c.assumeInEveryIPBlock }
 	inNamespace := func(v string) bool { return matchesWildcard(v, c.namespace) }
 	for _, f := range []struct {
 		values, not []string
@@ -232,7 +232,7 @@ func (c ztunnelClient) matchesSource(s *securityv1beta1.Source) bool {
 
 // matchesPrincipal reports whether the principal v matches the client. It
 // ignores the trust domain, which is not known here and may have aliases.
-func (c ztunnelClient) matchesPrincipal(v string) bool {
+func (c peerSeenByZtunnel) matchesPrincipal(v string) bool {
 	td, _, _ := strings.Cut(v, "/")
 	if td == "" || strings.Contains(td, "*") {
 		td = defaultTrustDomain
@@ -240,7 +240,7 @@ func (c ztunnelClient) matchesPrincipal(v string) bool {
 	return matchesWildcard(v, fmt.Sprintf("%s/ns/%s/sa/%s", td, c.namespace, c.serviceAccount))
 }
 
-func (c ztunnelClient) matchesServiceAccount(v string) bool {
+func (c peerSeenByZtunnel) matchesServiceAccount(v string) bool {
 	ns, sa, ok := strings.Cut(v, "/")
 	if !ok {
 		ns, sa = c.policyNamespace, v
@@ -263,8 +263,8 @@ func matchesWildcard(pattern, s string) bool {
 // reportRuleValuePitfalls reports pitfalls in the values of the policy's rules:
 // malformed principals, and source IP addresses in a policy that a waypoint
 // enforces.
-func (e *enforcementQuery) reportRuleValuePitfalls() {
-	atWaypoint := slices.ContainsFunc(e.result.By, func(b EnforcedBy) bool { return b.Enforcer == ByWaypoint })
+func (e *policyEnforcementAnalyzer) reportRuleValuePitfalls() {
+	atWaypoint := slices.ContainsFunc(e.enforcersAndPitfalls.By, func(b EnforcedBy) bool { return b.Enforcer == ByWaypoint })
 	for i, r := range e.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d].", i)
 		for j, from := range r.GetFrom() {
@@ -290,7 +290,7 @@ func (e *enforcementQuery) reportRuleValuePitfalls() {
 
 // checkPrincipalFormat reports the principals that can never match because they
 // have the spiffe:// prefix or are IP addresses.
-func (e *enforcementQuery) checkPrincipalFormat(field string, principals []string) {
+func (e *policyEnforcementAnalyzer) checkPrincipalFormat(field string, principals []string) {
 	for _, p := range principals {
 		if rest, ok := strings.CutPrefix(p, spiffePrefix); ok {
 			e.addPitfall(pitfallSPIFFEPrefixInPrincipal, field, p, rest)

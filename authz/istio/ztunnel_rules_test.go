@@ -62,8 +62,8 @@ func TestMayMatchGateway(t *testing.T) {
 		if err := protojson.Unmarshal(text, rule); err != nil {
 			t.Fatal(err)
 		}
-		if allow, deny := mayMatchGateway(rule, "shop", waypoint, true),
-			mayMatchGateway(rule, "shop", waypoint, false); allow != c.allow || deny != c.deny {
+		if allow, deny := ruleMayMatchTrafficFromGateway(rule, "shop", waypoint, true),
+			ruleMayMatchTrafficFromGateway(rule, "shop", waypoint, false); allow != c.allow || deny != c.deny {
 			t.Errorf("%s: in an ALLOW %t, in a DENY %t", c.rule, allow, deny)
 		}
 	}

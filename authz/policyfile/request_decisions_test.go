@@ -70,7 +70,7 @@ func TestPeerCertificateIsTheIdentity(t *testing.T) {
 	}
 }
 
-func TestRequestSetters(t *testing.T) {
+func TestRequestSettersAffectPolicyDecision(t *testing.T) {
 	chain := parseSpecs(t, `rules: [{from: [{source: {namespaces: [web], requestPrincipals: [issuer/ann]}}], when: [`+
 		`{key: "request.headers[x-team]", values: [ops]}, {key: "request.auth.claims[scope]", values: [write]}]}]`)
 	claims := map[string]any{"iss": "issuer", "sub": "ann", "scope": "read write"}

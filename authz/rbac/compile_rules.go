@@ -27,7 +27,7 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 	if rules == nil {
 		return nil, nil
 	}
-	if !passesFastValidation(rules) {
+	if !isValidProtoWithoutReflection(rules) {
 		if err := validateProtoMessage(rules); err != nil {
 			return nil, err
 		}
@@ -42,10 +42,10 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 // A filterLayer distinguishes the HTTP RBAC filter from the network RBAC
 // filter. Envoy rejects header rules in the network filter, which has no access
 // to headers.
-type filterLayer uint8
+type httpOrNetworkFilterKind uint8
 
 const (
-	httpLayer filterLayer = iota
+	httpLayer httpOrNetworkFilterKind = iota
 	networkLayer
 )
 
@@ -105,7 +105,7 @@ func (t *translatedRules) policyNames() []string {
 	return slices.Compact(names)
 }
 
-func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translatedRules, error) {
+func translateRules(rules *rbacv3.RBAC, l httpOrNetworkFilterKind) (*translatedRules, error) {
 	action, err := translateAction(rules.GetAction())
 	if err != nil {
 		return nil, wrapFieldError("action", err)
@@ -170,7 +170,7 @@ func translateAction(a rbacv3.RBAC_Action) (authz.Action, error) {
 	return 0, fmt.Errorf("unknown value %d", a)
 }
 
-func translatePolicy(p *rbacv3.Policy, l filterLayer) (authz.Policy, error) {
+func translatePolicy(p *rbacv3.Policy, l httpOrNetworkFilterKind) (authz.Policy, error) {
 	switch {
 	case p.GetCondition() != nil:
 		return authz.Policy{}, unsupportedFieldError("condition", "CEL")
@@ -191,7 +191,7 @@ func translatePolicy(p *rbacv3.Policy, l filterLayer) (authz.Policy, error) {
 // function compile. An error includes the given field name and the index of the
 // failing element.
 func translateClauseList[M any](
-	field string, list []M, l filterLayer, compile func(M, filterLayer) (authz.Clause, error),
+	field string, list []M, l httpOrNetworkFilterKind, compile func(M, httpOrNetworkFilterKind) (authz.Clause, error),
 ) ([]authz.Clause, error) {
 	clauses := make([]authz.Clause, 0, len(list))
 	for i, m := range list {

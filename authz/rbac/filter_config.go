@@ -182,22 +182,22 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 
 // rbacRulesAndMatchers holds the fields of an RBAC filter configuration from
 // which its policy sets are compiled.
-type rbacRulesAndMatchers struct {
+type filterPolicyConfig struct {
 	rules, shadowRules     *rbacv3.RBAC
 	matcher, shadowMatcher *xdsmatcherv3.Matcher
 }
 
-func httpFilterRulesAndMatchers(c *httpv3.RBAC) rbacRulesAndMatchers {
-	return rbacRulesAndMatchers{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
+func httpFilterRulesAndMatchers(c *httpv3.RBAC) filterPolicyConfig {
+	return filterPolicyConfig{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
-func networkFilterRulesAndMatchers(c *networkv3.RBAC) rbacRulesAndMatchers {
-	return rbacRulesAndMatchers{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
+func networkFilterRulesAndMatchers(c *networkv3.RBAC) filterPolicyConfig {
+	return filterPolicyConfig{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
 // compilePolicySets compiles s and stores the enforced and shadow policy sets,
 // with their related settings, in f.
-func (f *Filter) compilePolicySets(s rbacRulesAndMatchers, l filterLayer) error {
+func (f *Filter) compilePolicySets(s filterPolicyConfig, l httpOrNetworkFilterKind) error {
 	enforced, err := f.translateRulesOrMatcherTree("", s.rules, s.matcher, l)
 	if err != nil {
 		return err
@@ -227,7 +227,7 @@ func (f *Filter) compilePolicySets(s rbacRulesAndMatchers, l filterLayer) error 
 // if both are nil. As in Envoy, a matcher tree takes precedence over rules. The
 // prefix is prepended to the field names in errors and notes.
 func (f *Filter) translateRulesOrMatcherTree(
-	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer,
+	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l httpOrNetworkFilterKind,
 ) (*translatedRules, error) {
 	if tree != nil {
 		if rules != nil {

@@ -34,11 +34,11 @@ const maxMatcherDepth = 100
 // under only one. An allowed request is therefore allowed under every
 // interpretation.
 type matcherTreeFlattener struct {
-	layer          filterLayer
+	layer          httpOrNetworkFilterKind
 	flattenedRules *translatedRules
 }
 
-func translateMatcherTree(m *matcherv3.Matcher, l filterLayer) (*translatedRules, error) {
+func translateMatcherTree(m *matcherv3.Matcher, l httpOrNetworkFilterKind) (*translatedRules, error) {
 	t := &matcherTreeFlattener{layer: l, flattenedRules: &translatedRules{isMatcherTree: true}}
 	if err := t.addMatcher(m, nil, 0); err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func (t *matcherTreeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Cla
 	if m.GetOnNoMatch() == nil {
 		return nil
 	}
-	return wrapFieldError("on_no_match", t.flattenOnMatch(m.GetOnNoMatch(), path, depth))
+	return wrapFieldError("on_no_match", t.appendRulesForBranch(m.GetOnNoMatch(), path, depth))
 }
 
 // addMatcherList appends the rules for a list of matchers that are evaluated in
@@ -80,8 +80,8 @@ func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, 
 		if err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].predicate", i), err)
 		}
-		t.denyIfInputUnavailable(path, p.inputUnavailableClause)
-		if err := t.flattenOnMatch(fm.GetOnMatch(), concatClauses(path, p.matchClause), depth); err != nil {
+		t.denyIfInputUnavailable(path, p.dataNotAvailableCondition)
+		if err := t.appendRulesForBranch(fm.GetOnMatch(), concatClauses(path, p.matchClause), depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].on_match", i), err)
 		}
 	}
@@ -97,18 +97,18 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 	}
 	// Envoy accepts a non-string input here, but then never finds an entry in
 	// the map.
-	if in.buildPatternClause == nil {
+	if in.clauseMatchingPattern == nil {
 		return wrapFieldError("input", fmt.Errorf("%w in a match map (the input is not a string)", errNotSupported))
 	}
-	t.denyIfInputUnavailable(path, in.inputUnavailableClause)
+	t.denyIfInputUnavailable(path, in.dataNotAvailableCondition)
 	switch kind := m.GetTreeType().(type) {
 	case *matcherv3.Matcher_MatcherTree_ExactMatchMap:
 		// At most one entry matches, so the order is irrelevant. If a header
 		// has several values, either a denial matches first or an allow does
 		// not match certainly.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
-			if err := t.flattenOnMatch(kind.ExactMatchMap.GetMap()[key],
-				concatClauses(path, in.buildExactValueClause(key)),
+			if err := t.appendRulesForBranch(kind.ExactMatchMap.GetMap()[key],
+				concatClauses(path, in.clauseMatchingExactValue(key)),
 				depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("exact_match_map.map[%q]", key), err)
 			}
@@ -118,8 +118,8 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 		// Use reverse order, so that longer prefixes precede the shorter
 		// prefixes that they start with.
 		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
-			if err := t.flattenOnMatch(kind.PrefixMatchMap.GetMap()[key],
-				concatClauses(path, in.buildPatternClause(authz.Prefix(key))), depth); err != nil {
+			if err := t.appendRulesForBranch(kind.PrefixMatchMap.GetMap()[key],
+				concatClauses(path, in.clauseMatchingPattern(authz.Prefix(key))), depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("prefix_match_map.map[%q]", key), err)
 			}
 		}
@@ -133,7 +133,7 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 // flattenOnMatch converts m, one branch of a matcher tree, to ordered rules and
 // appends them to t.flattenedRules. The branch is a nested matcher or an
 // action. The argument path lists the conditions for reaching it.
-func (t *matcherTreeFlattener) flattenOnMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
+func (t *matcherTreeFlattener) appendRulesForBranch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
 	}

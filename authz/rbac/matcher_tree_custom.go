@@ -16,7 +16,7 @@ import (
 // addCustomMatcher appends the rules for a custom matcher. Envoy provides two
 // for HTTP: one for IP address ranges and one for domains.
 func (t *matcherTreeFlattener) addCustomMatcher(
-	config *anypb.Any, in *matcherInput, path []authz.Clause, depth int,
+	config *anypb.Any, in *matcherTreeDataInput, path []authz.Clause, depth int,
 ) error {
 	var ranges matcherv3.IPMatcher
 	var domains matcherv3.ServerNameMatcher
@@ -48,7 +48,7 @@ type ipMatcherRange struct {
 // equal length keep their order. A range that is marked as exclusive matches
 // only if no earlier range contains the address.
 func (t *matcherTreeFlattener) addIPMatcher(
-	m *matcherv3.IPMatcher, in *matcherInput, path []authz.Clause, depth int,
+	m *matcherv3.IPMatcher, in *matcherTreeDataInput, path []authz.Clause, depth int,
 ) error {
 	var all []ipMatcherRange
 	for i, rm := range m.GetRangeMatchers() {
@@ -66,18 +66,18 @@ func (t *matcherTreeFlattener) addIPMatcher(
 	for k, r := range all {
 		guard := concatClauses(path, in.buildIPRangesClause(r.prefix))
 		if m.GetRangeMatchers()[r.rangeMatcherIndex].GetExclusive() {
-			if before := overlappingRanges(all[:k], r.prefix); before != nil {
+			if before := cidrsOverlappingPrefix(all[:k], r.prefix); before != nil {
 				guard = append(guard, &authz.Not{Clause: in.buildIPRangesClause(before...)})
 			}
 		}
-		if err := t.flattenOnMatch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard, depth); err != nil {
+		if err := t.appendRulesForBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard, depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("range_matchers[%d].on_match", r.rangeMatcherIndex), err)
 		}
 	}
 	return nil
 }
 
-func overlappingRanges(all []ipMatcherRange, target netip.Prefix) []netip.Prefix {
+func cidrsOverlappingPrefix(all []ipMatcherRange, target netip.Prefix) []netip.Prefix {
 	var some []netip.Prefix
 	for _, r := range all {
 		if r.prefix.Overlaps(target) {
@@ -92,7 +92,7 @@ func overlappingRanges(all []ipMatcherRange, target netip.Prefix) []netip.Prefix
 // then "*", which matches any non-empty name. As in Envoy 1.40, the comparison
 // is case-sensitive.
 func (t *matcherTreeFlattener) addServerNameMatcher(
-	m *matcherv3.ServerNameMatcher, in *matcherInput, path []authz.Clause, depth int,
+	m *matcherv3.ServerNameMatcher, in *matcherTreeDataInput, path []authz.Clause, depth int,
 ) error {
 	branch := map[string]int{}
 	var names []string
@@ -119,14 +119,14 @@ func (t *matcherTreeFlattener) addServerNameMatcher(
 		return len(b) - len(a)
 	})
 	for _, name := range names {
-		guard := concatClauses(path, in.buildExactValueClause(name))
+		guard := concatClauses(path, in.clauseMatchingExactValue(name))
 		if suffix, ok := strings.CutPrefix(name, "*"); ok {
-			guard = concatClauses(path, in.buildPatternClause(authz.Suffix(suffix)))
+			guard = concatClauses(path, in.clauseMatchingPattern(authz.Suffix(suffix)))
 			if suffix == "" {
-				guard = append(guard, &authz.Not{Clause: in.buildExactValueClause("")})
+				guard = append(guard, &authz.Not{Clause: in.clauseMatchingExactValue("")})
 			}
 		}
-		if err := t.flattenOnMatch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
+		if err := t.appendRulesForBranch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("domain_matchers[%d].on_match", branch[name]), err)
 		}
 	}

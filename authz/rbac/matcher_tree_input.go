@@ -18,14 +18,14 @@ import (
 
 // A matcherInput is a request attribute that a matcher tree tests. Its
 // functions build clauses on that attribute.
-type matcherInput struct {
+type matcherTreeDataInput struct {
 	// buildPatternClause returns a clause that matches if the attribute is
 	// present and matches the pattern. It is nil if the attribute is not a
 	// string.
-	buildPatternClause func(authz.Pattern) authz.Clause
+	clauseMatchingPattern func(authz.Pattern) authz.Clause
 	// buildExactValueClause returns a clause that matches if the attribute is
 	// present and equals the string.
-	buildExactValueClause func(string) authz.Clause
+	clauseMatchingExactValue func(string) authz.Clause
 	// buildIPRangesClause returns a clause that matches if the attribute is
 	// present and is an IP address in one of the ranges.
 	buildIPRangesClause func(...netip.Prefix) authz.Clause
@@ -34,7 +34,7 @@ type matcherInput struct {
 	buildMetadataClause func(*metadatav3.Metadata) (authz.Clause, error)
 	// inputUnavailableClause matches the requests for which Envoy has no data
 	// for this input and aborts the search. It is nil if that never happens.
-	inputUnavailableClause authz.Clause
+	dataNotAvailableCondition authz.Clause
 }
 
 // translateInput converts ext, the configuration of a matcher tree input, to
@@ -42,7 +42,7 @@ type matcherInput struct {
 // accept, it rejects the client's port, the network namespace and the proxy's
 // environment variables, because [authz.Request] does not provide them. It also
 // rejects CEL attributes, because CEL is not supported.
-func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*matcherInput, error) {
+func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*matcherTreeDataInput, error) {
 	config := ext.GetTypedConfig()
 	is := func(m proto.Message) bool { return config.MessageIs(m) }
 	var key networkv3.FilterStateInput
@@ -56,7 +56,7 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 		if err := unpackExtension(config, &header); err != nil {
 			return nil, err
 		}
-		return newStringMatcherInput(func(p authz.Pattern) authz.Clause {
+		return newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 			return &authz.Header{Name: header.GetHeaderName(), Pattern: p, Joined: true}
 		}), nil
 	case is(&metadata):
@@ -72,7 +72,7 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 		if key.GetField() != "" {
 			return nil, unsupportedFieldError("field", "filter state can only be matched as a plain string")
 		}
-		return newStringMatcherInput(func(p authz.Pattern) authz.Clause {
+		return newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 			return &authz.FilterStateIs{Key: key.GetKey(), Pattern: p}
 		}), nil
 	case is(&networkv3.DestinationIPInput{}):
@@ -100,20 +100,20 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 // newStringMatcherInput returns a matcher tree input that reads a plain string
 // attribute of the request. Its argument builds the clause that tests the
 // attribute against a pattern.
-func newStringMatcherInput(text func(authz.Pattern) authz.Clause) *matcherInput {
-	return &matcherInput{
-		buildPatternClause:    text,
-		buildExactValueClause: func(s string) authz.Clause { return text(authz.Exact(s)) },
-		buildIPRangesClause:   func(ranges ...netip.Prefix) authz.Clause { return text(authz.AddressIn(ranges...)) },
+func newStringAttributeDataInput(text func(authz.Pattern) authz.Clause) *matcherTreeDataInput {
+	return &matcherTreeDataInput{
+		clauseMatchingPattern:    text,
+		clauseMatchingExactValue: func(s string) authz.Clause { return text(authz.Exact(s)) },
+		buildIPRangesClause:      func(ranges ...netip.Prefix) authz.Clause { return text(authz.AddressIn(ranges...)) },
 	}
 }
 
 // newIPAddressMatcherInput returns an input for an IP address, which Envoy
 // compares in its canonical string form.
-func newIPAddressMatcherInput(of authz.Address) *matcherInput {
-	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause { return &authz.AddressText{Of: of, Pattern: p} })
-	is := in.buildExactValueClause
-	in.buildExactValueClause = func(s string) authz.Clause {
+func newIPAddressMatcherInput(of authz.Address) *matcherTreeDataInput {
+	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause { return &authz.AddressText{Of: of, Pattern: p} })
+	is := in.clauseMatchingExactValue
+	in.clauseMatchingExactValue = func(s string) authz.Clause {
 		if addr, err := netip.ParseAddr(s); err == nil && addr.Zone() == "" && addr.String() == s {
 			return &authz.IP{Of: of, Range: netip.PrefixFrom(addr, addr.BitLen())}
 		}
@@ -129,12 +129,12 @@ func newIPAddressMatcherInput(of authz.Address) *matcherInput {
 	return in
 }
 
-func destinationPortInput() *matcherInput {
-	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause {
+func destinationPortInput() *matcherTreeDataInput {
+	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return &authz.AddressText{Of: authz.DestinationIP, Port: true, Pattern: p}
 	})
-	is := in.buildExactValueClause
-	in.buildExactValueClause = func(s string) authz.Clause {
+	is := in.clauseMatchingExactValue
+	in.clauseMatchingExactValue = func(s string) authz.Clause {
 		if port, err := strconv.ParseUint(s, 10, 16); err == nil && strconv.FormatUint(port, 10) == s {
 			return &authz.DestinationPort{From: uint32(port), To: uint32(port) + 1}
 		}
@@ -145,11 +145,11 @@ func destinationPortInput() *matcherInput {
 
 // serverNameInput returns an input for the TLS server name. An empty name is
 // treated as absent.
-func serverNameInput() *matcherInput {
-	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause {
+func serverNameInput() *matcherTreeDataInput {
+	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return authz.And{&authz.Not{Clause: &authz.ServerName{Pattern: authz.Exact("")}}, &authz.ServerName{Pattern: p}}
 	})
-	in.buildExactValueClause = func(s string) authz.Clause {
+	in.clauseMatchingExactValue = func(s string) authz.Clause {
 		if s == "" {
 			return authz.Or{}
 		}
@@ -162,15 +162,15 @@ func serverNameInput() *matcherInput {
 // certificate's names of the given kind, joined by commas. For a connection
 // without TLS, Envoy stops evaluating the tree at this input and denies the
 // request.
-func certificateInput(names authz.CertificateNames) *matcherInput {
-	in := newStringMatcherInput(func(p authz.Pattern) authz.Clause {
+func certificateInput(names authz.CertificateNames) *matcherTreeDataInput {
+	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return &authz.Certificate{Names: names, Joined: true, Pattern: p}
 	})
-	in.inputUnavailableClause = &authz.Not{Clause: &authz.Authenticated{}}
+	in.dataNotAvailableCondition = &authz.Not{Clause: &authz.Authenticated{}}
 	return in
 }
 
-func dynamicMetadataInput(m *networkv3.DynamicMetadataInput, err error) (*matcherInput, error) {
+func dynamicMetadataInput(m *networkv3.DynamicMetadataInput, err error) (*matcherTreeDataInput, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func dynamicMetadataInput(m *networkv3.DynamicMetadataInput, err error) (*matche
 		}
 		path = append(path, key.Key)
 	}
-	return &matcherInput{buildMetadataClause: func(test *metadatav3.Metadata) (authz.Clause, error) {
+	return &matcherTreeDataInput{buildMetadataClause: func(test *metadatav3.Metadata) (authz.Clause, error) {
 		v, err := translateValueMatcher(test.GetValue())
 		return &authz.MetadataIs{Filter: m.GetFilter(), Path: path, Value: v, Invert: test.GetInvert()},
 			wrapFieldError("value", err)

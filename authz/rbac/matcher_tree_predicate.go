@@ -18,8 +18,8 @@ import (
 // a condition has three possible results: it matches, it does not match, or its
 // data is unavailable, which ends the whole search.
 type matcherTreePredicate struct {
-	matchClause            authz.Clause
-	inputUnavailableClause authz.Clause // nil if the data is always available
+	matchClause               authz.Clause
+	dataNotAvailableCondition authz.Clause // nil if the data is always available
 }
 
 // translatePredicate converts m, a condition in an xDS matcher list, to
@@ -65,8 +65,8 @@ func andPredicate(parts []matcherTreePredicate) matcherTreePredicate {
 	var matches authz.And
 	var unavailable authz.Or
 	for _, p := range parts {
-		if p.inputUnavailableClause != nil {
-			unavailable = append(unavailable, authz.And(concatClauses(matches, p.inputUnavailableClause)))
+		if p.dataNotAvailableCondition != nil {
+			unavailable = append(unavailable, authz.And(concatClauses(matches, p.dataNotAvailableCondition)))
 		}
 		matches = append(matches, p.matchClause)
 	}
@@ -77,8 +77,8 @@ func orPredicate(parts []matcherTreePredicate) matcherTreePredicate {
 	var matches, unavailable authz.Or
 	for _, p := range parts {
 		matches = append(matches, p.matchClause)
-		if p.inputUnavailableClause != nil {
-			unavailable = append(unavailable, p.inputUnavailableClause)
+		if p.dataNotAvailableCondition != nil {
+			unavailable = append(unavailable, p.dataNotAvailableCondition)
 		}
 	}
 	if unavailable == nil {
@@ -89,10 +89,10 @@ func orPredicate(parts []matcherTreePredicate) matcherTreePredicate {
 
 func notPredicate(p matcherTreePredicate) matcherTreePredicate {
 	matches := authz.Clause(&authz.Not{Clause: p.matchClause})
-	if p.inputUnavailableClause != nil {
-		matches = authz.And{matches, &authz.Not{Clause: p.inputUnavailableClause}}
+	if p.dataNotAvailableCondition != nil {
+		matches = authz.And{matches, &authz.Not{Clause: p.dataNotAvailableCondition}}
 	}
-	return matcherTreePredicate{matches, p.inputUnavailableClause}
+	return matcherTreePredicate{matches, p.dataNotAvailableCondition}
 }
 
 func newTreePredicate(matches authz.Clause, unavailable authz.Or) matcherTreePredicate {
@@ -110,25 +110,25 @@ func (t *matcherTreeFlattener) translateSinglePredicate(
 	if err != nil {
 		return matcherTreePredicate{}, wrapFieldError("input", err)
 	}
-	p := matcherTreePredicate{inputUnavailableClause: in.inputUnavailableClause}
+	p := matcherTreePredicate{dataNotAvailableCondition: in.dataNotAvailableCondition}
 	switch test := m.GetMatcher().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch:
 		// Envoy accepts a value_match on a non-string input, but it never
 		// matches.
-		if in.buildPatternClause == nil {
+		if in.clauseMatchingPattern == nil {
 			return matcherTreePredicate{}, wrapFieldError("value_match",
 				fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
 		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok &&
 			!test.ValueMatch.GetIgnoreCase() {
-			p.matchClause = in.buildExactValueClause(exact.Exact)
+			p.matchClause = in.clauseMatchingExactValue(exact.Exact)
 			return p, nil
 		}
 		pattern, err := translateXDSStringMatcher(test.ValueMatch)
 		if err != nil {
 			return matcherTreePredicate{}, wrapFieldError("value_match", err)
 		}
-		p.matchClause = in.buildPatternClause(pattern)
+		p.matchClause = in.clauseMatchingPattern(pattern)
 		return p, nil
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch:
 		p.matchClause, err = translateInputMatcher(test.CustomMatch.GetTypedConfig(), in)
@@ -141,11 +141,11 @@ func (t *matcherTreeFlattener) translateSinglePredicate(
 // the request attribute that the argument in describes. Only the IP and
 // metadata matchers are supported, whose results depend on nothing but the
 // request.
-func translateInputMatcher(config *anypb.Any, in *matcherInput) (authz.Clause, error) {
+func translateInputMatcher(config *anypb.Any, in *matcherTreeDataInput) (authz.Clause, error) {
 	var addresses ipv3.Ip
 	var value metadatav3.Metadata
 	switch {
-	case config.MessageIs(&addresses) && in.buildPatternClause != nil:
+	case config.MessageIs(&addresses) && in.clauseMatchingPattern != nil:
 		// stat_prefix only names an unused counter.
 		if err := unpackExtension(config, &addresses); err != nil {
 			return nil, err

@@ -230,12 +230,12 @@ func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_M
 
 // A singleValuedRequest is a request in which every attribute has a single
 // value. A nil field is absent.
-type singleValuedRequest struct {
+type requestWithoutRepeatedHeaders struct {
 	headerX, headerY, sourceIP, sni, uriSANs *string
 	usesTLS                                  bool
 }
 
-func (p singleValuedRequest) String() string {
+func (p requestWithoutRepeatedHeaders) String() string {
 	show := func(s *string) string {
 		if s == nil {
 			return "-"
@@ -247,8 +247,8 @@ func (p singleValuedRequest) String() string {
 		show(p.sni), show(p.uriSANs), p.usesTLS)
 }
 
-func (p singleValuedRequest) toAuthzRequest() *authz.Request {
-	u := ambiguousRequest{usesTLS: p.usesTLS}
+func (p requestWithoutRepeatedHeaders) toAuthzRequest() *authz.Request {
+	u := requestWithAmbiguousAttributes{usesTLS: p.usesTLS}
 	if p.headerX != nil {
 		u.headerXValues = []string{*p.headerX}
 	}
@@ -261,13 +261,13 @@ func (p singleValuedRequest) toAuthzRequest() *authz.Request {
 
 // An ambiguousRequest is a request whose headers may have any number of values
 // and whose address may be unknown.
-type ambiguousRequest struct {
+type requestWithAmbiguousAttributes struct {
 	headerXValues, headerYValues []string
 	sourceIP, sni, uriSANs       *string
 	usesTLS                      bool
 }
 
-func (w matcherTreeGenerator) randomAmbiguousRequest() ambiguousRequest {
+func (w matcherTreeGenerator) randomAmbiguousRequest() requestWithAmbiguousAttributes {
 	header := func() []string {
 		var all []string
 		for range pickRandom(w, 0, 1, 1, 1, 2, 3) {
@@ -275,7 +275,7 @@ func (w matcherTreeGenerator) randomAmbiguousRequest() ambiguousRequest {
 		}
 		return all
 	}
-	u := ambiguousRequest{headerXValues: header(), headerYValues: header(), usesTLS: w.IntN(2) == 0}
+	u := requestWithAmbiguousAttributes{headerXValues: header(), headerYValues: header(), usesTLS: w.IntN(2) == 0}
 	if w.IntN(4) > 0 {
 		u.sourceIP = new(pickRandom(w, "10.1.0.1", "10.2.0.1", "2001:db8::1"))
 	}
@@ -288,7 +288,7 @@ func (w matcherTreeGenerator) randomAmbiguousRequest() ambiguousRequest {
 	return u
 }
 
-func (u ambiguousRequest) toAuthzRequest() *authz.Request {
+func (u requestWithAmbiguousAttributes) toAuthzRequest() *authz.Request {
 	r := &authz.Request{HTTP: true, Method: "GET", Headers: testHeaders{"x": u.headerXValues, "y": u.headerYValues}}
 	if u.sourceIP != nil {
 		r.RemoteIP = netip.MustParseAddr(*u.sourceIP)
@@ -308,7 +308,7 @@ func (u ambiguousRequest) toAuthzRequest() *authz.Request {
 // singleValuedInterpretations returns every unambiguous request that u may
 // represent, with a single value for each header and for the address. An
 // unknown address may be any address or, as Envoy treats it, absent.
-func (u ambiguousRequest) singleValuedInterpretations() []singleValuedRequest {
+func (u requestWithAmbiguousAttributes) singleValuedInterpretations() []requestWithoutRepeatedHeaders {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
 			return []*string{nil}
@@ -323,17 +323,17 @@ func (u ambiguousRequest) singleValuedInterpretations() []singleValuedRequest {
 	if u.sourceIP == nil {
 		sources = []*string{new("10.1.0.1"), new("10.2.0.1"), new("11.0.0.1"), nil}
 	}
-	var all []singleValuedRequest
+	var all []requestWithoutRepeatedHeaders
 	for _, x := range header(u.headerXValues) {
 		for _, y := range header(u.headerYValues) {
 			for _, source := range sources {
-				all = append(all, singleValuedRequest{x, y, source, u.sni, u.uriSANs, u.usesTLS})
+				all = append(all, requestWithoutRepeatedHeaders{x, y, source, u.sni, u.uriSANs, u.usesTLS})
 			}
 		}
 	}
 	// A single value equals the joined value.
 	if len(u.headerXValues) == 1 && len(u.headerYValues) <= 1 || len(u.headerXValues) == 0 {
-		all = slices.CompactFunc(all, func(a, b singleValuedRequest) bool { return a.String() == b.String() })
+		all = slices.CompactFunc(all, func(a, b requestWithoutRepeatedHeaders) bool { return a.String() == b.String() })
 	}
 	return all
 }
@@ -349,10 +349,10 @@ const (
 
 // evalMatcher evaluates the matcher tree m for the request p as Envoy does. It
 // returns the name and the RBAC action of the leaf that is selected.
-func (p singleValuedRequest) evalMatcher(
+func (p requestWithoutRepeatedHeaders) evalMatcher(
 	m *xdsmatcherv3.Matcher,
 ) (name string, action rbacv3.RBAC_Action, r matchResult) {
-	branches := p.onMatchBranchesInOrder(m)
+	branches := p.matcherBranchesEnvoyWouldTry(m)
 	if branches == nil {
 		return "", 0, resultInputUnavailable
 	}
@@ -379,10 +379,10 @@ func (p singleValuedRequest) evalMatcher(
 // try for the request p, in order, with on_no_match last. It returns nil if the
 // request lacks the attribute that m tests. For a matcher list, a nil element
 // marks a predicate whose attribute the request lacks.
-func (p singleValuedRequest) onMatchBranchesInOrder(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
+func (p requestWithoutRepeatedHeaders) matcherBranchesEnvoyWouldTry(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {
-		switch p.evalPredicate(fm.GetPredicate()) {
+		switch p.evaluateMatcherPredicate(fm.GetPredicate()) {
 		case resultMatch:
 			all = append(all, fm.GetOnMatch())
 		case resultInputUnavailable:
@@ -461,17 +461,17 @@ func lookupMatchMapBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (a
 	return all
 }
 
-func (p singleValuedRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) matchResult {
+func (p requestWithoutRepeatedHeaders) evaluateMatcherPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) matchResult {
 	switch kind := m.GetMatchType().(type) {
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher:
-		r := p.evalPredicate(kind.NotMatcher)
+		r := p.evaluateMatcherPredicate(kind.NotMatcher)
 		if r == resultInputUnavailable {
 			return r
 		}
 		return 1 - r
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_AndMatcher:
 		for _, part := range kind.AndMatcher.GetPredicate() {
-			if r := p.evalPredicate(part); r != resultMatch {
+			if r := p.evaluateMatcherPredicate(part); r != resultMatch {
 				return r
 			}
 		}
@@ -479,7 +479,7 @@ func (p singleValuedRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_P
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_OrMatcher:
 		worst := resultNoMatch
 		for _, part := range kind.OrMatcher.GetPredicate() {
-			switch p.evalPredicate(part) {
+			switch p.evaluateMatcherPredicate(part) {
 			case resultMatch:
 				return resultMatch
 			case resultInputUnavailable:
@@ -518,7 +518,7 @@ func (p singleValuedRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_P
 
 // inputValue returns the value of the input ext for p, or nil if it is absent.
 // It returns false if the data is unavailable.
-func (p singleValuedRequest) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
+func (p requestWithoutRepeatedHeaders) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
 	config, err := ext.GetTypedConfig().UnmarshalNew()
 	if err != nil {
 		panic(err)

@@ -24,7 +24,7 @@ func matcherTreeYAML(input, kind string) string {
 
 // allowOnPredicateMatcherYAML returns the YAML of a matcher that allows a
 // request if the given input satisfies the condition in the argument test.
-func allowOnPredicateMatcherYAML(input, test string) string {
+func matcherYAMLThatAllowsIf(input, test string) string {
 	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input +
 		`}}, ` + test + `}}, on_match: ` + allowActionYAML + `}]}}`
 }
@@ -100,14 +100,14 @@ func TestMatcherTreeExactValues(t *testing.T) {
 		// 80 in its lower 16 bits.
 		{networkInputTypePrefixYAML + "DestinationPortInput", `exact: "65616"`, false},
 	} {
-		f, err := compileMatcherTreeFilter(t, allowOnPredicateMatcherYAML(c.input, `value_match: {`+c.test+`}`))
+		f, err := compileMatcherTreeFilter(t, matcherYAMLThatAllowsIf(c.input, `value_match: {`+c.test+`}`))
 		if err != nil || f.Enforced.Decide(request).Allowed != c.want {
 			t.Errorf("%s, %s: %v, want allowed %v", c.input, c.test, err, c.want)
 		}
 	}
 	// An exact port becomes a numeric test, so that explanations describe it as
 	// a port.
-	if got := destinationPortInput().buildExactValueClause("8080"); !reflect.DeepEqual(got,
+	if got := destinationPortInput().clauseMatchingExactValue("8080"); !reflect.DeepEqual(got,
 		&authz.DestinationPort{From: 8080, To: 8081}) {
 		t.Errorf("%#v", got)
 	}

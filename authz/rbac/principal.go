@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-func translatePrincipal(p *rbacv3.Principal, l filterLayer) (authz.Clause, error) {
+func translatePrincipal(p *rbacv3.Principal, l httpOrNetworkFilterKind) (authz.Clause, error) {
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
 		parts, err := translateClauseList("and_ids.ids", id.AndIds.GetIds(), l, translatePrincipal)

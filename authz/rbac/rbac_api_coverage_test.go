@@ -26,7 +26,7 @@ import (
 
 // extensionMessages lists the message types that fixtures embed in an Any. They
 // cannot be discovered through the descriptors of the enclosing messages.
-var extensionMessages = []proto.Message{
+var protoTypesEmbeddedInAny = []proto.Message{
 	&rbacv3.Action{}, &uritemplatev3.UriTemplateMatchConfig{}, &mtlsv3.Config{}, &streamv3.StdoutAuditLog{},
 	&xdsmatcherv3.IPMatcher{}, &xdsmatcherv3.ServerNameMatcher{}, &ipv3.Ip{}, &metadatav3.Metadata{},
 	&matcherv3.HttpRequestHeaderMatchInput{}, &networkinputsv3.FilterStateInput{},
@@ -52,7 +52,7 @@ var ignoredRBACProtoFields = map[string]string{
 
 // conditionallyIgnoredProtoFields lists the RBAC protobuf fields whose removal
 // changes the translated policy in some fixtures but not in others.
-var conditionallyIgnoredProtoFields = map[string]string{
+var protoFieldsSometimesWithoutEffect = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
 	"envoy.extensions.filters.http.rbac.v3.RBAC.rules":  "beside a matcher, which takes their place",
 	"envoy.config.rbac.v3.RBAC.policies":                "beside a matcher, which takes their place",
@@ -68,29 +68,29 @@ var conditionallyIgnoredProtoFields = map[string]string{
 func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 	translated, rejected, enums := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, m := range fixtureMessages(t) {
-		was, wasErr := translateForComparison(m)
+		was, wasErr := compileRBACToComparableValue(m)
 		for _, v := range copiesWithOneFieldCleared(m.ProtoReflect()) {
 			for _, value := range v.clearedEnumValues {
 				enums[value] = true
 			}
-			is, err := translateForComparison(v.message)
+			is, err := compileRBACToComparableValue(v.modifiedMessage)
 			switch {
 			case wasErr == nil && err == nil && reflect.DeepEqual(was, is):
-				if ignoredRBACProtoFields[v.clearedField] == "" &&
-					conditionallyIgnoredProtoFields[v.clearedField] == "" {
-					t.Errorf("%s is set in a fixture that means the same without it:\n%v", v.clearedField, m)
+				if ignoredRBACProtoFields[v.fieldName] == "" &&
+					protoFieldsSometimesWithoutEffect[v.fieldName] == "" {
+					t.Errorf("%s is set in a fixture that means the same without it:\n%v", v.fieldName, m)
 				}
 			case wasErr == nil:
-				translated[v.clearedField] = true
+				translated[v.fieldName] = true
 			case err == nil || err.Error() != wasErr.Error():
-				if name := v.clearedField[strings.LastIndex(v.clearedField, ".")+
+				if name := v.fieldName[strings.LastIndex(v.fieldName, ".")+
 					1:]; strings.Contains(wasErr.Error(), name) {
-					rejected[v.clearedField] = true
+					rejected[v.fieldName] = true
 				}
 			}
 		}
 	}
-	roots := append([]proto.Message{&httpv3.RBAC{}, &httpv3.RBACPerRoute{}, &networkv3.RBAC{}}, extensionMessages...)
+	roots := append([]proto.Message{&httpv3.RBAC{}, &httpv3.RBACPerRoute{}, &networkv3.RBAC{}}, protoTypesEmbeddedInAny...)
 	seen, fields := map[protoreflect.FullName]bool{}, 0
 	var walk func(protoreflect.MessageDescriptor)
 	walk = func(d protoreflect.MessageDescriptor) {
@@ -155,7 +155,7 @@ func fixtureMessages(t *testing.T) []proto.Message {
 // translateForComparison converts the RBAC message m to the policies and
 // settings that package authz would compile. Tests compare the results for two
 // messages to find out whether a field has any effect.
-func translateForComparison(m proto.Message) (any, error) {
+func compileRBACToComparableValue(m proto.Message) (any, error) {
 	f, err := compileRBACMessage(m)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func translateForComparison(m proto.Message) (any, error) {
 	if rules, ok := m.(*rbacv3.RBAC); ok {
 		return translateRules(rules, httpLayer)
 	}
-	s, l := rbacRulesAndMatchers{}, httpLayer
+	s, l := filterPolicyConfig{}, httpLayer
 	switch m := m.(type) {
 	case *httpv3.RBAC:
 		s = httpFilterRulesAndMatchers(m)
@@ -184,44 +184,44 @@ func translateForComparison(m proto.Message) (any, error) {
 
 // A messageWithClearedField is a copy of a message in which one field has been
 // cleared.
-type messageWithClearedField struct {
-	clearedField      string
-	message           proto.Message
+type protoWithOneFieldCleared struct {
+	fieldName         string
+	modifiedMessage   proto.Message
 	clearedEnumValues []string // enum values that the field had
 }
 
 // copiesWithOneFieldCleared returns one copy of m for every field that is set
 // in it, at any depth. In each copy, that field is cleared.
-func copiesWithOneFieldCleared(m protoreflect.Message) []messageWithClearedField {
+func copiesWithOneFieldCleared(m protoreflect.Message) []protoWithOneFieldCleared {
 	if packed, ok := m.Interface().(*anypb.Any); ok {
 		inner, err := packed.UnmarshalNew()
 		if err != nil {
 			panic(err)
 		}
-		var all []messageWithClearedField
+		var all []protoWithOneFieldCleared
 		for _, v := range copiesWithOneFieldCleared(inner.ProtoReflect()) {
-			repacked, err := anypb.New(v.message)
+			repacked, err := anypb.New(v.modifiedMessage)
 			if err != nil {
 				panic(err)
 			}
-			all = append(all, messageWithClearedField{v.clearedField, repacked, v.clearedEnumValues})
+			all = append(all, protoWithOneFieldCleared{v.fieldName, repacked, v.clearedEnumValues})
 		}
 		return all
 	}
-	var all []messageWithClearedField
+	var all []protoWithOneFieldCleared
 	// with returns a copy of m in which set has replaced a nested message with
 	// its variant v.
 	with := func(
-		v messageWithClearedField, set func(of protoreflect.Message, part protoreflect.Value),
-	) messageWithClearedField {
+		v protoWithOneFieldCleared, set func(of protoreflect.Message, part protoreflect.Value),
+	) protoWithOneFieldCleared {
 		whole := proto.Clone(m.Interface())
-		set(whole.ProtoReflect(), protoreflect.ValueOfMessage(v.message.ProtoReflect()))
-		return messageWithClearedField{v.clearedField, whole, v.clearedEnumValues}
+		set(whole.ProtoReflect(), protoreflect.ValueOfMessage(v.modifiedMessage.ProtoReflect()))
+		return protoWithOneFieldCleared{v.fieldName, whole, v.clearedEnumValues}
 	}
 	m.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		less := proto.Clone(m.Interface())
 		less.ProtoReflect().Clear(field)
-		v := messageWithClearedField{clearedField: string(field.FullName()), message: less}
+		v := protoWithOneFieldCleared{fieldName: string(field.FullName()), modifiedMessage: less}
 		if field.Enum() != nil {
 			if named := field.Enum().Values().ByNumber(value.Enum()); named != nil {
 				v.clearedEnumValues = []string{string(named.FullName())}

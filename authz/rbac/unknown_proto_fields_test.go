@@ -42,10 +42,10 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 		matcherTreeFixtureSection(matcherTreeYAML(networkInputTypePrefixYAML+`FilterStateInput, key: k`,
 			`custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.ServerNameMatcher,
 			domain_matchers: [{domains: [a], on_match: `+allowActionYAML+`}]}}`)),
-		matcherTreeFixtureSection(allowOnPredicateMatcherYAML(networkInputTypePrefixYAML+`SourceIPInput`,
+		matcherTreeFixtureSection(matcherYAMLThatAllowsIf(networkInputTypePrefixYAML+`SourceIPInput`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`ip.v3.Ip, stat_prefix: s, cidr_ranges: [{address_prefix: 10.0.0.1}]}}`)),
-		matcherTreeFixtureSection(allowOnPredicateMatcherYAML(networkInputTypePrefixYAML+
+		matcherTreeFixtureSection(matcherYAMLThatAllowsIf(networkInputTypePrefixYAML+
 			`DynamicMetadataInput, filter: f, path: [{key: k}]`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`metadata.v3.Metadata, value: {bool_match: true}}}`)),

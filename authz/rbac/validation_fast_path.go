@@ -19,7 +19,7 @@ import (
 //
 // Each function below must cover every message-typed field of its message.
 // TestFastCheckCoversAllMessageFields fails if the API gains another one.
-func hasOnlyKnownFieldsFastPath(rules *rbacv3.RBAC) bool {
+func surelyHasNoUnknownProtoFields(rules *rbacv3.RBAC) bool {
 	if !hasNoUnknownFields(rules) || rules.GetAuditLoggingOptions() != nil {
 		return false
 	}
@@ -37,7 +37,7 @@ func hasOnlyKnownFieldsFastPath(rules *rbacv3.RBAC) bool {
 // performs both checks in a single pass over each policy, and checks many
 // policies in parallel. Each pass is expensive because 100,000 policies do not
 // fit in the CPU caches.
-func passesFastValidation(rules *rbacv3.RBAC) bool {
+func isValidProtoWithoutReflection(rules *rbacv3.RBAC) bool {
 	if _, known := rbacv3.RBAC_Action_name[int32(rules.GetAction())]; !known || !hasNoUnknownFields(rules) ||
 		rules.GetAuditLoggingOptions() != nil {
 		return false
@@ -46,7 +46,7 @@ func passesFastValidation(rules *rbacv3.RBAC) bool {
 	return runInParallel(len(policies), func(from, to int) error {
 		for _, p := range policies[from:to] {
 			if !policyHasOnlyKnownFields(p) {
-				return errFastCheckInconclusive
+				return errNeedsFullProtoValidation
 			}
 			if err := p.Validate(); err != nil {
 				return err
@@ -56,7 +56,7 @@ func passesFastValidation(rules *rbacv3.RBAC) bool {
 	}) == nil
 }
 
-var errFastCheckInconclusive = errors.New("not surely valid")
+var errNeedsFullProtoValidation = errors.New("not surely valid")
 
 func policyHasOnlyKnownFields(p *rbacv3.Policy) bool {
 	return p != nil && hasNoUnknownFields(p) && p.GetCondition() == nil && p.GetCheckedCondition() == nil &&
@@ -94,7 +94,7 @@ func permissionHasOnlyKnownFields(p *rbacv3.Permission) bool {
 	case *rbacv3.Permission_Any, *rbacv3.Permission_DestinationPort:
 		return true
 	case *rbacv3.Permission_Header:
-		return headerMatcherFieldsKnown(rule.Header)
+		return headerMatcherHasNoUnknownFields(rule.Header)
 	case *rbacv3.Permission_UrlPath:
 		return pathMatcherFieldsKnown(rule.UrlPath)
 	}
@@ -117,22 +117,22 @@ func principalHasOnlyKnownFields(p *rbacv3.Principal) bool {
 	case *rbacv3.Principal_Any:
 		return true
 	case *rbacv3.Principal_Header:
-		return headerMatcherFieldsKnown(id.Header)
+		return headerMatcherHasNoUnknownFields(id.Header)
 	case *rbacv3.Principal_UrlPath:
 		return pathMatcherFieldsKnown(id.UrlPath)
 	case *rbacv3.Principal_FilterState:
 		m := id.FilterState
 		text, ok := m.GetMatcher().(*matcherv3.FilterStateMatcher_StringMatch)
-		return ok && hasNoUnknownFields(m) && stringMatcherFieldsKnown(text.StringMatch)
+		return ok && hasNoUnknownFields(m) && stringMatcherHasNoUnknownFields(text.StringMatch)
 	}
 	return false
 }
 
 func pathMatcherFieldsKnown(m *matcherv3.PathMatcher) bool {
-	return m != nil && hasNoUnknownFields(m) && stringMatcherFieldsKnown(m.GetPath())
+	return m != nil && hasNoUnknownFields(m) && stringMatcherHasNoUnknownFields(m.GetPath())
 }
 
-func headerMatcherFieldsKnown(m *routev3.HeaderMatcher) bool {
+func headerMatcherHasNoUnknownFields(m *routev3.HeaderMatcher) bool {
 	if m == nil || !hasNoUnknownFields(m) {
 		return false
 	}
@@ -140,12 +140,12 @@ func headerMatcherFieldsKnown(m *routev3.HeaderMatcher) bool {
 	case nil, *routev3.HeaderMatcher_PresentMatch:
 		return true
 	case *routev3.HeaderMatcher_StringMatch:
-		return stringMatcherFieldsKnown(match.StringMatch)
+		return stringMatcherHasNoUnknownFields(match.StringMatch)
 	}
 	return false
 }
 
-func stringMatcherFieldsKnown(m *matcherv3.StringMatcher) bool {
+func stringMatcherHasNoUnknownFields(m *matcherv3.StringMatcher) bool {
 	if m == nil || !hasNoUnknownFields(m) {
 		return false
 	}

@@ -17,7 +17,7 @@ import (
 // nested message field that hasOnlyKnownFieldsFastPath does not handle. That
 // function uses no reflection, so it must explicitly traverse each such field
 // or treat it as inconclusive.
-func TestFastCheckCoversAllMessageFields(t *testing.T) {
+func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 	for want, m := range map[string]proto.Message{
 		"audit_logging_options policies":                                &rbacv3.RBAC{},
 		"cel_config checked_condition condition permissions principals": &rbacv3.Policy{},
@@ -56,7 +56,7 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 		"principals": [{"and_ids": {"ids": [
 			{"or_ids": {"ids": [{"filter_state": {"key": "k", "string_match": {"prefix": "x"}}}, {"url_path": {"path": {"suffix": "a"}}}]}},
 			{"not_id": {"header": {"name": "x", "string_match": {"contains": "GET"}}}}, {"any": true}]}}]}}}`)
-	if !hasOnlyKnownFieldsFastPath(rules) || !passesFastValidation(rules) {
+	if !surelyHasNoUnknownProtoFields(rules) || !isValidProtoWithoutReflection(rules) {
 		t.Fatal("hasOnlyKnownFieldsFastPath gives up at what istiod writes")
 	}
 	for name, invalid := range map[string]*rbacv3.RBAC{
@@ -68,7 +68,7 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 			},
 		},
 	} {
-		if passesFastValidation(invalid) {
+		if isValidProtoWithoutReflection(invalid) {
 			t.Errorf("%s: not valid, but passesFastValidation", name)
 		}
 	}
@@ -76,7 +76,7 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 	forEachMessage(rules.ProtoReflect(), func(m protoreflect.Message) {
 		n++
 		m.SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 77, protowire.VarintType), 1))
-		if hasOnlyKnownFieldsFastPath(rules) || passesFastValidation(rules) {
+		if surelyHasNoUnknownProtoFields(rules) || isValidProtoWithoutReflection(rules) {
 			t.Errorf("an unknown field in %s is not found", m.Descriptor().FullName())
 		}
 		if _, err := Compile(rules); err == nil {

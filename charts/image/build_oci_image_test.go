@@ -47,7 +47,7 @@ type tarFile struct {
 	data   []byte
 }
 
-func untar(t *testing.T, raw []byte) (files map[string]tarFile, names []string) {
+func readTarArchive(t *testing.T, raw []byte) (files map[string]tarFile, names []string) {
 	t.Helper()
 	files = map[string]tarFile{}
 	r := tar.NewReader(bytes.NewReader(raw))
@@ -131,7 +131,7 @@ func TestImageContents(t *testing.T) {
 				t.Error("two runs give different bytes")
 			}
 
-			files, names := untar(t, raw)
+			files, names := readTarArchive(t, raw)
 			if !slices.IsSorted(names) {
 				t.Errorf("not sorted: %v", names)
 			}
@@ -213,7 +213,7 @@ func checkImageConfig(t *testing.T, c imageConfig, arch string, binary []byte) {
 
 func checkLayer(t *testing.T, layer, binary []byte) {
 	t.Helper()
-	files, names := untar(t, layer)
+	files, names := readTarArchive(t, layer)
 	if !slices.IsSorted(names) {
 		t.Errorf("not sorted: %v", names)
 	}
@@ -314,7 +314,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		""); err != nil {
 		t.Fatal(err)
 	}
-	files, _ := untar(t, readFile(t, out))
+	files, _ := readTarArchive(t, readFile(t, out))
 	at := decodeJSON[ociIndex](t, files["index.json"].data).Manifests[0]
 	if name := at.Annotations["io.containerd.image.name"]; name != "registry.example:5000/b:1" ||
 		*at.Platform != (platform{"amd64", "linux"}) {

@@ -33,11 +33,11 @@ var versionLinePattern = regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
 // returns the archive and the contents of its Chart.yaml.
 func packChart(version string, modified time.Time) (packed, metadata []byte, err error) {
 	var files []tarEntry
-	err = fs.WalkDir(charts.Waypoint(), ".", func(name string, d fs.DirEntry, err error) error {
+	err = fs.WalkDir(charts.WaypointChartFS(), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
-		data, err := fs.ReadFile(charts.Waypoint(), name)
+		data, err := fs.ReadFile(charts.WaypointChartFS(), name)
 		if name == "Chart.yaml" {
 			data = versionLinePattern.ReplaceAll(data, []byte("$1: "+version))
 			metadata = data
@@ -77,7 +77,7 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 	if err != nil {
 		return nil, nil, fmt.Errorf("invalid Chart.yaml: %w", err)
 	}
-	image, err := partial.CompressedToImage(chartArtifact{
+	image, err := partial.CompressedToImage(helmChartOCIArtifact{
 		configBlob: config, chartLayer: static.NewLayer(packed, chartLayerMediaType),
 	})
 	if err != nil {
@@ -93,19 +93,21 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 // A chartArtifact is a Helm chart as an OCI artifact. It implements
 // [partial.CompressedImageCore], because package mutate only builds images
 // whose configuration is that of a container.
-type chartArtifact struct {
+type helmChartOCIArtifact struct {
 	configBlob []byte
 	chartLayer v1.Layer
 }
 
-func (a chartArtifact) MediaType() (types.MediaType, error) { return types.OCIManifestSchema1, nil }
-func (a chartArtifact) RawConfigFile() ([]byte, error)      { return a.configBlob, nil }
+func (a helmChartOCIArtifact) MediaType() (types.MediaType, error) {
+	return types.OCIManifestSchema1, nil
+}
+func (a helmChartOCIArtifact) RawConfigFile() ([]byte, error) { return a.configBlob, nil }
 
-func (a chartArtifact) LayerByDigest(v1.Hash) (partial.CompressedLayer, error) {
+func (a helmChartOCIArtifact) LayerByDigest(v1.Hash) (partial.CompressedLayer, error) {
 	return a.chartLayer, nil
 }
 
-func (a chartArtifact) RawManifest() ([]byte, error) {
+func (a helmChartOCIArtifact) RawManifest() ([]byte, error) {
 	config, err := partial.Descriptor(static.NewLayer(a.configBlob, chartConfigMediaType))
 	if err != nil {
 		return nil, err

@@ -20,7 +20,7 @@ func TestMultiArchIndex(t *testing.T) {
 		""); err != nil {
 		t.Fatal(err)
 	}
-	files, _ := untar(t, readFile(t, out))
+	files, _ := readTarArchive(t, readFile(t, out))
 	top := decodeJSON[ociIndex](t, files["index.json"].data)
 	if len(top.Manifests) != 1 || top.Manifests[0].Annotations["io.containerd.image.name"] != "docker.io/a/b:1" {
 		t.Fatalf("index.json %+v", top)
@@ -59,7 +59,7 @@ func TestChartArtifact(t *testing.T) {
 		""); err != nil {
 		t.Fatal(err)
 	}
-	files, _ := untar(t, readFile(t, out))
+	files, _ := readTarArchive(t, readFile(t, out))
 	m := decodeJSON[ociManifest](t,
 		resolveBlob(t, files, decodeJSON[ociIndex](t, files["index.json"].data).Manifests[0], manifestMediaType))
 	if got := resolveBlob(t, files, m.Layers[0], chartLayerMediaType); !bytes.Equal(got, readFile(t, packed)) {
@@ -77,7 +77,7 @@ func TestChartArtifact(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	content, _ := untar(t, raw)
+	content, _ := readTarArchive(t, raw)
 	if !strings.Contains(string(content["waypoint/Chart.yaml"].data), "\nversion: 9.8.7\nappVersion: 9.8.7\n") ||
 		len(content["waypoint/templates/deployment.yaml"].data) == 0 {
 		t.Error("the package is not the chart of that version")

@@ -20,12 +20,12 @@ import (
 type apiSchema map[string]map[string]string
 
 // specMessageByKind maps each kind of resource to the message of its spec.
-type specMessageByKind map[string]string
+type specProtoNameByResourceKind map[string]string
 
 // loadAPI returns the fields of the Istio and Gateway API messages, and the
 // name of the spec message for each kind of resource.
-func loadAPI() (apiSchema, specMessageByKind) {
-	a, r := apiSchema{}, specMessageByKind{}
+func loadAPI() (apiSchema, specProtoNameByResourceKind) {
+	a, r := apiSchema{}, specProtoNameByResourceKind{}
 	for _, m := range []proto.Message{
 		&networking.VirtualService{}, &networking.DestinationRule{}, &networking.ServiceEntry{},
 		&networking.WorkloadEntry{},

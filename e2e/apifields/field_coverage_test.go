@@ -95,7 +95,7 @@ var (
 
 // fieldsOfFixture returns the Istio and Gateway API fields that are used in the
 // manifests of the named test fixture.
-func fieldsOfFixture(t *testing.T, a apiSchema, kinds specMessageByKind, name string) map[string]bool {
+func fieldsOfFixture(t *testing.T, a apiSchema, kinds specProtoNameByResourceKind, name string) map[string]bool {
 	found := map[string]bool{}
 	for _, section := range sectionLineRegexp.Split(mustReadFile(t, "../fake/testdata/"+name+".txt"), -1)[1:] {
 		title, text, _ := strings.Cut(section, "\n")

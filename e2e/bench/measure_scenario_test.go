@@ -32,7 +32,7 @@ func TestScenariosWithEnvoy(t *testing.T) {
 			{Name: "downloads", runLoad: concurrentDownloads(2, 5_000_000, 0)},
 			{Name: "fresh", runLoad: connectionChurnLoad(2)},
 			{
-				Name: "uploads", Policy: testmesh.Policy{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
+				Name: "uploads", Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 				runLoad: uploadLoop(1, 2, 1<<20),
 			},
 		})

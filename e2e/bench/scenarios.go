@@ -16,7 +16,7 @@ import (
 type Scenario struct {
 	Name         string
 	Description  string // shown in the report
-	Policy       testmesh.Policy
+	Policy       testmesh.AllowPolicyOptions
 	PortProtocol testmesh.PortProtocol
 	// AccessLog makes the proxy log each request to its standard output.
 	// Tracing makes it send spans to a Zipkin collector.
@@ -124,7 +124,7 @@ func Scenarios() []Scenario {
 		{
 			Name: "uploads-1MiB", Description: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels",
 			OnlyInFullSuite: true,
-			Policy:          testmesh.Policy{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
+			Policy:          testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 			runLoad: uploadLoop(2, 8, 1<<20),
 		},
 		{
@@ -147,7 +147,7 @@ func Scenarios() []Scenario {
 			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
 				"like 2x50, with policies on method, path and client (%s in all), of which the last matches",
 				formatThousands(n)),
-			Policy: testmesh.Policy{PolicyCount: n, MatchPrincipal: true}, OnlyInFullSuite: n != 1 && n != 10_000,
+			Policy: testmesh.AllowPolicyOptions{PolicyCount: n, MatchPrincipal: true}, OnlyInFullSuite: n != 1 && n != 10_000,
 			slowWithEnvoy: n == 10_000, runLoad: closedLoopLoad(2, 50),
 		})
 	}

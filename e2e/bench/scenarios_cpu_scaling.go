@@ -25,13 +25,13 @@ func cpuScalingScenarios() []Scenario {
 		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %s path template policies that "+
 			"cannot be indexed", formatThousands(cpuBoundPolicyCount)),
 		InShortSuite: true, measureOverride: measureTwoCoreSpeedup,
-		Policy: testmesh.Policy{PolicyCount: cpuBoundPolicyCount, UsePathTemplates: true},
+		Policy: testmesh.AllowPolicyOptions{PolicyCount: cpuBoundPolicyCount, UsePathTemplates: true},
 		runLoad: func(ctx context.Context, s *scenarioRun) error {
 			cs, err := s.dial(ctx, 1)
 			if err != nil {
 				return err
 			}
-			r := s.target.NewGetRequest(testmesh.NearMissRequestPath, backend.DefaultBodyLength)
+			r := s.target.NewGetRequest(testmesh.PathAlmostMatchingAllTemplates, backend.DefaultBodyLength)
 			ts, err := load.OpenTunnels(ctx, cs, 99, r)
 			if err != nil {
 				return err

@@ -38,7 +38,7 @@ func filterScenarios() []Scenario {
 		{
 			Name:        "buffer-2x50",
 			Description: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
-			Policy:      testmesh.Policy{AllowedMethod: "POST"}, addHTTPFilter: addBufferFilter,
+			Policy:      testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, addHTTPFilter: addBufferFilter,
 			warmUp:  warmUpBufferFilter,
 			runLoad: closedLoopLoad(2, 50),
 		},
@@ -84,7 +84,7 @@ func (e *filterSetup) close() {
 // kind is the filter's type name relative to envoy.extensions.filters.http.
 func (e *filterSetup) addFilter(kind string, config map[string]any) {
 	config["@type"] = "type.googleapis.com/envoy.extensions.filters.http." + kind
-	e.config.EditResources = func(r *testmesh.Resources) {
+	e.config.EditResources = func(r *testmesh.XDSResources) {
 		r.InsertHTTPFilter("envoy.filters.http.router", map[string]any{"name": "added", "typed_config": config})
 		if e.extProcServer != nil {
 			r.AddGRPCCluster("processor", e.extProcAddr)

@@ -33,7 +33,7 @@ func highLatencyScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(format, "from the client"), InShortSuite: true,
-			Policy: testmesh.Policy{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
+			Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewUploadRequest(highLatencyBodyBytes)
 			}),

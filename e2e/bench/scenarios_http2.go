@@ -20,7 +20,7 @@ func http2Scenarios() []Scenario {
 		{
 			Name: ScenarioGRPC, InShortSuite: true,
 			Description:  "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
-			PortProtocol: testmesh.HTTP2, Policy: testmesh.Policy{AllowedMethod: "POST"},
+			PortProtocol: testmesh.HTTP2, Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
 			warmUp:  warmUpHTTP2(newUnaryGRPCRequest, deniedHTTP2Request("GET")),
 			runLoad: http2StreamLoad(2, 4, 25, newUnaryGRPCRequest),
 		},

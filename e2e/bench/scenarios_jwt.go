@@ -68,7 +68,7 @@ func addJWTAuthentication(config *testmesh.Config, request *load.Request) error 
 	if err != nil {
 		return err
 	}
-	config.EditResources = func(r *testmesh.Resources) { r.InsertHTTPFilter("envoy.filters.http.rbac", filter) }
+	config.EditResources = func(r *testmesh.XDSResources) { r.InsertHTTPFilter("envoy.filters.http.rbac", filter) }
 	request.AddHeader("authorization: Bearer " + token)
 	return nil
 }

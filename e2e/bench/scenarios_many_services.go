@@ -70,7 +70,7 @@ const (
 // services.
 type manyServicesMeasurement struct {
 	lab          *Lab
-	resources    *testmesh.ServiceResources
+	resources    *testmesh.ServiceXDSGenerator
 	controlPlane *testmesh.ControlPlane
 	// podAddrs holds the backend addresses of the services that receive
 	// requests. The pods of all other services do not exist.
@@ -103,7 +103,7 @@ func (l *Lab) measureManyServices(
 	config := testmesh.Config{
 		ListenIP: l.loopbackAddr(3), PodIP: m.podAddrs[0], VIP: testmesh.ServiceVIP(0), Policy: scenario.Policy,
 	}
-	m.resources, err = testmesh.ManyServicesConfig{
+	m.resources, err = testmesh.MultiServiceWaypointConfig{
 		Config: config, ServiceCount: n, PodAddr: m.podAddr, ForStockEnvoy: kind.IsEnvoy,
 	}.Resources()
 	if err != nil {

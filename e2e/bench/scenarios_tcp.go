@@ -17,7 +17,7 @@ func tcpScenarios() []Scenario {
 	echo := func(name, description string, conns, tunnelsPerConn, rate int) Scenario {
 		return Scenario{
 			Name: name, Description: "TCP echo with 500-byte messages, " + description, PortProtocol: testmesh.TCP,
-			Policy: testmesh.Policy{MatchPrincipal: true}, HasFloor: true, OfferedRate: rate,
+			Policy: testmesh.AllowPolicyOptions{MatchPrincipal: true}, HasFloor: true, OfferedRate: rate,
 			warmUp: warmUpTCP, runLoad: tcpEchoLoad(conns, tunnelsPerConn),
 		}
 	}

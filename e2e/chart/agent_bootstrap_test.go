@@ -128,7 +128,7 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 					t.Errorf("identity %s/%s", c.Namespace, c.ServiceAccount)
 				}
 				for _, r := range b.UnsupportedSettings {
-					if r.Warn {
+					if r.ShouldLogAsWarning {
 						t.Errorf("our agent warns: %+v", r)
 					}
 				}

@@ -19,7 +19,7 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	raw, err := fs.ReadFile(charts.Waypoint(), "values.yaml")
+	raw, err := fs.ReadFile(charts.WaypointChartFS(), "values.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,7 @@ type RenderedChart struct {
 // Render renders the chart in dir for the named release in namespace. values is
 // a YAML document, and "" selects the defaults. Errors from the chart's schema
 // and from the checks in its templates are returned as Helm reports them.
-func Render(ctx context.Context, dir fs.FS, release, namespace, values string) (RenderedChart, error) {
+func RenderHelmChart(ctx context.Context, dir fs.FS, release, namespace, values string) (RenderedChart, error) {
 	loaded, err := loadChart(dir)
 	if err != nil {
 		return RenderedChart{}, err

@@ -36,13 +36,13 @@ const (
 // empty entry for the defaults.
 func exampleValues(t *testing.T) map[string]string {
 	t.Helper()
-	files, err := fs.Glob(charts.Waypoint(), "examples/*.yaml")
+	files, err := fs.Glob(charts.WaypointChartFS(), "examples/*.yaml")
 	if err != nil || len(files) == 0 {
 		t.Fatal("the chart has no examples", err)
 	}
 	out := map[string]string{"default": ""}
 	for _, file := range files {
-		raw, err := fs.ReadFile(charts.Waypoint(), file)
+		raw, err := fs.ReadFile(charts.WaypointChartFS(), file)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,7 +53,7 @@ func exampleValues(t *testing.T) map[string]string {
 
 func mustRender(t *testing.T, values string) (RenderedChart, ChartObjects) {
 	t.Helper()
-	r, err := Render(t.Context(), charts.Waypoint(), releaseName, releaseNamespace, values)
+	r, err := RenderHelmChart(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -293,7 +293,7 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 		c.Annotations["grafana_folder"] != "Istio" {
 		t.Error(c.ObjectMeta)
 	}
-	file, err := fs.ReadFile(charts.Waypoint(), "dashboards/waypoint.json")
+	file, err := fs.ReadFile(charts.WaypointChartFS(), "dashboards/waypoint.json")
 	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) ||
 		!json.Valid([]byte(c.Data["waypoint.json"])) {
 		t.Errorf("the content is not the file's (%v)", err)
@@ -312,7 +312,7 @@ func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 	if r == nil || r.Labels["release"] != "prometheus" {
 		t.Fatalf("got %v", o.PrometheusRules)
 	}
-	raw, err := fs.ReadFile(charts.Waypoint(), "alerts.yaml")
+	raw, err := fs.ReadFile(charts.WaypointChartFS(), "alerts.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -337,7 +337,7 @@ func TestHelmLoadsReleasePackage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := loadChart(charts.Waypoint())
+	want, err := loadChart(charts.WaypointChartFS())
 	if err != nil {
 		t.Fatal(err)
 	}

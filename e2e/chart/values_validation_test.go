@@ -147,7 +147,7 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, err := Render(t.Context(), charts.Waypoint(), releaseName, releaseNamespace, tc.values)
+			r, err := RenderHelmChart(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, tc.values)
 			if err == nil {
 				t.Fatalf("accepted:\n%s", strings.Join(r.Manifests, "\n"))
 			}
@@ -183,7 +183,7 @@ func TestDecodeRejectsInvalidManifests(t *testing.T) {
 // TestSchemaIsStrict verifies that the schema's objects reject unknown keys,
 // and that every key under defaults can also be set on a waypoint.
 func TestSchemaIsStrict(t *testing.T) {
-	raw, err := fs.ReadFile(charts.Waypoint(), "values.schema.json")
+	raw, err := fs.ReadFile(charts.WaypointChartFS(), "values.schema.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,7 @@ var spanMetricRegexp = regexp.MustCompile(`(?m)^\S*_spans_(sent|dropped|failed)_
 func readSpanCounts(t *testing.T, m *fake.Mesh) (f spanCounts) {
 	t.Helper()
 	var text strings.Builder
-	testutil.NoError(t, m.Waypoint.Registry().WriteProxy(&text))
+	testutil.NoError(t, m.Waypoint.MetricsRegistry().WriteProxy(&text))
 	found := spanMetricRegexp.FindAllStringSubmatch(text.String(), -1)
 	if len(found) != 3 {
 		t.Fatalf("metrics of spans: %q", found)
@@ -60,12 +60,12 @@ func TestRequestsSurviveCollectorFaults(t *testing.T) {
 	t.Parallel()
 	collectors := map[string]*collectorProcess{}
 	images, telemetry := map[string]fake.Image{
-		"otlp-tls": tcpForwarderPodImage(portalloc.ClaimAddress(t)),
-		"als":      tcpForwarderPodImage(portalloc.ClaimAddress(t)),
+		"otlp-tls": tcpForwarderPodImage(portalloc.ClaimLoopbackAddress(t)),
+		"als":      tcpForwarderPodImage(portalloc.ClaimLoopbackAddress(t)),
 	}, ""
 	protocols := []string{"zipkin", "grpc", "http"}
 	for i, kind := range protocols {
-		p := &collectorProcess{protocol: kind, address: portalloc.ClaimAddress(t), receivedSpans: map[string]bool{}}
+		p := &collectorProcess{protocol: kind, address: portalloc.ClaimLoopbackAddress(t), receivedSpans: map[string]bool{}}
 		collectors[kind] = p
 		images[map[string]string{
 			"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http",

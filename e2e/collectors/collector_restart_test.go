@@ -64,7 +64,7 @@ spec:
 // every request, over both gRPC and HTTP, and that the metrics report no loss.
 func TestCollectorRestartLosesNothing(t *testing.T) {
 	t.Parallel()
-	byGRPC, byHTTP := portalloc.ClaimAddress(t), portalloc.ClaimAddress(t)
+	byGRPC, byHTTP := portalloc.ClaimLoopbackAddress(t), portalloc.ClaimLoopbackAddress(t)
 	m, _, _ := startMesh(t, otlpGRPCLogsYAML+otlpHTTPLogsYAML+tracingTelemetry("echo-v1", "otel-grpc")+
 		tracingTelemetry("echo-v2", "otel-http"), map[string]fake.Image{
 		"otlp-grpc": tcpForwarderPodImage(byGRPC), "otlp-http": tcpForwarderPodImage(byHTTP),
@@ -122,7 +122,7 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 		})
 	}
 	var metrics strings.Builder
-	testutil.NoError(t, m.Waypoint.Registry().WriteProxy(&metrics))
+	testutil.NoError(t, m.Waypoint.MetricsRegistry().WriteProxy(&metrics))
 	for _, name := range []string{
 		"access_log_entries_failed", "access_log_entries_dropped", "spans_failed", "spans_dropped",
 	} {

@@ -46,9 +46,9 @@ type receiverConfig = map[string]any
 func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := &collector{
-		zipkinAddr: portalloc.ClaimAddress(t), otlpGRPCAddr: portalloc.ClaimAddress(t),
-		otlpHTTPAddr: portalloc.ClaimAddress(t),
-		otlpTLSAddr:  portalloc.ClaimAddress(t),
+		zipkinAddr: portalloc.ClaimLoopbackAddress(t), otlpGRPCAddr: portalloc.ClaimLoopbackAddress(t),
+		otlpHTTPAddr: portalloc.ClaimLoopbackAddress(t),
+		otlpTLSAddr:  portalloc.ClaimLoopbackAddress(t),
 	}
 	cert, key := newServerCertificate()
 	c.runReceiver(t, zipkinreceiver.NewFactory(), receiverConfig{"endpoint": c.zipkinAddr})

@@ -122,7 +122,7 @@ func newZipkinApp(t *testing.T, c *collector) tracingInstrumentation {
 // the child of the client's span and the parent of the backend's span. The test
 // covers each export protocol and each transport to a collector: HBONE,
 // plaintext and TLS.
-func TestSpansFormOneTrace(t *testing.T) {
+func TestClientWaypointAndBackendSpansShareOneTrace(t *testing.T) {
 	t.Parallel()
 	var handlers sync.Map // image name to http.Handler
 	images, telemetry := map[string]fake.Image{}, ""
@@ -163,7 +163,7 @@ func TestSpansFormOneTrace(t *testing.T) {
 			}
 		})
 	}
-	for _, e := range m.Waypoint.SupportReport().UnsupportedFields {
+	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
 		if e.Class == xdsfields.FailClosed {
 			t.Errorf("%s is refused: %s", e.Path, e.Reason)
 		}
@@ -234,11 +234,11 @@ func TestUnsupportedTracersAreReported(t *testing.T) {
 	m, _, _ := startMesh(t, tracingTelemetry("echo-v1", "datadog")+tracingTelemetry("echo-v2", "skywalking"), nil)
 	for _, want := range []string{"DatadogConfig is not supported", "SkyWalkingConfig is not supported"} {
 		found := false
-		for _, n := range m.Waypoint.SupportReport().Notes {
+		for _, n := range m.Waypoint.UnsupportedConfigReport().Notes {
 			found = found || strings.Contains(n.Text, want)
 		}
 		if !found {
-			t.Errorf("%s is not among the notes %v", want, m.Waypoint.SupportReport().Notes)
+			t.Errorf("%s is not among the notes %v", want, m.Waypoint.UnsupportedConfigReport().Notes)
 		}
 	}
 	for _, authority := range []string{"10.96.0.11:80", "10.96.0.12:80"} {

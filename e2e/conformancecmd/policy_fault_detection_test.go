@@ -34,7 +34,7 @@ type jsonObject = map[string]any
 // declaredManifests holds the manifests that the test passes to "waypoint
 // conformance" as the cluster's intended configuration. The service address is
 // the one that package e2e/internal/testmesh uses.
-const declaredManifests = baseManifests + readOnlyPolicy + denyInternalPolicy
+const intendedPolicyManifests = baseManifests + readOnlyPolicy + denyInternalPolicy
 
 const baseManifests = `
 apiVersion: v1
@@ -83,7 +83,7 @@ spec:
 // policies of declaredManifests. Each simulates a waypoint that enforces
 // something other than the declared policies, which "waypoint conformance" must
 // detect.
-var policyFaults = []struct{ name, old, new string }{
+var injectedPolicyErrors = []struct{ name, old, new string }{
 	{"none", "", ""},
 	{"every policy is left out", readOnlyPolicy + denyInternalPolicy, ""},
 	{"a policy is left out", denyInternalPolicy, ""},
@@ -99,18 +99,18 @@ var policyFaults = []struct{ name, old, new string }{
 
 func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 	dir := t.TempDir()
-	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(declaredManifests), 0o600))
-	for _, fault := range policyFaults {
+	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(intendedPolicyManifests), 0o600))
+	for _, fault := range injectedPolicyErrors {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
-			faulty := strings.Replace(declaredManifests, fault.old, fault.new, 1)
+			faulty := strings.Replace(intendedPolicyManifests, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				PortProtocol: testmesh.HTTP, EditResources: func(_ *sidebyside.ProxySide, r *testmesh.Resources) {
+				PortProtocol: testmesh.HTTP, EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					installHTTPPolicies(t, r, faulty)
 				}, ServeTunnel: serveOK,
 			})
 			ca := writeCAFiles(t, lab.CA)
-			lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
+			lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
 				want := 1
 				if fault.name == "none" {
 					want = 0
@@ -160,7 +160,7 @@ spec:
 			t.Parallel()
 			faulty := strings.Replace(declared+policy, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				PortProtocol: testmesh.TCP, EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+				PortProtocol: testmesh.TCP, EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					if installTCPPolicies(t, r, faulty); fault.name == "the node is gone" {
 						text, err := json.Marshal(r.Endpoints)
 						testutil.NoError(t, err)
@@ -171,15 +171,15 @@ spec:
 					}
 				},
 				// Send nothing and close with the client.
-				ServeTunnel: func(_ *sidebyside.ProxySide, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) },
+				ServeTunnel: func(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) },
 			})
 			if fault.name == "nobody is there" {
-				lab.ForEachSide(func(s *sidebyside.ProxySide) {
+				lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 					s.DestinationPod.ConnectRejectStatus.Store(http.StatusServiceUnavailable)
 				})
 			}
 			ca := writeCAFiles(t, lab.CA)
-			lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
+			lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
 				want := fault.ours
 				if s == lab.Envoy {
 					want = fault.envoy
@@ -205,7 +205,7 @@ func writeCAFiles(t *testing.T, ca *testmesh.CA) (dir string) {
 
 // runConformance runs `waypoint conformance` against s with the manifests in
 // configDir, and returns its output and exit code.
-func runConformance(t *testing.T, configDir, ca string, s *sidebyside.ProxySide) (out []byte, code int) {
+func runConformance(t *testing.T, configDir, ca string, s *sidebyside.ProxyUnderTest) (out []byte, code int) {
 	out, err := exec.CommandContext(t.Context(), sidebyside.WaypointBinary(t), "conformance", "-f", configDir,
 		"--waypoint", s.HBONEAddress(), // the binary under test
 		"--ca-cert", ca+"/cert.pem", "--ca-key", ca+"/key.pem", "--send-all", "--rate", "1000").CombinedOutput()
@@ -245,8 +245,8 @@ func filtersAsJSON[F proto.Message](t *testing.T, filters []F) (all []any) {
 
 // installHTTPPolicies replaces the HTTP RBAC filters in r with those that
 // istiod would generate from the policies in text.
-func installHTTPPolicies(t *testing.T, r *testmesh.Resources, text string) {
-	hcm := sidebyside.ServiceConnectionManager(r)
+func installHTTPPolicies(t *testing.T, r *testmesh.XDSResources, text string) {
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	})
@@ -254,7 +254,7 @@ func installHTTPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 }
 
 // installTCPPolicies is like installHTTPPolicies for a TCP port.
-func installTCPPolicies(t *testing.T, r *testmesh.Resources, text string) {
+func installTCPPolicies(t *testing.T, r *testmesh.XDSResources, text string) {
 	r.ForEachJSONObject(func(o map[string]any) {
 		if filters, ok := o["filters"].([]any); ok &&
 			o["name"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local" {
@@ -267,7 +267,7 @@ func installTCPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 }
 
 // serveOK is the pod's application. It responds to every request with 200.
-func serveOK(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+func serveOK(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	r := bufio.NewReader(c)
 	for {
 		req, err := http.ReadRequest(r)

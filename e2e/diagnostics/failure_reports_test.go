@@ -66,8 +66,8 @@ func TestFailureCauseIsReportedConsistently(t *testing.T) {
 				LogHandler: slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}),
 			})
 			w := &meshWithDiagnostics{m, log, startAdmin(t, m.Waypoint)}
-			if f.manifestsAfterStart != "" {
-				m.Istiod.Apply(f.manifestsAfterStart)
+			if f.manifestsToApplyOnceMeshRuns != "" {
+				m.Istiod.Apply(f.manifestsToApplyOnceMeshRuns)
 			}
 			for _, r := range f.cases {
 				t.Run(r.String(), func(t *testing.T) {
@@ -97,7 +97,7 @@ type meshWithDiagnostics struct {
 // and its metrics all report the request failure that r describes. The error
 // names the first of them that does not.
 func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
-	var top admin.TopSnapshot
+	var top admin.TopEndpointResponse
 	if err := json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 		})
 	case r.applicationStatus != "":
 		logged, series = `application responded.* status=`+r.applicationStatus+" ", "istio_requests_total{"
-		shown = slices.ContainsFunc(top.App404And429Counts, func(c diagnosis.FailureCount) bool {
+		shown = slices.ContainsFunc(top.Backend404And429ResponseCounts, func(c diagnosis.FailureCount) bool {
 			return matchesRow(c.Reason, c.TroubleshootingHint)
 		})
 		// Istio's metric has no response flag for a status that the application

@@ -31,7 +31,7 @@ func bearerTokenHeader(claims string) string {
 func (w *meshWithDiagnostics) watchFailedRequests(t *testing.T) <-chan *tap.Request {
 	t.Helper()
 	w.httpGet(w.admin.AdminAddr().String(), "/top")
-	watcher, err := w.mesh.Waypoint.Tap().Watch(tap.Filter{Status: "failed"})
+	watcher, err := w.mesh.Waypoint.LiveRequestTap().Watch(tap.Filter{Status: "failed"})
 	testutil.NoError(t, err)
 	t.Cleanup(watcher.Close)
 	return watcher.Requests
@@ -62,7 +62,7 @@ func (w *meshWithDiagnostics) checkServiceAttribution(t *testing.T, r *failureCa
 		t.Errorf("unexpected live request: %+v", got)
 	}
 	fake.Eventually(t, "the route's counts", func() error {
-		var top admin.TopSnapshot
+		var top admin.TopEndpointResponse
 		testutil.NoError(t, json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top))
 		if !slices.ContainsFunc(top.RouteCounts, func(c metrics.RouteCounts) bool {
 			return c.Service == host(r.calledService) && c.Backend == host(r.wantTapBackend) &&

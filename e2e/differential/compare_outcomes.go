@@ -14,7 +14,7 @@ import (
 // for any other reason, the string result describes the mismatch. It is empty
 // if the outcomes agree.
 func compareOutcomes(
-	s *pair.PolicySet, c *pair.CompiledPolicySet, request *authz.Request, envoy pair.ChainOutcome, explain bool,
+	s *pair.FilterChainPolicies, c *pair.CompiledPolicySet, request *authz.Request, envoy pair.RBACFilterChainResult, explain bool,
 ) (exceptions oracle.EnvoyDeviation, difference string) {
 	authzOutcome, err := c.Decide(request, explain)
 	if err != nil {
@@ -39,13 +39,13 @@ func compareOutcomes(
 // must agree with Envoy when no deviation is enabled, and with package authz
 // when all are.
 func explainDifference(
-	s *pair.PolicySet, request *authz.Request, authzOutcome, envoy pair.ChainOutcome,
+	s *pair.FilterChainPolicies, request *authz.Request, authzOutcome, envoy pair.RBACFilterChainResult,
 ) (oracle.EnvoyDeviation, bool) {
 	if oracle.Decide(s, request, 0) != envoy || oracle.Decide(s, request, oracle.AllDeviations) != authzOutcome {
 		return 0, false
 	}
 	var exceptions oracle.EnvoyDeviation
-	for e := range oracle.DeviationNames {
+	for e := range oracle.EnvoyDeviationDescriptions {
 		if oracle.Decide(s, request, e) != envoy || oracle.Decide(s, request, oracle.AllDeviations&^e) != authzOutcome {
 			exceptions |= e
 		}

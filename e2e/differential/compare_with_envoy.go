@@ -25,10 +25,10 @@ const (
 // A Failure is a policy set and a request for which package authz and Envoy
 // have different outcomes, and for which the difference is not one of the
 // documented, deliberate ones.
-type Failure struct {
-	PolicySet   *pair.PolicySet
+type MismatchWithEnvoy struct {
+	PolicySet   *pair.FilterChainPolicies
 	Request     *pair.Request
-	ConnSpec    *pair.ConnSpec
+	ConnSpec    *pair.ClientConnSettings
 	Description string
 }
 
@@ -46,7 +46,7 @@ type Report struct {
 	// exception.
 	CountsByKnownDeviation map[oracle.EnvoyDeviation]int
 	// Failures holds the first few failures. FailureCount is the total number.
-	Failures     []Failure
+	Failures     []MismatchWithEnvoy
 	FailureCount int
 
 	mu sync.Mutex
@@ -76,7 +76,7 @@ func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int
 			return r, fmt.Errorf("seed %d, load %d: %w", seed, load, err)
 		}
 		r.PolicySetCount += len(sets)
-		if err := r.runBatch(ctx, e, seed, load, sets, compiled); err != nil {
+		if err := r.compareRandomRequestsWithEnvoy(ctx, e, seed, load, sets, compiled); err != nil {
 			return r, err
 		}
 	}
@@ -118,12 +118,12 @@ func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 // generatePolicySets generates and compiles the policy sets for one Envoy
 // configuration. Half are raw RBAC protobufs, and half are translated from
 // AuthorizationPolicy objects.
-func generatePolicySets(seed, load uint64, network bool) ([]*pair.PolicySet, []*pair.CompiledPolicySet, error) {
-	var sets []*pair.PolicySet
+func generatePolicySets(seed, load uint64, network bool) ([]*pair.FilterChainPolicies, []*pair.CompiledPolicySet, error) {
+	var sets []*pair.FilterChainPolicies
 	var compiled []*pair.CompiledPolicySet
 	for i := range uint64(policySetsPerBatch) {
 		w := gen.New(seed, load*policySetsPerBatch+i)
-		var s *pair.PolicySet
+		var s *pair.FilterChainPolicies
 		origin := "RBAC"
 		if i%2 == 0 {
 			s = w.RandomRBACPolicySet(network)
@@ -134,22 +134,22 @@ func generatePolicySets(seed, load uint64, network bool) ([]*pair.PolicySet, []*
 				return nil, nil, fmt.Errorf("seed %d, load %d, set %d: %w", seed, load, i, err)
 			}
 		}
-		s.GeneratorAndSeed = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
+		s.GeneratorNameAndRandomSeed = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
 		c, err := s.Compile()
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s: %w", s.GeneratorAndSeed, err)
+			return nil, nil, fmt.Errorf("%s: %w", s.GeneratorNameAndRandomSeed, err)
 		}
 		sets, compiled = append(sets, s), append(compiled, c)
 	}
 	return sets, compiled, nil
 }
 
-func (r *Report) runBatch(
-	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.PolicySet,
+func (r *Report) compareRandomRequestsWithEnvoy(
+	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.FilterChainPolicies,
 	compiled []*pair.CompiledPolicySet,
 ) error {
 	w := gen.New(seed, ^load)
-	conns := make([]*pair.ConnSpec, connsPerBatch)
+	conns := make([]*pair.ClientConnSettings, connsPerBatch)
 	queries := make([][]reference.Query, connsPerBatch)
 	for i := range conns {
 		conns[i] = w.RandomConn(&pair.EnvoyListeners[w.IntN(len(pair.EnvoyListeners))])
@@ -157,7 +157,7 @@ func (r *Report) runBatch(
 	for i, s := range sets {
 		for _, request := range w.RandomRequests(s, requestsPerPolicySet) {
 			k := w.IntN(connsPerBatch)
-			queries[k] = append(queries[k], reference.Query{PolicySetIndex: i, Request: request})
+			queries[k] = append(queries[k], reference.Query{LoadedPolicySetIndex: i, Request: request})
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -166,7 +166,7 @@ func (r *Report) runBatch(
 		port := e.Port(c.Listener)
 		group.Go(func() error {
 			return e.RunQueries(ctx, c, queries[k], func(q reference.Query, reply *reference.Reply) {
-				r.compareEnvoyReply(c, port, sets[q.PolicySetIndex], compiled[q.PolicySetIndex], q.Request, reply)
+				r.compareEnvoyReply(c, port, sets[q.LoadedPolicySetIndex], compiled[q.LoadedPolicySetIndex], q.Request, reply)
 			})
 		})
 	}
@@ -176,13 +176,13 @@ func (r *Report) runBatch(
 // compareEnvoyReply compares Envoy's reply to one HTTP request with authz's
 // outcome, and records the result in r.
 func (r *Report) compareEnvoyReply(
-	c *pair.ConnSpec, port uint16, s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request,
+	c *pair.ClientConnSettings, port uint16, s *pair.FilterChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request,
 	reply *reference.Reply,
 ) {
 	fail := func(description string) { r.recordFailure(s, request, c, description) }
 	view, ok := request.ToAuthzRequest(c, port)
 	if reason := reply.MalformedReason(); reason != "" {
-		r.withLock(func() { r.MalformedRequestCountByReason[reason]++ })
+		r.runHoldingMutex(func() { r.MalformedRequestCountByReason[reason]++ })
 		return
 	}
 	if !ok {
@@ -204,16 +204,16 @@ func (r *Report) compareEnvoyReply(
 // recordComparison compares the outcome of package authz for one policy set and
 // request with Envoy's outcome, and updates the statistics in r.
 func (r *Report) recordComparison(
-	s *pair.PolicySet, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ConnSpec, view *authz.Request,
-	envoy pair.ChainOutcome,
+	s *pair.FilterChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ClientConnSettings, view *authz.Request,
+	envoy pair.RBACFilterChainResult,
 ) {
 	explain := false
-	r.withLock(func() { explain = r.ComparisonCount%8 == 0 })
+	r.runHoldingMutex(func() { explain = r.ComparisonCount%8 == 0 })
 	exceptions, difference := compareOutcomes(s, compiled, view, envoy, explain)
 	if difference != "" {
 		r.recordFailure(s, request, c, difference)
 	}
-	r.withLock(func() {
+	r.runHoldingMutex(func() {
 		r.ComparisonCount++
 		if !envoy.Allowed {
 			r.DeniedCount++
@@ -224,7 +224,7 @@ func (r *Report) recordComparison(
 				break
 			}
 		}
-		for e := range oracle.DeviationNames {
+		for e := range oracle.EnvoyDeviationDescriptions {
 			if exceptions&e != 0 {
 				r.CountsByKnownDeviation[e]++
 			}
@@ -235,16 +235,16 @@ func (r *Report) recordComparison(
 // recordFailure counts an unexplained difference between package authz and
 // Envoy. Of consecutive failures for one policy set it keeps only the first,
 // because they often have the same cause.
-func (r *Report) recordFailure(s *pair.PolicySet, request *pair.Request, c *pair.ConnSpec, description string) {
-	r.withLock(func() {
+func (r *Report) recordFailure(s *pair.FilterChainPolicies, request *pair.Request, c *pair.ClientConnSettings, description string) {
+	r.runHoldingMutex(func() {
 		if r.FailureCount++; len(r.Failures) < maxReportedFailures &&
 			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].PolicySet != s) {
-			r.Failures = append(r.Failures, Failure{s, request, c, description})
+			r.Failures = append(r.Failures, MismatchWithEnvoy{s, request, c, description})
 		}
 	})
 }
 
-func (r *Report) withLock(f func()) {
+func (r *Report) runHoldingMutex(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f()
@@ -256,7 +256,7 @@ func (r *Report) String() string {
 	fmt.Fprintf(&b, "%d pairs with %d sets: %d denied, %d with a policy named; %d differ without a reason\n",
 		r.ComparisonCount,
 		r.PolicySetCount, r.DeniedCount, r.MatchedPolicyCount, r.FailureCount)
-	for e, name := range oracle.DeviationNames {
+	for e, name := range oracle.EnvoyDeviationDescriptions {
 		if n := r.CountsByKnownDeviation[e]; n > 0 {
 			fmt.Fprintf(&b, "%8d differ deliberately: %s\n", n, name)
 		}

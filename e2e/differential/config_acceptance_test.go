@@ -16,10 +16,10 @@ import (
 )
 
 // rejectedBy identifies the implementations that reject a configuration.
-type rejectedBy uint8
+type implementationsRejectingConfig uint8
 
 const (
-	rejectedByNeither rejectedBy = iota
+	rejectedByNeither implementationsRejectingConfig = iota
 	rejectedByBoth
 	rejectedByAuthzOnly // documented in package authz
 )
@@ -33,7 +33,7 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 	template := func(text string) string {
 		return `{"uri_template": {"name": "t", "typed_config": {"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "` + text + `"}}}`
 	}
-	for permission, want := range map[string]rejectedBy{
+	for permission, want := range map[string]implementationsRejectingConfig{
 		regex(`a|b`): rejectedByNeither, regex(`(`): rejectedByBoth, regex(`\\x{ff}`): rejectedByNeither,
 		regex(`\\x{100}`): rejectedByBoth, regex(`a**`): rejectedByBoth, regex(`(?=a)`): rejectedByBoth,
 		regex(`a{1001}`): rejectedByBoth, regex(`\\pN`): rejectedByNeither, regex(`\\C`): rejectedByAuthzOnly,
@@ -67,7 +67,7 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 			permission+`]}}}`), rules); err != nil {
 			t.Fatalf("%s: %v", permission, err)
 		}
-		s := &pair.PolicySet{Filters: []pair.RBACFilter{{Rules: rules}}}
+		s := &pair.FilterChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}}
 		_, ours := s.Compile()
 		accepted, reason := envoyAccepts(t, s)
 		if (ours == nil) != (want == rejectedByNeither) || accepted != (want != rejectedByBoth) {
@@ -79,12 +79,12 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 // envoyAccepts reports whether Envoy accepts s, and returns the reason if it
 // does not. Envoy rate-limits the logging of some rejections, so a set that has
 // not loaded within the time that any valid set needs also counts as rejected.
-func envoyAccepts(t *testing.T, s *pair.PolicySet) (bool, string) {
+func envoyAccepts(t *testing.T, s *pair.FilterChainPolicies) (bool, string) {
 	t.Helper()
 	e := sharedEnvoy(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	err := e.LoadPolicySets(ctx, []*pair.PolicySet{s})
+	err := e.LoadPolicySets(ctx, []*pair.FilterChainPolicies{s})
 	var rejected *reference.ConfigRejectedError
 	switch {
 	case err == nil:

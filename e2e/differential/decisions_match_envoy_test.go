@@ -27,7 +27,7 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.Shrink(ctx, e); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v: %q\n%s", f.PolicySet.GeneratorAndSeed, f.Description, f.ConnSpec,
+		t.Errorf("%s\n%s\non %v: %q\n%s", f.PolicySet.GeneratorNameAndRandomSeed, f.Description, f.ConnSpec,
 			f.Request.AppendHTTP1(nil, ""),
 			f.FormatFixture(e.Port(f.ConnSpec.Listener)))
 	}
@@ -53,6 +53,6 @@ func TestTCPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.ShrinkTCP(ctx); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v\n%s", f.PolicySet.GeneratorAndSeed, f.Description, f.ConnSpec, f.FormatFixture(0))
+		t.Errorf("%s\n%s\non %v\n%s", f.PolicySet.GeneratorNameAndRandomSeed, f.Description, f.ConnSpec, f.FormatFixture(0))
 	}
 }

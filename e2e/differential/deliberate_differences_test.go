@@ -89,7 +89,7 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 			if err := protojson.Unmarshal([]byte(c.principal), principal); err != nil {
 				t.Fatal(err)
 			}
-			s := &pair.PolicySet{
+			s := &pair.FilterChainPolicies{
 				Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Action: c.action, Policies: map[string]*rbacv3.Policy{
 					"p": {
 						Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
@@ -125,10 +125,10 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 
 // plainConnSpecForListener returns a connection to the named listener, without
 // a PROXY header or a client certificate.
-func plainConnSpecForListener(listener string) *pair.ConnSpec {
+func plainConnSpecForListener(listener string) *pair.ClientConnSettings {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	i := slices.IndexFunc(pair.EnvoyListeners, func(l pair.EnvoyListener) bool { return l.Name == listener })
-	c := &pair.ConnSpec{Listener: &pair.EnvoyListeners[i], Source: loopback, Destination: loopback}
+	c := &pair.ClientConnSettings{Listener: &pair.EnvoyListeners[i], Source: loopback, Destination: loopback}
 	if c.Listener.UnixSocket {
 		c.Source, c.Destination = netip.Addr{}, netip.Addr{}
 	}
@@ -137,14 +137,14 @@ func plainConnSpecForListener(listener string) *pair.ConnSpec {
 
 // envoyOutcome loads s into the shared Envoy and returns its outcome for r on
 // the connection c.
-func envoyOutcome(t *testing.T, s *pair.PolicySet, c *pair.ConnSpec, r *pair.Request) pair.ChainOutcome {
+func envoyOutcome(t *testing.T, s *pair.FilterChainPolicies, c *pair.ClientConnSettings, r *pair.Request) pair.RBACFilterChainResult {
 	t.Helper()
 	ctx := context.Background()
 	e := sharedEnvoy(t)
-	if err := e.LoadPolicySets(ctx, []*pair.PolicySet{s}); err != nil {
+	if err := e.LoadPolicySets(ctx, []*pair.FilterChainPolicies{s}); err != nil {
 		t.Fatal(err)
 	}
-	var outcome pair.ChainOutcome
+	var outcome pair.RBACFilterChainResult
 	err := e.RunQueries(ctx, c, []reference.Query{{Request: r}}, func(_ reference.Query, reply *reference.Reply) {
 		if reason := reply.MalformedReason(); reason != "" {
 			t.Errorf("envoy refuses the request: %s", reason)

@@ -30,14 +30,14 @@ var nonInlineHeaders = strings.Fields("accept-language cookie forwarded from hos
 // both predict which headers Envoy joins into one line.
 func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	names := slices.Concat(oracle.InlineHeaders, nonInlineHeaders)
-	var sets []*pair.PolicySet
+	var sets []*pair.FilterChainPolicies
 	var queries []reference.Query
 	for i, name := range names {
 		comma := &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: &routev3.HeaderMatcher{
 			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
 		}}}
 		sets = append(sets,
-			&pair.PolicySet{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
+			&pair.FilterChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
 				"p": {
 					Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
 					Principals:  []*rbacv3.Principal{comma},
@@ -45,7 +45,7 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 			}}}}})
 		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
 		queries = append(queries, reference.Query{
-			PolicySetIndex: i,
+			LoadedPolicySetIndex: i,
 			Request: &pair.Request{
 				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h", HeaderLines: lines,
 			},
@@ -57,7 +57,7 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	}
 	err := e.RunQueries(ctx, plainConnSpecForListener("base"), queries,
 		func(q reference.Query, reply *reference.Reply) {
-			name := names[q.PolicySetIndex]
+			name := names[q.LoadedPolicySetIndex]
 			if reason := reply.MalformedReason(); reason != "" {
 				t.Errorf("%s: %s", name, reason)
 				return

@@ -11,10 +11,10 @@ import (
 // Shrink replaces the failure's policy set and request with the smallest ones
 // it finds for which package authz and Envoy still differ on the same
 // connection.
-func (f *Failure) Shrink(ctx context.Context, e *reference.Envoy) error {
+func (f *MismatchWithEnvoy) Shrink(ctx context.Context, e *reference.Envoy) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {
-			i, description, err := firstFailingCandidate(ctx, e, f.ConnSpec, candidates)
+			i, description, err := firstCaseThatDiffersFromEnvoy(ctx, e, f.ConnSpec, candidates)
 			if i >= 0 {
 				f.Description = description
 			}
@@ -24,10 +24,10 @@ func (f *Failure) Shrink(ctx context.Context, e *reference.Envoy) error {
 	return err
 }
 
-func firstFailingCandidate(
-	ctx context.Context, e *reference.Envoy, c *pair.ConnSpec, candidates []shrink.PolicyRequestPair,
+func firstCaseThatDiffersFromEnvoy(
+	ctx context.Context, e *reference.Envoy, c *pair.ClientConnSettings, candidates []shrink.PolicyRequestPair,
 ) (int, string, error) {
-	var sets []*pair.PolicySet
+	var sets []*pair.FilterChainPolicies
 	var queries []reference.Query
 	compiled := make([]*pair.CompiledPolicySet, len(candidates))
 	for i, p := range candidates {
@@ -36,7 +36,7 @@ func firstFailingCandidate(
 			return -1, "", err
 		}
 		sets = append(sets, p.PolicySet)
-		queries = append(queries, reference.Query{PolicySetIndex: i, Request: p.Request})
+		queries = append(queries, reference.Query{LoadedPolicySetIndex: i, Request: p.Request})
 	}
 	if err := e.LoadPolicySets(ctx, sets); err != nil {
 		return -1, "", err
@@ -44,9 +44,9 @@ func firstFailingCandidate(
 	first, description := -1, ""
 	err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
 		r := newReport()
-		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.PolicySetIndex], compiled[q.PolicySetIndex], q.Request, reply)
+		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.LoadedPolicySetIndex], compiled[q.LoadedPolicySetIndex], q.Request, reply)
 		if len(r.Failures) > 0 && first < 0 {
-			first, description = q.PolicySetIndex, r.Failures[0].Description
+			first, description = q.LoadedPolicySetIndex, r.Failures[0].Description
 		}
 	})
 	return first, description, err
@@ -54,7 +54,7 @@ func firstFailingCandidate(
 
 // FormatFixture returns the failure as a text fixture for authz/rbac.
 // listenPort is the port of the connection's listener.
-func (f *Failure) FormatFixture(listenPort uint16) string {
+func (f *MismatchWithEnvoy) FormatFixture(listenPort uint16) string {
 	view, _ := f.Request.ToAuthzRequest(f.ConnSpec, listenPort)
 	return formatFixture(f.PolicySet, f.Request, view)
 }
@@ -62,10 +62,10 @@ func (f *Failure) FormatFixture(listenPort uint16) string {
 // ShrinkTCP reduces the policy set and request of a failed TCP comparison to
 // the smallest ones it finds for which package authz and Envoy still differ.
 // Unlike [Failure.Shrink], it starts a new Envoy for each round.
-func (f *Failure) ShrinkTCP(ctx context.Context) error {
+func (f *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {
-			var sets []*pair.PolicySet
+			var sets []*pair.FilterChainPolicies
 			var sessions []reference.TCPSession
 			for i, p := range candidates {
 				sets = append(sets, p.PolicySet)

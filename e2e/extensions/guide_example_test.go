@@ -18,7 +18,7 @@ import (
 
 // namedCodeBlock matches a Markdown code block that has a file name after its
 // language.
-var namedCodeBlock = regexp.MustCompile("(?ms)^```[a-z]+ ([a-z.]+)$\n(.*?)^```$")
+var markdownFileBlockPattern = regexp.MustCompile("(?ms)^```[a-z]+ ([a-z.]+)$\n(.*?)^```$")
 
 // TestGuideExampleRunsInDemo verifies that the first program in the extensions
 // guide applies its filter, in the demo, to the Service that the WasmPlugin
@@ -41,7 +41,7 @@ func TestGuideExampleRunsInDemo(t *testing.T) {
 	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
 	write("go.mod", "module example.com/reader\n"+language)
 	write("go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
-	for _, f := range namedCodeBlock.FindAllStringSubmatch(read("docs/guides/extensions.md"), -1) {
+	for _, f := range markdownFileBlockPattern.FindAllStringSubmatch(read("docs/guides/extensions.md"), -1) {
 		write(f[1], f[2])
 	}
 	build := exec.Command("go", "build", "-o", "reader", ".")

@@ -67,7 +67,7 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 		fmt.Fprintf(&b, benchmarkServiceYAML, testmesh.ServiceName(i), testmesh.ServiceVIP(i), pod(i))
 	}
 	m := Start(t, Options{Manifests: b.String() + benchmarkPolicyYAML})
-	many, err := testmesh.ManyServicesConfig{
+	many, err := testmesh.MultiServiceWaypointConfig{
 		Config:       testmesh.Config{ListenIP: pod(0), PodIP: pod(0), VIP: testmesh.ServiceVIP(0)},
 		ServiceCount: n, PodAddr: pod,
 	}.Resources()
@@ -110,7 +110,7 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 // waypoint.
 func (m *Mesh) receivedResource(typeURL, name string) *anypb.Any {
 	m.T.Helper()
-	r, ok := m.Waypoint.XDS().Get(typeURL, name)
+	r, ok := m.Waypoint.XDSClient().Get(typeURL, name)
 	if !ok {
 		m.T.Fatalf("istiod has sent no %s %s", typeURL, name)
 	}

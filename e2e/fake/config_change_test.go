@@ -188,7 +188,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 	if n := requests.Load(); n < 500 {
 		t.Errorf("only %d requests: that is no steady load", n)
 	}
-	for _, p := range unsupportedConfigProblems(m.Waypoint.SupportReport()) {
+	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
 		t.Error(p)
 	}
 }

@@ -39,12 +39,12 @@ func TestConformanceMatrix(t *testing.T) {
 	m := Start(t, Options{Manifests: matrix})
 
 	const address = "127.19.200.1"
-	r := &testmesh.Resources{}
+	r := &testmesh.XDSResources{}
 	for url, list := range map[string]any{
 		xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints, xdsclient.TypeListener: &r.Listeners,
 	} {
 		var all []json.RawMessage
-		for _, e := range m.Waypoint.XDS().Snapshot(url).Entries {
+		for _, e := range m.Waypoint.XDSClient().Snapshot(url).Entries {
 			message, err := e.Accepted.Message()
 			testutil.NoError(t, err)
 			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(message)

@@ -62,7 +62,7 @@ func TestFaultTestXDSConfigIsUpToDate(t *testing.T) {
 		{"listeners", xdsclient.TypeListener},
 	} {
 		fmt.Fprintf(got, "%c%q: [", "{,,"[i], kind.name)
-		for j, e := range m.Waypoint.XDS().Snapshot(kind.url).Entries {
+		for j, e := range m.Waypoint.XDSClient().Snapshot(kind.url).Entries {
 			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(&anypb.Any{
 				TypeUrl: kind.url, Value: e.Accepted.Value,
 			})

@@ -111,26 +111,26 @@ type fixtureRequest struct {
 	lineNumber int
 	sourceText string
 
-	retryUntilExpected bool
-	repeatCount        int
-	method, target     string
-	path               string
-	options            map[string]string // valueless options map to ""
-	headers            [][2]string
-	expectedOutcomes   []expectation
+	retryUntilExpectationsAreMet bool
+	repeatCount                  int
+	method, target               string
+	path                         string
+	options                      map[string]string // valueless options map to ""
+	headers                      [][2]string
+	expectedOutcomes             []expectedRequestOutcome
 }
 
 // An expectation is one expected outcome of a request line, such as pod=NAME.
-type expectation struct {
-	outcomeField   string // "status", "pod", "header NAME", etc.
-	matchSubstring bool   // written with ~ instead of =
-	wantValue      string
+type expectedRequestOutcome struct {
+	outcomeField     string // "status", "pod", "header NAME", etc.
+	isSubstringMatch bool   // written with ~ instead of =
+	wantValue        string
 }
 
 // envoyExpectation returns the expectation that replaces all others when the
 // line runs against a real Envoy. It returns nil if the same expectations apply
 // to both proxies.
-func (r *fixtureRequest) envoyExpectation() (*expectation, error) {
+func (r *fixtureRequest) envoyExpectation() (*expectedRequestOutcome, error) {
 	for _, e := range r.expectedOutcomes {
 		if e.outcomeField == "envoy" {
 			out, err := parseExpectation(e.wantValue)
@@ -234,7 +234,7 @@ func parseRequest(line string) (*fixtureRequest, error) {
 	}
 	r := &fixtureRequest{sourceText: strings.TrimSpace(line), repeatCount: 1, options: map[string]string{}}
 	if len(words) > 0 && words[0] == "await" {
-		r.retryUntilExpected, words = true, words[1:]
+		r.retryUntilExpectationsAreMet, words = true, words[1:]
 	}
 	if len(words) > 0 && words[0][0] == 'x' {
 		if r.repeatCount, err = strconv.Atoi(words[0][1:]); err != nil {
@@ -290,26 +290,26 @@ func parseRequest(line string) (*fixtureRequest, error) {
 	return r, err
 }
 
-func parseExpectation(w string) (expectation, error) {
+func parseExpectation(w string) (expectedRequestOutcome, error) {
 	k, v, op, err := parseKeyValueWord(w)
 	switch {
 	case err != nil:
-		return expectation{}, err
+		return expectedRequestOutcome{}, err
 	case op == ":":
-		return expectation{outcomeField: "header " + k, wantValue: v}, nil
+		return expectedRequestOutcome{outcomeField: "header " + k, wantValue: v}, nil
 	case op == "~" && strings.Contains(k, "-"): // Only header names have a hyphen.
-		return expectation{outcomeField: "header " + k, matchSubstring: true, wantValue: v}, nil
+		return expectedRequestOutcome{outcomeField: "header " + k, isSubstringMatch: true, wantValue: v}, nil
 	case op == "~":
-		return expectation{outcomeField: k, matchSubstring: true, wantValue: v}, nil
+		return expectedRequestOutcome{outcomeField: k, isSubstringMatch: true, wantValue: v}, nil
 	case k == "closed", k == "gave-up", k == "cut":
-		return expectation{outcomeField: k, wantValue: "yes"}, nil
+		return expectedRequestOutcome{outcomeField: k, wantValue: "yes"}, nil
 	case op == "":
 		if _, err := strconv.Atoi(k); err != nil {
-			return expectation{}, fmt.Errorf("%q is no outcome", w)
+			return expectedRequestOutcome{}, fmt.Errorf("%q is no outcome", w)
 		}
-		return expectation{outcomeField: "status", wantValue: k}, nil
+		return expectedRequestOutcome{outcomeField: "status", wantValue: k}, nil
 	}
-	return expectation{outcomeField: k, wantValue: v}, nil
+	return expectedRequestOutcome{outcomeField: k, wantValue: v}, nil
 }
 
 // parseKeyValueWord splits w, which has the form key=value, key~value,

@@ -36,7 +36,7 @@ func (x *fixtureRunner) sendRequest(r *fixtureRequest) (*requestOutcome, error) 
 		return x.doTCP(r, from)
 	}
 	if c := x.webSockets[r.target]; c != nil {
-		return exchangeWebSocketMessage(c, r, &requestOutcome{valuesByOutcomeField: map[string]string{}})
+		return exchangeWebSocketMessage(c, r, &requestOutcome{observedValuesByName: map[string]string{}})
 	}
 	x.mesh.Istiod.mu.Lock()
 	addr, err := x.mesh.Istiod.clusterObjects.resolveTarget(r.target)
@@ -112,7 +112,7 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	for _, h := range r.headers {
 		req.Header.Add(h[0], h[1])
 	}
-	o := &requestOutcome{requestID: id, valuesByOutcomeField: map[string]string{}}
+	o := &requestOutcome{requestID: id, observedValuesByName: map[string]string{}}
 	if hasKey(r.options, "patience") {
 		d, err := time.ParseDuration(r.options["patience"])
 		if err != nil {
@@ -124,17 +124,17 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	}
 	resp, err := c.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) && hasKey(r.options, "patience") {
-		o.valuesByOutcomeField["gave-up"] = "yes"
+		o.observedValuesByName["gave-up"] = "yes"
 		return o, nil
 	}
 	var connect hbonepeer.StatusError
 	if errors.As(err, &connect) {
-		o.valuesByOutcomeField["no-tunnel"] = fmt.Sprint(int(connect))
+		o.observedValuesByName["no-tunnel"] = fmt.Sprint(int(connect))
 		return o, nil
 	}
 	var reset http2.StreamError
 	if errors.As(err, &reset) {
-		o.valuesByOutcomeField["reset"] = reset.Code.String()
+		o.observedValuesByName["reset"] = reset.Code.String()
 		return o, nil
 	}
 	if err != nil {
@@ -143,19 +143,19 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	b, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if err != nil &&
-		slices.ContainsFunc(r.expectedOutcomes, func(e expectation) bool { return e.outcomeField == "cut" }) {
-		o.valuesByOutcomeField["cut"], err = "yes", nil
+		slices.ContainsFunc(r.expectedOutcomes, func(e expectedRequestOutcome) bool { return e.outcomeField == "cut" }) {
+		o.observedValuesByName["cut"], err = "yes", nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	o.valuesByOutcomeField["status"] = fmt.Sprint(resp.StatusCode)
-	o.valuesByOutcomeField["body"], o.valuesByOutcomeField["length"] = string(b), strconv.Itoa(len(b))
-	o.valuesByOutcomeField["pod"] = resp.Header.Get("X-Pod")
+	o.observedValuesByName["status"] = fmt.Sprint(resp.StatusCode)
+	o.observedValuesByName["body"], o.observedValuesByName["length"] = string(b), strconv.Itoa(len(b))
+	o.observedValuesByName["pod"] = resp.Header.Get("X-Pod")
 	for k := range resp.Header {
-		o.valuesByOutcomeField["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), ",")
+		o.observedValuesByName["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), ",")
 	}
-	o.valuesByOutcomeField["grpc"] = resp.Header.Get("Grpc-Status") + resp.Trailer.Get("Grpc-Status")
+	o.observedValuesByName["grpc"] = resp.Header.Get("Grpc-Status") + resp.Trailer.Get("Grpc-Status")
 	return o, nil
 }
 
@@ -164,10 +164,10 @@ func (x *fixtureRunner) doWebSocket(r *fixtureRequest, from *Pod, addr string) (
 	defer cancel()
 	host, _, _ := strings.Cut(r.target, ":")
 	c, resp, err := from.DialWebSocket(ctx, addr, host, r.path)
-	o := &requestOutcome{valuesByOutcomeField: map[string]string{}}
+	o := &requestOutcome{observedValuesByName: map[string]string{}}
 	if resp != nil {
-		o.valuesByOutcomeField["status"] = fmt.Sprint(resp.StatusCode)
-		o.valuesByOutcomeField["pod"] = resp.Header.Get("X-Pod")
+		o.observedValuesByName["status"] = fmt.Sprint(resp.StatusCode)
+		o.observedValuesByName["pod"] = resp.Header.Get("X-Pod")
 		_ = resp.Body.Close()
 	}
 	if err != nil {
@@ -194,13 +194,13 @@ func exchangeWebSocketMessage(c *websocket.Conn, r *fixtureRequest, o *requestOu
 	if err == nil {
 		var b []byte
 		_, b, err = c.ReadMessage()
-		o.valuesByOutcomeField["recv"] = string(b)
+		o.observedValuesByName["recv"] = string(b)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, err
 	}
 	if err != nil {
-		o.valuesByOutcomeField["closed"] = "yes"
+		o.observedValuesByName["closed"] = "yes"
 	}
 	return o, nil
 }
@@ -274,7 +274,7 @@ func (s *tcpSession) readN(n int, limit time.Duration) (string, error) {
 }
 
 func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, error) {
-	o := &requestOutcome{valuesByOutcomeField: map[string]string{}}
+	o := &requestOutcome{observedValuesByName: map[string]string{}}
 	s := x.tcpSessions[r.target]
 	if s == nil {
 		addr, err := x.mesh.Istiod.clusterObjects.resolveTarget(r.target)
@@ -284,11 +284,11 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 		c, err := from.OpenTunnel(context.Background(), addr)
 		var connect hbonepeer.StatusError
 		if errors.As(err, &connect) {
-			o.valuesByOutcomeField["no-tunnel"] = fmt.Sprint(int(connect))
+			o.observedValuesByName["no-tunnel"] = fmt.Sprint(int(connect))
 			return o, nil
 		}
 		if err != nil { // reset before the 200 was seen
-			o.valuesByOutcomeField["closed"] = "yes"
+			o.observedValuesByName["closed"] = "yes"
 			return o, nil
 		}
 		s = &tcpSession{Conn: c}
@@ -300,20 +300,20 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 	}
 	if first := clientHello(r.options["hello"]) + r.options["send"]; first != "" {
 		if _, err := io.WriteString(s, first); err != nil {
-			o.valuesByOutcomeField["recv"] = "write: " + err.Error()
+			o.observedValuesByName["recv"] = "write: " + err.Error()
 		}
 	}
 	if hasKey(r.options, "end") {
 		_ = s.Conn.(hbonepeer.Tunnel).CloseWrite() // an error shows up in the next read
 	}
 	want := 1
-	for _, e := range r.expectations() {
+	for _, e := range r.expectationsForProxyUnderTest() {
 		if e.outcomeField == "recv" {
 			want = max(1, len(strings.Split(e.wantValue, "|")[0]))
 		}
 	}
 	limit := 30 * time.Second
-	for _, e := range r.expectations() {
+	for _, e := range r.expectationsForProxyUnderTest() {
 		switch {
 		case e.outcomeField == "recv" && e.wantValue == "":
 			limit = 300 * time.Millisecond
@@ -324,8 +324,8 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 		}
 	}
 	text, err := s.readN(want, limit)
-	if o.valuesByOutcomeField["recv"] = text; err != nil && text == "" {
-		o.valuesByOutcomeField["closed"], o.valuesByOutcomeField["recv"] = "yes", "closed: "+err.Error()
+	if o.observedValuesByName["recv"] = text; err != nil && text == "" {
+		o.observedValuesByName["closed"], o.observedValuesByName["recv"] = "yes", "closed: "+err.Error()
 	}
 	return o, nil
 }

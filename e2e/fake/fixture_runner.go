@@ -43,7 +43,7 @@ type fixtureRunner struct {
 
 // A requestOutcome is the observed result of one request.
 type requestOutcome struct {
-	valuesByOutcomeField map[string]string // by expectation key
+	observedValuesByName map[string]string // by expectation key
 	requestID            string            // x-request-id, or "" if there is none
 	duration             time.Duration
 }
@@ -54,7 +54,7 @@ type accessLogCheck struct {
 	request        *fixtureRequest
 	requestID      string
 	accessLogField string
-	expectation
+	expectedRequestOutcome
 }
 
 // RunFixture starts a mesh, runs the fixture at path on it, and returns the
@@ -166,7 +166,7 @@ func (x *fixtureRunner) checkUnsupportedConfig() {
 		return
 	}
 	unwanted := 0
-	for _, problem := range unsupportedConfigProblems(x.mesh.Waypoint.SupportReport()) {
+	for _, problem := range unsupportedConfigProblems(x.mesh.Waypoint.UnsupportedConfigReport()) {
 		i := slices.IndexFunc(x.fixture.wantUnsupportedConfig, func(want string) bool {
 			return strings.Contains(problem, want)
 		})
@@ -183,7 +183,7 @@ func (x *fixtureRunner) checkUnsupportedConfig() {
 	}
 }
 
-func unsupportedConfigProblems(r *config.Report) (problems []string) {
+func unsupportedConfigProblems(r *config.UnsupportedConfigReport) (problems []string) {
 	for _, e := range r.UnsupportedFields {
 		if e.Class == xdsfields.FailClosed ||
 			e.Class == xdsfields.IgnoredAndReported && strings.HasPrefix(e.Reason, "this field is not supported") {
@@ -192,12 +192,12 @@ func unsupportedConfigProblems(r *config.Report) (problems []string) {
 		}
 	}
 	for _, b := range r.UnappliedResources {
-		if b.UsesLastGood {
+		if b.ServesLastGoodVersion {
 			problems = append(problems, fmt.Sprintf("held back %s: %s", b.Resource, b.Reason))
 		}
 	}
 	for _, f := range r.FailClosedResources {
-		problems = append(problems, fmt.Sprintf("refusal %s: %s", f.Resource, f.Reason))
+		problems = append(problems, fmt.Sprintf("refusal %s: %s", f.KindAndName, f.Reason))
 	}
 	return problems
 }
@@ -216,7 +216,7 @@ func (x *fixtureRunner) runRequest(r *fixtureRequest) {
 			x.accessLogChecks = append(x.accessLogChecks, logs...)
 			return
 		}
-		if !r.retryUntilExpected || time.Now().After(deadline) {
+		if !r.retryUntilExpectationsAreMet || time.Now().After(deadline) {
 			x.t.Errorf("%s:%d: %s\n\t%s", x.fixture.path, r.lineNumber, r.sourceText, strings.Join(problems, "\n\t"))
 			return
 		}
@@ -266,8 +266,8 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 		if err != nil {
 			return append(problems, err.Error()), nil
 		}
-		seen[o.valuesByOutcomeField["pod"]] = true
-		for _, e := range r.expectations() {
+		seen[o.observedValuesByName["pod"]] = true
+		for _, e := range r.expectationsForProxyUnderTest() {
 			switch e.outcomeField {
 			case "pods", "spread":
 			case "after", "within":
@@ -285,10 +285,10 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 			default:
 				if field, ok := strings.CutPrefix(e.outcomeField, "log."); ok {
 					logs = append(logs, accessLogCheck{r, o.requestID, field, e})
-				} else if got := o.valuesByOutcomeField[strings.ToLower(e.outcomeField)]; !e.matches(got) {
+				} else if got := o.observedValuesByName[strings.ToLower(e.outcomeField)]; !e.matches(got) {
 					problems = append(problems,
 						fmt.Sprintf("%s is %q, want %q; all: %q", e.outcomeField, got, e.wantValue,
-							o.valuesByOutcomeField))
+							o.observedValuesByName))
 				}
 			}
 		}
@@ -296,7 +296,7 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 			return problems, nil
 		}
 	}
-	for _, e := range r.expectations() {
+	for _, e := range r.expectationsForProxyUnderTest() {
 		if e.outcomeField == "spread" && e.wantValue != fmt.Sprint(len(seen)) {
 			problems = append(problems, fmt.Sprintf("responses came from %d pods, want %s", len(seen), e.wantValue))
 		}
@@ -318,11 +318,11 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 
 // expectations returns the expectations of r that apply to the proxy under
 // test, which is either gowaypoint or Envoy.
-func (r *fixtureRequest) expectations() []expectation {
+func (r *fixtureRequest) expectationsForProxyUnderTest() []expectedRequestOutcome {
 	if other, err := r.envoyExpectation(); isTestingRealEnvoy() && other != nil && err == nil {
-		return []expectation{*other}
+		return []expectedRequestOutcome{*other}
 	}
-	return slices.DeleteFunc(slices.Clone(r.expectedOutcomes), func(e expectation) bool {
+	return slices.DeleteFunc(slices.Clone(r.expectedOutcomes), func(e expectedRequestOutcome) bool {
 		return e.outcomeField == "envoy"
 	})
 }
@@ -380,8 +380,8 @@ func (l *failureLog) handler() slog.Handler {
 	}})
 }
 
-func (e expectation) matches(got string) bool {
-	if e.matchSubstring {
+func (e expectedRequestOutcome) matches(got string) bool {
+	if e.isSubstringMatch {
 		return strings.Contains(got, e.wantValue)
 	}
 	return got == e.wantValue || slices.Contains(strings.Split(e.wantValue, "|"), got)

@@ -76,7 +76,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 	}
 	behind := func() (lines []string) {
 		var b strings.Builder
-		testutil.NoError(t, m.Waypoint.Registry().WriteProxy(&b))
+		testutil.NoError(t, m.Waypoint.MetricsRegistry().WriteProxy(&b))
 		for line := range strings.Lines(b.String()) {
 			if strings.HasPrefix(line, "waypoint_config_behind_seconds{") {
 				lines = append(lines, line)

@@ -13,7 +13,7 @@ import (
 
 // A policyAttribute is an attribute that an AuthorizationPolicy can match. It
 // has one value that matches requests from the pod sleep and one that does not.
-type policyAttribute struct {
+type authzPolicyFieldCase struct {
 	// name is the policy field or, if it contains brackets or a dot, the key of
 	// a condition.
 	name                            string
@@ -23,7 +23,7 @@ type policyAttribute struct {
 	// addrMatchedBehindGateway specifies which address matchingValue covers
 	// when a gateway forwards a client's request: "peer" for the pod's address,
 	// or "client" for the address in x-forwarded-for.
-	addrMatchedBehindGateway string
+	matchesPeerOrForwardedIP string
 }
 
 const (
@@ -33,7 +33,7 @@ const (
 	servicePorts       = `["80", "81", "90", "443"]`
 )
 
-var policyAttributes = []policyAttribute{
+var policyAttributes = []authzPolicyFieldCase{
 	{
 		name: "principals", matchingValue: "[cluster.local/ns/default/sa/sleep]",
 		nonMatchingValue: "[cluster.local/ns/default/sa/curl]",
@@ -41,10 +41,10 @@ var policyAttributes = []policyAttribute{
 	{name: "namespaces", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{name: "serviceAccounts", matchingValue: "[default/sleep]", nonMatchingValue: "[default/curl]"},
 	{name: "ipBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
-	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, addrMatchedBehindGateway: "peer"},
+	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, matchesPeerOrForwardedIP: "peer"},
 	{
 		name: "remoteIpBlocks", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
-		addrMatchedBehindGateway: "client",
+		matchesPeerOrForwardedIP: "client",
 	},
 	{name: "hosts", matchingValue: "[shop.example]", nonMatchingValue: "[other.example]", httpOnly: true},
 	{name: "ports", matchingValue: servicePorts, nonMatchingValue: `["70"]`},
@@ -60,10 +60,10 @@ var policyAttributes = []policyAttribute{
 		nonMatchingValue: "[OTHER.example]", httpOnly: true,
 	},
 	{name: "source.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
-	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, addrMatchedBehindGateway: "peer"},
+	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, matchesPeerOrForwardedIP: "peer"},
 	{
 		name: "remote.ip", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
-		addrMatchedBehindGateway: "client",
+		matchesPeerOrForwardedIP: "client",
 	},
 	{name: "source.namespace", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{
@@ -77,7 +77,7 @@ var policyAttributes = []policyAttribute{
 
 // ruleYAML returns a policy rule, as YAML, that matches the attribute against
 // value. If negated is true, the rule matches any other value.
-func (a *policyAttribute) ruleYAML(value string, negated bool) string {
+func (a *authzPolicyFieldCase) ruleYAML(value string, negated bool) string {
 	name := a.name
 	switch {
 	case strings.Contains(name, "."):
@@ -106,15 +106,15 @@ var trafficKinds = []struct {
 }
 
 // A serviceWithPolicy is a Service with a single policy on one attribute.
-type serviceWithPolicy struct {
-	policyAttribute
+type serviceWithSingleFieldPolicy struct {
+	authzPolicyFieldCase
 	// isDenyPolicy selects the action DENY. negated selects the not-form of the
 	// field. usesMatchingValue selects matchingValue over nonMatchingValue.
 	isDenyPolicy, usesNegatedField, usesMatchingValue bool
 	ip                                                string
 }
 
-func (g *serviceWithPolicy) String() string {
+func (g *serviceWithSingleFieldPolicy) String() string {
 	action, value := "ALLOW", g.nonMatchingValue
 	if g.isDenyPolicy {
 		action = "DENY"
@@ -127,16 +127,16 @@ func (g *serviceWithPolicy) String() string {
 
 // wantAllowed reports whether the service's policy should allow traffic of the
 // given kind.
-func (g *serviceWithPolicy) wantAllowed(kind string) bool {
+func (g *serviceWithSingleFieldPolicy) wantAllowed(kind string) bool {
 	if g.httpOnly && (kind == "TCP" || kind == "TLS") {
 		// istiod drops an HTTP condition from a DENY policy, and the whole rule
 		// from an ALLOW policy.
 		return false
 	}
 	matches := g.usesMatchingValue && (!g.tlsOnly || kind == "TLS")
-	if behind := kind == "gateway"; g.addrMatchedBehindGateway == "client" ||
-		behind && g.addrMatchedBehindGateway == "peer" {
-		matches = matches && behind == (g.addrMatchedBehindGateway == "client")
+	if behind := kind == "gateway"; g.matchesPeerOrForwardedIP == "client" ||
+		behind && g.matchesPeerOrForwardedIP == "peer" {
+		matches = matches && behind == (g.matchesPeerOrForwardedIP == "client")
 		if g.isDenyPolicy && !g.usesNegatedField && g.usesMatchingValue && behind {
 			matches = true // a DENY policy matches both addresses
 		}
@@ -148,12 +148,12 @@ func (g *serviceWithPolicy) wantAllowed(kind string) bool {
 // attribute with every kind of traffic. Each service has one policy on one
 // attribute.
 func TestDecisionsForEveryPolicyAttribute(t *testing.T) {
-	var services []*serviceWithPolicy
+	var services []*serviceWithSingleFieldPolicy
 	var manifests []string
 	for _, a := range policyAttributes {
 		for form := range 8 {
-			g := &serviceWithPolicy{
-				policyAttribute: a, isDenyPolicy: form&1 != 0, usesNegatedField: form&2 != 0,
+			g := &serviceWithSingleFieldPolicy{
+				authzPolicyFieldCase: a, isDenyPolicy: form&1 != 0, usesNegatedField: form&2 != 0,
 				usesMatchingValue: form&4 != 0,
 			}
 			n := len(services)
@@ -185,7 +185,7 @@ spec:
 		}
 	}
 	m := Start(t, Options{Manifests: strings.Join(manifests, "---")})
-	for _, problem := range unsupportedConfigProblems(m.Waypoint.SupportReport()) {
+	for _, problem := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
 		t.Errorf("census: %s", problem)
 	}
 	from := m.ClientPod("sleep")

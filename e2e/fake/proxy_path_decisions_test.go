@@ -38,7 +38,7 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	},
 		manifest.Options{})
 	testutil.NoError(t, err)
-	judge := proxypath.Evaluator{Manifests: set, PathOptions: pathnorm.Base}
+	judge := proxypath.Evaluator{Manifests: set, URLPathNormalization: pathnorm.Base}
 	decisionCounts := map[string]int{}
 	for i := range services {
 		attached := m.ztunnelPolicies(proxyPathTestPodIP(i))
@@ -50,16 +50,16 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 					ClientIdentity: "cluster.local/ns/" + pod.Namespace + "/sa/" + pod.ServiceAccount, Method: method,
 					Path: path, Host: fmt.Sprintf("way-%d", i), Port: 80, SourceIP: netip.MustParseAddr(pod.IP),
 				}
-				result, err := judge.Evaluate(proxypath.Options{
+				result, err := judge.Evaluate(proxypath.ClientAndDestinationOptions{
 					TargetOptions: manifest.TargetOptions{TargetName: fmt.Sprintf("Service/default/way-%d", i)},
 				}, &q)
 				testutil.NoError(t, err)
-				if len(result.ProxyResults) != 1 {
-					t.Fatalf("%d ways: %v", len(result.ProxyResults), result.DescribeOutcomes())
+				if len(result.ResultsByPathAndProxy) != 1 {
+					t.Fatalf("%d ways: %v", len(result.ResultsByPathAndProxy), result.DescribeOutcomes())
 				}
 				status, reached := 200, true // reached is ztunnel's decision
-				for k := range result.ProxyResults[0] {
-					s := &result.ProxyResults[0][k]
+				for k := range result.ResultsByPathAndProxy[0] {
+					s := &result.ResultsByPathAndProxy[0][k]
 					word := fmt.Sprint(s.Enforcer, " ", s.Decision())
 					decisionCounts[word]++
 					switch {
@@ -71,7 +71,7 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 				}
 				m.RunFixtureLine(t, fmt.Sprintf("await %s way-%d:80%s from=%s => %d", method, i, path, client, status))
 				connection := query.Query{
-					TCP: true, ClientIdentity: "cluster.local/ns/default/sa/waypoint",
+					IsTCPConnection: true, ClientIdentity: "cluster.local/ns/default/sa/waypoint",
 					SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: proxyPathTestPodIP(i), Port: 8080,
 				}
 				if got := ztunnelAllows(attached, &connection); got != reached {

@@ -52,7 +52,7 @@ func (m *Mesh) startEnvoy(dns string) {
 	e := &realEnvoy{mesh: m, identity: id, dnsAddr: dns}
 	all, err := e.resourcesForPlainEnvoy()
 	testutil.NoError(t, err)
-	e.controlPlane, err = testmesh.NewControlPlane(&testmesh.Resources{}, nil, all...)
+	e.controlPlane, err = testmesh.NewControlPlane(&testmesh.XDSResources{}, nil, all...)
 	testutil.NoError(t, err)
 	t.Cleanup(e.controlPlane.Close)
 	bootstrap, err := testmesh.EnvoyADSBootstrap(e.controlPlane.Address(), id)
@@ -133,7 +133,7 @@ func (e *realEnvoy) waitForACKs() {
 // resourcesForPlainEnvoy returns gowaypoint's xDS resources in a form that an
 // Envoy without Istio's extensions accepts.
 func (e *realEnvoy) resourcesForPlainEnvoy() ([]*discoveryv3.Resource, error) {
-	r := &testmesh.Resources{}
+	r := &testmesh.XDSResources{}
 	var err error
 	for url, list := range map[string]*[]map[string]any{
 		xdsclient.TypeListener: &r.Listeners, xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints,
@@ -203,8 +203,8 @@ func (e *realEnvoy) resourcesForPlainEnvoy() ([]*discoveryv3.Resource, error) {
 // resourcesAsJSON returns gowaypoint's xDS resources with the type URL url, as
 // JSON objects.
 func (m *Mesh) resourcesAsJSON(url string) (out []map[string]any, err error) {
-	for _, entry := range m.Waypoint.XDS().Snapshot(url).Entries {
-		r, ok := m.Waypoint.XDS().Get(url, entry.Name)
+	for _, entry := range m.Waypoint.XDSClient().Snapshot(url).Entries {
+		r, ok := m.Waypoint.XDSClient().Get(url, entry.Name)
 		if !ok {
 			continue
 		}
@@ -256,7 +256,7 @@ func (m *Mesh) lookupSecret(name string, id *testmesh.Identity) (*tlsv3.Secret, 
 		pem, err := os.ReadFile(filepath.Clean(file))
 		return trusted(pem), err
 	}
-	r, ok := m.Waypoint.XDS().Get(xdsclient.TypeSecret, name)
+	r, ok := m.Waypoint.XDSClient().Get(xdsclient.TypeSecret, name)
 	if !ok {
 		return nil, nil //nolint:nilnil // a missing secret is not an error
 	}

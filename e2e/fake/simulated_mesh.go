@@ -129,7 +129,7 @@ func (m *Mesh) startWaypoint(resolver *net.Resolver, log slog.Handler) {
 		logs = append(logs, log)
 	}
 	m.Waypoint, err = waypoint.New(waypoint.Config{
-		Extensions: testExtensions, Compressors: brotli.Libraries(),
+		Extensions: testExtensions, Compressors: brotli.CompressorsByConfigType(),
 		Node: m.xdsNode(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store,
 		Listen: m.listenHBONE, Dialer: m, Resolver: resolver,
 		Drain:  waypoint.DrainOptions{GracePeriod: 50 * time.Millisecond},
@@ -187,7 +187,7 @@ func (m *Mesh) waitForStableConfig() {
 		s := fmt.Sprint(d.InboundUpdates.Load(), d.CommittedUpdates.Load(), m.Waypoint.CompiledConfig().Version,
 			m.Waypoint.WorkloadCount())
 		for _, typ := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
-			s += fmt.Sprint(" ", m.Waypoint.XDS().Stats(typ).Accepted)
+			s += fmt.Sprint(" ", m.Waypoint.XDSClient().Stats(typ).Accepted)
 		}
 		return s
 	}

@@ -72,7 +72,7 @@ func TestGRPCInterop(t *testing.T) {
 		interop.DoServerStreaming(ctx, c)
 		interop.DoPingPong(ctx, c)
 		interop.DoEmptyStream(ctx, c)
-		checkSleepingServerTimeout(ctx, t, c)
+		checkGRPCDeadlineOnSlowServer(ctx, t, c)
 		interop.DoCancelAfterBegin(ctx, c)
 		interop.DoCancelAfterFirstResponse(ctx, c)
 		interop.DoCustomMetadata(ctx, c)
@@ -91,7 +91,7 @@ func TestGRPCInterop(t *testing.T) {
 // server test, which requires the client's own timer to fire. The server has
 // the same deadline and resets the stream. The client may see that reset first,
 // because its timer can be a millisecond late.
-func checkSleepingServerTimeout(ctx context.Context, t *testing.T, c testgrpc.TestServiceClient) {
+func checkGRPCDeadlineOnSlowServer(ctx context.Context, t *testing.T, c testgrpc.TestServiceClient) {
 	t.Helper()
 	deadline := time.Now().Add(time.Millisecond)
 	ctx, cancel := context.WithDeadline(ctx, deadline)

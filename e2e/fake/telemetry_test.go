@@ -133,7 +133,7 @@ func TestDefaultAccessLogFields(t *testing.T) {
 // sample's value is stored under the empty key.
 func (m *Mesh) metricSamples(name string) []map[string]string {
 	var b bytes.Buffer
-	testutil.NoError(m.T, m.Waypoint.Registry().WriteProxy(&b))
+	testutil.NoError(m.T, m.Waypoint.MetricsRegistry().WriteProxy(&b))
 	var out []map[string]string
 	for _, line := range strings.Split(b.String(), "\n") {
 		rest, ok := strings.CutPrefix(line, name+"{")
@@ -305,7 +305,7 @@ spec:
 	if _, ok := by("istio_request_bytes_count", "echo-v2"); !ok {
 		t.Error("the other service has lost its metric")
 	}
-	for _, p := range unsupportedConfigProblems(m.Waypoint.SupportReport()) {
+	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
 		t.Error(p)
 	}
 }

@@ -97,10 +97,10 @@ spec:
 	m.RunFixtureLine(t, `GET echo-v1:80/ x-do:deny => 200`)
 
 	var plugin string
-	for _, e := range m.Waypoint.XDS().Snapshot(xdsclient.TypeExtensionConfig).Entries {
+	for _, e := range m.Waypoint.XDSClient().Snapshot(xdsclient.TypeExtensionConfig).Entries {
 		plugin = e.Name
 	}
-	kept, ok := m.Waypoint.XDS().Get(xdsclient.TypeExtensionConfig, plugin)
+	kept, ok := m.Waypoint.XDSClient().Get(xdsclient.TypeExtensionConfig, plugin)
 	if !ok || strings.Contains(string(kept.Bytes()), registryPassword) {
 		t.Errorf("kept: %t, %q", ok, kept.Bytes())
 	}

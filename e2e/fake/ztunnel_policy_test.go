@@ -74,7 +74,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, q := range sampleConnections() {
+		for _, q := range testConnectionsToAuthorize() {
 			r, err := q.ToAuthzRequest(pathnorm.None)
 			if err != nil {
 				t.Fatal(err)
@@ -93,7 +93,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 	}
 }
 
-func sampleConnections() []query.Query {
+func testConnectionsToAuthorize() []query.Query {
 	var out []query.Query
 	for _, source := range []string{
 		"", "cluster.local/ns/web/sa/front", "cluster.local/ns/shop/sa/waypoint", "old/ns/web/sa/front",
@@ -101,7 +101,7 @@ func sampleConnections() []query.Query {
 		for _, port := range []uint16{80, 8080} {
 			for _, ip := range []string{"10.1.2.3", "192.0.2.7"} {
 				out = append(out, query.Query{
-					TCP: true, ClientIdentity: source, Port: port, SourceIP: netip.MustParseAddr(ip),
+					IsTCPConnection: true, ClientIdentity: source, Port: port, SourceIP: netip.MustParseAddr(ip),
 					DestinationIP: netip.MustParseAddr("10.9.9.9"),
 				})
 			}
@@ -182,12 +182,12 @@ func ztunnelMatches(a *security.Authorization, q *query.Query) bool {
 	return slices.ContainsFunc(a.GetGroups(), func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.GetRules(), func(clause *security.Rules) bool {
 			return len(clause.GetMatches()) > 0 && !slices.ContainsFunc(clause.GetMatches(),
-				func(m *security.Match) bool { return connectionMatches(m, q) })
+				func(m *security.Match) bool { return ztunnelRuleMatchesConnection(m, q) })
 		})
 	})
 }
 
-func connectionMatches(m *security.Match, q *query.Query) bool {
+func ztunnelRuleMatchesConnection(m *security.Match, q *query.Query) bool {
 	var namespace, account string
 	if parts := strings.Split(q.ClientIdentity, "/"); len(parts) == 5 {
 		namespace, account = parts[2], parts[4]

@@ -14,7 +14,7 @@ import (
 )
 
 func init() {
-	faultyPeers["client"] = faultyPeer{scenariosByFaultPhase: map[string]faultScenario{
+	faultyPeers["client"] = failingWaypointDependency{scenariosByMomentOfFailure: map[string]faultScenario{
 		"TLS handshake": clientConnScenario(faultOnConnect),
 		"connection":    clientConnScenario(faultOnNextData),
 		"request headers": partialRequestScenario("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n",
@@ -28,11 +28,11 @@ func init() {
 // clientConnScenario returns a test scenario that injects a network fault
 // between a client's ztunnel and the waypoint. The timing selects whether the
 // fault occurs on connect or during the second request.
-func clientConnScenario(timing faultTiming) faultScenario {
+func clientConnScenario(timing faultInjectionPhase) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
 		r := s.startLocalRelay(tcpDialer(s.waypointAddr))
-		r.targetIsWaypoint = true
+		r.sitsBetweenClientAndWaypoint = true
 		defer r.close()
 		clients := s.newClient("client", r.addr)
 		defer clients.Close()
@@ -64,7 +64,7 @@ func partialRequestScenario(prefix, rest, invalid string) faultScenario {
 		switch fault {
 		case faultReset:
 			c.(interface{ Reset(http2.ErrCode) }).Reset(http2.ErrCodeCancel)
-			return clientOutcome{result: resultDisconnected}
+			return clientOutcome{statusCodeOrFailure: resultDisconnected}
 		case faultClose:
 			testutil.NoError(t, c.(interface{ CloseWrite() error }).CloseWrite())
 		case faultSlow:
@@ -113,7 +113,7 @@ func runResponseReadScenario(t *testing.T, s *faultTestMesh, fault string) clien
 	switch fault {
 	case faultReset:
 		c.(interface{ Reset(http2.ErrCode) }).Reset(http2.ErrCodeCancel)
-		return clientOutcome{result: resultDisconnected}
+		return clientOutcome{statusCodeOrFailure: resultDisconnected}
 	case faultClose:
 		testutil.NoError(t, c.(interface{ CloseWrite() error }).CloseWrite())
 	case faultUnresponsive:

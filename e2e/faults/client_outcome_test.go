@@ -18,8 +18,8 @@ import (
 // A clientOutcome is the result that a client saw and how long the client
 // waited for it.
 type clientOutcome struct {
-	result  string
-	elapsed time.Duration
+	statusCodeOrFailure string
+	elapsed             time.Duration
 }
 
 // These are the results that a client can see other than an HTTP status code.
@@ -48,11 +48,11 @@ func waitForServiceWithin(limit time.Duration, clients *ztun.Pool, service strin
 	var o clientOutcome
 	for began := time.Now(); time.Since(began) < limit+
 		machineLoad.maxDelaySince(began); time.Sleep(50 * time.Millisecond) {
-		if o = sendRequest(clients, service, "/", recoveryTimeout); o.result == "200" {
+		if o = sendRequest(clients, service, "/", recoveryTimeout); o.statusCodeOrFailure == "200" {
 			return nil
 		}
 	}
-	return errors.New("when all is well again, a client of " + service + " gets " + o.result)
+	return errors.New("when all is well again, a client of " + service + " gets " + o.statusCodeOrFailure)
 }
 
 // worstClientOutcomeOverDuration sends requests to service for the given
@@ -63,7 +63,7 @@ func worstClientOutcomeOverDuration(
 ) (slowest clientOutcome) {
 	for began := time.Now(); time.Since(began) < duration; time.Sleep(50 * time.Millisecond) {
 		o := sendRequest(clients, service, "/", clientTimeout)
-		if o.result != "200" {
+		if o.statusCodeOrFailure != "200" {
 			return o
 		}
 		if o.elapsed > slowest.elapsed {

@@ -16,18 +16,18 @@ import (
 )
 
 func init() {
-	maps.Copy(faultyPeers, map[string]faultyPeer{
-		"istiod": {scenariosByFaultPhase: map[string]faultScenario{
+	maps.Copy(faultyPeers, map[string]failingWaypointDependency{
+		"istiod": {scenariosByMomentOfFailure: map[string]faultScenario{
 			"configuration": runConfigPushScenario,
 			"first configuration": startupFaultScenario(meshOptions{},
 				func(s *faultTestMesh) *faultRelay { return s.istiodRelay }),
 		}},
-		"CA": {meshOptions: shortLivedCertOptions, scenariosByFaultPhase: map[string]faultScenario{
+		"CA": {meshOptions: shortLivedCertOptions, scenariosByMomentOfFailure: map[string]faultScenario{
 			"certificate": runCertRenewalScenario,
 			"first certificate": startupFaultScenario(shortLivedCertOptions,
 				func(s *faultTestMesh) *faultRelay { return s.caRelay }),
 		}},
-		"JWKS": {scenariosByFaultPhase: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
+		"JWKS": {scenariosByMomentOfFailure: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
 	})
 }
 
@@ -64,7 +64,7 @@ func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientO
 	_, err := s.controlPlane.Push([]*discoveryv3.Resource{without})
 	testutil.NoError(t, err)
 	for began := time.Now(); sendRequest(s.clientPool, "pod", "/",
-		recoveryTimeout).result != "503"; time.Sleep(20 * time.Millisecond) {
+		recoveryTimeout).statusCodeOrFailure != "503"; time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > recoveryTimeout+machineLoad.maxDelaySince(began) {
 			t.Fatal("a service without a pod goes on answering")
 		}
@@ -135,14 +135,14 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 	for began := time.Now(); time.Since(began) < certRenewalTime+
 		controlPlaneFaultDuration/2; time.Sleep(100 * time.Millisecond) {
 		now, o := serial()
-		if o.result != "200" || o.elapsed > all.elapsed {
+		if o.statusCodeOrFailure != "200" || o.elapsed > all.elapsed {
 			all = o
 		}
 		last = now
 	}
 	testutil.NoError(t, s.caRelay.endFault())
 	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
-		if now, o := serial(); now != last && o.result == "200" {
+		if now, o := serial(); now != last && o.statusCodeOrFailure == "200" {
 			return all
 		}
 		if time.Since(began) > certRenewalTime+recoveryTimeout+machineLoad.maxDelaySince(began) {
@@ -176,7 +176,7 @@ func startupFaultScenario(o meshOptions, selectRelay func(*faultTestMesh) *fault
 			})
 		}
 		fresh := startFaultTestMesh(t, o)
-		result := sendRequest(fresh.clientPool, "neighbour", "/", clientTimeout).result
+		result := sendRequest(fresh.clientPool, "neighbour", "/", clientTimeout).statusCodeOrFailure
 		return clientOutcome{result, max(time.Since(faultEnd), 0)}
 	}
 }

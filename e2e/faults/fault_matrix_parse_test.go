@@ -28,7 +28,7 @@ func (c faultCase) String() string {
 
 // maxDelayCountedAsImmediate is the longest delay that counts as immediate. It
 // is shorter than any of the waypoint's timeouts.
-const maxDelayCountedAsImmediate = 1500 * time.Millisecond
+const immediateResponseThreshold = 1500 * time.Millisecond
 
 // readFaultMatrix parses the fault injection table in cells.md and returns the
 // rows to test. Every combination of a peer, a time of failure and a kind of
@@ -56,7 +56,7 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 			if err != nil {
 				t.Errorf("cells.md: %s: %v", c, err)
 			}
-			if faultyPeers[c.faultyPeerName].scenariosByFaultPhase[c.phaseAtFault] == nil {
+			if faultyPeers[c.faultyPeerName].scenariosByMomentOfFailure[c.phaseAtFault] == nil {
 				t.Errorf("cells.md: %s: nobody tries that", c)
 			}
 			cells = append(cells, c)
@@ -66,7 +66,7 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 		}
 	}
 	for partyName, all := range faultyPeers {
-		for place := range all.scenariosByFaultPhase {
+		for place := range all.scenariosByMomentOfFailure {
 			for _, fault := range allFaults {
 				if key := partyName + ": " + place + ": " + fault; rowCounts[key] != 1 {
 					t.Errorf("cells.md has %d rows for %s, want one: what comes of it, or why there is none",
@@ -82,7 +82,7 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 // 2 s" or "after 2 to 6 s" into a range that includes some tolerance.
 func parseElapsedRange(text string) (from, to time.Duration, err error) {
 	if text == "immediately" {
-		return 0, maxDelayCountedAsImmediate, nil
+		return 0, immediateResponseThreshold, nil
 	}
 	words := strings.Fields(text)
 	if len(words) < 3 || words[0] != "after" || words[len(words)-1] != "s" {
@@ -97,15 +97,15 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 		seconds = append(seconds, n)
 	}
 	in := func(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
-	return in(seconds[0]) * 9 / 10, in(seconds[len(seconds)-1]) + maxDelayCountedAsImmediate, nil
+	return in(seconds[0]) * 9 / 10, in(seconds[len(seconds)-1]) + immediateResponseThreshold, nil
 }
 
 // checkOutcome returns an error unless the client's outcome o has the result
 // and the elapsed time that c expects. loadDelay is the extra time that is
 // tolerated because other processes may have slowed the machine.
 func (c faultCase) checkOutcome(o clientOutcome, loadDelay time.Duration) error {
-	if o.result != c.wantClientResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+loadDelay {
-		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result,
+	if o.statusCodeOrFailure != c.wantClientResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+loadDelay {
+		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.statusCodeOrFailure,
 			o.elapsed.Round(time.Millisecond), c.wantClientResult, c.minElapsed, c.maxElapsed)
 	}
 	return nil

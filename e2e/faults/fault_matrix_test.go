@@ -31,7 +31,7 @@ func TestFaultMatrix(t *testing.T) {
 				stop(t)
 				s.checkNoLeaks(t, before)
 			})
-			for place, f := range p.scenariosByFaultPhase {
+			for place, f := range p.scenariosByMomentOfFailure {
 				t.Run(place, func(t *testing.T) {
 					if !p.runScenariosSequentially {
 						t.Parallel()
@@ -51,7 +51,7 @@ func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
 	t.Helper()
 	began := time.Now()
 	o := f(t, s, c.faultKind)
-	t.Logf("%s: a client gets %s after %.1f s", c, o.result, o.elapsed.Seconds())
+	t.Logf("%s: a client gets %s after %.1f s", c, o.statusCodeOrFailure, o.elapsed.Seconds())
 	if err := c.checkOutcome(o, machineLoad.maxDelaySince(began)); err != nil {
 		t.Errorf("%s: %v", c, err)
 	}
@@ -99,7 +99,7 @@ func (s *faultTestMesh) startUnaffectedServiceTraffic() func(t *testing.T) {
 			t.Errorf("of %d requests of neighbours, %d failed: %q", requests, len(failures),
 				failures[:min(len(failures), 5)])
 		}
-		if busy := machineLoad.maxDelaySince(first); slowest > maxDelayCountedAsImmediate+busy {
+		if busy := machineLoad.maxDelaySince(first); slowest > immediateResponseThreshold+busy {
 			t.Errorf("a neighbour waited for %s on a machine that held others up for %s", slowest, busy)
 		}
 	}

@@ -27,14 +27,14 @@ const (
 var allFaults = []string{faultRefused, faultReset, faultClose, faultUnresponsive, faultSlow, faultGarbageData}
 
 // A faultTiming is the point in a connection's life at which a fault occurs.
-type faultTiming int
+type faultInjectionPhase int
 
 const (
 	// faultOnConnect applies the fault as soon as a connection is opened.
 	// Existing connections are closed.
-	faultOnConnect  faultTiming = iota
-	faultOnNextData             // with the next bytes for the waypoint
-	faultMidBody                // after midBodyFaultOffsetBytes bytes
+	faultOnConnect  faultInjectionPhase = iota
+	faultOnNextData                     // with the next bytes for the waypoint
+	faultMidBody                        // after midBodyFaultOffsetBytes bytes
 )
 
 // midBodyFaultOffsetBytes is the number of bytes that are relayed before a
@@ -48,7 +48,7 @@ type faultRelay struct {
 	dialTarget func() (net.Conn, error) // connects to the relay's target
 	// targetIsWaypoint is true if the relay's target is the waypoint rather
 	// than a peer. Faults then affect the data that a client sends.
-	targetIsWaypoint bool
+	sitsBetweenClientAndWaypoint bool
 
 	mu sync.Mutex
 	// listener is a [net.Listener], a fullBacklogListener, or nil if the relay
@@ -61,7 +61,7 @@ type faultRelay struct {
 
 type activeFault struct {
 	kind       string
-	timing     faultTiming
+	timing     faultInjectionPhase
 	faultEnded chan struct{}
 }
 
@@ -122,14 +122,14 @@ func (r *faultRelay) close() {
 }
 
 // startFault injects a fault with the given timing until endFault is called.
-func (r *faultRelay) startFault(fault string, at faultTiming) error {
+func (r *faultRelay) startFault(fault string, at faultInjectionPhase) error {
 	r.mu.Lock()
 	r.fault = &activeFault{fault, at, make(chan struct{})}
 	r.mu.Unlock()
 	if at != faultOnConnect {
 		return nil
 	}
-	if fault != faultRefused && (fault != faultUnresponsive || r.targetIsWaypoint) {
+	if fault != faultRefused && (fault != faultUnresponsive || r.sitsBetweenClientAndWaypoint) {
 		r.closeConns()
 		return nil
 	}
@@ -170,7 +170,7 @@ func (r *faultRelay) endFault() error {
 	t := r.fault
 	r.fault = nil
 	reopen := t != nil && t.timing == faultOnConnect &&
-		(t.kind == faultRefused || t.kind == faultUnresponsive && !r.targetIsWaypoint)
+		(t.kind == faultRefused || t.kind == faultUnresponsive && !r.sitsBetweenClientAndWaypoint)
 	r.mu.Unlock()
 	if t != nil {
 		close(t.faultEnded)
@@ -196,7 +196,7 @@ func (r *faultRelay) serve(accepted net.Conn) {
 	if err != nil {
 		return // the target is unreachable too
 	}
-	if l.peerConn = dialed; r.targetIsWaypoint {
+	if l.peerConn = dialed; r.sitsBetweenClientAndWaypoint {
 		l.waypointConn, l.peerConn = dialed, accepted
 	}
 	r.mu.Lock()

@@ -14,8 +14,8 @@ import (
 )
 
 func init() {
-	faultyPeers["log"] = faultyPeer{scenariosByFaultPhase: map[string]faultScenario{"standard output": runStdoutScenario}}
-	faultyPeers["disk"] = faultyPeer{runScenariosSequentially: true, scenariosByFaultPhase: map[string]faultScenario{
+	faultyPeers["log"] = failingWaypointDependency{scenariosByMomentOfFailure: map[string]faultScenario{"standard output": runStdoutScenario}}
+	faultyPeers["disk"] = failingWaypointDependency{runScenariosSequentially: true, scenariosByMomentOfFailure: map[string]faultScenario{
 		"log file":                runLogFileScenario,
 		"file of the certificate": runCertFileScenario,
 	}}

@@ -17,8 +17,8 @@ var machineLoad schedulingDelayMonitor
 type schedulingDelayMonitor struct {
 	machineload.Monitor
 
-	mu                   sync.Mutex
-	maxExtraStartupDelay time.Duration // worst waypoint startup time above normal
+	mu                           sync.Mutex
+	worstWaypointStartupSlowdown time.Duration // worst waypoint startup time above normal
 }
 
 // maxDelaySince returns the longest delay that machine load may have added to a
@@ -26,7 +26,7 @@ type schedulingDelayMonitor struct {
 func (m *schedulingDelayMonitor) maxDelaySince(began time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return max(m.maxExtraStartupDelay, m.MaxDelaySince(began))
+	return max(m.worstWaypointStartupSlowdown, m.MaxDelaySince(began))
 }
 
 // normalStartupTime is an upper bound on the time that a waypoint takes to
@@ -38,5 +38,5 @@ const normalStartupTime = time.Second
 func (m *schedulingDelayMonitor) recordStartup(took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.maxExtraStartupDelay = max(m.maxExtraStartupDelay, took-normalStartupTime)
+	m.worstWaypointStartupSlowdown = max(m.worstWaypointStartupSlowdown, took-normalStartupTime)
 }

@@ -64,7 +64,7 @@ type faultTestMesh struct {
 	t            *testing.T
 	ca           *testmesh.CA
 	waypointAddr string // the waypoint's HBONE address
-	resources    *testmesh.Resources
+	resources    *testmesh.XDSResources
 	controlPlane *testmesh.ControlPlane
 	proxy        proxyproc.Proxy
 	podRelays    map[string]*faultRelay // by pod name
@@ -93,7 +93,7 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	testutil.NoError(t, err)
 	network := newLoopbackNetwork()
 	s := &faultTestMesh{t: t, ca: ca, waypointAddr: network + ".200:15008", podRelays: map[string]*faultRelay{}}
-	s.resources = &testmesh.Resources{}
+	s.resources = &testmesh.XDSResources{}
 	testutil.NoError(t,
 		json.Unmarshal([]byte(strings.NewReplacer(append(o.xdsConfigReplacements, "10.62.0.", network+".",
 			"0.0.0.0", network+".200")...).Replace(meshConfigJSON)), s.resources))

@@ -19,9 +19,9 @@ type faultScenario func(t *testing.T, s *faultTestMesh, fault string) clientOutc
 // A faultyPeer is something that the waypoint waits for and that the tests make
 // fail, such as an endpoint or istiod. It has one test scenario for each moment
 // at which the fault can occur, such as on connect or during the response.
-type faultyPeer struct {
+type failingWaypointDependency struct {
 	meshOptions
-	scenariosByFaultPhase map[string]faultScenario
+	scenariosByMomentOfFailure map[string]faultScenario
 	// runScenariosSequentially is true if the scenarios cannot run in parallel,
 	// because a fault in one would disturb the others.
 	runScenariosSequentially bool
@@ -29,30 +29,30 @@ type faultyPeer struct {
 
 // faultyPeers maps the name of each peer or resource in cells.md, such as an
 // endpoint, to the test scenarios that inject faults into it.
-var faultyPeers = map[string]faultyPeer{
+var faultyPeers = map[string]failingWaypointDependency{
 	"endpoint": {meshOptions: meshOptions{pods: []string{"pod", "asked", "limited", "long", "session"}},
-		scenariosByFaultPhase: map[string]faultScenario{
+		scenariosByMomentOfFailure: map[string]faultScenario{
 			"connection":    podFaultScenario("pod", "pod", "/", faultOnConnect),
 			"response":      runResponseScenario,
 			"response body": podFaultScenario("long", "long", "/long", faultMidBody),
 			"TCP session":   runTCPSessionScenario,
 		}},
 	"endpoint outside of the mesh": {meshOptions: meshOptions{pods: []string{"bare", "asked-bare", "long-bare"}},
-		scenariosByFaultPhase: map[string]faultScenario{
+		scenariosByMomentOfFailure: map[string]faultScenario{
 			"connection":    podFaultScenario("bare", "bare", "/", faultOnConnect),
 			"response":      podFaultScenario("asked-bare", "asked-bare", "/", faultOnNextData),
 			"response body": podFaultScenario("long-bare", "long-bare", "/long", faultMidBody),
 		}},
 	"authorization service": {
 		meshOptions: meshOptions{pods: []string{"asks-grpc", "authz-grpc", "asks-http", "authz-http"}},
-		scenariosByFaultPhase: map[string]faultScenario{
+		scenariosByMomentOfFailure: map[string]faultScenario{
 			"check over gRPC": podFaultScenario("authz-grpc", "asks-grpc", "/", faultOnNextData),
 			"check over HTTP": podFaultScenario("authz-http", "asks-http", "/", faultOnNextData),
 		},
 	},
 	"collector": {meshOptions: meshOptions{
 		pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"},
-	}, scenariosByFaultPhase: map[string]faultScenario{
+	}, scenariosByMomentOfFailure: map[string]faultScenario{
 		"spans, to Zipkin": collectorScenario("zipkin", "traced-zipkin"),
 		"spans, over OTLP": collectorScenario("otlp", "traced-otlp"),
 		"access logs":      collectorScenario("log-service", "logged"),
@@ -63,7 +63,7 @@ var faultyPeers = map[string]faultyPeer{
 // waypoint's connection to the named pod while a client requests path from
 // service. The fault occurs at the given timing, except that "connection
 // refused" always occurs on connect.
-func podFaultScenario(pod, service, path string, timing faultTiming) faultScenario {
+func podFaultScenario(pod, service, path string, timing faultInjectionPhase) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
 		r := s.podRelays[pod]
@@ -121,8 +121,8 @@ func runTCPSessionScenario(t *testing.T, s *faultTestMesh, fault string) clientO
 	c, err := s.clientPool.Connect(t.Context(), serviceVIP("session"))
 	testutil.NoError(t, err)
 	if fault != faultRefused {
-		if o := sendAndAwaitEcho(c, "hello"); o.result != resultEchoed {
-			t.Errorf("before the trouble a client gets %s", o.result)
+		if o := sendAndAwaitEcho(c, "hello"); o.statusCodeOrFailure != resultEchoed {
+			t.Errorf("before the trouble a client gets %s", o.statusCodeOrFailure)
 		}
 		testutil.NoError(t, r.startFault(fault, faultOnNextData))
 	}
@@ -143,7 +143,7 @@ func (s *faultTestMesh) waitForTCPSession() error {
 		if err != nil {
 			return err
 		}
-		result = sendAndAwaitEcho(c, "hello").result
+		result = sendAndAwaitEcho(c, "hello").statusCodeOrFailure
 		_ = c.Close() // the outcome is already known
 		if result == resultEchoed {
 			return nil

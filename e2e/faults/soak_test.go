@@ -84,7 +84,7 @@ func TestSoak(t *testing.T) {
 		{"descriptors", 4, func(h resourceUsage) float64 { return float64(h.fileDescriptors) }},
 		{"bytes in use", 2 * maxMemoryGrowthBytes, func(h resourceUsage) float64 { return float64(h.memoryBytes) }},
 	} {
-		if n := estimateResourceGrowth(samples, metric.metricOf); n > metric.maxGrowth {
+		if n := estimateUsageGrowthByMedianSlope(samples, metric.metricOf); n > metric.maxGrowth {
 			t.Errorf("%.0f more %s than in the beginning; %.0f may be", n, metric.name, metric.maxGrowth)
 		}
 	}
@@ -119,13 +119,13 @@ func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 					mu.Lock()
 					requests++
 					mu.Unlock()
-					if o.result != "200" && o.result != resultComplete && service != "pod" && service != "bare" {
-						t.Errorf("a client of %s gets %s after %s", service, o.result, o.elapsed)
+					if o.statusCodeOrFailure != "200" && o.statusCodeOrFailure != resultComplete && service != "pod" && service != "bare" {
+						t.Errorf("a client of %s gets %s after %s", service, o.statusCodeOrFailure, o.elapsed)
 					}
 				}
 				if tunnel, err := c.Connect(context.Background(), serviceVIP("session")); err == nil {
-					if o := sendAndAwaitEcho(tunnel, "hello"); o.result != resultEchoed {
-						t.Errorf("a session gets %s", o.result)
+					if o := sendAndAwaitEcho(tunnel, "hello"); o.statusCodeOrFailure != resultEchoed {
+						t.Errorf("a session gets %s", o.statusCodeOrFailure)
 					}
 					_ = tunnel.Close() // the echo has been checked
 				}
@@ -164,7 +164,7 @@ func (s *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3.
 // function metricOf extracts that quantity from a sample. The estimate uses the
 // median slope over all pairs of samples, so that isolated spikes from
 // in-flight work have no effect.
-func estimateResourceGrowth(samples []resourceUsage, metricOf func(resourceUsage) float64) float64 {
+func estimateUsageGrowthByMedianSlope(samples []resourceUsage, metricOf func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {
 		for j := range i {

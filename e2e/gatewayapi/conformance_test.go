@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	withEnvoy := *proxyName == "envoy"
 	if os.Geteuid() == 0 { // otherwise the lab reports that it needs root
-		if err := images.DownloadDependencies(context.Background(), withEnvoy); err != nil {
+		if err := images.DownloadIptablesAndEnvoy(context.Background(), withEnvoy); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -68,11 +68,11 @@ func TestConformance(t *testing.T) {
 	image := lab.WaypointImage
 	if *proxyName == "envoy" {
 		image = images.EnvoyImageName
-		if substitutes[image], err = images.Envoy(ctx); err != nil {
+		if substitutes[image], err = images.EnvoyProxyImage(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}
-	l, err := lab.StartWith(ctx, lab.Options{ExtraImages: substitutes, CaptureTraffic: true}, t.Logf)
+	l, err := lab.StartClusterWithOptions(ctx, lab.Options{ExtraImages: substitutes, CaptureTraffic: true}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}

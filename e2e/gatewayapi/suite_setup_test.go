@@ -62,7 +62,7 @@ func installWaypoint(ctx context.Context, t *testing.T, l *lab.Lab, image string
 		"kubectl wait --namespace %[1]s service/echo --for=condition=istio.io/WaypointBound --timeout=30s",
 	} {
 		line = fmt.Sprintf(line, suite.MeshNamespace, waypointName, image)
-		out, err := l.Shell(ctx, line)
+		out, err := l.RunShellCommand(ctx, line)
 		t.Logf("%s\n%s", line, out)
 		if err != nil {
 			logDiagnostics(ctx, t, l)

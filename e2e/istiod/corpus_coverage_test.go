@@ -41,7 +41,7 @@ func TestSamplePoliciesUseEveryField(t *testing.T) {
 
 // mustBeEmptyFields lists the fields that istiod's validation requires to be
 // empty.
-var mustBeEmptyFields = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
+var protoFieldsIstiodRequiresEmpty = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
 
 // collectDeclaredFields adds the names of all fields and enum values of the
 // message m and its nested messages to the set names.
@@ -49,7 +49,7 @@ func collectDeclaredFields(m protoreflect.MessageDescriptor, names map[string]bo
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
 		name := string(f.FullName())
-		if names[name] || slices.Contains(mustBeEmptyFields, name) {
+		if names[name] || slices.Contains(protoFieldsIstiodRequiresEmpty, name) {
 			continue
 		}
 		names[name] = true
@@ -92,7 +92,7 @@ func collectSetFields(m protoreflect.Message, names map[string]bool) {
 }
 
 // wildcardKinds lists the ways in which a value can use wildcards.
-var wildcardKinds = []string{"exact", "prefix", "suffix", "any", "inside"}
+var policyValueWildcardForms = []string{"exact", "prefix", "suffix", "any", "inside"}
 
 func wildcardKind(v string) string {
 	switch {
@@ -190,7 +190,7 @@ func TestSamplePoliciesUseEveryWildcardKind(t *testing.T) {
 		names = append(names, f)
 	}
 	for _, name := range names {
-		want := wildcardKinds
+		want := policyValueWildcardForms
 		if fewer, ok := allowedWildcardKindsByField[strings.TrimPrefix(name, "not_")]; ok {
 			want = fewer
 		}

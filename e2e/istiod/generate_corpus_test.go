@@ -15,17 +15,17 @@ var update = flag.Bool("update", false, "rewrite the generated part of the corpu
 // A namedFieldValues is a list of test values for one AuthorizationPolicy
 // field. Its name becomes part of the name of the policy that is generated from
 // it.
-type namedFieldValues struct {
-	name   string
-	values []string
+type policyFieldTestCase struct {
+	name        string
+	fieldValues []string
 }
 
 // namedSingleValues converts a list of alternating names and values to a list
 // of namedFieldValues that each hold one value.
-func namedSingleValues(pairs ...string) []namedFieldValues {
-	var out []namedFieldValues
+func casesFromNameValuePairs(pairs ...string) []policyFieldTestCase {
+	var out []policyFieldTestCase
 	for i := 0; i < len(pairs); i += 2 {
-		out = append(out, namedFieldValues{pairs[i], []string{pairs[i+1]}})
+		out = append(out, policyFieldTestCase{pairs[i], []string{pairs[i+1]}})
 	}
 	return out
 }
@@ -33,9 +33,9 @@ func namedSingleValues(pairs ...string) []namedFieldValues {
 // stringFieldTestValues returns test values for a policy field that istiod
 // treats as a string with an optional wildcard at either end. The values are
 // derived from the two sample strings that are passed in.
-func stringFieldTestValues(word, other string) []namedFieldValues {
+func stringFieldTestValues(word, other string) []policyFieldTestCase {
 	mid := len(word) / 2
-	return append(namedSingleValues(
+	return append(casesFromNameValuePairs(
 		"exact", word,
 		"prefix", word[:mid]+"*",
 		"suffix", "*"+word[mid:],
@@ -48,13 +48,13 @@ func stringFieldTestValues(word, other string) []namedFieldValues {
 		"suffix-regex-characters", "*"+word+".+(a|b)[c]$",
 		"prefix-regex-characters", word+".+(a|b)[c]*",
 	),
-		namedFieldValues{"several", []string{word, other}},
-		namedFieldValues{"several-kinds", []string{word[:mid] + "*", "*" + other[mid:], other, "*"}},
-		namedFieldValues{"repeated", []string{word, word}},
+		policyFieldTestCase{"several", []string{word, other}},
+		policyFieldTestCase{"several-kinds", []string{word[:mid] + "*", "*" + other[mid:], other, "*"}},
+		policyFieldTestCase{"repeated", []string{word, word}},
 	)
 }
 
-var addressTestValues = append(namedSingleValues(
+var addressTestValues = append(casesFromNameValuePairs(
 	"v4", "10.1.2.3",
 	"v4-range", "10.0.0.0/8",
 	"v4-range-host-bits", "10.1.2.3/8",
@@ -68,17 +68,17 @@ var addressTestValues = append(namedSingleValues(
 	"v6-long-spelling", "2001:0DB8:0:0:0:0:0:0001",
 	"v4-in-v6", "::ffff:10.1.2.3",
 ),
-	namedFieldValues{"several", []string{"10.0.0.0/8", "192.168.1.1", "2001:db8::/32"}},
-	namedFieldValues{"repeated", []string{"10.0.0.0/8", "10.0.0.0/8"}},
+	policyFieldTestCase{"several", []string{"10.0.0.0/8", "192.168.1.1", "2001:db8::/32"}},
+	policyFieldTestCase{"repeated", []string{"10.0.0.0/8", "10.0.0.0/8"}},
 )
 
-var portTestValues = append(namedSingleValues("one", "80", "highest", "65535", "zero", "0",
+var portTestValues = append(casesFromNameValuePairs("one", "80", "highest", "65535", "zero", "0",
 	"leading-zero", "0080"),
-	namedFieldValues{"several", []string{"80", "8080", "9090"}},
-	namedFieldValues{"repeated", []string{"80", "80"}},
+	policyFieldTestCase{"several", []string{"80", "8080", "9090"}},
+	policyFieldTestCase{"repeated", []string{"80", "80"}},
 )
 
-var principalTestValues = append(namedSingleValues(
+var principalTestValues = append(casesFromNameValuePairs(
 	"exact", "cluster.local/ns/default/sa/sleep",
 	"prefix", "cluster.local/ns/default/*",
 	"prefix-of-account", "cluster.local/ns/default/sa/sl*",
@@ -106,15 +106,15 @@ var principalTestValues = append(namedSingleValues(
 	"suffix-regex-characters", "*/sa/c.d+(e|f)[g]$\\d",
 	"empty-parts", "cluster.local//ns//sleep",
 ),
-	namedFieldValues{"several", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/curl"}},
-	namedFieldValues{
+	policyFieldTestCase{"several", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/curl"}},
+	policyFieldTestCase{
 		"several-kinds", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/*", "*/sa/curl", "*"},
 	},
-	namedFieldValues{"repeated", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/sleep"}},
-	namedFieldValues{"aliases-twice", []string{"cluster.local/ns/default/sa/sleep", "old-td/ns/default/sa/sleep"}},
+	policyFieldTestCase{"repeated", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/sleep"}},
+	policyFieldTestCase{"aliases-twice", []string{"cluster.local/ns/default/sa/sleep", "old-td/ns/default/sa/sleep"}},
 )
 
-var requestPrincipalTestValues = append(namedSingleValues(
+var requestPrincipalTestValues = append(casesFromNameValuePairs(
 	"exact", "issuer.example.com/subject",
 	"issuer-is-url", "https://accounts.example.com/subject",
 	"issuer-is-url-with-path", "https://accounts.example.com/realm/subject",
@@ -136,12 +136,12 @@ var requestPrincipalTestValues = append(namedSingleValues(
 	"upper-case", "Issuer.Example.COM/Subject",
 	"regex-characters", "https://a.b/c+(d|e)[f]$",
 ),
-	namedFieldValues{"several", []string{"issuer.example.com/a", "issuer.example.com/b"}},
-	namedFieldValues{"several-kinds", []string{"issuer.example.com/*", "*/b", "*", "issuer.example.com/c"}},
-	namedFieldValues{"repeated", []string{"issuer.example.com/a", "issuer.example.com/a"}},
+	policyFieldTestCase{"several", []string{"issuer.example.com/a", "issuer.example.com/b"}},
+	policyFieldTestCase{"several-kinds", []string{"issuer.example.com/*", "*/b", "*", "issuer.example.com/c"}},
+	policyFieldTestCase{"repeated", []string{"issuer.example.com/a", "issuer.example.com/a"}},
 )
 
-var namespaceTestValues = append(namedSingleValues(
+var namespaceTestValues = append(casesFromNameValuePairs(
 	"exact", "default",
 	"prefix", "team-*",
 	"suffix", "*-prod",
@@ -154,23 +154,23 @@ var namespaceTestValues = append(namedSingleValues(
 	"regex-characters", "a|b+(c)[d]$",
 	"with-slash", "default/sa/sleep",
 ),
-	namedFieldValues{"several", []string{"default", "istio-system"}},
-	namedFieldValues{"several-kinds", []string{"default", "team-*", "*-prod"}},
-	namedFieldValues{"repeated", []string{"default", "default"}},
+	policyFieldTestCase{"several", []string{"default", "istio-system"}},
+	policyFieldTestCase{"several-kinds", []string{"default", "team-*", "*-prod"}},
+	policyFieldTestCase{"repeated", []string{"default", "default"}},
 )
 
-var serviceAccountTestValues = append(namedSingleValues(
+var serviceAccountTestValues = append(casesFromNameValuePairs(
 	"own-namespace", "sleep",
 	"with-namespace", "other/sleep",
 	"with-dots", "other.ns/sleep.v1",
 	"regex-characters", "other/a+b(c|d)[e]$",
 	"upper-case", "Other/Sleep",
 ),
-	namedFieldValues{"several", []string{"sleep", "other/sleep", "other/curl"}},
-	namedFieldValues{"repeated", []string{"sleep", "sleep"}},
+	policyFieldTestCase{"several", []string{"sleep", "other/sleep", "other/curl"}},
+	policyFieldTestCase{"repeated", []string{"sleep", "sleep"}},
 )
 
-var trustDomainTestValues = append(namedSingleValues(
+var trustDomainTestValues = append(casesFromNameValuePairs(
 	"exact", "cluster.local",
 	"alias", "old-td",
 	"wild-alias", "*-td",
@@ -182,12 +182,12 @@ var trustDomainTestValues = append(namedSingleValues(
 	"regex-characters", "a.b+(c|d)[e]$",
 	"suffix-regex-characters", "*.b+(c|d)[e]$",
 ),
-	namedFieldValues{"several", []string{"cluster.local", "elsewhere.example.com"}},
-	namedFieldValues{"several-kinds", []string{"cluster.local", "old-td", "east-*", "*-west"}},
-	namedFieldValues{"repeated", []string{"cluster.local", "cluster.local"}},
+	policyFieldTestCase{"several", []string{"cluster.local", "elsewhere.example.com"}},
+	policyFieldTestCase{"several-kinds", []string{"cluster.local", "old-td", "east-*", "*-west"}},
+	policyFieldTestCase{"repeated", []string{"cluster.local", "cluster.local"}},
 )
 
-var hostTestValues = append(stringFieldTestValues("reviews.example.com", "ratings.example.com"), namedSingleValues(
+var hostTestValues = append(stringFieldTestValues("reviews.example.com", "ratings.example.com"), casesFromNameValuePairs(
 	"with-port", "reviews.example.com:8080",
 	"any-port", "reviews.example.com:*",
 	"any-subdomain", "*.example.com",
@@ -195,9 +195,9 @@ var hostTestValues = append(stringFieldTestValues("reviews.example.com", "rating
 	"v6", "[2001:db8::1]:80",
 )...)
 
-var methodTestValues = append(stringFieldTestValues("DELETE", "CUSTOM"), namedSingleValues("lower-case", "get")...)
+var methodTestValues = append(stringFieldTestValues("DELETE", "CUSTOM"), casesFromNameValuePairs("lower-case", "get")...)
 
-var pathTestValues = slices.Concat(stringFieldTestValues("/reviews/1", "/ratings/22"), namedSingleValues(
+var pathTestValues = slices.Concat(stringFieldTestValues("/reviews/1", "/ratings/22"), casesFromNameValuePairs(
 	"root", "/",
 	"everything-below", "/reviews/*",
 	"extension", "*.html",
@@ -219,7 +219,7 @@ var pathTestValues = slices.Concat(stringFieldTestValues("/reviews/1", "/ratings
 	"template-trailing-slash", "/reviews/{*}/",
 	"template-no-slash", "{*}",
 	"template-literal-characters", "/a-b._~%20!$&'()+,;:@=/{*}",
-), []namedFieldValues{
+), []policyFieldTestCase{
 	{"several-templates", []string{"/reviews/{*}", "/ratings/{**}"}},
 	{"templates-and-others", []string{"/reviews/{*}", "/ratings/*", "*.html", "/exact"}},
 })
@@ -227,9 +227,9 @@ var pathTestValues = slices.Concat(stringFieldTestValues("/reviews/1", "/ratings
 // policyRuleFields lists the AuthorizationPolicy fields under from.source and
 // to.operation for which test policies are generated. The policies for each
 // field are written to a separate YAML file.
-var policyRuleFields = []struct {
+var sourceAndOperationFieldsToTest = []struct {
 	file, about, side, field string
-	forms                    []namedFieldValues
+	forms                    []policyFieldTestCase
 }{
 	{
 		"source-principals",
@@ -267,7 +267,7 @@ var policyRuleFields = []struct {
 var policyRuleConditions = []struct {
 	file, about string
 	keys        []string
-	forms       []namedFieldValues
+	forms       []policyFieldTestCase
 }{
 	{
 		"when-headers", "Header fields. The value is compared in its own case.", []string{"request.headers[x-user]"},
@@ -278,7 +278,7 @@ var policyRuleConditions = []struct {
 		[]string{
 			"request.headers[User-Agent]", "request.headers[:path]", "request.headers[:authority]",
 			"request.headers[a.b_c~d]", "request.headers[Cookie]",
-		}, namedSingleValues("exact", "one", "any", "*", "prefix", "o*"),
+		}, casesFromNameValuePairs("exact", "one", "any", "*", "prefix", "o*"),
 	},
 	{
 		"when-addresses", "Addresses of the connection, of the client behind proxies, and of the destination.",
@@ -310,7 +310,7 @@ var policyRuleConditions = []struct {
 		"when-claim-names", "Names of claims.", []string{
 			"request.auth.claims[a][b]", "request.auth.claims[a][b][c]", "request.auth.claims[a.b/c-d:e]",
 			"request.auth.claims[https://example.com/claim]",
-		}, append(namedSingleValues("exact", "one", "any", "*"), namedFieldValues{"several", []string{"one", "t*"}}),
+		}, append(casesFromNameValuePairs("exact", "one", "any", "*"), policyFieldTestCase{"several", []string{"one", "t*"}}),
 	},
 	{"when-port", "The destination's port.", []string{"destination.port"}, portTestValues},
 	{
@@ -319,13 +319,13 @@ var policyRuleConditions = []struct {
 	},
 	{"when-metadata", "What Envoy's filters wrote as metadata: a string, or in brackets a member of a list.", []string{
 		"experimental.envoy.filters.network.mysql_proxy[db.table]", "experimental.envoy.filters.http.lua[key]",
-	}, append(namedSingleValues(
+	}, append(casesFromNameValuePairs(
 		"exact", "update", "prefix", "up*", "suffix", "*date", "any", "*", "star-inside", "up*date",
 		"list", "[update]", "list-prefix", "[up*]", "list-suffix", "[*date]", "list-any", "[*]", "list-empty", "[]",
 		"open-bracket", "[update", "list-of-list", "[[update]]",
-	), namedFieldValues{"several", []string{"update", "select"}},
-		namedFieldValues{"several-lists", []string{"[update]", "[select]"}},
-		namedFieldValues{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
+	), policyFieldTestCase{"several", []string{"update", "select"}},
+		policyFieldTestCase{"several-lists", []string{"[update]", "[select]"}},
+		policyFieldTestCase{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
 }
 
 const reviewsServiceTargetRefsYAML = `targetRefs: [{group: "", kind: Service, name: reviews}]`
@@ -334,9 +334,9 @@ const reviewsServiceTargetRefsYAML = `targetRefs: [{group: "", kind: Service, na
 // The API versions alternate too.
 var policyActions = []string{"ALLOW", "DENY", "AUDIT"}
 
-func (f namedFieldValues) toYAML() string {
+func (f policyFieldTestCase) toYAML() string {
 	var quoted []string
-	for _, v := range f.values {
+	for _, v := range f.fieldValues {
 		// YAML's double-quoted strings support JSON's escapes and those that Go
 		// uses for printable characters.
 		quoted = append(quoted, fmt.Sprintf("%q", v))
@@ -346,7 +346,7 @@ func (f namedFieldValues) toYAML() string {
 
 // fieldNegationFormats lists the formats for using a field in its positive
 // form, its negated form, or both.
-var fieldNegationFormats = []struct{ name, format string }{
+var positiveAndNegatedFieldTemplates = []struct{ name, format string }{
 	{"", "%[1]s: %[3]s"},
 	{"-not", "%[2]s: %[3]s"},
 	{"-both", "%[1]s: %[3]s, %[2]s: %[3]s"},
@@ -365,15 +365,15 @@ func generatePolicyCorpus() map[string]string {
 	}
 	begin := func(about string) *strings.Builder {
 		b := &strings.Builder{}
-		fmt.Fprintf(b, "# %s\n# Written by TestGenerated: change its tables, not this file.\n", about)
+		fmt.Fprintf(b, "# %s\n# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.\n", about)
 		return b
 	}
-	for _, f := range policyRuleFields {
+	for _, f := range sourceAndOperationFieldsToTest {
 		b := begin(f.about)
 		not := "not" + strings.ToUpper(f.field[:1]) + f.field[1:]
 		inner := map[string]string{"from": "source", "to": "operation"}[f.side]
 		for i, form := range f.forms {
-			for s, sign := range fieldNegationFormats {
+			for s, sign := range positiveAndNegatedFieldTemplates {
 				if s == 2 && i%4 != 0 { // "-both" does not depend on the form
 					continue
 				}
@@ -387,7 +387,7 @@ func generatePolicyCorpus() map[string]string {
 		b := begin(c.about)
 		for k, key := range c.keys {
 			for i, form := range c.forms {
-				for s, sign := range fieldNegationFormats {
+				for s, sign := range positiveAndNegatedFieldTemplates {
 					if s == 2 && i%4 != 0 {
 						continue
 					}
@@ -408,7 +408,7 @@ func generatePolicyCorpus() map[string]string {
 // TestGenerated verifies that the generated corpus files are up to date. They
 // are committed, so that people can read them and other tests can use them
 // directly.
-func TestGenerated(t *testing.T) {
+func TestGeneratedPolicyCorpusIsUpToDate(t *testing.T) {
 	for name, want := range generatePolicyCorpus() {
 		file := filepath.Join("testdata", "corpus", name)
 		if *update {

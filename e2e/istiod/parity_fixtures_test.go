@@ -47,19 +47,19 @@ func newService(namespace, name string) *builder.Service {
 	return &builder.Service{Namespace: namespace, Name: name, Hostname: name + "." + namespace + ".svc.cluster.local"}
 }
 
-var defaultWaypoint = builder.Gateway{Namespace: "default", Name: "waypoint"}
+var waypointInDefaultNamespace = builder.Gateway{Namespace: "default", Name: "waypoint"}
 
 // waypointFilterChains lists the waypoint filter chains for which the sample
 // policies are translated. Most sample policies apply to the first chain.
-var waypointFilterChains = []*WaypointChain{
-	{"Service default/reviews", defaultWaypoint, newService("default", "reviews")},
-	{"Service default/ratings", defaultWaypoint, newService("default", "ratings")},
-	{"Service other/reviews", defaultWaypoint, newService("other", "reviews")},
+var waypointFilterChains = []*WaypointFilterChainID{
+	{"Service default/reviews", waypointInDefaultNamespace, newService("default", "reviews")},
+	{"Service default/ratings", waypointInDefaultNamespace, newService("default", "ratings")},
+	{"Service other/reviews", waypointInDefaultNamespace, newService("other", "reviews")},
 	{
-		"ServiceEntry default/external", defaultWaypoint,
+		"ServiceEntry default/external", waypointInDefaultNamespace,
 		&builder.Service{Namespace: "default", Name: "external", Hostname: "external.example.com", External: true},
 	},
-	{"workloads", defaultWaypoint, nil},
+	{"workloads", waypointInDefaultNamespace, nil},
 	{"workloads behind other/waypoint", builder.Gateway{Namespace: "other", Name: "waypoint"}, nil},
 	{
 		"Service default/reviews behind other/waypoint", builder.Gateway{Namespace: "other", Name: "waypoint"},
@@ -105,9 +105,9 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func loadPolicyCorpus(t testing.TB) []*CorpusEntry {
+func loadPolicyCorpus(t testing.TB) []*SamplePolicy {
 	t.Helper()
-	entries, err := ReadCorpus("testdata/corpus")
+	entries, err := ReadSamplePolicies("testdata/corpus")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -78,7 +78,7 @@ func istiodResponses(t *testing.T, release Release, requests ...*builder.Request
 // that depends on mesh settings is tested with every mesh configuration. A
 // policy for which the choice of target matters is tested on every waypoint
 // filter chain.
-func singlePolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
+func singlePolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 	t.Helper()
 	all := testMeshes(t)
 	var out []TestCase
@@ -103,13 +103,13 @@ func singlePolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 
 // isRejectedByAllReleases reports whether e is an object that every Istio
 // release rejects.
-func isRejectedByAllReleases(e *CorpusEntry) bool {
+func isRejectedByAllReleases(e *SamplePolicy) bool {
 	return strings.HasSuffix(e.FileBaseName, "invalid")
 }
 
 // invalidPolicyCases returns test cases for the objects that at least one
 // release rejects.
-func invalidPolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
+func invalidPolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 	m := testMeshes(t)[0]
 	var out []TestCase
 	for i, e := range entries {
@@ -123,7 +123,7 @@ func invalidPolicyCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 // multiPolicyCases returns n test cases that each combine a few randomly chosen
 // sample policies. It uses only policies that package authz/istio considers
 // valid for the given Istio release.
-func multiPolicyCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
+func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n int) []TestCase {
 	all := testMeshes(t)
 	random := rand.New(rand.NewPCG(1, uint64(release.Version)))
 	var policies, custom, tokens []int
@@ -133,7 +133,7 @@ func multiPolicyCases(t testing.TB, entries []*CorpusEntry, release Release, n i
 			continue
 		}
 		if slices.ContainsFunc(all, func(m *MeshSettings) bool {
-			_, err := one.buildFilterChain(&TestCase{PolicyCorpusIndexes: []int{i}, Mesh: m,
+			_, err := one.generateFiltersWithoutIstiod(&TestCase{PolicyCorpusIndexes: []int{i}, Mesh: m,
 				Chain: waypointFilterChains[0]},
 				release.Version)
 			return err != nil
@@ -196,13 +196,13 @@ func checkIstiodRejections(
 		case !rejected && e.Kind == "AuthorizationPolicy":
 			accepted++
 		case rejected && !isRejectedByAllReleases(e) && e.FileBaseName != "lines" &&
-			(release.modfile == "" || !usesRecentIstioFeature(e)):
+			(release.modfile == "" || !usesFeatureOlderIstioRejects(e)):
 			t.Errorf("%s is refused by istiod, and should not be: %s", e, reason)
 		}
 		if !rejected {
 			continue
 		}
-		if _, err := q.buildFilterChain(&TestCase{PolicyCorpusIndexes: []int{i}, Mesh: testMeshes(t)[0],
+		if _, err := q.generateFiltersWithoutIstiod(&TestCase{PolicyCorpusIndexes: []int{i}, Mesh: testMeshes(t)[0],
 			Chain: waypointFilterChains[0]},
 			release.Version); err == nil {
 			differences.add("taken by us, though istiod refuses it", e.String(), reason)
@@ -217,12 +217,12 @@ func checkIstiodRejections(
 // recentIstioFeatureSubstrings lists YAML fragments that indicate a feature
 // that older Istio releases reject. These features are newer fields and
 // conditions, a GatewayClass target, and a JWT rule without an issuer.
-var recentIstioFeatureSubstrings = []string{
+var yamlSnippetsOlderIstioRejects = []string{
 	"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:",
 }
 
-func usesRecentIstioFeature(e *CorpusEntry) bool {
-	return slices.ContainsFunc(recentIstioFeatureSubstrings, func(sign string) bool {
+func usesFeatureOlderIstioRejects(e *SamplePolicy) bool {
+	return slices.ContainsFunc(yamlSnippetsOlderIstioRejects, func(sign string) bool {
 		return strings.Contains(e.YAML, sign)
 	})
 }
@@ -249,7 +249,7 @@ func compareFilterChains(
 			t.Errorf("istiod dies: %s: %s", panicMsg, q.describeCase(c))
 			continue
 		}
-		ours, err := q.buildFilterChain(c, release.Version)
+		ours, err := q.generateFiltersWithoutIstiod(c, release.Version)
 		if err != nil && differences != nil {
 			differences.add("an error of ours, though istiod takes it",
 				strings.Join(q.policyNames(c), ", "), err.Error())

@@ -17,7 +17,7 @@ import (
 
 // A CorpusEntry is one AuthorizationPolicy or RequestAuthentication from the
 // corpus, which is the set of sample policies in testdata/corpus.
-type CorpusEntry struct {
+type SamplePolicy struct {
 	// FileBaseName is the name of the entry's file without its extension.
 	FileBaseName string
 	// YAML is the source of the object.
@@ -30,15 +30,15 @@ type CorpusEntry struct {
 	SpecErr error
 }
 
-func (e *CorpusEntry) String() string { return e.Namespace + "/" + e.Name }
+func (e *SamplePolicy) String() string { return e.Namespace + "/" + e.Name }
 
 // ReadCorpus reads the objects from all YAML files in dir, in file name order.
-func ReadCorpus(dir string) ([]*CorpusEntry, error) {
+func ReadSamplePolicies(dir string) ([]*SamplePolicy, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.yaml"))
 	if err != nil {
 		return nil, err
 	}
-	var out []*CorpusEntry
+	var out []*SamplePolicy
 	seen := map[string]string{}
 	for _, file := range files {
 		raw, err := os.ReadFile(file)
@@ -48,7 +48,7 @@ func ReadCorpus(dir string) ([]*CorpusEntry, error) {
 		// Everything before the first separator is the file's header comment.
 		_, documents, _ := strings.Cut(string(raw), "---\n")
 		for text := range strings.SplitSeq(documents, "\n---\n") {
-			e := &CorpusEntry{FileBaseName: strings.TrimSuffix(filepath.Base(file), ".yaml"), YAML: text}
+			e := &SamplePolicy{FileBaseName: strings.TrimSuffix(filepath.Base(file), ".yaml"), YAML: text}
 			if err := e.parse(); err != nil {
 				return nil, fmt.Errorf("%s: %w\n%s", file, err, text)
 			}
@@ -67,7 +67,7 @@ func ReadCorpus(dir string) ([]*CorpusEntry, error) {
 
 // parse fills in the fields of e from e.YAML. An error in the object's spec is
 // stored in e.SpecErr and not returned.
-func (e *CorpusEntry) parse() error {
+func (e *SamplePolicy) parse() error {
 	var object struct {
 		APIVersion, Kind string
 		Metadata         struct {
@@ -104,14 +104,14 @@ func (e *CorpusEntry) parse() error {
 	return nil
 }
 
-func (e *CorpusEntry) asPolicy() istio.Policy {
+func (e *SamplePolicy) asPolicy() istio.Policy {
 	return istio.Policy{
 		Namespace: e.Namespace, Name: e.Name, Annotations: e.Annotations,
 		Spec: e.Spec.(*securityv1beta1.AuthorizationPolicy),
 	}
 }
 
-func (e *CorpusEntry) asRequestAuthentication() istio.RequestAuthentication {
+func (e *SamplePolicy) asRequestAuthentication() istio.RequestAuthentication {
 	return istio.RequestAuthentication{
 		Namespace: e.Namespace, Name: e.Name, Spec: e.Spec.(*securityv1beta1.RequestAuthentication),
 	}

@@ -59,7 +59,7 @@ func newMeshSettings(m MeshSettings, providers string) (*MeshSettings, error) {
 }
 
 // A WaypointChain identifies a filter chain of a waypoint.
-type WaypointChain struct {
+type WaypointFilterChainID struct {
 	Name    string
 	Gateway builder.Gateway
 	// Service is nil for the chain that handles workload traffic.
@@ -73,7 +73,7 @@ type TestCase struct {
 	// cluster, oldest first.
 	PolicyCorpusIndexes []int
 	Mesh                *MeshSettings
-	Chain               *WaypointChain
+	Chain               *WaypointFilterChainID
 	// MultipleAuthzProviders is the feature flag
 	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS.
 	MultipleAuthzProviders bool
@@ -82,7 +82,7 @@ type TestCase struct {
 // A testCaseBatch is a list of test cases that are sent to istiod in one
 // request.
 type testCaseBatch struct {
-	policyCorpus   []*CorpusEntry
+	policyCorpus   []*SamplePolicy
 	cases          []TestCase
 	skipValidation bool
 }
@@ -146,7 +146,7 @@ func fetchJWKS(uri string) (string, error) {
 
 // buildFilterChain returns the filters that package istio generates for the
 // test case c and version v.
-func (q *testCaseBatch) buildFilterChain(c *TestCase, v istio.Version) (builder.Chain, error) {
+func (q *testCaseBatch) generateFiltersWithoutIstiod(c *TestCase, v istio.Version) (builder.Chain, error) {
 	var policies []istio.Policy
 	var tokens []istio.RequestAuthentication
 	for _, i := range c.PolicyCorpusIndexes {

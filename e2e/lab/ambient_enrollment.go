@@ -47,12 +47,12 @@ const (
 // is a function that returns the identities that have opened tunnels to the
 // pod.
 type ztunnelRegistry struct {
-	mu                        sync.Mutex
-	listPeerIdentitiesByPodIP map[string]func() ([]string, error)
+	mu                         sync.Mutex
+	tunnelClientListersByPodIP map[string]func() ([]string, error)
 }
 
 // A MeshClient opens connections into the mesh on behalf of a pod.
-type MeshClient interface {
+type PodMeshDialer interface {
 	// Connect opens a connection to authority, an IP:port, as an application in
 	// the pod would.
 	Connect(ctx context.Context, authority string) (net.Conn, error)
@@ -120,7 +120,7 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 	}
 	release := func() {}
 	if l.trafficCaptureEnabled {
-		if release, err = l.captureTraffic(sandbox, identity); err != nil {
+		if release, err = l.redirectPodTrafficIntoMesh(sandbox, identity); err != nil {
 			end()
 			return nil, err
 		}
@@ -136,16 +136,16 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 func (z *ztunnelRegistry) put(ip string, peers func() ([]string, error)) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	if z.listPeerIdentitiesByPodIP == nil {
-		z.listPeerIdentitiesByPodIP = map[string]func() ([]string, error){}
+	if z.tunnelClientListersByPodIP == nil {
+		z.tunnelClientListersByPodIP = map[string]func() ([]string, error){}
 	}
-	z.listPeerIdentitiesByPodIP[ip] = peers
+	z.tunnelClientListersByPodIP[ip] = peers
 }
 
 func (z *ztunnelRegistry) remove(ip string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	delete(z.listPeerIdentitiesByPodIP, ip)
+	delete(z.tunnelClientListersByPodIP, ip)
 }
 
 // hasZtunnel reports whether the pod at ip has a ztunnel, which means that it
@@ -153,14 +153,14 @@ func (z *ztunnelRegistry) remove(ip string) {
 func (z *ztunnelRegistry) hasZtunnel(ip string) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	return z.listPeerIdentitiesByPodIP[ip] != nil
+	return z.tunnelClientListersByPodIP[ip] != nil
 }
 
 // PeerIdentities returns the distinct identities that have opened tunnels to
 // the pod at ip.
 func (l *Lab) PeerIdentities(ip string) ([]string, error) {
 	l.ztunnels.mu.Lock()
-	peers := l.ztunnels.listPeerIdentitiesByPodIP[ip]
+	peers := l.ztunnels.tunnelClientListersByPodIP[ip]
 	l.ztunnels.mu.Unlock()
 	if peers == nil {
 		return nil, fmt.Errorf("no ztunnel serves %s", ip)
@@ -202,7 +202,7 @@ func (l *Lab) createServiceAccountToken(ctx context.Context, namespace, serviceA
 // ClientViaWaypoint returns a client that opens connections from the named
 // running pod, with that pod's identity. The connections go through the first
 // ready pod of the Service named waypoint.
-func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint string) (MeshClient, error) {
+func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint string) (PodMeshDialer, error) {
 	return l.newMeshClient(ctx, namespace, pod, SPIFFE(namespace, waypoint),
 		l.firstEndpointResolver(namespace, waypoint))
 }
@@ -210,7 +210,7 @@ func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint st
 // MeshRoutedClient returns a client that connects from a running pod with that
 // pod's identity. Like ztunnel, it routes each connection according to istiod's
 // current configuration, either through a waypoint or directly.
-func (l *Lab) MeshRoutedClient(ctx context.Context, namespace, name string) (MeshClient, error) {
+func (l *Lab) MeshRoutedClient(ctx context.Context, namespace, name string) (PodMeshDialer, error) {
 	sandbox, err := l.PodRunner.Sandbox(namespace, name)
 	if err != nil {
 		return nil, err
@@ -250,13 +250,13 @@ func (l meshRoutedClient) HTTPClient(authority string, keep bool) *http.Client {
 
 // DirectClient returns a client that connects from a running pod directly to
 // the pod at ip, bypassing any waypoint.
-func (l *Lab) DirectClient(ctx context.Context, namespace, pod, ip string) (MeshClient, error) {
+func (l *Lab) DirectClient(ctx context.Context, namespace, pod, ip string) (PodMeshDialer, error) {
 	return l.newMeshClient(ctx, namespace, pod, "", func(context.Context) (string, error) { return ip, nil })
 }
 
 func (l *Lab) newMeshClient(
 	ctx context.Context, namespace, name, peer string, address func(context.Context) (string, error),
-) (MeshClient, error) {
+) (PodMeshDialer, error) {
 	sandbox, err := l.PodRunner.Sandbox(namespace, name)
 	if err != nil {
 		return nil, err

@@ -38,11 +38,11 @@ type backgroundLoad struct {
 const loadWorkerCount = 48
 
 // startLoad starts sending rate requests per second to /hello at vip.
-func startLoad(t *testing.T, from MeshClient, vip string, rate int) *backgroundLoad {
+func startLoad(t *testing.T, from PodMeshDialer, vip string, rate int) *backgroundLoad {
 	return startLoadOnPath(t, from, vip, "/hello", rate)
 }
 
-func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) *backgroundLoad {
+func startLoadOnPath(t *testing.T, from PodMeshDialer, vip, path string, rate int) *backgroundLoad {
 	ctx, stop := context.WithCancel(context.Background())
 	l := &backgroundLoad{stop: stop, requestPath: path, requestsPerSecond: rate, startTime: time.Now()}
 	t.Cleanup(func() { // also runs if the step fails midway

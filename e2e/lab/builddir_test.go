@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestBuildDirRemovesOnlyLeftovers(t *testing.T) {
+func TestNewBuildDirDeletesOnlyAbandonedBuildDirs(t *testing.T) {
 	temp := t.TempDir()
 	leftover := filepath.Join(temp, buildDirPrefix+"1") // from a run that was killed
 	if err := os.MkdirAll(filepath.Join(leftover, "bin"), 0o755); err != nil {

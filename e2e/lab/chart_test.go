@@ -23,12 +23,12 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	all := map[string]string{"defaults": "", "every value": string(every)}
-	examples, err := fs.Glob(charts.Waypoint(), "examples/*.yaml")
+	examples, err := fs.Glob(charts.WaypointChartFS(), "examples/*.yaml")
 	if err != nil || len(examples) == 0 {
 		t.Fatal("no examples", err)
 	}
 	for _, name := range examples {
-		values, err := fs.ReadFile(charts.Waypoint(), name)
+		values, err := fs.ReadFile(charts.WaypointChartFS(), name)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,21 +50,21 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	}
 	// The namespaces that the values refer to.
 	for _, namespace := range []string{"shop", "bookinfo"} {
-		if out, err := s.Shell(ctx,
+		if out, err := s.RunShellCommand(ctx,
 			"kubectl get namespace "+namespace+" || kubectl create --save-config namespace "+namespace); err != nil {
 			t.Fatalf("%s %v", out, err)
 		}
 	}
 	file := filepath.Join(stateDir, "chart.yaml")
 	for name, values := range all {
-		rendered, err := chart.Render(ctx, charts.Waypoint(), "lab", "shop", values)
+		rendered, err := chart.RenderHelmChart(ctx, charts.WaypointChartFS(), "lab", "shop", values)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if err := os.WriteFile(file, []byte(strings.Join(rendered.Manifests, "\n---\n")), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		out, err := s.Shell(ctx, "kubectl apply --server-side --dry-run=server --validate=strict -f "+file)
+		out, err := s.RunShellCommand(ctx, "kubectl apply --server-side --dry-run=server --validate=strict -f "+file)
 		if err != nil || strings.Contains(out, "Warning") ||
 			strings.Count(out, "serverside-applied (server dry run)") != len(rendered.Manifests) {
 			t.Errorf("%s: %v\n%s", name, err, out)

@@ -65,7 +65,7 @@ spec:
 // traffic between waypoints, in orders that make no sense. Meanwhile, a client
 // continuously sends requests that an authorization policy denies. A command
 // may fail, but none of these requests may be allowed.
-func (s *meshTest) testCommandsKeepPolicyEnforced(ctx context.Context, t *testing.T) {
+func (s *meshTest) testPolicyEnforcedInAnyCLICommandOrder(ctx context.Context, t *testing.T) {
 	s.applyManifestsWithCleanup(ctx, t, strings.ReplaceAll(ordersNamespaceYAML, "IMAGE", HelloV1Image))
 	if _, err := s.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func (s *meshTest) testCommandsKeepPolicyEnforced(ctx context.Context, t *testin
 	if out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", "orders", "--enroll-namespace"); err != nil {
 		t.Fatal(out, err)
 	}
-	if out, err := s.Shell(ctx,
+	if out, err := s.RunShellCommand(ctx,
 		"kubectl annotate gateway waypoint -n orders sidecar.istio.io/proxyImage="+WaypointImage); err != nil {
 		t.Fatal(out, err)
 	}
@@ -91,7 +91,7 @@ func (s *meshTest) testCommandsKeepPolicyEnforced(ctx context.Context, t *testin
 		t.Fatal(err)
 	}
 	for _, method := range []string{http.MethodPost, http.MethodDelete} {
-		s.waitForHTTPStatus(t, meshClient.HTTPClient(vip, false), method, http.StatusForbidden)
+		s.retryRequestUntilStatus(t, meshClient.HTTPClient(vip, false), method, http.StatusForbidden)
 	}
 
 	prober := &deniedRequestSender{client: meshClient, vip: vip, resultCounts: map[string]int{}}
@@ -126,13 +126,13 @@ func (s *meshTest) testCommandsKeepPolicyEnforced(ctx context.Context, t *testin
 	} {
 		prober.setCurrentCommand(c.command)
 		began := time.Now()
-		out, err := s.Shell(ctx, "waypoint "+c.command)
+		out, err := s.RunShellCommand(ctx, "waypoint "+c.command)
 		t.Logf("%.1fs waypoint %s\n%s", time.Since(began).Seconds(), c.command, lastBytes(out, 600))
 		if (err != nil) != c.wantError {
 			t.Errorf("waypoint %s: %v, and it is to be refused: %v\n%s", c.command, err, c.wantError, out)
 		}
 	}
-	if out, err := s.Shell(ctx,
+	if out, err := s.RunShellCommand(ctx,
 		"kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'"); err != nil ||
 		strings.Contains(out, "waypoint") {
 		t.Errorf("the Service is left with %s, %v", out, err)
@@ -150,7 +150,7 @@ func (s *meshTest) testCommandsKeepPolicyEnforced(ctx context.Context, t *testin
 // A deniedRequestSender continuously sends requests that must be denied, each
 // on a new connection.
 type deniedRequestSender struct {
-	client MeshClient
+	client PodMeshDialer
 	vip    string
 
 	mu               sync.Mutex

@@ -58,7 +58,7 @@ func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 // request of each of keepAliveClients gets the same status.
 func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Client, status int) {
 	t.Helper()
-	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, status)
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, status)
 	for _, client := range keepAliveClients {
 		if a := mustSendHello(t, client, http.MethodPost); a.status != status || !a.connReused {
 			t.Errorf("next request of a kept connection (really kept: %v): %s, want %d", a.connReused, a, status)
@@ -128,9 +128,9 @@ func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 	// Verify that configuration reaches the waypoint again.
 	client := s.waypointClient.HTTPClient(s.httpVIP, true)
 	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
-	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusForbidden)
+	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
 	s.deleteManifests(ctx, t, getOnlyPolicy)
-	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusOK)
+	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusOK)
 	load.stopAndCheck(t)
 	// A real ztunnel backs off for up to 15 s between reconnection attempts.
 	// Until it reconnects, it does not learn of pod changes, so replacing a
@@ -140,7 +140,7 @@ func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 
 func (s *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
 	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
-	if err := s.PodRunner.Kill(testNamespace, pod.Name); err != nil {
+	if err := s.PodRunner.CrashPodContainer(testNamespace, pod.Name); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, func() error {
@@ -150,7 +150,7 @@ func (s *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
 		}
 		return err
 	})
-	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
 func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {

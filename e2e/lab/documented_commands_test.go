@@ -79,7 +79,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	t.Cleanup(func() { _, _ = s.Shell(ctx, "kubectl delete namespace shop --wait=false") })
+	t.Cleanup(func() { _, _ = s.RunShellCommand(ctx, "kubectl delete namespace shop --wait=false") })
 	ran := 0
 	for _, line := range extractDocCommands(string(page)) {
 		// This command switches back to Envoy, which the lab does not have, so
@@ -110,11 +110,11 @@ func (s *meshTest) runCommandsFromOtherDocs(
 	// The documents assume that the current namespace has the waypoint, as in
 	// `kubectl logs deploy/waypoint`, and that the directory policies/ holds
 	// the reader's policies.
-	if out, err := s.Shell(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
+	if out, err := s.RunShellCommand(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
 		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies"); err != nil {
 		t.Fatalf("%s %v", out, err)
 	}
-	defer func() { _, _ = s.Shell(ctx, "kubectl config set-context --current --namespace=default") }()
+	defer func() { _, _ = s.RunShellCommand(ctx, "kubectl config set-context --current --namespace=default") }()
 	for _, page := range append(pages, "../../README.md", "../../docs/README.md", "../../charts/waypoint/README.md") {
 		if filepath.Base(page) == "kubernetes.md" {
 			continue
@@ -222,7 +222,7 @@ func docCommandSkipReason(command string) string {
 func (s *meshTest) execDocCommand(ctx context.Context, dir, command string) (string, error) {
 	request := docRequestPattern.FindStringSubmatch(command)
 	if request == nil {
-		return s.Shell(ctx, "cd "+dir+" && "+command)
+		return s.RunShellCommand(ctx, "cd "+dir+" && "+command)
 	}
 	clients, err := s.WaitForReadyPods(ctx, "shop", "app=client", 1, 0)
 	if err != nil {

@@ -38,7 +38,7 @@ func (l *Lab) Exec(ctx context.Context, namespace, pod string, argv ...string) (
 // Shell runs line in bash, with kubectl, istioctl and waypoint on the PATH, and
 // returns the combined output. If line fails, the error carries the exit status
 // of the failed command. The timeout is two minutes.
-func (l *Lab) Shell(ctx context.Context, line string) (string, error) {
+func (l *Lab) RunShellCommand(ctx context.Context, line string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-o", "pipefail", "-c", line)

@@ -117,14 +117,14 @@ func (s *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 // policy from the proxy's configuration dump.
 func (s *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
-	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
 	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := s.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
 	if err != nil || !strings.Contains(out, "get-only."+testNamespace) || !strings.Contains(out, "ALLOW") {
 		t.Errorf("authz check: %v\n%s", err, out)
 	}
 	s.deleteManifests(ctx, t, getOnlyPolicy)
-	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // testAllConfigIsSupported reads the waypoint's report of unsupported
@@ -260,20 +260,20 @@ func hasMetricSeries(text, name string, labels []string) bool {
 // istiod signs.
 func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
-	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
-	out, err := s.Shell(ctx, "waypoint conformance -n "+testNamespace)
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
+	out, err := s.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace)
 	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
 		t.Errorf("without leave it has to say what it does not send: %v\n%s", err, out)
 	}
 	// istiod does not run as a real pod here.
-	out, err = s.Shell(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")
+	out, err = s.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")
 	if err != nil || !strings.Contains(out, "0 decided differently, 0 failed") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	t.Log(out)
 	s.deleteManifests(ctx, t, getOnlyPolicy)
 	// The policy must not affect the next step.
-	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // teamAccountAndPolicyYAML defines a service account with admin-like
@@ -318,7 +318,7 @@ func (s *meshTest) testServiceAccountWaypoint(ctx context.Context, t *testing.T)
 	s.applyManifestsWithCleanup(ctx, t, teamAccountAndPolicyYAML)
 	run := func(line string) string {
 		t.Helper()
-		out, err := s.Shell(ctx,
+		out, err := s.RunShellCommand(ctx,
 			"waypoint "+line+" -n "+testNamespace+" --kubectl kubectl,--as,system:serviceaccount:default:team")
 		if err != nil {
 			t.Errorf("waypoint %s: %v\n%s", line, err, out)
@@ -339,8 +339,8 @@ func (s *meshTest) testServiceAccountWaypoint(ctx context.Context, t *testing.T)
 		t.Fatal(err)
 	}
 	defer dedicated.Close()
-	s.waitForHTTPStatus(t, dedicated.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
-	s.waitForHTTPStatus(t, dedicated.HTTPClient(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
+	s.retryRequestUntilStatus(t, dedicated.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
+	s.retryRequestUntilStatus(t, dedicated.HTTPClient(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
 	out := run("status helloworld-v1-waypoint")
 	for _, want := range []string{
 		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod",

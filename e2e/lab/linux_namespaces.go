@@ -42,20 +42,20 @@ const stateDir = "/run/lab"
 // It is built in the test's module with the same flags as in build.sh, so that
 // it reuses Istio's packages from the build cache. It may need the machine's C
 // library; see [runner.SharedLibraries].
-type Program struct {
-	Name    string // file name of the binary
-	Package string
+type GoBinaryForTestImage struct {
+	Name          string // file name of the binary
+	GoPackagePath string
 }
 
 // Path returns the path of the built program. It is valid only in the tests
 // that [Main] runs.
-func (p Program) Path() string { return filepath.Join(programsDir, p.Name) }
+func (p GoBinaryForTestImage) Path() string { return filepath.Join(programsDir, p.Name) }
 
 // Main builds the default programs and extraPrograms, runs the tests of m in
 // new Linux namespaces, and returns the exit code for TestMain. Without root,
 // Main prints a notice and runs no tests. It then returns 0, or 1 in CI
 // (CI=true).
-func Main(m interface{ Run() int }, extraPrograms ...Program) int {
+func Main(m interface{ Run() int }, extraPrograms ...GoBinaryForTestImage) int {
 	if os.Getenv(envInsideNamespaces) != "" {
 		if err := setUpNamespaces(); err != nil {
 			fmt.Fprintln(os.Stderr, "lab:", err)
@@ -80,7 +80,7 @@ func Main(m interface{ Run() int }, extraPrograms ...Program) int {
 
 // runInNamespaces builds the default programs and extraPrograms, reruns the
 // test binary in new Linux namespaces, and returns its exit code.
-func runInNamespaces(extraPrograms []Program) (code int, err error) {
+func runInNamespaces(extraPrograms []GoBinaryForTestImage) (code int, err error) {
 	programs, err := newBuildDir(os.TempDir())
 	if err != nil {
 		return 0, err
@@ -117,7 +117,7 @@ func runInNamespaces(extraPrograms []Program) (code int, err error) {
 // buildPrograms builds the control plane, which is cached, and builds this
 // repository's programs into the directory programs. It returns the directory
 // of the control plane tools.
-func buildPrograms(programs string, extraPrograms []Program) (tools string, err error) {
+func buildPrograms(programs string, extraPrograms []GoBinaryForTestImage) (tools string, err error) {
 	// The caller may be in another module.
 	find := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/gowaypoint/gowaypoint/e2e")
 	find.Stderr = os.Stderr
@@ -156,10 +156,10 @@ func buildPrograms(programs string, extraPrograms []Program) (tools string, err 
 	}
 	for _, program := range extraPrograms {
 		cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", filepath.Join(programs, program.Name),
-			program.Package)
+			program.GoPackagePath)
 		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 		if err := cmd.Run(); err != nil {
-			return "", fmt.Errorf("building %s: %w", program.Package, err)
+			return "", fmt.Errorf("building %s: %w", program.GoPackagePath, err)
 		}
 	}
 	return strings.TrimSpace(string(out)), nil

@@ -29,9 +29,9 @@ type meshTest struct {
 	// clientPod and secondClientPod name the pods that send requests. Their
 	// service accounts are "client" and "other".
 	clientPod, secondClientPod string
-	httpVIP                    string     // helloworld's VIP and HTTP port
-	tcpVIP, grpcVIP            string     // helloworld's VIP and other ports
-	waypointClient             MeshClient // from clientPod through the waypoint
+	httpVIP                    string        // helloworld's VIP and HTTP port
+	tcpVIP, grpcVIP            string        // helloworld's VIP and other ports
+	waypointClient             PodMeshDialer // from clientPod through the waypoint
 }
 
 // deploymentYAML returns a Deployment with one replica and a dedicated service
@@ -144,7 +144,7 @@ func (s *meshTest) connectWaypointClient(ctx context.Context, t *testing.T) {
 	if s.waypointClient, err = s.ClientViaWaypoint(ctx, testNamespace, s.clientPod, waypointName); err != nil {
 		t.Fatal(err)
 	}
-	s.waitForHTTPStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
 func (s *meshTest) annotateGateway(ctx context.Context, t *testing.T, key, value string) {
@@ -249,7 +249,7 @@ func mustSendHello(t *testing.T, client *http.Client, method string) helloRespon
 // waitForHTTPStatus repeats a request until the response has the given status.
 // A change takes time to propagate from the API server through istiod to the
 // waypoint.
-func (s *meshTest) waitForHTTPStatus(t *testing.T, client *http.Client, method string, status int) {
+func (s *meshTest) retryRequestUntilStatus(t *testing.T, client *http.Client, method string, status int) {
 	t.Helper()
 	eventually(t, 30*time.Second, func() error {
 		if a := sendHello(client, method); a.err != nil || a.status != status {

@@ -90,7 +90,7 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
 	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
 		a.backendVersion != "v2" {
 		t.Errorf("the principal that is allowed: %s", a)

@@ -35,18 +35,18 @@ subjects: [{kind: User, name: viewer}]
 
 // A commandRunner runs subcommands of the waypoint CLI against the Kubernetes
 // namespace "store".
-type commandRunner struct {
+type waypointCLIRunner struct {
 	*meshTest
-	meshClient MeshClient
+	meshClient PodMeshDialer
 	vip        string
 }
 
 // run runs a shell command and returns its output. It checks the exit code and
 // that the output contains each of texts.
-func (o *commandRunner) run(ctx context.Context, t *testing.T, command, exitCode string, texts ...string) string {
+func (o *waypointCLIRunner) run(ctx context.Context, t *testing.T, command, exitCode string, texts ...string) string {
 	t.Helper()
 	began := time.Now()
-	out, _ := o.Shell(ctx, command+`; echo "exit code $?."`) // The last line has the result.
+	out, _ := o.RunShellCommand(ctx, command+`; echo "exit code $?."`) // The last line has the result.
 	t.Logf("%.1fs %s\n%s", time.Since(began).Seconds(), command, lastBytes(out, 1500))
 	for _, want := range append(texts, "exit code "+exitCode+".") {
 		if !strings.Contains(out, want) {
@@ -61,14 +61,14 @@ func (o *commandRunner) run(ctx context.Context, t *testing.T, command, exitCode
 func (s *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
 	manifests := strings.NewReplacer("IMAGE", HelloV1Image, "orders", "store").Replace(ordersNamespaceYAML)
 	s.applyManifests(ctx, t, manifests+"---"+viewerRBACYAML)
-	t.Cleanup(func() { _, _ = s.Shell(ctx, "kubectl delete namespace store --wait=false") })
-	rendered, err := chart.Render(ctx, charts.Waypoint(), "waypoint", "store",
+	t.Cleanup(func() { _, _ = s.RunShellCommand(ctx, "kubectl delete namespace store --wait=false") })
+	rendered, err := chart.RenderHelmChart(ctx, charts.WaypointChartFS(), "waypoint", "store",
 		"defaults: {replicas: 2, image: {repository: gowaypoint.lab/waypoint, tag: slow}}")
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.applyManifests(ctx, t, strings.Join(rendered.Manifests, "\n---\n"))
-	o := &commandRunner{meshTest: s}
+	o := &waypointCLIRunner{meshTest: s}
 	for line := range strings.Lines(rendered.Notes) {
 		if strings.HasPrefix(line, "    ") {
 			o.run(ctx, t, strings.TrimSpace(line), "0")
@@ -92,14 +92,14 @@ func (s *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
 	if o.vip, err = s.VIP(ctx, "store", "store", 80); err != nil {
 		t.Fatal(err)
 	}
-	s.waitForHTTPStatus(t, o.meshClient.HTTPClient(o.vip, false), http.MethodPost, http.StatusForbidden)
+	s.retryRequestUntilStatus(t, o.meshClient.HTTPClient(o.vip, false), http.MethodPost, http.StatusForbidden)
 
 	t.Run("status", func(t *testing.T) { o.testStatusCommand(ctx, t) })
-	t.Run("top, tap and dashboard", func(t *testing.T) { o.testCommandsCoverAllReplicas(ctx, t) })
+	t.Run("top, tap and dashboard", func(t *testing.T) { o.testMonitoringCLISeesAllReplicas(ctx, t) })
 	t.Run("apply and canary", func(t *testing.T) { o.testApplyAndCanary(ctx, t) })
 }
 
-func (o *commandRunner) testStatusCommand(ctx context.Context, t *testing.T) {
+func (o *waypointCLIRunner) testStatusCommand(ctx context.Context, t *testing.T) {
 	out := o.run(ctx, t, "waypoint status -n store", "0", "ready pods: 2 of 2", "running image: "+SlowWaypointImage,
 		"Service store uses the waypoint", "policy no-post applies to gateway waypoint")
 	for _, text := range []string{
@@ -119,11 +119,11 @@ func (o *commandRunner) testStatusCommand(ctx context.Context, t *testing.T) {
 // startBackgroundCommand starts a waypoint subcommand that runs until it is
 // stopped. It returns a function that waits for a pattern in the output, and a
 // function that stops the command.
-func (o *commandRunner) startBackgroundCommand(
+func (o *waypointCLIRunner) startBackgroundCommand(
 	ctx context.Context, t *testing.T, name, args string,
 ) (func(string) []string, func()) {
 	file := filepath.Join(stateDir, name+".out")
-	pid, err := o.Shell(ctx, "waypoint "+name+" -n store "+args+" >"+file+" 2>&1 & echo $!")
+	pid, err := o.RunShellCommand(ctx, "waypoint "+name+" -n store "+args+" >"+file+" 2>&1 & echo $!")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,11 +141,11 @@ func (o *commandRunner) startBackgroundCommand(
 		}
 		return re.FindStringSubmatch(out)
 	}
-	stop := func() { _, _ = o.Shell(ctx, "kill "+strings.TrimSpace(pid)) }
+	stop := func() { _, _ = o.RunShellCommand(ctx, "kill "+strings.TrimSpace(pid)) }
 	return await, stop
 }
 
-func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *testing.T) {
+func (o *waypointCLIRunner) testMonitoringCLISeesAllReplicas(ctx context.Context, t *testing.T) {
 	o.run(ctx, t, "waypoint top -n store --once --kubectl kubectl,--as,viewer", "255",
 		"missing permission to create pods/portforward")
 	o.run(ctx, t, "waypoint tap -n store --kubectl kubectl,--as,nobody", "255", "missing permission to list pods")
@@ -160,7 +160,7 @@ func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *tes
 		// The lab has a separate PID namespace, so /proc lists only its
 		// processes.
 		eventually(t, 10*time.Second, func() error {
-			_, err := o.Shell(ctx, `! grep -qsa 'port-forwar[d]\|watch-event[s]' /proc/[0-9]*/cmdline`)
+			_, err := o.RunShellCommand(ctx, `! grep -qsa 'port-forwar[d]\|watch-event[s]' /proc/[0-9]*/cmdline`)
 			return err
 		})
 	}()
@@ -240,7 +240,7 @@ func countDeniedRequests(text string) (denied int) {
 	}
 }
 
-func (o *commandRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
+func (o *waypointCLIRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
 	const flags = " --service-account default -n store --yes"
 	// At this rate, each request opens a connection.
 	load := startLoad(t, o.meshClient, o.vip, 40)

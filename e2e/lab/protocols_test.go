@@ -100,7 +100,7 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	open := func(from MeshClient) net.Conn {
+	open := func(from PodMeshDialer) net.Conn {
 		conn, err := from.Connect(ctx, s.tcpVIP)
 		if err == nil {
 			err = checkEcho(conn)
@@ -115,7 +115,7 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
 	s.applyManifestsWithCleanup(ctx, t, policy)
-	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusForbidden)
+	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusForbidden)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := forbidden.Read(make([]byte, 1))
@@ -136,7 +136,7 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 		t.Errorf("the connection of the principal that is allowed: %v", err)
 	}
 	s.deleteManifests(ctx, t, policy)
-	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
 	open(other)
 }
 

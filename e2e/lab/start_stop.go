@@ -72,14 +72,14 @@ type Lab struct {
 // Start starts a single-node Kubernetes and Istio test cluster with default
 // options. See [StartWith].
 func Start(ctx context.Context, logf func(format string, args ...any)) (*Lab, error) {
-	return StartWith(ctx, Options{}, logf)
+	return StartClusterWithOptions(ctx, Options{}, logf)
 }
 
 // StartWith starts a single-node Kubernetes and Istio test cluster, which takes
 // about 20 seconds on two cores. It must be called at most once per process,
 // from a test that [Main] runs. If it returns an error, nothing is left
 // running.
-func StartWith(ctx context.Context, options Options, logf func(format string, args ...any)) (lab *Lab, err error) {
+func StartClusterWithOptions(ctx context.Context, options Options, logf func(format string, args ...any)) (lab *Lab, err error) {
 	tools := os.Getenv(envToolsDir)
 	if tools == "" {
 		return nil, errors.New("lab.Start has to run inside lab.Main")

@@ -53,7 +53,7 @@ func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 
 // captureTraffic redirects a pod's outbound connections into the mesh, and
 // applies the L4 policies to inbound connections from outside the mesh.
-func (l *Lab) captureTraffic(sandbox *runner.Sandbox, identity *ztun.Identity) (release func(), err error) {
+func (l *Lab) redirectPodTrafficIntoMesh(sandbox *runner.Sandbox, identity *ztun.Identity) (release func(), err error) {
 	if err := sandbox.Do(func() error { return ztun.CaptureTraffic(podSubnet.Addr()) }); err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func (l *Lab) captureTraffic(sandbox *runner.Sandbox, identity *ztun.Identity) (
 // does this.
 func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error) {
 	if err := sandbox.Do(func() error {
-		return ztun.CaptureOutboundPrefix(netip.MustParsePrefix(serviceCIDR))
+		return ztun.CaptureOutboundTrafficForCIDR(netip.MustParsePrefix(serviceCIDR))
 	}); err != nil {
 		return nil, err
 	}

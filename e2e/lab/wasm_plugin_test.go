@@ -103,7 +103,7 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 
 	run := func(line string) {
 		t.Helper()
-		if out, err := s.Shell(ctx, line); err != nil {
+		if out, err := s.RunShellCommand(ctx, line); err != nil {
 			t.Fatalf("%s: %v\n%s", line, err, out)
 		}
 	}

@@ -127,7 +127,7 @@ func (s *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
 	})
 }
 
-func (s *meshTest) swapProxyImage(ctx context.Context, t *testing.T) {
+func (s *meshTest) switchGatewayToGowaypointImage(ctx context.Context, t *testing.T) {
 	s.annotateGateway(ctx, t, "sidecar.istio.io/proxyImage", WaypointImage)
 	s.waitForReadyPods(ctx, t, waypointPodSelector, 1)
 	eventually(t, time.Minute, func() error {
@@ -248,7 +248,7 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 	}
 	s.applyManifestsWithCleanup(ctx, t, policy)
 	client := s.waypointClient.HTTPClient(s.httpVIP, true)
-	s.waitForHTTPStatus(t, client, http.MethodPost, http.StatusForbidden)
+	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
 	for _, method := range testedHTTPMethods {
 		a := mustSendHello(t, client, method)
 		switch {
@@ -281,7 +281,7 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 	})
 	s.deleteManifests(ctx, t, policy)
 	for _, method := range testedHTTPMethods {
-		s.waitForHTTPStatus(t, client, method, http.StatusOK)
+		s.retryRequestUntilStatus(t, client, method, http.StatusOK)
 	}
 }
 
@@ -294,10 +294,10 @@ func (s *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
 	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
 		t.Errorf("the principal that is allowed: %s", a)
 	}
 	s.deleteManifests(ctx, t, policy)
-	s.waitForHTTPStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
+	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
 }

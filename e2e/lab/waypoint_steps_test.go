@@ -38,7 +38,7 @@ func TestWaypoint(t *testing.T) {
 		{"pods of the mesh answer over HBONE", s.testDirectHBONE},
 		{"tools look into pods through the API server", s.testKubeletAPI},
 		{"istioctl waypoint apply makes a waypoint", s.applyWaypoint},
-		{"the proxyImage annotation swaps the proxy", s.swapProxyImage},
+		{"the proxyImage annotation swaps the proxy", s.switchGatewayToGowaypointImage},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.run(ctx, t) }) {
 			return
@@ -70,7 +70,7 @@ func TestWaypoint(t *testing.T) {
 		{"certificates rotate while requests flow", s.testCertificateRotation},
 		{"the access logs tell of no error", s.testAccessLogsHaveNoErrors},
 		{"a service account gets a waypoint of its own", s.testServiceAccountWaypoint},
-		{"no order of commands lets a forbidden request through", s.testCommandsKeepPolicyEnforced},
+		{"no order of commands lets a forbidden request through", s.testPolicyEnforcedInAnyCLICommandOrder},
 		{"the commands operate a waypoint whose pods start slowly or fail", s.testOperatorCommands},
 		{"the API server takes what the chart makes", s.testChartIsAccepted},
 		{"docs/getting-started/kubernetes.md does what it says", s.testGettingStartedGuide},

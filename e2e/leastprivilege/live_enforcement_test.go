@@ -31,7 +31,7 @@ spec: {serviceAccountName: echo}
 
 // startWaypointPod starts a waypoint and makes it the only scrape target of
 // Prometheus.
-func startWaypointPod(t *testing.T, w *workspace, name string) *fake.Mesh {
+func startWaypointPod(t *testing.T, w *workDirWithPrometheus, name string) *fake.Mesh {
 	t.Helper()
 	m := fake.Start(t, fake.Options{})
 	a := admin.New(admin.DataSources{Proxy: m.Waypoint, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{

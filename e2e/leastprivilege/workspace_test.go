@@ -31,27 +31,27 @@ func TestMain(m *testing.M) {
 }
 
 // A workspace is a user's working directory together with a Prometheus server.
-type workspace struct {
+type workDirWithPrometheus struct {
 	t                   *testing.T
 	dir, waypointBinary string
 	prometheusURL       string
 }
 
-func newWorkspace(t *testing.T) *workspace {
+func newWorkspace(t *testing.T) *workDirWithPrometheus {
 	t.Helper()
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
-	return &workspace{t: t, dir: t.TempDir(), waypointBinary: binary}
+	return &workDirWithPrometheus{t: t, dir: t.TempDir(), waypointBinary: binary}
 }
 
-func (w *workspace) writeFile(name, text string) {
+func (w *workDirWithPrometheus) writeFile(name, text string) {
 	w.t.Helper()
 	path := filepath.Join(w.dir, name)
 	testutil.NoError(w.t, os.MkdirAll(filepath.Dir(path), 0o750))
 	testutil.NoError(w.t, os.WriteFile(path, []byte(text), 0o600))
 }
 
-func (w *workspace) readFile(name string) string {
+func (w *workDirWithPrometheus) readFile(name string) string {
 	w.t.Helper()
 	text, err := os.ReadFile(filepath.Join(w.dir, name))
 	testutil.NoError(w.t, err)
@@ -60,7 +60,7 @@ func (w *workspace) readFile(name string) string {
 
 // runCommand runs a shell command in which "waypoint" is the binary under test,
 // and localhost:9090 is the test's server.
-func (w *workspace) runCommand(command string) (output string, code int) {
+func (w *workDirWithPrometheus) runCommand(command string) (output string, code int) {
 	w.t.Helper()
 	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheusURL)
 	cmd := exec.CommandContext(w.t.Context(), "sh", "-c", `waypoint() { "$0" "$@"; }; `+command, w.waypointBinary)
@@ -74,7 +74,7 @@ func (w *workspace) runCommand(command string) (output string, code int) {
 
 // checkCommand runs command and returns an error unless it exits with code and
 // its output contains every string in want.
-func (w *workspace) checkCommand(command string, code int, want ...string) error {
+func (w *workDirWithPrometheus) checkCommand(command string, code int, want ...string) error {
 	w.t.Helper()
 	out, got := w.runCommand(command)
 	for _, text := range want {
@@ -88,7 +88,7 @@ func (w *workspace) checkCommand(command string, code int, want ...string) error
 	return nil
 }
 
-func (w *workspace) mustRunCommand(command string, code int, want ...string) {
+func (w *workDirWithPrometheus) mustRunCommand(command string, code int, want ...string) {
 	w.t.Helper()
 	if err := w.checkCommand(command, code, want...); err != nil {
 		w.t.Error(err)
@@ -97,7 +97,7 @@ func (w *workspace) mustRunCommand(command string, code int, want ...string) {
 
 // startPrometheus starts a Prometheus server that uses the workspace's data
 // directory as its database.
-func (w *workspace) startPrometheus(config string, args ...string) {
+func (w *workDirWithPrometheus) startPrometheus(config string, args ...string) {
 	t := w.t
 	t.Helper()
 	w.writeFile("prometheus.yml", config)

@@ -175,7 +175,7 @@ extensionProviders:
 // newExtraWaypoint creates an additional waypoint with the same configuration
 // as the waypoint of m.
 func newExtraWaypoint(
-	t *testing.T, m *fake.Mesh, store *identity.Store, listen func(netip.AddrPort) (net.Listener, error),
+	t *testing.T, m *fake.Mesh, store *identity.SecretStore, listen func(netip.AddrPort) (net.Listener, error),
 ) *waypoint.Server {
 	t.Helper()
 	s, err := waypoint.New(waypoint.Config{
@@ -210,7 +210,7 @@ func checkMetricLine(t *testing.T, s *waypoint.Server, line string) error {
 func scrapeMetricsText(t *testing.T, s *waypoint.Server) string {
 	t.Helper()
 	var b strings.Builder
-	testutil.NoError(t, s.Registry().WriteProxy(&b))
+	testutil.NoError(t, s.MetricsRegistry().WriteProxy(&b))
 	return b.String()
 }
 

@@ -44,7 +44,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 			t.Errorf("%s has heard %q, want %q", pod, got, waypoint)
 		}
 	}
-	for _, e := range m.Waypoint.SupportReport().UnsupportedFields {
+	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
 		if e.Class.String() != "inert" && e.Class.String() != "honoured" &&
 			(strings.Contains(e.Path, "peer_metadata") || strings.Contains(e.Path, "TunnelingConfig")) {
 			t.Errorf("census: %v %s: %s", e.Class, e.Path, e.Reason)
@@ -76,7 +76,7 @@ spec:
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Tls") != "app.example" {
 		t.Fatalf("status %d, TLS for %q", resp.StatusCode, resp.Header.Get("X-Tls"))
 	}
-	for _, r := range m.Waypoint.SupportReport().FailClosedResources {
-		t.Errorf("%s: %s", r.Resource, r.Reason)
+	for _, r := range m.Waypoint.UnsupportedConfigReport().FailClosedResources {
+		t.Errorf("%s: %s", r.KindAndName, r.Reason)
 	}
 }

@@ -46,7 +46,7 @@ func TestChartDashboardQueriesReturnData(t *testing.T) {
 	m.ReplayRequests(script)
 	p.waitForScrapes(2, time.Now())
 
-	file, err := fs.ReadFile(charts.Waypoint(), "dashboards/waypoint.json")
+	file, err := fs.ReadFile(charts.WaypointChartFS(), "dashboards/waypoint.json")
 	testutil.NoError(t, err)
 	var d struct {
 		Panels []struct {

@@ -12,7 +12,7 @@ import (
 
 // configChanges are applied while requests are being sent. None of them affects
 // istio_requests_total for echo-v1.
-var configChanges = []string{`
+var manifestsAppliedDuringTraffic = []string{`
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
 metadata: {name: sizes}
@@ -73,12 +73,12 @@ func TestCountersSurviveConfigChanges(t *testing.T) {
 		}
 		return nil
 	}
-	for _, change := range configChanges {
-		compiled := m.Waypoint.SupportReport()
+	for _, change := range manifestsAppliedDuringTraffic {
+		compiled := m.Waypoint.UnsupportedConfigReport()
 		m.Istiod.Apply(change)
 		fake.Eventually(t, "in force: "+strings.TrimSpace(change), func() error {
 			request()
-			if m.Waypoint.SupportReport() == compiled {
+			if m.Waypoint.UnsupportedConfigReport() == compiled {
 				return fmt.Errorf("it is not")
 			}
 			return nil

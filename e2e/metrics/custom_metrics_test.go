@@ -35,7 +35,7 @@ spec:
           - {name: errors, dimensions: {caller: filter_state.downstream_peer.workload}}
 `
 
-func TestDefinitions(t *testing.T) {
+func TestCustomMetricDefinitionIsExported(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: customMetricFilter})
 	resp, err := m.ClientPod("sleep").HTTPClient("10.96.0.11:80", false).Get("http://echo-v1/")
 	testutil.NoError(t, err)
@@ -49,7 +49,7 @@ func TestDefinitions(t *testing.T) {
 		}
 		return nil
 	})
-	for _, e := range m.Waypoint.SupportReport().UnsupportedFields {
+	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
 		if strings.HasPrefix(e.Path, "stats.") { // the stats filter's protobuf messages
 			t.Errorf("census: %s: %s", e.Path, e.Reason)
 		}

@@ -94,30 +94,30 @@ func queryNoDataReason(expr string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", expr, err)
 	}
-	return exprNoDataReason(e), nil
+	return reasonPromQLExprHasNoData(e), nil
 }
 
-func exprNoDataReason(e parser.Node) string {
+func reasonPromQLExprHasNoData(e parser.Node) string {
 	if b, ok := e.(*parser.BinaryExpr); ok && b.Op == parser.LOR {
-		if l := exprNoDataReason(b.LHS); l != "" {
-			if r := exprNoDataReason(b.RHS); r != "" {
+		if l := reasonPromQLExprHasNoData(b.LHS); l != "" {
+			if r := reasonPromQLExprHasNoData(b.RHS); r != "" {
 				return l
 			}
 		}
 		return ""
 	}
 	if v, ok := e.(*parser.VectorSelector); ok {
-		return selectorNoDataReason(v)
+		return reasonPromQLSelectorHasNoData(v)
 	}
 	for child := range parser.ChildrenIter(e) {
-		if reason := exprNoDataReason(child); reason != "" {
+		if reason := reasonPromQLExprHasNoData(child); reason != "" {
 			return reason
 		}
 	}
 	return ""
 }
 
-func selectorNoDataReason(v *parser.VectorSelector) string {
+func reasonPromQLSelectorHasNoData(v *parser.VectorSelector) string {
 	switch {
 	case strings.HasPrefix(v.Name, "envoy_wasm_"):
 		return "no Wasm is run"

@@ -65,7 +65,7 @@ func recordedRequestCount(t *testing.T, m *fake.Mesh) uint64 {
 func scrapeRegistry(t *testing.T, m *fake.Mesh) string {
 	t.Helper()
 	var b strings.Builder
-	testutil.NoError(t, m.Waypoint.Registry().WriteProxy(&b))
+	testutil.NoError(t, m.Waypoint.MetricsRegistry().WriteProxy(&b))
 	return b.String()
 }
 

@@ -78,7 +78,7 @@ type codeInsertion struct {
 // runtimeSwitchInsertion returns the code to insert around the mutated syntax
 // node. With that code, the mutation takes effect only when mutation number n
 // is enabled at run time.
-func (f mutation) runtimeSwitchInsertion(n int) codeInsertion {
+func (f mutation) codeToToggleAtRunTime(n int) codeInsertion {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
 		from, to := f.file.tokenFile.Offset(whole.Pos()), f.file.tokenFile.Offset(whole.End())
@@ -211,7 +211,7 @@ func (s *sourcePackage) filesWithMutationSwitches(
 			var wraps []codeInsertion
 			for _, f := range listMutations(file) { // lists outer nodes first
 				if n := numbers[f]; n > 0 {
-					wraps = append(wraps, f.runtimeSwitchInsertion(n))
+					wraps = append(wraps, f.codeToToggleAtRunTime(n))
 				}
 			}
 			files[file.path] = file.sourceWithInsertions(wraps)

@@ -23,16 +23,16 @@ type mutantTestBinary struct {
 	*sourcePackage
 	binaryPath   string
 	idByMutation map[mutation]int
-	tests        []*baselineTest // fastest first
+	tests        []*unmutatedTestRun // fastest first
 
 	// lastKillingTestByFile maps each *sourceFile to the test that detected the
 	// most recent mutation in that file.
-	lastKillingTestByFile sync.Map
+	lastTestToCatchMutationByFile sync.Map
 }
 
 // A baselineTest is one test of a mutantTestBinary, with the results of running
 // it without a mutation.
-type baselineTest struct {
+type unmutatedTestRun struct {
 	name               string
 	duration           time.Duration
 	coveredMutationIDs map[int]bool // by switch number
@@ -63,21 +63,21 @@ func (m *goModule) buildMutantTestBinary(
 		return nil, err
 	}
 	for name := range strings.FieldsSeq(string(names)) {
-		u.tests = append(u.tests, &baselineTest{name: name, coveredMutationIDs: map[int]bool{}})
+		u.tests = append(u.tests, &unmutatedTestRun{name: name, coveredMutationIDs: map[int]bool{}})
 	}
-	err = forEachParallel(u.tests, 2*jobs, func(t *baselineTest) error {
+	err = forEachParallel(u.tests, 2*jobs, func(t *unmutatedTestRun) error {
 		return u.recordCoverage(ctx, t, filepath.Join(dir, t.name))
 	}) // many tests spend their time waiting
-	slices.SortFunc(u.tests, func(a, b *baselineTest) int { return cmp.Compare(a.duration, b.duration) })
+	slices.SortFunc(u.tests, func(a, b *unmutatedTestRun) int { return cmp.Compare(a.duration, b.duration) })
 	return u, err
 }
 
-func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *baselineTest, log string) error {
+func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *unmutatedTestRun, log string) error {
 	if err := os.WriteFile(log, nil, 0o600); err != nil {
 		return err
 	}
 	began := time.Now()
-	if out, err := u.runTests(ctx, []*baselineTest{t}, 5*time.Minute, "MUTANT_LOG="+log); err != nil {
+	if out, err := u.runTests(ctx, []*unmutatedTestRun{t}, 5*time.Minute, "MUTANT_LOG="+log); err != nil {
 		return fmt.Errorf("%s of %s fails without a fault: %w\n%s", t.name, u.relDir, err, out)
 	}
 	t.duration = time.Since(began)
@@ -92,7 +92,7 @@ func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *baselineTest, 
 // runTests runs tests with the additional environment variable env. A test that
 // exceeds timeout or runs out of memory counts as failed.
 func (u *mutantTestBinary) runTests(
-	ctx context.Context, tests []*baselineTest, timeout time.Duration, env string,
+	ctx context.Context, tests []*unmutatedTestRun, timeout time.Duration, env string,
 ) ([]byte, error) {
 	var names []string
 	for _, t := range tests {
@@ -112,13 +112,13 @@ func (u *mutantTestBinary) runTests(
 // batches, fastest first.
 func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool, error) {
 	n := u.idByMutation[f]
-	tests := slices.DeleteFunc(slices.Clone(u.tests), func(t *baselineTest) bool {
+	tests := slices.DeleteFunc(slices.Clone(u.tests), func(t *unmutatedTestRun) bool {
 		return !t.coveredMutationIDs[n]
 	})
-	var batches [][]*baselineTest
-	if last, ok := u.lastKillingTestByFile.Load(f.file); ok {
-		if i := slices.Index(tests, last.(*baselineTest)); i >= 0 && tests[i].duration < time.Second {
-			batches = [][]*baselineTest{{tests[i]}}
+	var batches [][]*unmutatedTestRun
+	if last, ok := u.lastTestToCatchMutationByFile.Load(f.file); ok {
+		if i := slices.Index(tests, last.(*unmutatedTestRun)); i >= 0 && tests[i].duration < time.Second {
+			batches = [][]*unmutatedTestRun{{tests[i]}}
 			tests = slices.Delete(tests, i, i+1)
 		}
 	}
@@ -140,10 +140,10 @@ func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool,
 			return false, cmp.Or(ctx.Err(), err)
 		}
 		if failed {
-			i := slices.IndexFunc(batch, func(t *baselineTest) bool {
+			i := slices.IndexFunc(batch, func(t *unmutatedTestRun) bool {
 				return strings.Contains(string(out), "FAIL: "+t.name+" ")
 			})
-			u.lastKillingTestByFile.Store(f.file, batch[max(i, 0)])
+			u.lastTestToCatchMutationByFile.Store(f.file, batch[max(i, 0)])
 			return true, nil
 		}
 	}

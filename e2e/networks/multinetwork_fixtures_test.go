@@ -24,8 +24,8 @@ func TestMain(m *testing.M) {
 
 // TestFixtures runs the multi-network test scenarios in testdata/*.txt.
 func TestFixtures(t *testing.T) {
-	if on.SetenvErr != nil || !features.EnableAmbientMultiNetwork {
-		t.Fatalf("istiod has been initialised without several networks: %v", on.SetenvErr)
+	if on.ErrEnablingMultiNetwork != nil || !features.EnableAmbientMultiNetwork {
+		t.Fatalf("istiod has been initialised without several networks: %v", on.ErrEnablingMultiNetwork)
 	}
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

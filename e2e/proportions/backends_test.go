@@ -78,7 +78,7 @@ type backendSet struct {
 	requestCounts map[string]int // by backend name and path, such as "b/mirror"
 }
 
-func startBackends(t *testing.T, s *sidebyside.ProxySide) *backendSet {
+func startBackends(t *testing.T, s *sidebyside.ProxyUnderTest) *backendSet {
 	b := &backendSet{addressByName: map[rune]netip.AddrPort{}, requestCounts: map[string]int{}}
 	for _, name := range backendNames {
 		l := s.Listen()

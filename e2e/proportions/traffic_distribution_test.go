@@ -47,20 +47,20 @@ func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 	servers := map[string]*backendSet{}
 	var editing sync.Mutex // The proxies are configured concurrently.
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: func(*sidebyside.ProxySide, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		ServeTunnel: func(*sidebyside.ProxyUnderTest, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			b := startBackends(t, s)
 			editing.Lock()
 			servers[s.Name] = b
 			editing.Unlock()
-			configureCases(s, r, b)
+			addRoutesAndClustersForTestCases(s, r, b)
 		},
 	})
 	warm := time.Now().Add(slowStartWindow)
 
 	t.Run("cases", func(t *testing.T) {
 		for _, c := range testCases() {
-			lab.ForEachSide(func(s *sidebyside.ProxySide) {
+			lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 				t.Run(c.name+"/"+s.Name, func(t *testing.T) {
 					t.Parallel()
 					c.run(t, s)
@@ -71,17 +71,17 @@ func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 	t.Run("slow start", func(t *testing.T) {
 		// Until then, the first endpoint is in slow start too.
 		time.Sleep(time.Until(warm))
-		lab.ForEachSide(func(s *sidebyside.ProxySide) { testSlowStart(t, s, servers[s.Name]) })
+		lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) { testSlowStart(t, s, servers[s.Name]) })
 	})
 	t.Run("mirrored requests", func(t *testing.T) {
-		lab.ForEachSide(func(s *sidebyside.ProxySide) {
+		lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 			checkPercentageEventually(t, s, mirroredPercent, func() int {
 				return servers[s.Name].requestCount("b/mirror")
 			})
 		})
 	})
 	t.Run("access log", func(t *testing.T) {
-		lab.ForEachSide(func(s *sidebyside.ProxySide) {
+		lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 			s.Stop() // Envoy flushes its log when it exits.
 			text, err := os.ReadFile(filepath.Join(s.TempDir, "access.log"))
 			if err != nil {
@@ -95,7 +95,7 @@ func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 }
 
 // configureCases adds the routes and clusters of all test cases to r.
-func configureCases(s *sidebyside.ProxySide, r *testmesh.Resources, b *backendSet) {
+func addRoutesAndClustersForTestCases(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources, b *backendSet) {
 	var routes []any
 	addRoute := func(name string, fields, actionFields jsonObject) {
 		action := jsonObject{"cluster": name, "timeout": "0s"}
@@ -127,7 +127,7 @@ func configureCases(s *sidebyside.ProxySide, r *testmesh.Resources, b *backendSe
 		addRoute(c.name, nil, nil)
 	}
 
-	hcm := sidebyside.ServiceConnectionManager(r)
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	})
@@ -162,7 +162,7 @@ func configureCases(s *sidebyside.ProxySide, r *testmesh.Resources, b *backendSe
 // distribution of the outcomes. It sends one request at a time, so that only
 // the requests in c.activeRequestsByBackend are active when the proxy picks an
 // endpoint.
-func (c *distributionCase) run(t *testing.T, s *sidebyside.ProxySide) {
+func (c *distributionCase) run(t *testing.T, s *sidebyside.ProxyUnderTest) {
 	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 	client.Timeout = 0 // held requests stay open until the test ends
 	for backend, n := range c.activeRequestsByBackend {
@@ -189,7 +189,7 @@ func (c *distributionCase) run(t *testing.T, s *sidebyside.ProxySide) {
 	checkOutcomeFractions(t, s.Name, counts, c.want)
 }
 
-func testSlowStart(t *testing.T, s *sidebyside.ProxySide, b *backendSet) {
+func testSlowStart(t *testing.T, s *sidebyside.ProxyUnderTest, b *backendSet) {
 	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 	for _, c := range slowStartCases {
 		// A slow machine gets fewer samples and a wider tolerance.
@@ -214,7 +214,7 @@ func testSlowStart(t *testing.T, s *sidebyside.ProxySide, b *backendSet) {
 
 // checkRequestPercentage verifies that the count n is the given percentage of
 // requestsPerCase, within the statistical tolerance.
-func checkRequestPercentage(t *testing.T, s *sidebyside.ProxySide, percentage float64, n int) {
+func checkRequestPercentage(t *testing.T, s *sidebyside.ProxyUnderTest, percentage float64, n int) {
 	t.Helper()
 	checkOutcomeFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
 		expectedOutcomeFractions{"yes": percentage / 100, "no": 1 - percentage/100})
@@ -222,7 +222,7 @@ func checkRequestPercentage(t *testing.T, s *sidebyside.ProxySide, percentage fl
 
 // checkPercentageEventually is like checkRequestPercentage but waits for events
 // that can occur after the response.
-func checkPercentageEventually(t *testing.T, s *sidebyside.ProxySide, percentage float64, count func() int) {
+func checkPercentageEventually(t *testing.T, s *sidebyside.ProxyUnderTest, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase
 	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
@@ -237,8 +237,8 @@ func TestTCPConnectionsFollowWeights(t *testing.T) {
 	t.Parallel()
 	lab := sidebyside.Start(t, sidebyside.Options{
 		PortProtocol: testmesh.TCP,
-		ServeTunnel:  func(*sidebyside.ProxySide, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		ServeTunnel:  func(*sidebyside.ProxyUnderTest, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			b := startBackends(t, s)
 			r.Clusters = append(r.Clusters, b.cluster("ab", lbPolicy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
 			r.ForEachJSONObject(func(o jsonObject) {
@@ -254,7 +254,7 @@ func TestTCPConnectionsFollowWeights(t *testing.T) {
 			})
 		},
 	})
-	lab.ForEachSide(func(s *sidebyside.ProxySide) {
+	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 		counts := map[string]int{}
 		// The client closes each tunnel by resetting it, all on one HBONE
 		// connection. That must not be mistaken for a rapid reset attack.

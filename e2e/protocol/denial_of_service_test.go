@@ -24,7 +24,7 @@ import (
 
 // A floodAttack is an HTTP/2 denial-of-service test that repeats one step, such
 // as opening and resetting a stream, until the proxy closes the connection.
-type floodAttack struct {
+type http2FloodTestCase struct {
 	name string
 	// setup, if non-nil, is called once. Then step is called repeatedly, with i
 	// counting from 0.
@@ -61,7 +61,7 @@ func (f *floodConn) writeRequest(id uint32, path string) error {
 // close.
 const maxFloodIterations = 5_000_000
 
-var floodAttacks = []floodAttack{
+var floodAttacks = []http2FloodTestCase{
 	{name: "rapid reset (CVE-2023-44487)", maxStreamsBeforeClose: 3000, maxRequests: 700,
 		sendAttackFrames: func(f *floodConn, i uint32) error {
 			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
@@ -219,7 +219,7 @@ func TestFloods(t *testing.T) {
 // runFlood sends the steps of a flood attack on c until the connection closes.
 // It returns the number of steps sent, the number of frames received, and the
 // GOAWAY frame, if any.
-func runFlood(t *testing.T, c net.Conn, a floodAttack, number int64) (sent, received int, goAway *http2.GoAwayFrame) {
+func runFlood(t *testing.T, c net.Conn, a http2FloodTestCase, number int64) (sent, received int, goAway *http2.GoAwayFrame) {
 	t.Helper()
 	defer func() { _ = c.Close() }() // best-effort cleanup
 	_ = c.SetDeadline(time.Now().Add(time.Minute))

@@ -20,7 +20,7 @@ import (
 
 // earlyDataWait is how long a pod waits to confirm that no premature data
 // arrives.
-const earlyDataWait = 200 * time.Millisecond
+const timeToWatchForPrematureData = 200 * time.Millisecond
 
 // TestEarlyDataWaitsForUpgrade verifies that data sent after an upgrade request
 // reaches the pod only once the pod has accepted the upgrade (CVE-2025-64763).
@@ -51,7 +51,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 					got <- req.URL.Path
 					return
 				}
-				_ = c.SetReadDeadline(time.Now().Add(earlyDataWait))
+				_ = c.SetReadDeadline(time.Now().Add(timeToWatchForPrematureData))
 				if b, err := r.ReadByte(); !errors.Is(err, os.ErrDeadlineExceeded) {
 					got <- "too early: " + string(b)
 					return
@@ -92,7 +92,7 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	app := newTransferBackend(t)
 	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.45", func(addr string, config *tls.Config) {
 		serveHBONE(t, addr, config, new(atomic.Int64), func(s *hbonepeer.Stream, _ string) {
-			time.Sleep(earlyDataWait)
+			time.Sleep(timeToWatchForPrematureData)
 			if s.UnreadBytes() > 0 {
 				early.Add(1)
 			}

@@ -51,7 +51,7 @@ var (
 // need a response body or a request that is still in flight, so the test adds a
 // route to the service.
 func TestH2specOnTheHBONEPort(t *testing.T) {
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.21", serveHello, func(r *testmesh.Resources) {
+	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.21", serveHello, func(r *testmesh.XDSResources) {
 		removeRBACFilters(r)
 		added := 0
 		r.ForEachJSONObject(func(o map[string]any) {
@@ -76,7 +76,7 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 	}
 	testutil.NoError(t, os.WriteFile(c.CertFile, n.clientIdentity.CertPEM, 0o600))
 	testutil.NoError(t, os.WriteFile(c.CertKeyFile, n.clientIdentity.KeyPEM, 0o600))
-	runH2spec(t, c, hboneH2specExceptions)
+	runHTTP2ConformanceCases(t, c, hboneH2specExceptions)
 }
 
 // TestH2specInsideATunnel runs every h2spec case on HTTP/2 inside a tunnel,
@@ -84,13 +84,13 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 func TestH2specInsideATunnel(t *testing.T) {
 	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.22", serveHello)
 	addr := n.startTunnelForwarder()
-	runH2spec(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelH2specExceptions)
+	runHTTP2ConformanceCases(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelH2specExceptions)
 }
 
 // runH2spec runs each h2spec case on a separate connection. It does not use
 // h2spec's runner, which prints to standard output and exits the process if it
 // cannot connect.
-func runH2spec(t *testing.T, c *config.Config, exceptions []h2specException) {
+func runHTTP2ConformanceCases(t *testing.T, c *config.Config, exceptions []h2specException) {
 	c.Path, c.Timeout, c.MaxHeaderLen, c.Strict = "/", 3*time.Second, 4000, true
 	count, seen := 0, map[string]bool{}
 	t.Run("cases", func(t *testing.T) {

@@ -40,7 +40,7 @@ func TestMemoryFootprint(t *testing.T) {
 	const conns, tunnels, requests = 100, 50, 500
 	idle := func() { time.Sleep(4 * time.Second) } // until idle goroutines are released
 	var hs []*hbonepeer.Conn
-	open := func(each int) (all []message.Conn) {
+	open := func(each int) (all []message.TransportConn) {
 		for _, h := range hs {
 			for range each {
 				c, err := n.openTunnel(h)

@@ -132,10 +132,10 @@ func watchMemory(t *testing.T, n *proxyTestEnv) (peak func() int64) {
 
 // openIdleTunnels opens idleTunnelsPerConn tunnels on each of idleConnCount
 // connections, and completes one request on each tunnel.
-func (n *proxyTestEnv) openIdleTunnels(t *testing.T) []message.Conn {
+func (n *proxyTestEnv) openIdleTunnels(t *testing.T) []message.TransportConn {
 	t.Helper()
 	var mu sync.Mutex
-	var all []message.Conn
+	var all []message.TransportConn
 	var g errgroup.Group
 	g.SetLimit(8)
 	for range idleConnCount {
@@ -162,7 +162,7 @@ func (n *proxyTestEnv) openIdleTunnels(t *testing.T) []message.Conn {
 
 // A partialRequest is a request of which only the beginning has been sent.
 type partialRequest struct {
-	message.Conn
+	message.TransportConn
 	unsentRemainder string
 }
 
@@ -336,7 +336,7 @@ func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (reque
 
 // roundTripSmallRequest sends a request for /small on c and checks the
 // response.
-func roundTripSmallRequest(c message.Conn) error {
+func roundTripSmallRequest(c message.TransportConn) error {
 	if _, err := io.WriteString(c, "GET /small HTTP/1.1\r\nHost: helloworld\r\n\r\n"); err != nil {
 		return err
 	}
@@ -345,7 +345,7 @@ func roundTripSmallRequest(c message.Conn) error {
 
 // readSmallResponse reads and checks the response to a request for /small. It
 // resets the tunnel if the response takes longer than a minute.
-func readSmallResponse(c message.Conn) error {
+func readSmallResponse(c message.TransportConn) error {
 	late := time.AfterFunc(6*defaultTimeout, func() { c.Reset(message.Cancel) })
 	defer late.Stop()
 	resp, err := http.ReadResponse(bufio.NewReaderSize(c, 512), nil)
@@ -383,7 +383,7 @@ func beginLargeTransfer(c io.Writer, path string) error {
 
 // transferLargeBody downloads, uploads or echoes a whole large body, depending
 // on path, and verifies the result.
-func transferLargeBody(c message.Conn, path string) error {
+func transferLargeBody(c message.TransportConn, path string) error {
 	if err := beginLargeTransfer(c, path); err != nil {
 		return err
 	}

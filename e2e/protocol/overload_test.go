@@ -148,14 +148,14 @@ func (n *proxyTestEnv) startSeparateIdentityClient(
 // for each in a new goroutine. If startTogether is true, all calls start after
 // the last tunnel has opened; otherwise each starts as soon as its tunnel is
 // open. Rejected tunnels are not retried.
-func (n *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.Conn)) error {
+func (n *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.TransportConn)) error {
 	const perConn = 90
 	var mu sync.Mutex
-	var all []message.Conn
+	var all []message.TransportConn
 	var g errgroup.Group
 	g.SetLimit(8)
 	for from := 0; from < count; from += perConn {
-		h, err := n.dialLowMemoryConn()
+		h, err := n.dialHBONEWithSmallReceiveWindow()
 		if err != nil {
 			return err
 		}
@@ -186,7 +186,7 @@ func (n *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel 
 // dialLowMemoryConn opens an HBONE connection that uses little memory in the
 // test process. Its tunnels have a receive window of 16 KiB, whereas ztunnel
 // uses 4 MiB.
-func (n *proxyTestEnv) dialLowMemoryConn() (*h2.Conn, error) {
+func (n *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
 	raw, err := n.dialTLS()
 	if err != nil {
 		return nil, err
@@ -200,7 +200,7 @@ func (n *proxyTestEnv) dialLowMemoryConn() (*h2.Conn, error) {
 	return c, nil
 }
 
-func (n *proxyTestEnv) openLowMemoryTunnel(c *h2.Conn) (message.Conn, error) {
+func (n *proxyTestEnv) openLowMemoryTunnel(c *h2.Conn) (message.TransportConn, error) {
 	s, err := c.Open()
 	if err != nil {
 		return nil, err
@@ -212,8 +212,8 @@ func (n *proxyTestEnv) openLowMemoryTunnel(c *h2.Conn) (message.Conn, error) {
 
 // slowDownloader returns a function that requests a large body at path and
 // reads 1 KiB of it per second.
-func slowDownloader(path string) func(message.Conn) {
-	return func(c message.Conn) {
+func slowDownloader(path string) func(message.TransportConn) {
+	return func(c message.TransportConn) {
 		if beginLargeTransfer(c, path) != nil {
 			return // the proxy rejected the tunnel
 		}
@@ -226,7 +226,7 @@ func slowDownloader(path string) func(message.Conn) {
 }
 
 // uploadToStalledPod sends a large request body that the pod does not read.
-func uploadToStalledPod(c message.Conn) {
+func uploadToStalledPod(c message.TransportConn) {
 	if beginLargeTransfer(c, "/deaf") == nil {
 		_ = writeLargePatternBody(c) // blocks until the test ends
 	}
@@ -234,10 +234,10 @@ func uploadToStalledPod(c message.Conn) {
 
 // sendRequestThatHangs sends a request to which the pod never responds and
 // whose body the pod does not read.
-func sendRequestThatHangs(c message.Conn) {
+func sendRequestThatHangs(c message.TransportConn) {
 	// The proxy may reject the request.
 	_, _ = io.WriteString(c, "POST /deaf HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 1000\r\n\r\n0123456789")
-	_ = c.(interface{ Await() error }).Await()
+	_ = c.(interface{ WaitReadable() error }).WaitReadable()
 }
 
 // lowMemoryPodStarter returns a function that starts a pod. To save memory, the
@@ -250,14 +250,14 @@ func lowMemoryPodStarter(t *testing.T) func(string, *tls.Config) {
 		a := &hbone.Acceptor{
 			TLSConfig: func() (*tls.Config, error) { return config, nil },
 			// Like ztunnel, allow any number of resets.
-			H2Options: func() h2.Options { return h2.Options{Limits: h2.Limits{ResetBurst: 1 << 30}} },
+			H2Options: func() h2.Options { return h2.Options{AbuseLimits: h2.Limits{MaxStreamResetBurst: 1 << 30}} },
 			Handler: func(s *h2.Stream, _ *hbone.Conn) {
 				var h message.Head
 				if _, err := s.ReadHead(&h); err != nil {
 					return // the proxy disconnected
 				}
 				if s.WriteHead(&message.Head{Status: http.StatusOK}, false) == nil && s.Flush() == nil {
-					serveHTTP1OnTunnel(t, s.Tunnel())
+					serveHTTP1OnTunnel(t, s.AsTunnelConn())
 				}
 			},
 			Logger: slog.New(slog.DiscardHandler), // the client side reports any resets
@@ -270,7 +270,7 @@ func lowMemoryPodStarter(t *testing.T) func(string, *tls.Config) {
 }
 
 // serveHTTP1OnTunnel serves the HTTP/1.1 requests that arrive on tunnel.
-func serveHTTP1OnTunnel(t *testing.T, tunnel message.Conn) {
+func serveHTTP1OnTunnel(t *testing.T, tunnel message.TransportConn) {
 	defer tunnel.Reset(message.Cancel) // no effect after a graceful close
 	r := bufio.NewReaderSize(tunnel, 512)
 	for {

@@ -40,7 +40,7 @@ func startProxyAndPod(t *testing.T, s proxyproc.ProxyKind, network string, app f
 
 func startEnvWithConfigEdit(
 	t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn),
-	edit func(*testmesh.Resources), env ...string,
+	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
 	return startEnvWithCustomPod(t, s, network, func(addr string, config *tls.Config) {
@@ -53,7 +53,7 @@ func startEnvWithConfigEdit(
 // configuration.
 func startEnvWithCustomPod(
 	t *testing.T, s proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
-	edit func(*testmesh.Resources), env ...string,
+	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
 	return startEnvWithPortProtocol(t, s, network, testmesh.HTTP, pod, edit, env...)
@@ -64,7 +64,7 @@ func startEnvWithCustomPod(
 // service port.
 func startEnvWithPortProtocol(
 	t *testing.T, s proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
-	edit func(*testmesh.Resources), env ...string,
+	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -100,7 +100,7 @@ func startEnvWithPortProtocol(
 	return n
 }
 
-func removeRBACFilters(r *testmesh.Resources) {
+func removeRBACFilters(r *testmesh.XDSResources) {
 	r.ForEachJSONObject(func(o map[string]any) {
 		for _, key := range []string{"filters", "http_filters"} {
 			if list, ok := o[key].([]any); ok {

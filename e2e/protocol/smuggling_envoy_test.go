@@ -28,11 +28,11 @@ func TestResponseFramingComparedWithEnvoy(t *testing.T) {
 
 func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	t.Helper()
-	x.parallelUnlessUpdating(t)
+	x.parallelUnlessUpdatingGoldens(t)
 	intro, cases := x.readCases(t)
 	r := &recordingBackend{}
 	n := startProxyAndPod(t, envoyWithIstioRuntimeFlag(), network, r.serve)
-	for i, got := range sendCases(t, n, r, cases, x.roundTrip) {
+	for i, got := range sendCases(t, n, r, cases, x.sendAndDescribeResponses) {
 		c := cases[i]
 		switch {
 		case matchesExpectedLines(got, c.wantEnvoyResults):
@@ -82,7 +82,7 @@ func matchesExpectedLines(got, want []string) bool {
 func envoyWithIstioRuntimeFlag() proxyproc.ProxyKind {
 	return proxyproc.ProxyKind{Name: "envoy",
 		Start: func(ctx context.Context, s proxyproc.ProxySetup) (proxyproc.Proxy, error) {
-			r, err := s.Config.Resources()
+			r, err := s.Config.GenerateXDSResources()
 			if err != nil {
 				return nil, err
 			}

@@ -45,8 +45,8 @@ type caseFile struct {
 	// path argument is the unique path of the case, "/case-N/".
 	encodeInput func(t *testing.T, source, path string) []byte
 	// roundTrip sends b on c and returns the result lines for the responses.
-	roundTrip    func(c *net.TCPConn, b []byte) []string
-	minCaseCount int // a file with fewer cases fails the test
+	sendAndDescribeResponses func(c *net.TCPConn, b []byte) []string
+	minCaseCount             int // a file with fewer cases fails the test
 }
 
 // smugglingCases holds raw HTTP/1.1 requests. An input line that starts with ">
@@ -121,11 +121,11 @@ func TestRequestSmugglingIsPrevented(t *testing.T) { smugglingCases.runAgainstWa
 
 func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	t.Helper()
-	x.parallelUnlessUpdating(t)
+	x.parallelUnlessUpdatingGoldens(t)
 	intro, cases := x.readCases(t)
 	r := &recordingBackend{}
 	n := startProxyAndPod(t, waypointUnderTest(t), network, r.serve)
-	for i, got := range sendCases(t, n, r, cases, x.roundTrip) {
+	for i, got := range sendCases(t, n, r, cases, x.sendAndDescribeResponses) {
 		c := cases[i]
 		if *update {
 			c.wantWaypointResults = got
@@ -144,7 +144,7 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 
 // parallelUnlessUpdating marks t as parallel, because these tests mostly wait.
 // With -update the tests run sequentially, because they write the same files.
-func (x *caseFile) parallelUnlessUpdating(t *testing.T) {
+func (x *caseFile) parallelUnlessUpdatingGoldens(t *testing.T) {
 	if !*update {
 		t.Parallel()
 	}

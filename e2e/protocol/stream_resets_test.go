@@ -19,7 +19,7 @@ import (
 // server built on Rust's h2, such as ztunnel, has accepted them. One more reset
 // makes the server close the connection, and with it the tunnels of all
 // clients.
-const maxResetsBeforeAccept = 20
+const ztunnelUnacceptedStreamResetLimit = 20
 
 // TestEarlyResetsStayWithinZtunnelLimit has a client cancel requests before the
 // pod's ztunnel has accepted them. ztunnel closes a connection after too many
@@ -36,7 +36,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 				if err != nil {
 					return // the test has ended
 				}
-				go countResetsBeforeAccept(c, &tunnelCount, &maxPendingResets)
+				go serveLikeZtunnelCountingResets(c, &tunnelCount, &maxPendingResets)
 			}
 		}()
 	}, removeRBACFilters)
@@ -58,9 +58,9 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 		}
 	}
 	time.Sleep(100 * time.Millisecond) // let the last frames arrive
-	if got := maxPendingResets.Load(); got > maxResetsBeforeAccept {
+	if got := maxPendingResets.Load(); got > ztunnelUnacceptedStreamResetLimit {
 		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got,
-			maxResetsBeforeAccept)
+			ztunnelUnacceptedStreamResetLimit)
 	}
 	t.Logf("%d tunnels, at most %d unseen", tunnelCount.Load(), maxPendingResets.Load())
 }
@@ -69,7 +69,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 // reads all buffered frames before it accepts new streams. It adds the number
 // of streams to tunnelCount, and stores in maxPendingResets the highest number
 // of streams that were reset before being accepted.
-func countResetsBeforeAccept(c net.Conn, tunnelCount, maxPendingResets *atomic.Int64) {
+func serveLikeZtunnelCountingResets(c net.Conn, tunnelCount, maxPendingResets *atomic.Int64) {
 	defer func() { _ = c.Close() }() // best-effort cleanup
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
 		return

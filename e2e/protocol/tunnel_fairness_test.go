@@ -154,7 +154,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 		startStrictHBONEPod(t, addr, config, &connections, backendFromHandler(t, mux))
 	}, removeRBACFilters)
 	uploads := n.dialHBONE()
-	var huge []message.Conn
+	var huge []message.TransportConn
 	for range largeTransferCount {
 		c, err := n.openTunnel(uploads)
 		testutil.NoError(t, err)
@@ -181,7 +181,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 		}()
 	}
 	repeatUntilTransfersStall(&sent, func() {
-		for _, c := range []message.Conn{same, another} {
+		for _, c := range []message.TransportConn{same, another} {
 			testutil.NoError(t, roundTripSmallRequest(c))
 		}
 	})

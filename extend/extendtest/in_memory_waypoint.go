@@ -66,7 +66,7 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &testWaypoint{filterChain: &compiled.Chain{HTTP: &compiled.HTTPManager{
+	w := &testWaypoint{compiledFilterChain: &compiled.Chain{HTTP: &compiled.HTTPManager{
 		Routes: routes, Filters: []compiled.Filter{compiled.NewFilter(f)}, MaxRequestHeaders: 100,
 		MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SuppressEnvoyHeaders: true,
@@ -84,7 +84,7 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 			},
 		},
 	}}})
-	w.exchangeEnv = &exchange.Env{
+	w.exchangeEnv = &exchange.HTTPProxy{
 		Clusters: clusters, Logger: slog.New(slog.DiscardHandler),
 		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
@@ -99,20 +99,20 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 // A testWaypoint is a minimal in-memory waypoint with one filter chain and one
 // endpoint.
 type testWaypoint struct {
-	filterChain    *compiled.Chain
-	exchangeEnv    *exchange.Env
-	endpointServer *http.Server
-	goroutines     sync.WaitGroup
+	compiledFilterChain *compiled.Chain
+	exchangeEnv         *exchange.HTTPProxy
+	endpointServer      *http.Server
+	goroutines          sync.WaitGroup
 }
 
 // ForNewRequest implements [exchange.ChainResolver]. It returns the test
 // waypoint's only filter chain.
-func (w *testWaypoint) ChainForNewRequest() *compiled.Chain { return w.filterChain }
+func (w *testWaypoint) ChainForNewRequest() *compiled.Chain { return w.compiledFilterChain }
 
 // Current implements [exchange.ChainResolver]. It returns the test waypoint's
 // only filter chain, which never changes.
-func (w *testWaypoint) Current() (*compiled.Chain, recheck.Result) {
-	return w.filterChain, recheck.Result{}
+func (w *testWaypoint) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+	return w.compiledFilterChain, recheck.Decision{}
 }
 
 // DialContext returns an in-memory connection to the endpoint's HTTP server.
@@ -152,10 +152,10 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	if from == "" {
 		from = Client
 	}
-	info.State.Set(filter.PeerPrincipalKey, from, filter.NotSharedWithUpstream)
+	info.FilterState.Set(filter.PeerPrincipalKey, from, filter.NotSharedWithUpstream)
 	client, server := net.Pipe()
 	w.goroutines.Go(func() {
-		_ = w.exchangeEnv.ServeConn(&exchange.Connection{
+		_ = w.exchangeEnv.ServeConn(&exchange.DownstreamConn{
 			Conn: hbone.FromNetConn(server), ConnInfo: info, ChainResolver: w,
 		})
 	}) // the client observes how the connection ends

@@ -166,11 +166,11 @@ func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Wr
 // when it is read.
 type bodyThatWritesErrorResponse struct {
 	io.ReadCloser
-	w http.ResponseWriter
+	responseWriter http.ResponseWriter
 }
 
 func (p bodyThatWritesErrorResponse) Read([]byte) (int, error) {
-	http.Error(p.w, "not this one", http.StatusUnprocessableEntity)
+	http.Error(p.responseWriter, "not this one", http.StatusUnprocessableEntity)
 	return 0, errors.New("refused")
 }
 

@@ -36,7 +36,7 @@ func writePartialResponse(w http.ResponseWriter) {
 
 const shortTimeout = 50 * time.Millisecond
 
-func timeoutHandlerExtension(d time.Duration) extend.Extension {
+func extensionUsingHTTPTimeoutHandler(d time.Duration) extend.Extension {
 	return extensionFromMiddleware(func(next http.Handler) http.Handler {
 		return http.TimeoutHandler(next, d, "too late")
 	})
@@ -92,16 +92,16 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 		body     string // expected substring of the body
 	}{
 		"http.TimeoutHandler, in time": {
-			timeoutHandlerExtension(time.Minute), echoEndpoint, 201, "GET shop.test",
+			extensionUsingHTTPTimeoutHandler(time.Minute), echoEndpoint, 201, "GET shop.test",
 		},
 		"http.TimeoutHandler, no answer": {
-			timeoutHandlerExtension(shortTimeout), unresponsiveEndpoint, 503, "too late",
+			extensionUsingHTTPTimeoutHandler(shortTimeout), unresponsiveEndpoint, 503, "too late",
 		},
 		"http.TimeoutHandler, half an answer": {
-			timeoutHandlerExtension(shortTimeout), stallingEndpoint, 503, "too late",
+			extensionUsingHTTPTimeoutHandler(shortTimeout), stallingEndpoint, 503, "too late",
 		},
 		"http.TimeoutHandler, an answer that is cut": {
-			timeoutHandlerExtension(time.Minute), abortingEndpoint, 502, "",
+			extensionUsingHTTPTimeoutHandler(time.Minute), abortingEndpoint, 502, "",
 		},
 		"a deadline, no answer": {
 			deadlineExtension(false), unresponsiveEndpoint, 504, "upstream request timeout",

@@ -132,7 +132,7 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	}
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
-	cluster := &conformance.Cluster{Kubectl: f.cluster.kubectlCommand(), IstioNamespace: f.istioNamespace}
+	cluster := &conformance.KubeCluster{Kubectl: f.cluster.kubectlCommand(), IstioNamespace: f.istioNamespace}
 	defer cluster.Close()
 	plan, err := f.buildRequestPlan(ctx, cmd, cluster)
 	if err != nil {
@@ -169,7 +169,7 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	switch f.outputFormat {
 	case "json":
 		err = printJSON(cmd, struct {
-			*conformance.Plan
+			*conformance.TestRequestPlan
 			Requests []conformance.Result `json:"requests"`
 		}{plan, results})
 	case "junit":
@@ -181,10 +181,10 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	case err != nil:
 		return err
 	case conformance.CountOutcome(results, conformance.OutcomeMismatch) > 0:
-		return exitCode(1)
+		return silentExitError(1)
 	case conformance.CountOutcome(results, conformance.OutcomeAsExpected) == 0,
 		conformance.CountOutcome(results, conformance.OutcomeFailed) > 0:
-		return exitCode(2)
+		return silentExitError(2)
 	}
 	return nil
 }
@@ -198,8 +198,8 @@ func printJSON(cmd *cobra.Command, v any) error {
 // buildRequestPlan reads the configuration from the manifest files or from the
 // cluster, and generates the test requests for it.
 func (f *conformanceFlags) buildRequestPlan(
-	ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster,
-) (*conformance.Plan, error) {
+	ctx context.Context, cmd *cobra.Command, cluster *conformance.KubeCluster,
+) (*conformance.TestRequestPlan, error) {
 	var err error
 	if f.SourceIP, err = netip.ParseAddr(f.sourceIP); err != nil {
 		return nil, fmt.Errorf("--from: %w", err)
@@ -237,7 +237,7 @@ func (f *conformanceFlags) buildRequestPlan(
 // forwards to the waypoint and to istiod unless the flags specify their
 // addresses. Client certificates are signed with --ca-cert if that is set, and
 // by istiod otherwise.
-func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.Cluster) (*conformance.Client, error) {
+func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.KubeCluster) (*conformance.Client, error) {
 	c := &conformance.Client{WaypointAddr: f.waypointAddr, WaypointIdentity: f.waypointIdentity}
 	gateway := f.Gateway[strings.Index(f.Gateway, "/")+1:]
 	var err error
@@ -284,9 +284,9 @@ func conformanceMatrixCommand() *cobra.Command {
 		Long: `Print manifests that exercise every AuthorizationPolicy field and match type, for
 both ALLOW and DENY, plus one policy that targets the Gateway. Each policy has its
 own Service without pods, so test requests reach no application. All resource
-names start with "` + conformance.MatrixNamePrefix + `".`,
+names start with "` + conformance.GeneratedResourceNamePrefix + `".`,
 		Example: `  waypoint conformance matrix -n shop | kubectl apply -f -
-  waypoint conformance -n shop --probe 'Service/shop/` + conformance.MatrixNamePrefix + `*'
+  waypoint conformance -n shop --probe 'Service/shop/` + conformance.GeneratedResourceNamePrefix + `*'
   waypoint conformance matrix -n shop | kubectl delete -f -`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -28,7 +28,7 @@ func normalizeDemoAddresses(o *demo.Options) (err error) {
 }
 
 func demoCommand(extensions []extend.Extension) *cobra.Command {
-	o := demo.Options{Extensions: extensions, Version: version, AdminSources: adminEndpointSources}
+	o := demo.Options{Extensions: extensions, Version: version, NewAdminDataSources: adminEndpointSources}
 	var once bool
 	var initDir string
 	c := &cobra.Command{
@@ -73,7 +73,7 @@ the complete mesh.`,
 			}
 			err := demo.RunScenarioOnce(cmd.Context(), o)
 			if errors.Is(err, demo.ErrUnexpectedResponse) {
-				return exitCode(1) // the table already shows the failure
+				return silentExitError(1) // the table already shows the failure
 			}
 			return err
 		},

@@ -29,7 +29,7 @@ func TestDemoScenarioSucceeds(t *testing.T) {
 	var out bytes.Buffer
 	log := filepath.Join(t.TempDir(), "access.log")
 	err := demo.RunScenarioOnce(ctx, demo.Options{
-		UseFreePorts: true, Out: &out, Version: version, AdminSources: adminEndpointSources, AccessLogPath: log,
+		UseFreePorts: true, Out: &out, Version: version, NewAdminDataSources: adminEndpointSources, AccessLogPath: log,
 	})
 	t.Log(out.String())
 	if err != nil {
@@ -127,7 +127,7 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	go func() {
 		done <- demo.Run(ctx, demo.Options{
 			ManifestPaths: []string{dir}, UseFreePorts: true, Out: out, Version: version,
-			AdminSources: adminEndpointSources,
+			NewAdminDataSources: adminEndpointSources,
 		})
 	}()
 	defer func() {

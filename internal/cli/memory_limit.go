@@ -19,7 +19,7 @@ const memoryPollInterval = 10 * time.Second
 
 // containerMemory tracks the container's memory limit and derives the garbage
 // collector's limit from it.
-type containerMemory struct {
+type containerMemoryLimitTracker struct {
 	readLimit func() (bytes uint64, err error)
 	log       *slog.Logger
 
@@ -36,7 +36,7 @@ type containerMemory struct {
 // keeps a GOMEMLIMIT that is below the container's limit. It overrides a
 // GOMEMLIMIT equal to the container's limit, which Istio's default pod template
 // sets, because that would leave no memory for the kernel.
-func (m *containerMemory) setInitialGCLimit() {
+func (m *containerMemoryLimitTracker) setInitialGCLimit() {
 	setGCLimit := debug.SetMemoryLimit(-1)
 	containerBytes, err := m.readLimit()
 	if err != nil {
@@ -53,7 +53,7 @@ func (m *containerMemory) setInitialGCLimit() {
 
 // gcLimit returns the garbage collector's memory limit for a container whose
 // memory limit is containerBytes.
-func (m *containerMemory) gcLimit(containerBytes uint64) int64 {
+func (m *containerMemoryLimitTracker) gcLimit(containerBytes uint64) int64 {
 	limit := int64(float64(min(containerBytes, math.MaxInt64)) * gcMemoryLimitFraction)
 	if m.envGoMemLimit > 0 {
 		return min(limit, m.envGoMemLimit)
@@ -64,7 +64,7 @@ func (m *containerMemory) gcLimit(containerBytes uint64) int64 {
 // watchLimit polls the container's memory limit until ctx is canceled. Whenever
 // the limit changes, it calls setGCLimit with the new limit for the garbage
 // collector.
-func (m *containerMemory) watchLimit(ctx context.Context, setGCLimit func(limit int64)) {
+func (m *containerMemoryLimitTracker) watchLimit(ctx context.Context, setGCLimit func(limit int64)) {
 	t := time.NewTicker(memoryPollInterval)
 	defer t.Stop()
 	for {

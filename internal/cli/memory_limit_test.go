@@ -25,7 +25,7 @@ func TestMemoryLimitFollowsPodResize(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var container atomic.Uint64 // 0 means that the limit was removed
 			container.Store(1000 << 20)
-			m := &containerMemory{readLimit: func() (uint64, error) {
+			m := &containerMemoryLimitTracker{readLimit: func() (uint64, error) {
 				if n := container.Load(); n > 0 {
 					return n, nil
 				}

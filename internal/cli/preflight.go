@@ -53,7 +53,7 @@ anything differs), 2 if the input cannot be read.`,
 				_, err = io.WriteString(out, r.Text())
 			}
 			if _, differ, failClosed := r.ServiceCounts(); err == nil && (failClosed > 0 || strict && differ > 0) {
-				return exitCode(1)
+				return silentExitError(1)
 			}
 			return err
 		},

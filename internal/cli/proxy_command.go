@@ -91,7 +91,7 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	if b.Concurrency > 0 {
 		runtime.GOMAXPROCS(b.Concurrency)
 	}
-	memory := &containerMemory{readLimit: memlimit.FromCgroup, log: log}
+	memory := &containerMemoryLimitTracker{readLimit: memlimit.FromCgroup, log: log}
 	memory.setInitialGCLimit()
 	delayGCUntilMinHeapSize()
 
@@ -104,7 +104,7 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	}
 	registry := waypoint.NewRegistry(b.Node,
 		metrics.MeshOptions{Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval}, log)
-	b.Identity.Log, b.Identity.Node, b.Identity.CSR.OnRequestDone = log, b.Node, admin.NewCSRObserver(registry.Agent)
+	b.Identity.Log, b.Identity.Node, b.Identity.CSR.OnRequestDone = log, b.Node, admin.NewCertRequestMetricsRecorder(registry.Agent)
 	source, err := identity.NewSource(b.Identity)
 	if err != nil {
 		return err
@@ -113,8 +113,8 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 
 	server, err := waypoint.New(waypoint.Config{
 		Node: b.Node, XDS: xdsConfig(b), IdentitySource: source, Secrets: store,
-		Network:  b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
-		Registry: registry, LogDenialReasons: b.LogDenialReasons, DisableFailureLog: b.DisableFailureLog,
+		Network:         b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
+		MetricsRegistry: registry, LogDenialReasons: b.LogDenialReasons, DisableFailureLog: b.DisableFailureLog,
 		ConnectionLifetime: b.ConnectionLifetime, MaxConnections: b.MaxConnections, TrustedGateways: b.TrustedGateways,
 		DialPolicy: dialPolicy(b),
 		// A drain duration of zero in ProxyConfig means "close immediately",
@@ -123,7 +123,7 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 		Drain: waypoint.DrainOptions{
 			GracePeriod: b.Drain.Termination, ExitOnZeroStreams: b.Drain.ExitOnZero, MinDuration: b.Drain.Minimum,
 		},
-		Logger: log, LogFiles: files, Compressors: brotli.Libraries(), Extensions: extensions,
+		Logger: log, LogFiles: files, Compressors: brotli.CompressorsByConfigType(), Extensions: extensions,
 		InsecureRegistries: b.InsecureRegistries,
 		WasmBlockedRanges:  b.WasmBlockedRanges, WasmMaxBytes: b.WasmMaxBytes,
 	})
@@ -183,7 +183,7 @@ func ignoredSettings(b *bootstrap.Bootstrap) []bootstrap.SettingReport {
 	var out []bootstrap.SettingReport
 	add := func(set bool, loud bool, field, value, reason string) {
 		if set {
-			out = append(out, bootstrap.SettingReport{Setting: field, Value: value, Reason: reason, Warn: loud})
+			out = append(out, bootstrap.SettingReport{Setting: field, Value: value, Reason: reason, ShouldLogAsWarning: loud})
 		}
 	}
 	d := &b.Discovery
@@ -201,7 +201,7 @@ func logStart(log *slog.Logger, b *bootstrap.Bootstrap) {
 	log.Info("Effective config", "config", b.ProxyConfig.String())
 	for _, r := range b.UnsupportedSettings {
 		l := slog.LevelInfo
-		if r.Warn {
+		if r.ShouldLogAsWarning {
 			l = slog.LevelWarn
 		}
 		log.Log(context.Background(), l, "unsupported setting", "setting", r.Setting, "value", r.Value, "why", r.Reason)
@@ -229,7 +229,7 @@ func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
 	}
 	if d.TokenFile != "" {
 		c.Token = func() (string, error) {
-			t, err := os.ReadFile(resolvePath(b.RootDir, d.TokenFile))
+			t, err := os.ReadFile(joinWithRootIfRelative(b.RootDir, d.TokenFile))
 			if d.TokenOptional && errors.Is(err, fs.ErrNotExist) {
 				return "", xdsclient.ErrNoToken
 			}
@@ -252,11 +252,11 @@ func loadRootCAs(root, file string) (*x509.CertPool, error) {
 	}
 	if file == "" {
 		file = istiodRootCertPath
-		if _, err := os.Stat(resolvePath(root, mountedRootCertPath)); err == nil {
+		if _, err := os.Stat(joinWithRootIfRelative(root, mountedRootCertPath)); err == nil {
 			file = mountedRootCertPath
 		}
 	}
-	pem, err := os.ReadFile(resolvePath(root, file))
+	pem, err := os.ReadFile(joinWithRootIfRelative(root, file))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read istiod's root certificate: %w", err)
 	}
@@ -267,7 +267,7 @@ func loadRootCAs(root, file string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-func resolvePath(root, file string) string {
+func joinWithRootIfRelative(root, file string) string {
 	if filepath.IsAbs(file) {
 		return file
 	}

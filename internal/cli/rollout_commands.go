@@ -30,7 +30,7 @@ func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-func (f *rolloutFlags) registerWithYesFlag(c *cobra.Command) *cobra.Command {
+func (f *rolloutFlags) registerWithYesForceAndTimeout(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolVar(&f.runCommands, "yes", false, "run the kubectl commands instead of printing them")
 	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
 	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for a waypoint's pods to "+
@@ -43,7 +43,7 @@ func (f *rolloutFlags) registerWithYesFlag(c *cobra.Command) *cobra.Command {
 // unenforced, it lists the affected policies and returns an error instead,
 // unless --force is set.
 func (f *rolloutFlags) runSteps(
-	c *cobra.Command, state *rollout.NamespaceState, steps []rollout.Step, notes ...string,
+	c *cobra.Command, state *rollout.NamespaceSnapshot, steps []rollout.KubectlStep, notes ...string,
 ) error {
 	out, k := c.OutOrStdout(), f.cluster.kubectlCommand()
 	unenforced, err := state.PoliciesUnenforcedAfter(steps)
@@ -72,10 +72,10 @@ func (f *rolloutFlags) runSteps(
 		fmt.Fprintln(c.ErrOrStderr(), "\nNothing was changed. Add --yes to run these commands.")
 		return nil
 	}
-	return rollout.Run(c.Context(), k, steps, out, c.ErrOrStderr())
+	return rollout.RunKubectlSteps(c.Context(), k, steps, out, c.ErrOrStderr())
 }
 
-func (f *rolloutFlags) readNamespaceState(ctx context.Context) (*rollout.NamespaceState, error) {
+func (f *rolloutFlags) fetchNamespaceSnapshot(ctx context.Context) (*rollout.NamespaceSnapshot, error) {
 	if f.timeout <= 0 {
 		return nil, usageError{fmt.Errorf("invalid --timeout %v: must be positive", f.timeout)}
 	}
@@ -87,7 +87,7 @@ func (f *rolloutFlags) readNamespaceState(ctx context.Context) (*rollout.Namespa
 }
 
 func applyCommand() *cobra.Command {
-	f, o, canary := &rolloutFlags{}, rollout.Options{}, ""
+	f, o, canary := &rolloutFlags{}, rollout.ApplyAndCanaryOptions{}, ""
 	c := &cobra.Command{
 		Use:   "apply --service-account NAME --image IMAGE",
 		Short: "Deploy a waypoint for the workloads of one service account",
@@ -117,7 +117,7 @@ and stops, unless you pass --force.`,
 			if o.TrafficPercent, err = parsePercent(canary); err != nil {
 				return usageError{err}
 			}
-			state, err := f.readNamespaceState(c.Context())
+			state, err := f.fetchNamespaceSnapshot(c.Context())
 			if err != nil {
 				return err
 			}
@@ -142,11 +142,11 @@ and stops, unless you pass --force.`,
 		"traffic that the waypoint handles: service, workload (sent to pod "+
 			"IPs) or all")
 	complete.FlagValues(c, "for", "service", "workload", "all")
-	return f.registerWithYesFlag(c)
+	return f.registerWithYesForceAndTimeout(c)
 }
 
-func canaryCommand() *cobra.Command {
-	f, o := &rolloutFlags{}, rollout.Options{}
+func newCanaryTrafficShiftCommand() *cobra.Command {
+	f, o := &rolloutFlags{}, rollout.ApplyAndCanaryOptions{}
 	c := &cobra.Command{
 		Use:   "canary PERCENT --service-account NAME",
 		Short: "Shift a percentage of a service account's traffic to its waypoint",
@@ -169,11 +169,11 @@ and stops, unless you pass --force.`,
 			if o.ServiceAccount == "" {
 				return usageError{errors.New("--service-account is required: it selects the traffic to shift")}
 			}
-			state, err := f.readNamespaceState(c.Context())
+			state, err := f.fetchNamespaceSnapshot(c.Context())
 			if err != nil {
 				return err
 			}
-			steps, notes, err := rollout.Canary(state, o)
+			steps, notes, err := rollout.PlanCanaryTrafficShift(state, o)
 			if err != nil {
 				return usageError{err}
 			}
@@ -182,7 +182,7 @@ and stops, unless you pass --force.`,
 	}
 	c.Flags().StringVar(&o.ServiceAccount, "service-account", "", "service account whose traffic is shifted (required)")
 	c.Flags().StringVar(&o.WaypointName, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
-	return f.registerWithYesFlag(c)
+	return f.registerWithYesForceAndTimeout(c)
 }
 
 // parsePercent parses an integer from 0 to 100 with an optional percent sign,
@@ -197,7 +197,7 @@ func parsePercent(s string) (int, error) {
 
 func deleteCommand() *cobra.Command {
 	f := &rolloutFlags{}
-	return f.registerWithYesFlag(&cobra.Command{
+	return f.registerWithYesForceAndTimeout(&cobra.Command{
 		Use:   "delete GATEWAY",
 		Short: "Delete a waypoint and remove the labels that refer to it",
 		Long: `Remove every label that refers to the waypoint, wait for istiod to apply the
@@ -210,7 +210,7 @@ and stops, unless you pass --force.`,
 		Example: "  waypoint delete cart-waypoint -n shop --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			state, err := f.readNamespaceState(c.Context())
+			state, err := f.fetchNamespaceSnapshot(c.Context())
 			if err != nil {
 				return err
 			}

@@ -87,12 +87,12 @@ type usageError struct{ error }
 
 // An exitCode is an error that makes the process exit with that code without
 // printing a message. A command returns it after printing its own result.
-type exitCode int
+type silentExitError int
 
-func (c exitCode) Error() string { return fmt.Sprintf("exit %d", int(c)) }
+func (c silentExitError) Error() string { return fmt.Sprintf("exit %d", int(c)) }
 
 // ExitCode returns the code that the process exits with.
-func (c exitCode) ExitCode() int { return int(c) }
+func (c silentExitError) ExitCode() int { return int(c) }
 
 // newRootCommand returns the "waypoint" command and all of its subcommands,
 // with the given extensions compiled in.
@@ -116,7 +116,7 @@ func newRootCommand(extensions ...extend.Extension) *cobra.Command {
 	root.SetGlobalNormalizationFunc(normalizeFilenameFlag)
 	addCommandGroup(root, "Try it locally", demoCommand(extensions))
 	addCommandGroup(root, "Migrate and deploy",
-		preflightCommand(extensions), applyCommand(), statusCommand(), canaryCommand(), deleteCommand())
+		preflightCommand(extensions), applyCommand(), statusCommand(), newCanaryTrafficShiftCommand(), deleteCommand())
 	addCommandGroup(root, "Authorization policies", authzcmd.Command(), conformanceCommand())
 	addCommandGroup(root, "Observe traffic", topCommand(), tapCommand(), dashboardCommand())
 	addCommandGroup(root, "Inside the waypoint pod", proxyCommand(extensions), requestCommand(), waitCommand())

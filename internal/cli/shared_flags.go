@@ -21,7 +21,7 @@ func normalizeFilenameFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 
 // clusterFlags select the cluster for a command that runs kubectl.
 type clusterFlags struct {
-	kubectl             []string
+	kubectlCommandLine  []string
 	context, kubeconfig string
 }
 
@@ -30,14 +30,14 @@ func (f *clusterFlags) register(c *cobra.Command) {
 	flags := c.Flags()
 	flags.StringVar(&f.context, "context", "", "kubeconfig context to use (default: the current context)")
 	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "path to the kubeconfig file (default: kubectl's default)")
-	flags.StringSliceVar(&f.kubectl, "kubectl", kubectl.DefaultCommand,
+	flags.StringSliceVar(&f.kubectlCommandLine, "kubectl", kubectl.DefaultCommand,
 		"kubectl command and extra arguments, separated by commas, such as kubectl,--as,admin")
 }
 
 // kubectlCommand returns the kubectl command with the arguments that select the
 // cluster.
 func (f *clusterFlags) kubectlCommand() kubectl.Command {
-	k := slices.Clone(f.kubectl)
+	k := slices.Clone(f.kubectlCommandLine)
 	if len(k) == 0 {
 		k = slices.Clone(kubectl.DefaultCommand)
 	}

@@ -64,7 +64,7 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 				_, err = io.WriteString(c.OutOrStdout(), formatStatus(report))
 			}
 			if err == nil && !report.OK {
-				return exitCode(1)
+				return silentExitError(1)
 			}
 			return err
 		},

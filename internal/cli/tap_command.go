@@ -55,8 +55,8 @@ each replica. The output reports how many were skipped.
 			if err := (tap.Filter{Status: status}).Check(); err != nil {
 				return usageError{err}
 			}
-			return target.withConnectedReplicas(cmd, args, func(ctx context.Context, set *replicas.Set) error {
-				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw), func(coverage *admin.ReplicaCoverage) {
+			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw), func(coverage *admin.IncludedAndMissingReplicas) {
 					fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
 				})
 			})

@@ -51,8 +51,8 @@ client is watching, so the first figures appear after one interval.
 			if base != "" {
 				return o.run(cmd.Context(), cmd.OutOrStdout(), adminPortTrafficSampler(base))
 			}
-			return target.withConnectedReplicas(cmd, args, func(ctx context.Context, set *replicas.Set) error {
-				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopSnapshot, error) {
+			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopEndpointResponse, error) {
 					return set.MergedTopSnapshot(ctx), nil
 				})
 			})
@@ -68,7 +68,7 @@ client is watching, so the first figures appear after one interval.
 }
 
 // A trafficSampler returns a waypoint's current cumulative traffic statistics.
-type trafficSampler func(context.Context) (*admin.TopSnapshot, error)
+type trafficSampler func(context.Context) (*admin.TopEndpointResponse, error)
 
 // run implements "waypoint top". After each refresh interval, it prints the
 // waypoint's traffic statistics for that interval to out, until ctx is
@@ -139,7 +139,7 @@ func isTerminal(w io.Writer) bool {
 // adminPortTrafficSampler returns a trafficSampler that reads the statistics
 // from the admin port whose URL is base.
 func adminPortTrafficSampler(base string) trafficSampler {
-	return func(ctx context.Context) (*admin.TopSnapshot, error) {
+	return func(ctx context.Context) (*admin.TopEndpointResponse, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")
 		var status *replicas.StatusError
 		if errors.As(err, &status) {
@@ -148,7 +148,7 @@ func adminPortTrafficSampler(base string) trafficSampler {
 		} else if err != nil {
 			return nil, adminUnreachableError(err)
 		}
-		var t admin.TopSnapshot
+		var t admin.TopEndpointResponse
 		if err := json.Unmarshal(body, &t); err != nil {
 			return nil, fmt.Errorf("%s/top: %w", base, err)
 		}

@@ -42,7 +42,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		done <- demo.Run(ctx, demo.Options{
-			UseFreePorts: true, Out: out, Version: version, AdminSources: adminEndpointSources,
+			UseFreePorts: true, Out: out, Version: version, NewAdminDataSources: adminEndpointSources,
 		})
 	}()
 	defer func() {

@@ -30,12 +30,12 @@ pods/portforward. Otherwise, the command reads the single admin port at --admin.
 // tap and dashboard commands.
 type waypointSelectionFlags struct {
 	namespace, adminAddr string
-	cluster              clusterFlags
+	kubeClusterFlags     clusterFlags
 }
 
 func (f *waypointSelectionFlags) register(c *cobra.Command) {
 	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the waypoint")
-	f.cluster.register(c)
+	f.kubeClusterFlags.register(c)
 }
 
 func (f *waypointSelectionFlags) registerWithAdminFlag(c *cobra.Command) {
@@ -63,7 +63,7 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 // withConnectedReplicas connects to the replicas of the selected waypoint,
 // calls action with them, and then disconnects. An interrupt or a closed output
 // pipe is not an error.
-func (f *waypointSelectionFlags) withConnectedReplicas(
+func (f *waypointSelectionFlags) connectToWaypointPodsAndRun(
 	c *cobra.Command, args []string, action func(context.Context, *replicas.Set) error,
 ) error {
 	// A closed terminal or pipe would otherwise kill this process before it has
@@ -74,7 +74,7 @@ func (f *waypointSelectionFlags) withConnectedReplicas(
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
 
-	set, err := replicas.FollowGateway(ctx, f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
+	set, err := replicas.ConnectAndWatchGatewayPods(ctx, f.kubeClusterFlags.kubectlCommand(), f.namespace, strings.Join(args, ""))
 	if err == nil {
 		defer set.Close()
 		err = action(ctx, set)

@@ -79,7 +79,7 @@ func (s *runningDemo) waitUntilConfigActive(ctx context.Context) error {
 // pluginConfig. Only the proxy can validate that field, and with FAIL_OPEN the
 // demo would otherwise run without the filter and without any message.
 func (s *runningDemo) warnAboutPlugins() {
-	report := s.waypointServer.SupportReport()
+	report := s.waypointServer.UnsupportedConfigReport()
 	var texts []string
 	for _, note := range report.Notes {
 		texts = append(texts, note.Text)
@@ -103,7 +103,7 @@ func (s *runningDemo) warnAboutPlugins() {
 // update.
 func (s *runningDemo) unackedXDSResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
-		snap := s.waypointServer.XDS().Snapshot(t)
+		snap := s.waypointServer.XDSClient().Snapshot(t)
 		if snap.LastError != "" && snap.LastErrorTime.After(s.xdsPublishTime) {
 			return "", fmt.Errorf("the waypoint rejected the configuration: %s", snap.LastError)
 		}

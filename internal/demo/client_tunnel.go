@@ -16,12 +16,12 @@ import (
 // cancel an HTTP/1.1 request, because the waypoint treats it as a half-close.
 type clientTunnel struct {
 	net.Conn
-	inFlightRequest atomic.Pointer[http.Request] // in flight, or nil
+	requestBeingForwarded atomic.Pointer[http.Request] // in flight, or nil
 }
 
 // Close implements [net.Conn].
 func (t *clientTunnel) Close() error {
-	if r := t.inFlightRequest.Load(); r != nil && r.Context().Err() != nil {
+	if r := t.requestBeingForwarded.Load(); r != nil && r.Context().Err() != nil {
 		_ = t.SetDeadline(time.Unix(1, 0)) // an expired deadline resets a tunnel
 	}
 	return t.Conn.Close()
@@ -30,7 +30,7 @@ func (t *clientTunnel) Close() error {
 // trackTunnel returns a context to use when forwarding r. With that context,
 // the clientTunnel that carries r can detect that r was canceled. Call the
 // returned function when the request has finished.
-func trackTunnel(r *http.Request) (ctx context.Context, done func()) {
+func contextLinkingRequestToTunnel(r *http.Request) (ctx context.Context, done func()) {
 	var current atomic.Pointer[clientTunnel]
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		conn := info.Conn
@@ -38,13 +38,13 @@ func trackTunnel(r *http.Request) (ctx context.Context, done func()) {
 			conn = c.NetConn()
 		}
 		if t, ok := conn.(*clientTunnel); ok {
-			t.inFlightRequest.Store(r)
+			t.requestBeingForwarded.Store(r)
 			current.Store(t)
 		}
 	}}
 	return httptrace.WithClientTrace(r.Context(), trace), func() {
 		if t := current.Load(); t != nil {
-			t.inFlightRequest.CompareAndSwap(r, nil)
+			t.requestBeingForwarded.CompareAndSwap(r, nil)
 		}
 	}
 }

@@ -104,7 +104,7 @@ func startConformanceDemo(t *testing.T) *runningDemo {
 	return s
 }
 
-func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
+func conformancePlan(t *testing.T, o conformance.Options) *conformance.TestRequestPlan {
 	t.Helper()
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}},
 		manifest.Options{})
@@ -119,7 +119,7 @@ func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
 	return plan
 }
 
-func (s *runningDemo) runConformance(t *testing.T, plan *conformance.Plan, perSecond float64) []conformance.Result {
+func (s *runningDemo) runConformance(t *testing.T, plan *conformance.TestRequestPlan, perSecond float64) []conformance.Result {
 	t.Helper()
 	client := &conformance.Client{
 		WaypointAddr:     "10.245.0.1:15008",

@@ -174,7 +174,7 @@ func TestGeneratedTrafficHasDenialsAndFailures(t *testing.T) {
 	defer s.startTraffic(context.Background())()
 	testutil.Eventually(t, "a denial and a failure", func() error {
 		var allowed, denied uint64
-		for labels, n := range s.waypointServer.Registry().Decisions.All {
+		for labels, n := range s.waypointServer.MetricsRegistry().Decisions.All {
 			if labels.Result() == "denied" {
 				denied += n
 			} else {

@@ -44,8 +44,8 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 // cleanly, it drops the files in those subdirectories that are safe to ignore.
 // It returns the remaining files and notes to print for the user.
 func dropUnrelatedSubdirectories(userFiles, defaults []manifests.File) ([]manifests.File, []string, error) {
-	if !slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.Subdirectory == "" }) ||
-		!slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.Subdirectory != "" }) {
+	if !slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.TopLevelSubdirectory == "" }) ||
+		!slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.TopLevelSubdirectory != "" }) {
 		return userFiles, nil, nil
 	}
 	load := func(userFiles []manifests.File) (*manifests.Mesh, error) {
@@ -55,10 +55,10 @@ func dropUnrelatedSubdirectories(userFiles, defaults []manifests.File) ([]manife
 	mesh, loadErr := load(userFiles)
 	cause := loadErr
 	if cause == nil {
-		if mesh.FirstRedefinedObject == "" {
+		if mesh.FirstObjectDefinedTwice == "" {
 			return userFiles, nil, nil
 		}
-		cause = fmt.Errorf("%s is defined more than once", mesh.FirstRedefinedObject)
+		cause = fmt.Errorf("%s is defined more than once", mesh.FirstObjectDefinedTwice)
 	}
 	// An error can hide others, so dropping only the subdirectories that are
 	// known to be faulty may not be enough.
@@ -96,15 +96,15 @@ func readManifestPaths(paths []string) (all []manifests.File, err error) {
 				name = filepath.Join(root, f.Name)
 			}
 			if first, _, ok := strings.Cut(f.Name, string(filepath.Separator)); ok {
-				f.Subdirectory = filepath.Join(root, first)
+				f.TopLevelSubdirectory = filepath.Join(root, first)
 			}
 			absolute, err := filepath.Abs(name)
 			if err != nil {
 				return nil, err
 			}
 			if at, ok := positions[absolute]; ok {
-				if f.Subdirectory == "" {
-					all[at].Subdirectory = "" // the user named it, so it is never dropped
+				if f.TopLevelSubdirectory == "" {
+					all[at].TopLevelSubdirectory = "" // the user named it, so it is never dropped
 				}
 				continue
 			}

@@ -25,7 +25,7 @@ func watchManifests(root string, changed chan<- struct{}) (stop func(), err erro
 	if err != nil {
 		return nil, fmt.Errorf("watching %s: %w", root, err)
 	}
-	if err := addWatches(w, root); err != nil {
+	if err := watchDirectoryTree(w, root); err != nil {
 		_ = w.Close()
 		return nil, fmt.Errorf("watching %s: %w", root, err)
 	}
@@ -40,7 +40,7 @@ func watchManifests(root string, changed chan<- struct{}) (stop func(), err erro
 				if e.Has(fsnotify.Create) {
 					// Watch a new directory. An error means that it was removed
 					// again and needs no watch.
-					_ = addWatches(w, e.Name)
+					_ = watchDirectoryTree(w, e.Name)
 				}
 				// A mounted ConfigMap is updated by replacing a symbolic link
 				// whose name is not that of a manifest.
@@ -67,7 +67,7 @@ func watchManifests(root string, changed chan<- struct{}) (stop func(), err erro
 // addWatches adds the directory root and its non-hidden subdirectories to w. If
 // root is a file, it watches the parent directory instead, because editors
 // replace files.
-func addWatches(w *fsnotify.Watcher, root string) error {
+func watchDirectoryTree(w *fsnotify.Watcher, root string) error {
 	if info, err := os.Stat(root); err != nil || !info.IsDir() {
 		return errors.Join(err, w.Add(filepath.Dir(root)))
 	}

@@ -21,7 +21,7 @@ import (
 func testOptions(out *bytes.Buffer) Options {
 	return Options{
 		UseFreePorts: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
-		AdminSources: func(
+		NewAdminDataSources: func(
 			s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func(),
 		) admin.DataSources {
 			return admin.DataSources{Proxy: s, LogLevel: level}
@@ -124,7 +124,7 @@ func (s *runningDemo) sendTCPLine(ctx context.Context, t *testing.T, account str
 		t.Fatal(err)
 	}
 	target := netip.AddrPortFrom(mesh.Service("default", "echo").VIP, port)
-	identity := manifests.Account(mesh.Waypoint).Principal()
+	identity := manifests.ServiceAccount(mesh.Waypoint).Principal()
 	c, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.waypointPodIP, 15008), identity,
 		target.String())
 	if err != nil {

@@ -42,13 +42,13 @@ type frontend struct {
 	server   *http.Server
 
 	mu         sync.Mutex
-	transports map[transportKey]*http.Transport
+	transports map[clientPodAndHTTPVersion]*http.Transport
 }
 
 // A transportKey identifies the transport for one client pod and HTTP version.
-type transportKey struct {
+type clientPodAndHTTPVersion struct {
 	clientPodIP    netip.Addr
-	serviceAccount manifests.Account
+	serviceAccount manifests.ServiceAccount
 	http2          bool
 }
 
@@ -57,7 +57,7 @@ func newFrontend(s *runningDemo) (*frontend, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for requests: %w", err)
 	}
-	e := &frontend{env: s, listener: l, transports: map[transportKey]*http.Transport{}}
+	e := &frontend{env: s, listener: l, transports: map[clientPodAndHTTPVersion]*http.Transport{}}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC clients require HTTP/2
@@ -139,7 +139,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 		},
 	}
-	ctx, done := trackTunnel(r)
+	ctx, done := contextLinkingRequestToTunnel(r)
 	defer done()
 	proxy.ServeHTTP(w, r.WithContext(ctx))
 	x.latency, x.activeMesh = time.Since(x.start), e.env.activeMesh.Load()
@@ -151,10 +151,10 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Transport {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	t := e.transports[transportKey{clientPod.IP, clientPod.ServiceAccount, http2}]
+	t := e.transports[clientPodAndHTTPVersion{clientPod.IP, clientPod.ServiceAccount, http2}]
 	if t == nil {
 		s := e.env
-		waypoint := manifests.Account(s.mesh.Load().Waypoint).Principal()
+		waypoint := manifests.ServiceAccount(s.mesh.Load().Waypoint).Principal()
 		protocols := new(http.Protocols)
 		protocols.SetHTTP1(!http2)
 		protocols.SetUnencryptedHTTP2(http2)
@@ -174,7 +174,7 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 				return &clientTunnel{Conn: conn}, nil
 			},
 		}
-		e.transports[transportKey{clientPod.IP, clientPod.ServiceAccount, http2}] = t
+		e.transports[clientPodAndHTTPVersion{clientPod.IP, clientPod.ServiceAccount, http2}] = t
 	}
 	return t
 }
@@ -191,7 +191,7 @@ func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	if !ok {
 		ns, account = "", name
 	}
-	serves := map[manifests.Account]bool{}
+	serves := map[manifests.ServiceAccount]bool{}
 	for _, s := range m.Services {
 		for _, p := range m.Endpoints(s) {
 			serves[p.ServiceAccount] = true
@@ -217,7 +217,7 @@ func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	if name == "" {
 		account = defaultClientAccount
 	}
-	a := manifests.Account{Namespace: cmp.Or(ns, "default"), Name: account}
+	a := manifests.ServiceAccount{Namespace: cmp.Or(ns, "default"), Name: account}
 	if !a.IsValid() {
 		return nil, fmt.Errorf("%s: invalid service account %q; expected NAME or NAMESPACE/NAME in lowercase",
 			clientSelectionHeader, name)

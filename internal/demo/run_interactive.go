@@ -25,7 +25,7 @@ func Run(ctx context.Context, o Options) error {
 		}
 		defer stop()
 	}
-	seen := s.requestLog.watch()
+	seen := s.requestLog.subscribeToCompletedRequests()
 	// Print the banner last, because a script may start sending requests as
 	// soon as it appears.
 	s.printBanner(o.Out)

@@ -33,7 +33,7 @@ type scriptedRequestResult struct {
 // of the results, and stops the demo. It returns [ErrUnexpectedResponse] if any
 // response differs from the expected one.
 func RunScenarioOnce(ctx context.Context, o Options) error {
-	return runScenario(ctx, o, scenario)
+	return runScenario(ctx, o, scriptedDemoSteps)
 }
 
 func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error {
@@ -54,7 +54,7 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 		time.Since(began).Round(time.Millisecond))
 	var results []*scriptedRequestResult
 	byID := map[string]*scriptedRequestResult{}
-	seen := s.requestLog.watch()
+	seen := s.requestLog.subscribeToCompletedRequests()
 	for _, st := range scenario {
 		files, err := st.manifestFiles(base)
 		if err != nil {
@@ -162,7 +162,7 @@ func (s *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedReques
 		if loc := resp.Header.Get("Location"); loc != "" {
 			r.body = "Location: " + loc
 		}
-		if !r.bodyVariesByBackend || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
+		if !r.responseDependsOnLoadBalancing || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
 			return nil
 		}
 	}

@@ -23,8 +23,8 @@ type scriptedRequest struct {
 	wantBody   string
 	// bodyVariesByBackend is true if wantBody is only one of several responses
 	// that load balancing can produce.
-	bodyVariesByBackend     bool
-	wantResponseCodeDetails string
+	responseDependsOnLoadBalancing bool
+	wantResponseCodeDetails        string
 }
 
 const (
@@ -36,8 +36,8 @@ const (
 func requestExpectingBackendVersion(version string) scriptedRequest {
 	return scriptedRequest{
 		method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: " + version,
-		bodyVariesByBackend:     true,
-		wantResponseCodeDetails: viaUpstreamDetails,
+		responseDependsOnLoadBalancing: true,
+		wantResponseCodeDetails:        viaUpstreamDetails,
 	}
 }
 
@@ -60,7 +60,7 @@ func withClient(account string, p scriptedRequest) scriptedRequest {
 	return p
 }
 
-var scenario = []scenarioStep{
+var scriptedDemoSteps = []scenarioStep{
 	{title: "allow GET from all clients (policy.yaml)", requests: []scriptedRequest{
 		requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingDenial("POST"),
 		requestExpectingDenial("PUT"), requestExpectingDenial("DELETE"),

@@ -63,7 +63,7 @@ type Options struct {
 	Version string
 	// AdminSources returns the data sources for the admin endpoints, as in
 	// "waypoint proxy".
-	AdminSources func(
+	NewAdminDataSources func(
 		s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
 	) admin.DataSources
 }
@@ -247,7 +247,7 @@ func (s *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 // startWaypoint runs the proxy as it would run in its pod, configured by
 // environment variables and mounted files.
 func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) error {
-	account := manifests.Account(w)
+	account := manifests.ServiceAccount(w)
 	for file, text := range map[string]string{
 		"var/run/secrets/istio/root-cert.pem": string(s.ca.RootPEM()),
 		"var/run/secrets/tokens/istio-token":  s.ca.NewToken(account.Principal()),
@@ -292,11 +292,11 @@ func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 		Node: b.Node, IdentitySource: source, Secrets: store, Logger: s.log,
 		XDS: xdsclient.Config{
 			Target: b.Discovery.Address, ServerName: controlplane.ServerName,
-			RootCAs: func() (*x509.CertPool, error) { return s.ca.Pool(), nil },
+			RootCAs: func() (*x509.CertPool, error) { return s.ca.RootCertPool(), nil },
 			Token:   func() (string, error) { return token, nil },
 		},
 		Listen: s.network.ListenFuncFor(s.waypointPodIP), Dialer: s.network,
-		Drain: waypoint.DrainOptions{GracePeriod: b.Drain.Termination}, Compressors: brotli.Libraries(),
+		Drain: waypoint.DrainOptions{GracePeriod: b.Drain.Termination}, Compressors: brotli.CompressorsByConfigType(),
 		Extensions: s.opts.Extensions,
 	})
 	if err != nil {
@@ -319,7 +319,7 @@ func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 // where they are free.
 func (s *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
 	addr := func(port int) string { return s.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
-	s.admin = admin.New(s.opts.AdminSources(s.waypointServer, b.UnsupportedSettings, &s.logLevel, quit), admin.Options{
+	s.admin = admin.New(s.opts.NewAdminDataSources(s.waypointServer, b.UnsupportedSettings, &s.logLevel, quit), admin.Options{
 		AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health),
 		PrometheusAddr: addr(b.Ports.Prometheus),
 		Logger:         s.log,

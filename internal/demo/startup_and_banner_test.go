@@ -53,7 +53,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		seen := s.requestLog.watch()
+		seen := s.requestLog.subscribeToCompletedRequests()
 		if err := <-responded; err != nil {
 			t.Error(err)
 		}

@@ -222,7 +222,7 @@ func TestSubdirectoriesKeepTheirPolicies(t *testing.T) {
 	}
 }
 
-func TestOnlyFaultySubdirectoriesAreIgnored(t *testing.T) {
+func TestDemoSkipsOnlySubdirectoriesWithInvalidManifests(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{
 		"a.yaml": serviceObject("default/a"), "services/b.yaml": serviceObject("default/b"), "ci/job.yaml": "x: [",
 	})
@@ -250,7 +250,7 @@ func TestVirtualServiceFaultsAndNames(t *testing.T) {
    route: [{destination: {host: helloworld}}]},
   {name: rule, match: [{name: match, uri: {exact: /named}}], route: [{destination: {host: helloworld, subset: x}}]},
   {route: [{destination: {host: helloworld, subset: x}}]}]`)})
-	seen := s.requestLog.watch()
+	seen := s.requestLog.subscribeToCompletedRequests()
 	for path, route := range map[string]string{"/named": "rule.match", "/unnamed": ""} {
 		status, _ := sendRequest(t, s, "GET", path, nil)
 		e := (<-seen).logEntry

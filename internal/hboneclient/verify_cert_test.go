@@ -33,14 +33,14 @@ func TestVerifyWaypointCert(t *testing.T) {
 		"spiffe://other.example/ns/shop/sa/waypoint": false, "ns/shop/sa/other": false, "sa/waypoint": false,
 		"waypoint": false,
 	} {
-		if err := verifyWaypointCert(s, mesh.Pool(), identity); (err == nil) != good {
+		if err := verifyWaypointCert(s, mesh.RootCertPool(), identity); (err == nil) != good {
 			t.Errorf("%q: %v", identity, err)
 		}
-		if verifyWaypointCert(s, other.Pool(), identity) == nil {
+		if verifyWaypointCert(s, other.RootCertPool(), identity) == nil {
 			t.Errorf("%q: the certificate of another mesh is taken", identity)
 		}
 	}
-	if verifyWaypointCert(&tls.ConnectionState{}, mesh.Pool(), "") == nil {
+	if verifyWaypointCert(&tls.ConnectionState{}, mesh.RootCertPool(), "") == nil {
 		t.Error("no certificate is taken for one")
 	}
 }

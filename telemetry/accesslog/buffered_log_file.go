@@ -113,7 +113,7 @@ func (f *Files) Open(path string) (*File, error) {
 		if first != nil {
 			return first, nil
 		}
-		return nil, filesClosedError(path)
+		return nil, newLogFilesClosedError(path)
 	}
 	f.filesByPath[path] = file
 	go file.flushLoop()
@@ -124,12 +124,12 @@ func (f *Files) lookup(path string) (*File, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {
-		return nil, filesClosedError(path)
+		return nil, newLogFilesClosedError(path)
 	}
 	return f.filesByPath[path], nil
 }
 
-func filesClosedError(path string) error { return fmt.Errorf("%s: log files are closed", path) }
+func newLogFilesClosedError(path string) error { return fmt.Errorf("%s: log files are closed", path) }
 
 // Stdout returns a buffered writer for /dev/stdout. Each Write must contain
 // exactly one complete line. Writes never block; a line that does not fit in

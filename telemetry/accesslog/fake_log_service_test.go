@@ -177,10 +177,10 @@ const (
 var otelHTTPLoggerJSON = strings.NewReplacer(grpcServiceJSON+`,`, ``,
 	`"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"}},"body":`).Replace(otelLoggerJSON)
 
-type headerLines map[string]string
+type fakeHeaders map[string]string
 
-func (h headerLines) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
-func (h headerLines) Lines(yield func(string, string) bool) {
+func (h fakeHeaders) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
+func (h fakeHeaders) Lines(yield func(string, string) bool) {
 	for k, v := range h {
 		if !yield(k, v) {
 			return
@@ -205,8 +205,8 @@ func sampleRecord() telemetry.Record {
 		Protocol: telemetry.HTTP11,
 		Method:   "POST", Path: "/a\xff", Authority: "reviews", RequestID: "id-1", ResponseCode: 503,
 		ResponseCodeDetails: "via_upstream",
-		RequestHeaders:      headerLines{"x-team": "blue", "user-agent": "curl"},
-		ResponseHeaders:     headerLines{"content-type": "text/plain"}, ResponseTrailers: headerLines{"x-sum": "1"},
+		RequestHeaders:      fakeHeaders{"x-team": "blue", "user-agent": "curl"},
+		ResponseHeaders:     fakeHeaders{"content-type": "text/plain"}, ResponseTrailers: fakeHeaders{"x-sum": "1"},
 		Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
 			telemetry.FlagUnauthorizedExternalService),
 		DownstreamRemote: netip.MustParseAddrPort("10.0.0.1:4321"),

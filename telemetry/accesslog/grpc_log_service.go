@@ -84,7 +84,7 @@ func (s *Services) compileALSSink(
 		stream = &grpcv3.TcpGrpcAccessLogConfig{CommonConfig: common}
 	}
 	queue, err := s.getOrCreateQueue(stream, func() *entryQueue {
-		out := &alsStream{remoteService: to, node: s.opts.Node, logName: common.GetLogName(), isTCP: tcp}
+		out := &grpcAccessLogStream{remoteService: to, node: s.opts.Node, logName: common.GetLogName(), isTCP: tcp}
 		return s.newQueue(common.GetGrpcService().GetEnvoyGrpc().GetClusterName(), to.Timeout,
 			common.GetBufferFlushInterval(), common.GetBufferSizeBytes(), out.send, out.close)
 	})
@@ -97,7 +97,7 @@ func (s *Services) compileALSSink(
 // An alsStream manages the gRPC stream to one access log service. The protocol
 // has no acknowledgments. If the service crashes, the entries that it had not
 // yet read are therefore lost but counted as sent, as in Envoy.
-type alsStream struct {
+type grpcAccessLogStream struct {
 	remoteService *httpservice.Remote
 	node          *corev3.Node
 	logName       string
@@ -111,7 +111,7 @@ type alsStream struct {
 	serverCloseStatus <-chan *status.Status
 }
 
-func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
+func (o *grpcAccessLogStream) send(ctx context.Context, batch []proto.Message) error {
 	m := &alsv3.StreamAccessLogsMessage{}
 	if err := o.discardIfClosed(); err != nil {
 		return err
@@ -166,7 +166,7 @@ var errStreamClosed = errors.New("log service closed the stream")
 // it since the last batch. Send would detect that only one batch later. If the
 // service closed the stream to reject the entries, discardIfClosed returns its
 // status as an error.
-func (o *alsStream) discardIfClosed() error {
+func (o *grpcAccessLogStream) discardIfClosed() error {
 	if o.stream == nil {
 		return nil
 	}
@@ -190,7 +190,7 @@ func rejectionError(st *status.Status) error {
 	return nil
 }
 
-func (o *alsStream) open(ctx context.Context) error {
+func (o *grpcAccessLogStream) open(ctx context.Context) error {
 	conn, err := o.remoteService.Conn()
 	if err != nil {
 		return err
@@ -221,7 +221,7 @@ func (o *alsStream) open(ctx context.Context) error {
 	return nil
 }
 
-func (o *alsStream) abort() {
+func (o *grpcAccessLogStream) abort() {
 	o.cancel()
 	o.stream = nil
 }
@@ -230,7 +230,7 @@ func (o *alsStream) abort() {
 // read the remaining entries when it closes the stream.
 const closeStreamTimeout = time.Second
 
-func (o *alsStream) close() {
+func (o *grpcAccessLogStream) close() {
 	if o.stream != nil {
 		// Entries already sent are still in flight. The service closes the
 		// stream after it has read them.

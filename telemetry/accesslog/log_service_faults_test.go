@@ -227,7 +227,7 @@ func TestUnresponsiveServiceIsRedialed(t *testing.T) {
 			logs, r := mustCompileLoggers(t, s, logger), sampleRecord()
 			// Use large entries, because an ALS stream detects an unresponsive
 			// peer only when its flow-control window is full.
-			r.RequestHeaders = headerLines{"user-agent": strings.Repeat("x", 30_000)}
+			r.RequestHeaders = fakeHeaders{"user-agent": strings.Repeat("x", 30_000)}
 			arrived := func() int {
 				c.mu.Lock()
 				defer c.mu.Unlock()

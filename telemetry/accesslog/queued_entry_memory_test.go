@@ -35,7 +35,7 @@ func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
 				r := sampleRecord()
 				r.Method, r.Path, r.Authority, r.Scheme, r.RequestID = head[:3], head[3:9], head[9:20],
 					head[20:24], head[24:60]
-				r.RequestHeaders = headerLines{
+				r.RequestHeaders = fakeHeaders{
 					"x-team": head[60:70], "user-agent": head[70:80], "referer": head[80:90],
 					"x-forwarded-for": head[90:99],
 				}

@@ -24,7 +24,7 @@ type Env struct {
 	parser             *parser.Parser
 	interp             interpreter.Interpreter
 	regexOptimizations []*interpreter.RegexOptimization
-	xdsNodeValue       lazyMap
+	xdsNodeAttributes  lazilyEvaluatedMap
 }
 
 // NewEnv returns an environment in which the attribute xds.node describes node.
@@ -68,7 +68,7 @@ func (e *Env) initOnce() error {
 	e.regexOptimizations = append(e.regexOptimizations, interpreter.MatchesRegexOptimization)
 	attributes := interpreter.NewAttributeFactory(containers.DefaultContainer, registry, registry)
 	e.parser = p
-	e.xdsNodeValue = nodeMap(e.node)
+	e.xdsNodeAttributes = nodeMap(e.node)
 	e.interp = interpreter.NewInterpreter(d, containers.DefaultContainer, registry, registry, attributes)
 	return nil
 }
@@ -104,5 +104,5 @@ func (e *Env) Compile(expression string) (p *Program, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("CEL expression %q: %w", expression, err)
 	}
-	return &Program{env: e, interpretable: plan, unavailableAttributes: names}, nil
+	return &Program{env: e, compiledExpr: plan, referencedUnavailableAttributes: names}, nil
 }

@@ -11,9 +11,9 @@ import (
 // A Program is a compiled CEL expression. It is immutable and safe for
 // concurrent use.
 type Program struct {
-	env                   *Env
-	interpretable         interpreter.Interpretable
-	unavailableAttributes []string
+	env                             *Env
+	compiledExpr                    interpreter.Interpretable
+	referencedUnavailableAttributes []string
 }
 
 // Unavailable returns the attributes in the expression that are never available
@@ -21,7 +21,7 @@ type Program struct {
 // unsupported "upstream.num_endpoints". A subexpression that depends on one of
 // them always fails. Callers should report these attributes but not reject the
 // expression, because Envoy accepts it.
-func (p *Program) Unavailable() []string { return p.unavailableAttributes }
+func (p *Program) Unavailable() []string { return p.referencedUnavailableAttributes }
 
 // Bool reports whether the expression evaluates to true for r. It returns false
 // if evaluation fails or the result is not a bool.
@@ -71,7 +71,7 @@ func (p *Program) eval(r *telemetry.Record) (v ref.Val) {
 			v = nil
 		}
 	}()
-	v = p.interpretable.Eval(&activation{p.env, r})
+	v = p.compiledExpr.Eval(&activation{p.env, r})
 	if types.IsUnknownOrError(v) {
 		return nil
 	}

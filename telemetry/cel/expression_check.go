@@ -28,7 +28,7 @@ type exprChecker struct {
 	err                   error
 }
 
-func (c *exprChecker) addUnavailable(name string) {
+func (c *exprChecker) recordUnavailableAttribute(name string) {
 	if !slices.Contains(c.unavailableAttributes, name) {
 		c.unavailableAttributes = append(c.unavailableAttributes, name)
 	}
@@ -44,7 +44,7 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 	case ast.IdentKind:
 		name := e.AsIdent()
 		if !slices.Contains(locals, name) && !isVariable(name) && !isStandardType(name) {
-			c.addUnavailable(name)
+			c.recordUnavailableAttribute(name)
 		}
 	case ast.SelectKind:
 		s := e.AsSelect()
@@ -114,7 +114,7 @@ func (c *exprChecker) checkAttribute(operand ast.Expr, name string, locals []str
 		return false
 	}
 	if _, known := get(&activation{env: &Env{}, record: &telemetry.Record{}}, name); !known {
-		c.addUnavailable(variable + "." + name)
+		c.recordUnavailableAttribute(variable + "." + name)
 	}
 	return true
 }

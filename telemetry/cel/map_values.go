@@ -18,7 +18,7 @@ import (
 
 // A mapSource provides the entries of a [lazyMap], and computes each value on
 // demand.
-type mapSource interface {
+type lazyMapEntryProvider interface {
 	find(key string) ref.Val // returns nil if key is absent
 	// keys returns the keys that comprehensions iterate over. As in Envoy, a
 	// map with a fixed set of attributes has none.
@@ -26,9 +26,9 @@ type mapSource interface {
 }
 
 // A lazyMap is a CEL map whose values are computed on demand by a [mapSource].
-type lazyMap struct{ mapSource }
+type lazilyEvaluatedMap struct{ lazyMapEntryProvider }
 
-func (m lazyMap) Find(key ref.Val) (ref.Val, bool) {
+func (m lazilyEvaluatedMap) Find(key ref.Val) (ref.Val, bool) {
 	k, ok := key.(types.String)
 	if !ok {
 		return nil, false
@@ -37,21 +37,21 @@ func (m lazyMap) Find(key ref.Val) (ref.Val, bool) {
 	return v, v != nil
 }
 
-func (m lazyMap) Get(key ref.Val) ref.Val {
+func (m lazilyEvaluatedMap) Get(key ref.Val) ref.Val {
 	if v, ok := m.Find(key); ok {
 		return v
 	}
 	return types.NewErr("no such key: %v", key)
 }
 
-func (m lazyMap) Contains(key ref.Val) ref.Val {
+func (m lazilyEvaluatedMap) Contains(key ref.Val) ref.Val {
 	_, ok := m.Find(key)
 	return types.Bool(ok)
 }
 
-func (m lazyMap) Size() ref.Val { return types.Int(len(m.keys())) }
+func (m lazilyEvaluatedMap) Size() ref.Val { return types.Int(len(m.keys())) }
 
-func (m lazyMap) Iterator() traits.Iterator {
+func (m lazilyEvaluatedMap) Iterator() traits.Iterator {
 	return types.DefaultTypeAdapter.NativeToValue(m.keys()).(traits.Iterable).Iterator()
 }
 
@@ -59,14 +59,14 @@ func (m lazyMap) Iterator() traits.Iterator {
 // protobuf struct, so that %TYPED_CEL% can print them.
 type structConverter interface{ toStruct() *structpb.Struct }
 
-func (m lazyMap) ConvertToNative(t reflect.Type) (any, error) {
-	if w, ok := m.mapSource.(structConverter); ok && t == jsonValueType {
+func (m lazilyEvaluatedMap) ConvertToNative(t reflect.Type) (any, error) {
+	if w, ok := m.lazyMapEntryProvider.(structConverter); ok && t == jsonValueType {
 		return structpb.NewStructValue(w.toStruct()), nil
 	}
 	return nil, errors.New("CEL attributes cannot be converted to a Go value")
 }
 
-func (m lazyMap) ConvertToType(t ref.Type) ref.Val {
+func (m lazilyEvaluatedMap) ConvertToType(t ref.Type) ref.Val {
 	switch t {
 	case types.MapType:
 		return m
@@ -78,23 +78,23 @@ func (m lazyMap) ConvertToType(t ref.Type) ref.Val {
 
 // Equal implements ref.Val. As in Envoy, attribute maps do not support
 // comparison.
-func (m lazyMap) Equal(ref.Val) ref.Val { return types.False }
-func (m lazyMap) Type() ref.Type        { return types.MapType }
-func (m lazyMap) Value() any            { return m }
+func (m lazilyEvaluatedMap) Equal(ref.Val) ref.Val { return types.False }
+func (m lazilyEvaluatedMap) Type() ref.Type        { return types.MapType }
+func (m lazilyEvaluatedMap) Value() any            { return m }
 
 // An attributeMap provides the fields of a CEL variable with a fixed set of
 // attributes, such as request or response. It implements [mapSource].
-type attributeMap struct {
+type variableAttributeProvider struct {
 	activation   *activation
 	getAttribute attributeFunc
 }
 
-func (g attributeMap) find(key string) ref.Val {
+func (g variableAttributeProvider) find(key string) ref.Val {
 	v, _ := g.getAttribute(g.activation, key)
 	return v
 }
 
-func (g attributeMap) keys() []string { return nil }
+func (g variableAttributeProvider) keys() []string { return nil }
 
 // A headerMap is the [mapSource] for a block of HTTP headers or trailers.
 type headerMap struct {
@@ -142,9 +142,9 @@ type metadataMap struct {
 func (m metadataMap) find(key string) ref.Val {
 	switch key {
 	case "filter_metadata":
-		return lazyMap{metadataNamespaceMap(m)}
+		return lazilyEvaluatedMap{metadataNamespaceMap(m)}
 	case "typed_filter_metadata":
-		return lazyMap{staticMap{}}
+		return lazilyEvaluatedMap{staticMap{}}
 	}
 	return nil
 }
@@ -199,7 +199,7 @@ func (s filterStateMap) find(key string) ref.Val {
 		if p == nil {
 			return nil
 		}
-		return lazyMap{peerMap{p}}
+		return lazilyEvaluatedMap{peerMetadataMap{p}}
 	}
 	v, ok := s.record.StateText(key)
 	if !ok {
@@ -211,11 +211,11 @@ func (s filterStateMap) find(key string) ref.Val {
 func (s filterStateMap) keys() []string { return nil }
 
 // A peerMap is the [mapSource] for the metadata of a peer workload.
-type peerMap struct{ peer *telemetry.Peer }
+type peerMetadataMap struct{ peer *telemetry.Peer }
 
-func (m peerMap) find(key string) ref.Val {
+func (m peerMetadataMap) find(key string) ref.Val {
 	if key == "labels" {
-		return lazyMap{labelMap(m)}
+		return lazilyEvaluatedMap{labelMap(m)}
 	}
 	get, ok := telemetry.PeerFieldGetter(key)
 	if !ok {
@@ -227,13 +227,13 @@ func (m peerMap) find(key string) ref.Val {
 	return nil
 }
 
-func (m peerMap) keys() []string { return nil }
+func (m peerMetadataMap) keys() []string { return nil }
 
-func (m peerMap) toStruct() *structpb.Struct { return m.peer.Struct() }
+func (m peerMetadataMap) toStruct() *structpb.Struct { return m.peer.Struct() }
 
 // A labelMap is the [mapSource] for the labels of a peer workload. Only the
 // labels that can be derived from [telemetry.Peer] are present.
-type labelMap peerMap
+type labelMap peerMetadataMap
 
 func (l labelMap) find(key string) ref.Val {
 	v := ""
@@ -250,7 +250,7 @@ func (l labelMap) find(key string) ref.Val {
 	if v == "" {
 		return nil
 	}
-	return labelValue{types.String(v)}
+	return workloadLabelString{types.String(v)}
 }
 
 func (l labelMap) keys() []string { return nil }
@@ -259,10 +259,10 @@ func (l labelMap) keys() []string { return nil }
 // also supports the field ".value". Up to Istio 1.24, labels were key-value
 // objects, so existing Telemetry resources contain expressions such as
 // labels['app'].value.
-type labelValue struct{ types.String }
+type workloadLabelString struct{ types.String }
 
 // Get implements traits.Indexer to support the field ".value".
-func (l labelValue) Get(key ref.Val) ref.Val {
+func (l workloadLabelString) Get(key ref.Val) ref.Val {
 	if key == types.String("value") {
 		return l.String
 	}
@@ -279,9 +279,9 @@ func (o staticMap) keys() []string { return slices.Sorted(maps.Keys(o)) }
 
 // nodeMap returns the CEL value of an envoy.config.core.v3.Node. As in a
 // protobuf message, an unset field has the zero value of its type.
-func nodeMap(n *corev3.Node) lazyMap {
+func nodeMap(n *corev3.Node) lazilyEvaluatedMap {
 	a := types.DefaultTypeAdapter
-	return lazyMap{staticMap{
+	return lazilyEvaluatedMap{staticMap{
 		"id": types.String(n.GetId()), "cluster": types.String(n.GetCluster()),
 		"metadata": a.NativeToValue(structOrEmpty(n.GetMetadata())),
 		"locality": localityMap(n.GetLocality().GetRegion(), n.GetLocality().GetZone(),
@@ -299,6 +299,6 @@ func structOrEmpty(s *structpb.Struct) *structpb.Struct {
 	return s
 }
 
-func localityMap(region, zone, sub string) lazyMap {
-	return lazyMap{staticMap{"region": types.String(region), "zone": types.String(zone), "sub_zone": types.String(sub)}}
+func localityMap(region, zone, sub string) lazilyEvaluatedMap {
+	return lazilyEvaluatedMap{staticMap{"region": types.String(region), "zone": types.String(zone), "sub_zone": types.String(sub)}}
 }

@@ -13,9 +13,11 @@ import (
 // bytes.
 type Load struct{ Items, Bytes int }
 
-func (l *Load) add(items, bytes int) { l.Items, l.Bytes = l.Items+items, l.Bytes+bytes }
+func (l *Load) addItemsAndBytes(items, bytes int) { l.Items, l.Bytes = l.Items+items, l.Bytes+bytes }
 
-func (l Load) reachesLimit(limit Load) bool { return l.Items >= limit.Items || l.Bytes >= limit.Bytes }
+func (l Load) reachesItemOrByteLimit(limit Load) bool {
+	return l.Items >= limit.Items || l.Bytes >= limit.Bytes
+}
 
 // QueueOptions configures a [Queue].
 type QueueOptions[T any] struct {
@@ -97,7 +99,7 @@ func NewQueue[T any](o QueueOptions[T]) *Queue[T] {
 		o.Counts = &Counts{}
 	}
 	q := &Queue[T]{opts: o, flushRequested: make(chan struct{}, 1)}
-	q.sender = Sender{Timeout: o.Timeout, Keep: o.Keep, Waits: q.onRetry}
+	q.sender = Sender{Timeout: o.Timeout, Keep: o.Keep, Waits: q.logFailureBeforeRetry}
 	return q
 }
 
@@ -114,14 +116,14 @@ func (q *Queue[T]) Put(item T) {
 		return
 	}
 	q.pendingItems = append(q.pendingItems, queuedItem[T]{item, size, time.Now()})
-	q.pendingSize.add(1, size)
-	q.pendingAndInFlightSize.add(1, size)
+	q.pendingSize.addItemsAndBytes(1, size)
+	q.pendingAndInFlightSize.addItemsAndBytes(1, size)
 	if !q.senderRunning {
 		ctx, cancel := context.WithCancel(context.Background())
 		q.senderRunning, q.cancelSend, q.done = true, cancel, make(chan struct{})
 		go q.sendLoop(ctx, q.done)
 	}
-	if q.pendingSize.reachesLimit(q.opts.Batch) {
+	if q.pendingSize.reachesItemOrByteLimit(q.opts.Batch) {
 		q.requestFlush()
 	}
 }
@@ -143,7 +145,7 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 		case <-tick.C:
 		case <-q.flushRequested:
 		}
-		list, closed := q.takePendingItems()
+		list, closed := q.dequeueAllForSending()
 		switch {
 		case len(list) > 0:
 			q.sendAll(ctx, list)
@@ -151,7 +153,7 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 		case closed || time.Since(last) > q.opts.Idle:
 			q.opts.Close()
 			q.opts.Losses.End()
-			if q.stopIfEmpty() {
+			if q.markSenderStoppedIfEmpty() {
 				return
 			}
 		}
@@ -161,7 +163,7 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 // takePendingItems removes and returns the spans or log entries that are
 // waiting to be sent, and reports whether the queue has been stopped. They
 // still count toward the queue's size limit until releaseBufferSpace is called.
-func (q *Queue[T]) takePendingItems() (list []queuedItem[T], closed bool) {
+func (q *Queue[T]) dequeueAllForSending() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	list = q.pendingItems
@@ -174,7 +176,7 @@ func (q *Queue[T]) takePendingItems() (list []queuedItem[T], closed bool) {
 func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.pendingAndInFlightSize.add(-sent.Items, -sent.Bytes)
+	q.pendingAndInFlightSize.addItemsAndBytes(-sent.Items, -sent.Bytes)
 	dropped, q.unreportedDrops = q.unreportedDrops, 0
 	return dropped
 }
@@ -182,7 +184,7 @@ func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 // stopIfEmpty reports whether the sending goroutine may exit, and if so, marks
 // it as stopped. It returns false if new items were queued while the goroutine
 // was closing the connection to the collector.
-func (q *Queue[T]) stopIfEmpty() bool {
+func (q *Queue[T]) markSenderStoppedIfEmpty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.pendingItems) > 0 {
@@ -204,10 +206,10 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 		batch = batch[:0]
 		var load Load
 		for _, w := range list {
-			if load.reachesLimit(q.opts.Message) {
+			if load.reachesItemOrByteLimit(q.opts.Message) {
 				break
 			}
-			load.add(1, w.sizeBytes)
+			load.addItemsAndBytes(1, w.sizeBytes)
 			batch = append(batch, w.item)
 		}
 		newest := list[len(batch)-1].enqueuedAt
@@ -242,7 +244,7 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 // onRetry is called after each failed attempt that will be retried. It logs the
 // failure, and any items that were dropped because the queue filled up in the
 // meantime.
-func (q *Queue[T]) onRetry(err error) {
+func (q *Queue[T]) logFailureBeforeRetry(err error) {
 	q.opts.Losses.Waits(err)
 	if dropped := q.releaseBufferSpace(Load{}); dropped > 0 {
 		q.opts.Losses.Add(dropped, fmt.Errorf("the queue is full: %w", err))

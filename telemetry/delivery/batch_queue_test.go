@@ -46,8 +46,8 @@ func TestBufferIsReleasedForEveryOutcome(t *testing.T) {
 		"refused":                         {errors.New("no"), countsSnapshot{failed: 5}},
 		"taken, with a warning":           {&Rejected{Why: "old"}, countsSnapshot{sent: 5}},
 		"taken, but for what is in it":    {&Rejected{Items: 1}, countsSnapshot{failed: 5, rejected: 5}},
-		"not taken until it was too old":  {&RetryableError{Err: errBusy}, countsSnapshot{failed: 5}},
-		"not taken, and not for an hour":  {&RetryableError{Err: errBusy, After: time.Hour}, countsSnapshot{failed: 5}},
+		"not taken until it was too old":  {&RetryableError{Err: errCollectorBusy}, countsSnapshot{failed: 5}},
+		"not taken, and not for an hour":  {&RetryableError{Err: errCollectorBusy, After: time.Hour}, countsSnapshot{failed: 5}},
 		"given up since the process ends": {context.Canceled, countsSnapshot{failed: 5}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -42,7 +42,7 @@ func TestLossesAreLogged(t *testing.T) {
 		waits := func(d time.Duration, want string) {
 			t.Helper()
 			time.Sleep(d)
-			l.Waits(errBusy)
+			l.Waits(errCollectorBusy)
 			expectLog(want)
 		}
 		down, full := errors.New("refused"), errors.New("full")

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-var errBusy = errors.New("busy")
+var errCollectorBusy = errors.New("busy")
 
 // A scriptedCollector records the time of each export attempt and returns the
 // result of respond.
@@ -49,7 +49,7 @@ func TestBatchWaitsForCollector(t *testing.T) {
 			began = time.Now()
 		}
 		if time.Since(began) < downtime {
-			return &RetryableError{Err: errBusy}
+			return &RetryableError{Err: errCollectorBusy}
 		}
 		return nil
 	}, func(t *testing.T, c *scriptedCollector, err error) {
@@ -72,14 +72,14 @@ func TestBatchWaitsForCollector(t *testing.T) {
 // it is older than the retry period, [Keep]. A batch that expired while it was
 // queued must still get exactly one attempt.
 func TestExpiredBatchIsAbandoned(t *testing.T) {
-	busy := func(context.Context, int) error { return &RetryableError{Err: errBusy} }
+	busy := func(context.Context, int) error { return &RetryableError{Err: errCollectorBusy} }
 	sendOneBatch(t, &Sender{Timeout: time.Second}, busy, func(t *testing.T, c *scriptedCollector, err error) {
-		if took := time.Since(c.start); !errors.Is(err, errBusy) || took != Keep {
+		if took := time.Since(c.start); !errors.Is(err, errCollectorBusy) || took != Keep {
 			t.Errorf("given up after %v, error %v", took, err)
 		}
 		n := len(c.attemptTimes)
 		s := Sender{Timeout: time.Second}
-		if err := s.Send(t.Context(), c.start, c.export); !errors.Is(err, errBusy) || len(c.attemptTimes) != n+1 {
+		if err := s.Send(t.Context(), c.start, c.export); !errors.Is(err, errCollectorBusy) || len(c.attemptTimes) != n+1 {
 			t.Errorf("%d attempts for an old one, error %v", len(c.attemptTimes)-n, err)
 		}
 	})
@@ -92,7 +92,7 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 	for after, attempts := range map[time.Duration]int{time.Minute: 2, time.Hour: 1} {
 		sendOneBatch(t, &Sender{Timeout: time.Second}, func(_ context.Context, n int) error {
 			if n == 1 {
-				return &RetryableError{Err: errBusy, After: after}
+				return &RetryableError{Err: errCollectorBusy, After: after}
 			}
 			return nil
 		}, func(t *testing.T, c *scriptedCollector, err error) {
@@ -107,7 +107,7 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 // TestPermanentErrorIsNotRetried verifies that a batch is not sent again after
 // a permanent error or a partial success.
 func TestPermanentErrorIsNotRetried(t *testing.T) {
-	for _, response := range []error{errBusy, &Rejected{Items: 1, Why: "too old"}} {
+	for _, response := range []error{errCollectorBusy, &Rejected{Items: 1, Why: "too old"}} {
 		sendOneBatch(t, &Sender{Timeout: time.Second}, func(context.Context, int) error { return response },
 			func(t *testing.T, c *scriptedCollector, err error) {
 				if len(c.attemptTimes) != 1 || !errors.Is(err, response) {
@@ -153,9 +153,9 @@ func TestSendReturnsWhenContextEnds(t *testing.T) {
 				case <-time.After(response):
 				case <-ctx.Done():
 				}
-				return &RetryableError{Err: errBusy, After: time.Minute}
+				return &RetryableError{Err: errCollectorBusy, After: time.Minute}
 			})
-			if took := time.Since(began); !errors.Is(err, errBusy) || took != 10*time.Second {
+			if took := time.Since(began); !errors.Is(err, errCollectorBusy) || took != 10*time.Second {
 				t.Errorf("ended after %v, error %v", took, err)
 			}
 			cancel()

@@ -51,13 +51,13 @@ func (f *Failure) reasonAndHint() (reason, hint string) {
 func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 	event := fmt.Sprintf("the client disconnected after %s", formatDuration(f.After))
 	if f.Limit > 0 {
-		event = "the request did not complete" + f.timeLimitMessageSuffix() + f.settingMessageSuffix()
+		event = "the request did not complete" + f.formatTimeoutForMessage() + f.formatSettingNameForMessage()
 	}
 	switch f.Phase {
 	case PhaseFaultDelay:
 		return fmt.Sprintf("%s; most of that time was a delay injected by %s", event,
-				f.defaultIfEmpty("a route rule", f.routeResourceName())),
-			fmt.Sprintf("Check fault.delay in %s.", f.defaultIfEmpty("the VirtualService", f.routeResourceName()))
+				f.textOrFallback("a route rule", f.routeResourceName())),
+			fmt.Sprintf("Check fault.delay in %s.", f.textOrFallback("the VirtualService", f.routeResourceName()))
 	case PhaseUpload:
 		return event + "; for most of that time, the client was still sending the request body",
 			"Check the client's upload speed, the size of the body, and the client's timeout."
@@ -73,7 +73,7 @@ func (f *Failure) explainClientFailure() (reason, hint string) {
 		return "the waypoint rejected the request: " + f.errorDetailOrDefault("it is not valid HTTP"),
 			"Check the client and any proxies between it and the waypoint."
 	case SlowClient:
-		return "the client did not send its complete request" + f.timeLimitMessageSuffix(),
+		return "the client did not send its complete request" + f.formatTimeoutForMessage(),
 			fmt.Sprintf("Check the client, its network path to the waypoint, and %s.", f.describeTimeoutSetting())
 	case ServerFirst:
 		return fmt.Sprintf("%s uses a server-first protocol but is treated as HTTP, so the client and the waypoint "+
@@ -125,12 +125,12 @@ func (f *Failure) explainFilterFailure() (reason, hint string) {
 			fmt.Sprintf("Check the waypoint's log and the WasmPlugin, TrafficExtension or EnvoyFilter that adds "+
 				"the filter to %s.", f.Service.nameWithoutPort())
 	}
-	return f.defaultIfEmpty("a route rule", f.routeResourceName()) + " injected a fault into the request",
-		fmt.Sprintf("Check the fault settings in %s.", f.defaultIfEmpty("the VirtualService", f.routeResourceName()))
+	return f.textOrFallback("a route rule", f.routeResourceName()) + " injected a fault into the request",
+		fmt.Sprintf("Check the fault settings in %s.", f.textOrFallback("the VirtualService", f.routeResourceName()))
 }
 
 func (f *Failure) explainRouteFailure() (reason, hint string) {
-	service, route := f.Service.nameWithoutPort(), f.defaultIfEmpty("the route", f.routeResourceName())
+	service, route := f.Service.nameWithoutPort(), f.textOrFallback("the route", f.routeResourceName())
 	switch f.Cause {
 	case NoService:
 		if len(f.Has) > 0 {
@@ -180,7 +180,7 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 	subset, pool := fmt.Sprintf("subset %s of %s", f.Subset, f.Service.nameWithoutPort()), f.destinationRuleName()
 	switch f.Cause {
 	case NoDestination:
-		rule := f.defaultIfEmpty("the route", f.routeResourceName())
+		rule := f.textOrFallback("the route", f.routeResourceName())
 		if f.Subset != "" {
 			return fmt.Sprintf("%s sends the request to %s, which no DestinationRule defines", rule, subset),
 				fmt.Sprintf("Check that %s defines subset %s, spelled as in %s.", pool, f.Subset, rule)
@@ -207,10 +207,10 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 				f.Service),
 			"Find the component that sets drop_overload; istiod does not set it by default."
 	}
-	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.defaultIfEmpty("its limit", f.Setting),
-			f.countLimitMessageSuffix()),
+	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.textOrFallback("its limit", f.Setting),
+			f.formatMaxCountForMessage()),
 		fmt.Sprintf("Check the latency of the service. Also check %s in %s.",
-			f.defaultIfEmpty("connectionPool", f.Setting), pool)
+			f.textOrFallback("connectionPool", f.Setting), pool)
 }
 
 func (f *Failure) explainConnectFailure() (reason, hint string) {
@@ -232,7 +232,7 @@ func (f *Failure) explainConnectFailure() (reason, hint string) {
 		return fmt.Sprintf("%s no longer accepts connections on port %d, the targetPort of %s", endpoint, port,
 			service), f.crashHint()
 	case EndpointUnreachable:
-		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.timeLimitMessageSuffix(),
+		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.formatTimeoutForMessage(),
 			f.errorDetailOrDefault("no response")), f.reachabilityHint()
 	case EndpointDenied:
 		return fmt.Sprintf("the ztunnel of %s denied the waypoint's connection", endpoint),
@@ -264,11 +264,11 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 		default:
 			reason = fmt.Sprintf("%s did not respond", endpoint)
 		}
-		return reason + f.timeLimitMessageSuffix() + f.settingMessageSuffix(),
+		return reason + f.formatTimeoutForMessage() + f.formatSettingNameForMessage(),
 			fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.describeTimeoutSetting())
 	case IdleTimeout:
-		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.timeLimitMessageSuffix(),
-				f.settingMessageSuffix()),
+		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.formatTimeoutForMessage(),
+				f.formatSettingNameForMessage()),
 			fmt.Sprintf("Check %s, and %s.", logs, f.describeTimeoutSetting())
 	case DurationLimit:
 		if f.Setting == "drainDuration" {
@@ -276,7 +276,7 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 				"Check recent changes to the Service's JWT rules, CUSTOM policies, scripts, plugins and TLS " +
 					"settings. Clients must reconnect after such a change."
 		}
-		return "the request or connection did not complete" + f.timeLimitMessageSuffix() + f.settingMessageSuffix(),
+		return "the request or connection did not complete" + f.formatTimeoutForMessage() + f.formatSettingNameForMessage(),
 			fmt.Sprintf("Check %s.", f.describeTimeoutSetting())
 	case NoAnswer:
 		after := formatDuration(f.After)
@@ -317,7 +317,7 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 				f.Service.nameWithoutPort(), logs)
 	}
 	reason = fmt.Sprintf("the application in %s responded with %s", endpoint, f.formatUpstreamStatus())
-	if rule := f.defaultIfEmpty("the route", f.routeResourceName()); f.RewrittenPath != "" && f.Status == 404 {
+	if rule := f.textOrFallback("the route", f.routeResourceName()); f.RewrittenPath != "" && f.Status == 404 {
 		return fmt.Sprintf("%s after %s rewrote the path to %s", reason, rule, f.RewrittenPath),
 			fmt.Sprintf("Check the rewrite in %s, and the paths that the application serves.", rule)
 	}
@@ -340,7 +340,7 @@ func (f *Failure) reachabilityHint() string {
 // describeTimeoutSetting returns a phrase that names the exceeded time limit
 // and the place where it is configured.
 func (f *Failure) describeTimeoutSetting() string {
-	return f.defaultIfEmpty("the timeout", f.Setting) + f.settingLocation()
+	return f.textOrFallback("the timeout", f.Setting) + f.settingLocation()
 }
 
 // describeProtocolSetting returns a phrase that names the setting that declares
@@ -400,35 +400,35 @@ func (f *Failure) destinationRuleName() string {
 	if f.Pool.Name != "" {
 		return f.Pool.String()
 	}
-	return "the DestinationRule for " + f.defaultIfEmpty("its host", f.Service.Host)
+	return "the DestinationRule for " + f.textOrFallback("its host", f.Service.Host)
 }
 
 func (f *Failure) errorDetailOrDefault(fallback string) string {
-	return f.defaultIfEmpty(fallback, f.Said)
+	return f.textOrFallback(fallback, f.Said)
 }
 
-func (f *Failure) defaultIfEmpty(fallback, text string) string {
+func (f *Failure) textOrFallback(fallback, text string) string {
 	if text == "" {
 		return fallback
 	}
 	return text
 }
 
-func (f *Failure) timeLimitMessageSuffix() string {
+func (f *Failure) formatTimeoutForMessage() string {
 	if f.Limit == 0 {
 		return ""
 	}
 	return " within " + f.Limit.String()
 }
 
-func (f *Failure) countLimitMessageSuffix() string {
+func (f *Failure) formatMaxCountForMessage() string {
 	if f.Most == 0 {
 		return ""
 	}
 	return " (" + strconv.FormatUint(uint64(f.Most), 10) + ")"
 }
 
-func (f *Failure) settingMessageSuffix() string {
+func (f *Failure) formatSettingNameForMessage() string {
 	if f.Setting == "" {
 		return ""
 	}

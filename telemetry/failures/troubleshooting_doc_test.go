@@ -105,11 +105,11 @@ func loggedMessagesByCause(t *testing.T) map[string]string {
 }
 
 func formatMessageBlock(reason, hint string) string {
-	return wrapField("reason", reason) + wrapField("look_at", hint)
+	return wordWrapLogField("reason", reason) + wordWrapLogField("look_at", hint)
 }
 
 // wrapField formats a named log field and wraps its value at word boundaries.
-func wrapField(name, text string) string {
+func wordWrapLogField(name, text string) string {
 	const width = 130
 	var b strings.Builder
 	line := fmt.Sprintf("%-8s", name)

@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-type addressForm uint8
+type addressPartToPrint uint8
 
 const (
-	addressWithPort addressForm = iota
+	addressWithPort addressPartToPrint = iota
 	addressWithoutPort
 	addressPortOnly
 )
 
-func addressOperator(form addressForm, getAddress func(*record) netip.AddrPort) operator {
+func addressOperator(form addressPartToPrint, getAddress func(*record) netip.AddrPort) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		a := getAddress(r)
 		switch {
@@ -67,7 +67,7 @@ func addressWithoutPortBuilder(
 	}
 }
 
-func emptyInternalAddress(*record) string { return "" }
+func emptyStringForInternalAddress(*record) string { return "" }
 
 func upstreamRemoteInternalAddr(r *record) string {
 	if r.Link != nil && r.UpstreamInternal() {
@@ -113,7 +113,7 @@ func upstreamPortOperatorBuilder(
 			return port(dst, r)
 		}
 	}
-	b := compiledCommand{textOperator: in(kindString), jsonOperator: in(kindAbsent)}
+	b := compiledCommand{textOperator: in(kindString), appendAsWholeJSONValue: in(kindAbsent)}
 	return func(formatToken, Options) (compiledCommand, error) { return b, nil }
 }
 
@@ -183,7 +183,7 @@ func attemptedHostsOperator(formatHost func(string) string) operator {
 	}
 }
 
-func addressUnchanged(s string) string { return s }
+func formatAddressAsIs(s string) string { return s }
 
 // stripIPPort removes the port from an "IP:port" string. It returns other
 // strings, such as Envoy internal addresses, unchanged.

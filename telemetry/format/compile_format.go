@@ -62,7 +62,7 @@ type Options struct {
 	OmitEmpty bool
 }
 
-func (o *Options) requireRecordDetails(d telemetry.Details) {
+func (o *Options) requestOptionalTelemetryData(d telemetry.Details) {
 	if o.Want != nil {
 		o.Want(d)
 	}
@@ -75,22 +75,22 @@ type Format struct {
 	// prefixedOperators is an optimized form of ops in which each operator is
 	// paired with the literal text before it. tail is the literal text after
 	// the last operator.
-	prefixedOperators []prefixedOperator
-	trailingText      string
-	jsonOperator      operator // JSON form of a single-operator format
-	constantOutput    string   // the output if there are no operators
-	isConst           bool
-	omitEmpty         bool
+	literalAndOperatorSequence []literalThenOperator
+	trailingText               string
+	soleOperatorAsJSON         operator // JSON form of a single-operator format
+	constantOutput             string   // the output if there are no operators
+	isConst                    bool
+	omitEmpty                  bool
 }
 
 // A prefixedOperator is an access log format operator, such as %RESPONSE_CODE%,
 // together with the literal text that precedes it in the format string.
-type prefixedOperator struct {
+type literalThenOperator struct {
 	literalPrefix string
 	// getString, if non-nil, is used instead of op, which saves one call per
 	// step.
-	getString stringGetter
-	op        operator
+	fastPathStringGetter stringGetter
+	appendOperatorValue  operator
 }
 
 // Compile compiles the format string s. If an operator is unknown or malformed,
@@ -117,11 +117,11 @@ func Compile(s string, o Options) (*Format, error) {
 				return nil, fmt.Errorf("operator %%%s%%: %w", p.text, err)
 			}
 			o.Report(fmt.Sprintf("operator %%%s%% prints nothing: %v", p.text, err))
-			op = compiledCommand{textOperator: appendAbsent, jsonOperator: appendAbsent}
+			op = compiledCommand{textOperator: alwaysAbsentLogOperator, appendAsWholeJSONValue: alwaysAbsentLogOperator}
 		}
-		f.operators, f.jsonOperator = append(f.operators, op.textOperator), op.jsonOperator
-		f.prefixedOperators, f.trailingText = append(f.prefixedOperators,
-			prefixedOperator{f.trailingText, op.getString, op.textOperator}), ""
+		f.operators, f.soleOperatorAsJSON = append(f.operators, op.textOperator), op.appendAsWholeJSONValue
+		f.literalAndOperatorSequence, f.trailingText = append(f.literalAndOperatorSequence,
+			literalThenOperator{f.trailingText, op.getString, op.textOperator}), ""
 	}
 	switch {
 	case len(parts) == 0:
@@ -140,8 +140,8 @@ func (f *Format) Constant() (s string, ok bool) { return f.constantOutput, f.isC
 // resulting text to dst. Absent values are printed as "-", or omitted if
 // [Options.OmitEmpty] was set.
 func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
-	for i := range f.prefixedOperators {
-		s := &f.prefixedOperators[i]
+	for i := range f.literalAndOperatorSequence {
+		s := &f.literalAndOperatorSequence[i]
 		// The prefix is usually one space. Appending a single byte avoids a
 		// call.
 		if len(s.literalPrefix) == 1 {
@@ -150,13 +150,13 @@ func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 			dst = append(dst, s.literalPrefix...)
 		}
 		present := false
-		if s.getString != nil {
+		if s.fastPathStringGetter != nil {
 			var v string
-			v, present = s.getString(r)
+			v, present = s.fastPathStringGetter(r)
 			dst = append(dst, v...)
 		} else {
 			var k valueKind
-			dst, k = s.op(dst, r)
+			dst, k = s.appendOperatorValue(dst, r)
 			present = k != kindAbsent
 		}
 		if !present && !f.omitEmpty {
@@ -217,7 +217,7 @@ func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
 		start := len(dst)
 		dst = append(dst, '"')
 		var k valueKind
-		switch dst, k = f.jsonOperator(dst, r); k {
+		switch dst, k = f.soleOperatorAsJSON(dst, r); k {
 		case kindAbsent:
 			return append(dst[:start], "null"...), false
 		case kindRawJSON:

@@ -59,21 +59,23 @@ func compileCommonDuration(p formatToken, o Options) (operator, error) {
 				"US_TX_END, US_RX_BEG, US_RX_BODY_BEG, US_RX_END, DS_TX_BEG or DS_TX_END", p.arg)
 		}
 		o.Report("%COMMON_DURATION(" + p.arg + ")%: this time point is never recorded, so the operator prints nothing")
-		return appendAbsent, nil
+		return alwaysAbsentLogOperator, nil
 	}
 	if strings.Contains(p.arg, "POLICY_") {
-		o.requireRecordDetails(telemetry.WantPolicyTime)
+		o.requestOptionalTelemetryData(telemetry.WantPolicyTime)
 	}
 	return durationOperator(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
 }
 
 // appendAbsent implements an access log operator that never has a value. It
 // returns dst unchanged.
-func appendAbsent(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
+func alwaysAbsentLogOperator(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
 
 // appendZero is an operator that always prints 0. It is used for counters of
 // events that cannot occur in this proxy.
-func appendZero(dst []byte, _ *record) ([]byte, valueKind) { return append(dst, '0'), kindRawJSON }
+func alwaysZeroLogOperator(dst []byte, _ *record) ([]byte, valueKind) {
+	return append(dst, '0'), kindRawJSON
+}
 
 // appendEmpty is an operator whose value is always the empty string, as opposed
 // to absent.

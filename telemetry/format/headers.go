@@ -10,9 +10,9 @@ import (
 
 // A headerLookup returns the first value of one particular header. It accepts
 // any Headers, including nil.
-type headerLookup = func(telemetry.Headers) (value string, ok bool)
+type firstHeaderValueFunc = func(telemetry.Headers) (value string, ok bool)
 
-func (o *Options) newHeaderLookup(name string) headerLookup {
+func (o *Options) newHeaderLookup(name string) firstHeaderValueFunc {
 	if o.Find != nil {
 		if f := o.Find(name); f != nil {
 			return f
@@ -23,7 +23,7 @@ func (o *Options) newHeaderLookup(name string) headerLookup {
 
 // headerGetterBuilders maps each access log operator that prints a header, such
 // as REQ, to a function that creates the getter for a given header name.
-var headerGetterBuilders = map[string]func(name string, f headerLookup) stringGetter{
+var headerGetterBuilders = map[string]func(name string, f firstHeaderValueFunc) stringGetter{
 	"REQ":              requestHeaderGetter,
 	"STREAM_INFO_REQ":  requestHeaderGetter,
 	"REQUEST_HEADER":   requestHeaderGetter,
@@ -31,7 +31,7 @@ var headerGetterBuilders = map[string]func(name string, f headerLookup) stringGe
 	"RESPONSE_HEADER":  responseHeaderGetter,
 	"TRAILER":          responseTrailerGetter,
 	"RESPONSE_TRAILER": responseTrailerGetter,
-	"REQ_WITHOUT_QUERY": func(name string, f headerLookup) stringGetter {
+	"REQ_WITHOUT_QUERY": func(name string, f firstHeaderValueFunc) stringGetter {
 		whole := requestHeaderGetter(name, f)
 		return func(r *record) (string, bool) {
 			v, ok := whole(r)
@@ -72,30 +72,30 @@ func compileHeaderGetter(p formatToken, newGetter func(name string) stringGetter
 // requestHeaderGetter returns a getter for the named request header. Like
 // [telemetry.Record.RequestHeader], the getter prefers the record's own fields
 // for pseudo-headers, host and x-request-id.
-func requestHeaderGetter(name string, f headerLookup) stringGetter {
+func requestHeaderGetter(name string, f firstHeaderValueFunc) stringGetter {
 	switch name {
 	case ":method":
-		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.Method, r, f) }
+		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Method, r, f) }
 	case ":path":
-		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.Path, r, f) }
+		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Path, r, f) }
 	case ":authority", "host":
-		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.Authority, r, f) }
+		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Authority, r, f) }
 	case ":scheme":
-		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.Scheme, r, f) }
+		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Scheme, r, f) }
 	case "x-request-id":
-		return func(r *record) (string, bool) { return recordFieldOrRequestHeader(r.RequestID, r, f) }
+		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.RequestID, r, f) }
 	}
 	return func(r *record) (string, bool) { return f(r.RequestHeaders) }
 }
 
-func recordFieldOrRequestHeader(v string, r *record, f headerLookup) (string, bool) {
+func valueOrFallbackRequestHeader(v string, r *record, f firstHeaderValueFunc) (string, bool) {
 	if v != "" {
 		return v, true
 	}
 	return f(r.RequestHeaders)
 }
 
-func responseHeaderGetter(name string, f headerLookup) stringGetter {
+func responseHeaderGetter(name string, f firstHeaderValueFunc) stringGetter {
 	return func(r *record) (string, bool) {
 		if v, ok := f(r.ResponseHeaders); ok && name != ":status" {
 			return v, true
@@ -104,6 +104,6 @@ func responseHeaderGetter(name string, f headerLookup) stringGetter {
 	}
 }
 
-func responseTrailerGetter(_ string, f headerLookup) stringGetter {
+func responseTrailerGetter(_ string, f firstHeaderValueFunc) stringGetter {
 	return func(r *record) (string, bool) { return f(r.ResponseTrailers) }
 }

@@ -23,7 +23,7 @@ type compiledCommand struct {
 	// contain other text.
 	textOperator operator
 	// jsonOperator is used when the command is the entire JSON value.
-	jsonOperator operator
+	appendAsWholeJSONValue operator
 	// getString is a faster equivalent of textOperator for a command that
 	// prints a string unchanged. It is nil for other commands.
 	getString stringGetter
@@ -42,10 +42,10 @@ func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
 	return append(dst, s...), kindString
 }
 
-func (v stringGetter) toCompiledCommand(maxBytes int) compiledCommand {
+func (v stringGetter) toTruncatingLogOperators(maxBytes int) compiledCommand {
 	b := compiledCommand{
-		textOperator: truncateOperator(v.appendTo, maxBytes, false),
-		jsonOperator: truncateOperator(v.appendTo, maxBytes, true),
+		textOperator:           truncateOperator(v.appendTo, maxBytes, false),
+		appendAsWholeJSONValue: truncateOperator(v.appendTo, maxBytes, true),
 	}
 	if maxBytes < 0 {
 		b.getString = v
@@ -68,12 +68,12 @@ var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiled
 			return compiledCommand{
 				textOperator: truncateOperator(grpcStatsOperator("requestMessageCount", "responseMessageCount"),
 					p.maxOutputLength, false),
-				jsonOperator: grpcStatsOperator("request_message_count", "response_message_count"),
+				appendAsWholeJSONValue: grpcStatsOperator("request_message_count", "response_message_count"),
 			}, nil
 		}
 		return compiledCommand{
-			textOperator: truncateOperator(op, p.maxOutputLength, false),
-			jsonOperator: truncateOperator(op, p.maxOutputLength, true),
+			textOperator:           truncateOperator(op, p.maxOutputLength, false),
+			appendAsWholeJSONValue: truncateOperator(op, p.maxOutputLength, true),
 		}, err
 	},
 	"TYPED_CEL": func(p formatToken, o Options) (compiledCommand, error) {
@@ -84,8 +84,8 @@ var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiled
 		o.Report = func(string) {} // do not repeat the same notes
 		typed, err := compileCEL(p, o, true)
 		return compiledCommand{
-			textOperator: truncateOperator(plain, p.maxOutputLength, false),
-			jsonOperator: truncateOperator(typed, p.maxOutputLength, true),
+			textOperator:           truncateOperator(plain, p.maxOutputLength, false),
+			appendAsWholeJSONValue: truncateOperator(typed, p.maxOutputLength, true),
 		}, err
 	},
 }
@@ -104,13 +104,13 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 		if err != nil {
 			return compiledCommand{}, err
 		}
-		return v.toCompiledCommand(p.maxOutputLength), nil
+		return v.toTruncatingLogOperators(p.maxOutputLength), nil
 	}
 	if v := stringFieldGetterByCommand[p.command]; v != nil {
 		if p.hasArg {
 			return compiledCommand{}, errors.New("does not accept an argument")
 		}
-		return v.toCompiledCommand(p.maxOutputLength), nil
+		return v.toTruncatingLogOperators(p.maxOutputLength), nil
 	}
 	if plain, ok := noArgOperators[p.command]; ok {
 		if p.hasArg {
@@ -131,13 +131,13 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 		}
 	} else if o.Report != nil && unsupportedCommands[p.command] {
 		o.Report("%" + p.command + "% is not supported and prints nothing")
-		op = appendAbsent
+		op = alwaysAbsentLogOperator
 	} else {
 		return compiledCommand{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
 	}
 	return compiledCommand{
-			textOperator: truncateOperator(op, p.maxOutputLength, false),
-			jsonOperator: truncateOperator(op, p.maxOutputLength, true),
+			textOperator:           truncateOperator(op, p.maxOutputLength, false),
+			appendAsWholeJSONValue: truncateOperator(op, p.maxOutputLength, true),
 		},
 		nil
 }
@@ -271,13 +271,13 @@ var noArgOperators = map[string]operator{
 	"RESPONSE_TX_DURATION": millisOperator(func(r *record) telemetry.Millis {
 		return r.Timing.DownstreamLastTx.After(r.Timing.UpstreamFirstRx)
 	}),
-	"ROUNDTRIP_DURATION":    appendAbsent, // HTTP/3 only, as in Envoy
-	"BYTES_RETRANSMITTED":   appendZero,   // HTTP/3 only, as in Envoy
-	"PACKETS_RETRANSMITTED": appendZero,
-	"DOWNSTREAM_CX_RTT":     appendAbsent, // HTTP/3 only, as in Envoy
+	"ROUNDTRIP_DURATION":    alwaysAbsentLogOperator, // HTTP/3 only, as in Envoy
+	"BYTES_RETRANSMITTED":   alwaysZeroLogOperator,   // HTTP/3 only, as in Envoy
+	"PACKETS_RETRANSMITTED": alwaysZeroLogOperator,
+	"DOWNSTREAM_CX_RTT":     alwaysAbsentLogOperator, // HTTP/3 only, as in Envoy
 	// This applies only to TCP sessions on a TLS listener, which a waypoint
 	// does not have.
-	"DOWNSTREAM_HANDSHAKE_DURATION":           appendAbsent,
+	"DOWNSTREAM_HANDSHAKE_DURATION":           alwaysAbsentLogOperator,
 	"UPSTREAM_CONNECTION_POOL_READY_DURATION": millisOperator((*record).PoolReady),
 	"CONNECTION_ID":                           numberOperator(func(r *record) uint64 { return r.ConnectionID }),
 	"STREAM_ID":                               streamIDOperator,
@@ -288,7 +288,7 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_CONNECTION_ID":                  appendUpstreamConnID,
 	"UPSTREAM_CONNECTION_IDS_ATTEMPTED":       appendUpstreamConnIDs,
 	"LOCAL_REPLY_BODY":                        appendLocalReplyBody,
-	"VIRTUAL_CLUSTER_NAME":                    appendAbsent, // istiod configures none
+	"VIRTUAL_CLUSTER_NAME":                    alwaysAbsentLogOperator, // istiod configures none
 
 	"UPSTREAM_TRANSPORT_FAILURE_REASON": whitespaceReplacingOperator(func(r *record) string {
 		return r.UpstreamTransportFailureReason
@@ -328,9 +328,9 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_DETECTED_CLOSE_TYPE":   connectionCloseTypeOperator(func(r *record) bool { return r.UpstreamHost != "" }),
 
 	"UPSTREAM_HOST_NAME_WITHOUT_PORT":            appendHostWithoutPort,
-	"UPSTREAM_HOSTS_ATTEMPTED":                   attemptedHostsOperator(addressUnchanged),
+	"UPSTREAM_HOSTS_ATTEMPTED":                   attemptedHostsOperator(formatAddressAsIs),
 	"UPSTREAM_HOSTS_ATTEMPTED_WITHOUT_PORT":      attemptedHostsOperator(stripIPPort),
-	"UPSTREAM_HOST_NAMES_ATTEMPTED":              attemptedHostsOperator(addressUnchanged),
+	"UPSTREAM_HOST_NAMES_ATTEMPTED":              attemptedHostsOperator(formatAddressAsIs),
 	"UPSTREAM_HOST_NAMES_ATTEMPTED_WITHOUT_PORT": attemptedHostsOperator(stripPort),
 	"UPSTREAM_REMOTE_ADDRESS_ENDPOINT_ID":        appendEndpointID,
 
@@ -356,7 +356,7 @@ var noArgOperators = map[string]operator{
 	"DOWNSTREAM_TLS_VERSION":                 downstreamTLSOperator((*telemetry.TLS).Version),
 	"DOWNSTREAM_TLS_CIPHER":                  downstreamTLSOperator(tlsCipherName),
 	"DOWNSTREAM_TLS_GROUP":                   downstreamTLSOperator(tlsGroupName),
-	"DOWNSTREAM_TLS_SESSION_ID":              appendAbsent, // TLS 1.3 has no session IDs
+	"DOWNSTREAM_TLS_SESSION_ID":              alwaysAbsentLogOperator, // TLS 1.3 has no session IDs
 	"DOWNSTREAM_PEER_SUBJECT":                peerCertOperator(certSubject),
 	"DOWNSTREAM_PEER_ISSUER":                 peerCertOperator(certIssuer),
 	"DOWNSTREAM_PEER_SERIAL":                 peerCertOperator(certSerial),
@@ -376,7 +376,7 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_TLS_VERSION":    upstreamTLSOperator((*telemetry.TLS).Version),
 	"UPSTREAM_TLS_CIPHER":     upstreamTLSOperator(tlsCipherName),
 	"UPSTREAM_TLS_GROUP":      upstreamTLSOperator(tlsGroupName),
-	"UPSTREAM_TLS_SESSION_ID": appendAbsent, // TLS 1.3 has no session IDs
+	"UPSTREAM_TLS_SESSION_ID": alwaysAbsentLogOperator, // TLS 1.3 has no session IDs
 	"UPSTREAM_PEER_SUBJECT":   upstreamCertOperator(certSubject),
 	"UPSTREAM_PEER_ISSUER":    upstreamCertOperator(certIssuer),
 	"UPSTREAM_PEER_CERT":      upstreamCertOperator(telemetry.PEMText),
@@ -434,11 +434,11 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
 	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamRemoteAddr,
 		upstreamRemoteInternalAddr),
-	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":        addressWithoutPortBuilder(downstreamLocalAddr, emptyInternalAddress),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamLocalAddr, emptyInternalAddress),
-	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":       addressWithoutPortBuilder(downstreamRemoteAddr, emptyInternalAddress),
+	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":        addressWithoutPortBuilder(downstreamLocalAddr, emptyStringForInternalAddress),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamLocalAddr, emptyStringForInternalAddress),
+	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":       addressWithoutPortBuilder(downstreamRemoteAddr, emptyStringForInternalAddress),
 	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamDirectRemoteAddr,
-		emptyInternalAddress),
+		emptyStringForInternalAddress),
 	"HOSTNAME": func(p formatToken, o Options) (operator, error) {
 		if p.hasArg {
 			return nil, errors.New("does not accept an argument")
@@ -460,7 +460,7 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	// in the router's upstream log.
 	"UPSTREAM_FILTER_STATE": func(p formatToken, o Options) (operator, error) {
 		_, err := compileFilterState(p, o)
-		return appendAbsent, err
+		return alwaysAbsentLogOperator, err
 	},
 }
 
@@ -493,7 +493,7 @@ func compileEnvironment(p formatToken, o Options) (compiledCommand, error) {
 			op = truncateOperator(constantOperator(v), p.maxOutputLength, false)
 		}
 	}
-	return compiledCommand{textOperator: op, jsonOperator: op}, nil
+	return compiledCommand{textOperator: op, appendAsWholeJSONValue: op}, nil
 }
 
 func appendUpstreamConnID(dst []byte, r *record) ([]byte, valueKind) {

@@ -39,7 +39,7 @@ func compileQueryParam(p formatToken, _ Options) (compiledCommand, error) {
 			return dst, kindAbsent
 		}, p.maxOutputLength, false)
 	}
-	return compiledCommand{textOperator: value(false), jsonOperator: value(true)}, nil
+	return compiledCommand{textOperator: value(false), appendAsWholeJSONValue: value(true)}, nil
 }
 
 // compileQueryParams compiles %QUERY_PARAMS(ORIG)%, which prints the query
@@ -58,7 +58,7 @@ func compileQueryParams(p formatToken, _ Options) (operator, error) {
 		case p.arg != "DECODED":
 			return append(dst, query...), kindString
 		}
-		return appendPartlyPercentDecoded(dst, query), kindString
+		return appendPercentDecodingSafeChars(dst, query), kindString
 	}, nil
 }
 
@@ -66,7 +66,7 @@ func compileQueryParams(p formatToken, _ Options) (operator, error) {
 // unambiguous characters: letters, digits and most punctuation. A percent sign
 // followed by two characters that are not a valid hexadecimal number is
 // dropped. This matches Envoy.
-func appendPartlyPercentDecoded(dst []byte, s string) []byte {
+func appendPercentDecodingSafeChars(dst []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if s[i] != '%' || i+2 >= len(s) {
 			dst = append(dst, s[i])

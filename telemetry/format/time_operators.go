@@ -22,7 +22,7 @@ func timeOperatorBuilder(
 		if err != nil {
 			return nil, err
 		}
-		var cache timestampCache
+		var cache cachingTimestampFormatter
 		return func(dst []byte, r *record) ([]byte, valueKind) {
 			t, ok := getTime(r)
 			switch {
@@ -51,17 +51,19 @@ func logEmitTime(*record) (time.Time, bool) { return time.Now(), true }
 // 2006-01-02T15:04:05.000Z. It caches the string for the most recent second,
 // because a busy log has thousands of lines per second. It is safe for
 // concurrent use.
-type timestampCache struct{ latestSecond atomic.Pointer[cachedSecond] }
+type cachingTimestampFormatter struct {
+	latestSecond atomic.Pointer[formattedTimestampForSecond]
+}
 
-type cachedSecond struct {
+type formattedTimestampForSecond struct {
 	unixSeconds     int64
 	formattedPrefix string // up to and including the decimal point
 }
 
-func (c *timestampCache) appendTime(dst []byte, t time.Time) []byte {
+func (c *cachingTimestampFormatter) appendTime(dst []byte, t time.Time) []byte {
 	s, now := c.latestSecond.Load(), t.Unix()
 	if s == nil || s.unixSeconds != now {
-		s = &cachedSecond{now, t.UTC().Format("2006-01-02T15:04:05.")}
+		s = &formattedTimestampForSecond{now, t.UTC().Format("2006-01-02T15:04:05.")}
 		c.latestSecond.Store(s)
 	}
 	ms := t.Nanosecond() / 1e6

@@ -20,7 +20,7 @@ import (
 // After a failure it reconnects with a backoff of at most [LongestRetry].
 type GRPC struct {
 	*grpc.ClientConn
-	lastDialedConn atomic.Pointer[net.Conn]
+	latestCollectorConn atomic.Pointer[net.Conn]
 }
 
 // NewGRPC returns a client connection that uses dial to connect and sends
@@ -34,7 +34,7 @@ func NewGRPC(authority string, dial Dialer) (*GRPC, error) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			c, err := dial(ctx)
 			if err == nil {
-				g.lastDialedConn.Store(&c)
+				g.latestCollectorConn.Store(&c)
 			}
 			return c, err
 		}),
@@ -109,7 +109,7 @@ func (r *Remote) Close() {
 // again and may reach another endpoint. Call it after a timeout, because the
 // collector may never respond on that connection.
 func (g *GRPC) Renew() {
-	if c := g.lastDialedConn.Swap(nil); c != nil {
+	if c := g.latestCollectorConn.Swap(nil); c != nil {
 		_ = (*c).Close() // fails only if already closed
 	}
 }

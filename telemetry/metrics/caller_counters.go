@@ -41,7 +41,7 @@ type callerCounters struct {
 func (t *Routes) countCallerRequest(r *telemetry.Record, service string) {
 	key := CallerKey{cmp.Or(r.PeerPrincipal, "unknown"), service}
 	t.mu.RLock()
-	c := t.countersByCaller[key]
+	c := t.requestCountersByClient[key]
 	t.mu.RUnlock()
 	if c == nil {
 		if c = t.getOrCreateCallerCounters(key); c == nil {
@@ -65,16 +65,16 @@ func (t *Routes) countCallerRequest(r *telemetry.Record, service string) {
 func (t *Routes) getOrCreateCallerCounters(key CallerKey) *callerCounters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.countersByCaller == nil {
+	if t.requestCountersByClient == nil {
 		return nil
 	}
-	if len(t.countersByCaller) >= maxCallerServicePairs && t.countersByCaller[key] == nil {
+	if len(t.requestCountersByClient) >= maxCallerServicePairs && t.requestCountersByClient[key] == nil {
 		key = CallerKey{"other", "other"}
 	}
-	if t.countersByCaller[key] == nil {
-		t.countersByCaller[key] = &callerCounters{}
+	if t.requestCountersByClient[key] == nil {
+		t.requestCountersByClient[key] = &callerCounters{}
 	}
-	return t.countersByCaller[key]
+	return t.requestCountersByClient[key]
 }
 
 // Callers returns the request counts for each pair of client identity and
@@ -86,8 +86,8 @@ func (t *Routes) Callers() []CallerCounts {
 		return nil
 	}
 	t.mu.RLock()
-	all := make([]CallerCounts, 0, len(t.countersByCaller))
-	for key, c := range t.countersByCaller {
+	all := make([]CallerCounts, 0, len(t.requestCountersByClient))
+	for key, c := range t.requestCountersByClient {
 		counts := CallerCounts{CallerKey: key, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load()}
 		counts.Requests = c.requests.Load() // last, so that it includes all errors and denials
 		if v := c.lastAuthzDecision.Load(); v != nil {

@@ -14,7 +14,7 @@ import (
 
 // clientServiceRecords returns one record for each combination of a client and
 // a service.
-func clientServiceRecords(clients, services int) []telemetry.Record {
+func recordsForEachClientAndService(clients, services int) []telemetry.Record {
 	out := make([]telemetry.Record, 0, clients*services)
 	peers := make([]*telemetry.Peer, clients)
 	for i := range peers {
@@ -45,7 +45,7 @@ func clientServiceRecords(clients, services int) []telemetry.Record {
 // combinations of many clients and services.
 func BenchmarkObserveManyPeerPairs(b *testing.B) {
 	for _, services := range []int{10, 100, 1000} {
-		all := clientServiceRecords(100, services)
+		all := recordsForEachClientAndService(100, services)
 		c, _ := NewMesh(MeshOptions{}).Chain(waypointStatsConfig)
 		for i := range all {
 			c.ObserveHTTP(&all[i])
@@ -72,7 +72,7 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 		MaxSeries: 1000, Now: fixedClock(testStartTime), Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
-	all := clientServiceRecords(100, 100)
+	all := recordsForEachClientAndService(100, 100)
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
@@ -84,7 +84,7 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	wg.Wait()
 	var counted uint64
 	for _, cell := range m.metricValuesByID {
-		if cell.id.metricIndex == metricRequestsTotal {
+		if cell.metricAndLabels.metricIndex == metricRequestsTotal {
 			counted += cell.sum.Load()
 		}
 	}
@@ -107,7 +107,7 @@ func TestRemovingLabelsAvoidsSeriesOverflow(t *testing.T) {
 	c := mustCompileStatsFilter(t, m, statsConfigWith(&stats.MetricConfig{
 		TagsToRemove: []string{"source_workload", "source_canonical_service", "source_app", "source_principal"},
 	}))
-	all := clientServiceRecords(100, 100)
+	all := recordsForEachClientAndService(100, 100)
 	for range 2 {
 		for i := range all {
 			c.ObserveHTTP(&all[i])

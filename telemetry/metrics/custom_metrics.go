@@ -98,14 +98,14 @@ func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
 }
 
 // A customSeriesSet holds the series of all custom metrics.
-type customSeriesSet struct {
+type customMetricSeriesStore struct {
 	mu     sync.Mutex
-	series map[customSeriesID]*customSeries
+	series map[customMetricNameAndLabels]*customMetricTimeSeries
 }
 
-type customSeriesID struct{ metricName, labels string }
+type customMetricNameAndLabels struct{ metricName, labels string }
 
-type customSeries struct {
+type customMetricTimeSeries struct {
 	metricType  stats.MetricType
 	value       atomic.Uint64
 	hist        *histogram // nil unless the metric is a histogram
@@ -117,8 +117,8 @@ type customSeries struct {
 // configuration defines.
 func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	for _, d := range c.config.customMetrics {
-		id := customSeriesID{
-			d.name, applyLabelOverrides(d.overrideRules, nil, splitCELResults(d.overrideExpressions.evaluate(r))),
+		id := customMetricNameAndLabels{
+			d.name, applyLabelOverrides(d.overrideRules, nil, splitJoinedCELExprValues(d.overrideExpressions.evaluate(r))),
 		}
 		s, amount := c.meshMetrics.getOrCreateCustomSeries(id, d, c.config.seriesIdleTimeout), d.evalValue(r)
 		switch {
@@ -132,30 +132,30 @@ func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	}
 }
 
-func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle time.Duration) *customSeries {
+func (m *Mesh) getOrCreateCustomSeries(id customMetricNameAndLabels, d *customMetric, idle time.Duration) *customMetricTimeSeries {
 	now := m.opts.Now()
-	m.customSeries.mu.Lock()
-	defer m.customSeries.mu.Unlock()
-	if m.customSeries.series == nil {
-		m.customSeries.series = map[customSeriesID]*customSeries{}
+	m.customMetricSeries.mu.Lock()
+	defer m.customMetricSeries.mu.Unlock()
+	if m.customMetricSeries.series == nil {
+		m.customMetricSeries.series = map[customMetricNameAndLabels]*customMetricTimeSeries{}
 	}
-	s := m.customSeries.series[id]
-	if s == nil && len(m.customSeries.series) >= m.opts.MaxSeries {
-		m.customSeries.removeIdleSeries(now, highCardinalityIdleTimeout)
+	s := m.customMetricSeries.series[id]
+	if s == nil && len(m.customMetricSeries.series) >= m.opts.MaxSeries {
+		m.customMetricSeries.removeIdleSeries(now, highCardinalityIdleTimeout)
 	}
-	if s == nil && len(m.customSeries.series) >= m.opts.MaxSeries {
+	if s == nil && len(m.customMetricSeries.series) >= m.opts.MaxSeries {
 		m.seriesOverflowCount.Add(1)
 		// Count overflow in one series without labels.
 		id.labels = ""
-		s = m.customSeries.series[id]
+		s = m.customMetricSeries.series[id]
 	}
 	if s == nil {
-		s = &customSeries{metricType: d.metricType, idleTimeout: cmp.Or(idle, m.opts.Idle)}
+		s = &customMetricTimeSeries{metricType: d.metricType, idleTimeout: cmp.Or(idle, m.opts.Idle)}
 		if d.metricType == stats.MetricType_HISTOGRAM {
 			h := newHistogram(bucketBoundsFor(d.name, m.opts.Buckets))
 			s.hist = &h
 		}
-		m.customSeries.series[id] = s
+		m.customMetricSeries.series[id] = s
 	}
 	s.lastUsed = now
 	return s
@@ -164,7 +164,7 @@ func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle 
 // removeIdleSeries removes the series that have been unused for longer than
 // maxIdle or their own idle timeout, whichever is shorter. The caller must hold
 // c.mu.
-func (c *customSeriesSet) removeIdleSeries(now time.Time, maxIdle time.Duration) {
+func (c *customMetricSeriesStore) removeIdleSeries(now time.Time, maxIdle time.Duration) {
 	for id, s := range c.series {
 		if now.Sub(s.lastUsed) > min(s.idleTimeout, maxIdle) {
 			delete(c.series, id)
@@ -174,16 +174,16 @@ func (c *customSeriesSet) removeIdleSeries(now time.Time, maxIdle time.Duration)
 
 // writePrometheus removes expired series and writes the remaining ones to e in
 // the Prometheus text format.
-func (c *customSeriesSet) writePrometheus(e *promWriter, now time.Time) {
+func (c *customMetricSeriesStore) writePrometheus(e *promWriter, now time.Time) {
 	c.mu.Lock()
 	c.removeIdleSeries(now, unlimitedIdleTime)
-	all := make([]customSeriesID, 0, len(c.series))
-	series := make(map[customSeriesID]*customSeries, len(c.series))
+	all := make([]customMetricNameAndLabels, 0, len(c.series))
+	series := make(map[customMetricNameAndLabels]*customMetricTimeSeries, len(c.series))
 	for id, s := range c.series {
 		all, series[id] = append(all, id), s
 	}
 	c.mu.Unlock()
-	slices.SortFunc(all, func(a, b customSeriesID) int {
+	slices.SortFunc(all, func(a, b customMetricNameAndLabels) int {
 		return cmp.Or(strings.Compare(a.metricName, b.metricName), strings.Compare(a.labels, b.labels))
 	})
 	var kind stats.MetricType

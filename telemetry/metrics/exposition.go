@@ -40,7 +40,7 @@ func (m *Mesh) writeIstioMetrics(w io.Writer, exemplars bool) error {
 		writeMetricFamily(&promWriter{w: b, withExemplars: exemplars}, metric, family)
 	}
 	e := &promWriter{w: b}
-	m.customSeries.writePrometheus(e, m.opts.Now())
+	m.customMetricSeries.writePrometheus(e, m.opts.Now())
 	e.writeStrings("# TYPE ", buildInfoMetric, " gauge\n", buildInfoMetric, "{",
 		renderLabels([]labelPair{{"component", "proxy"}, {"tag", m.opts.Version}}), "} 1\n")
 	e.writeStrings("# TYPE waypoint_telemetry_series gauge\nwaypoint_telemetry_series ")
@@ -55,13 +55,13 @@ func writeMetricFamily(e *promWriter, metric int, family []*labeledMetricValue) 
 		return
 	}
 	slices.SortFunc(family, func(x, y *labeledMetricValue) int {
-		return cmp.Compare(x.id.renderedLabels, y.id.renderedLabels)
+		return cmp.Compare(x.metricAndLabels.renderedLabels, y.metricAndLabels.renderedLabels)
 	})
 	name := metricNames[metric]
 	if !isHistogram(metric) {
 		e.writeStrings("# TYPE ", name, " counter\n")
 		for _, c := range family {
-			e.writeStrings(name, "{", c.id.renderedLabels, "} ")
+			e.writeStrings(name, "{", c.metricAndLabels.renderedLabels, "} ")
 			e.writeValueLine(c.sum.Load())
 		}
 		return
@@ -72,7 +72,7 @@ func writeMetricFamily(e *promWriter, metric int, family []*labeledMetricValue) 
 		if e.withExemplars {
 			list = c.exemplars.Load()
 		}
-		e.writeHistogram(name, c.id.renderedLabels, &c.histogram, list)
+		e.writeHistogram(name, c.metricAndLabels.renderedLabels, &c.histogram, list)
 	}
 }
 

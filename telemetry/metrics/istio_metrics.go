@@ -66,17 +66,17 @@ type Mesh struct {
 	bucketBounds        [numStandardMetrics][]float64
 	seriesOverflowCount atomic.Uint64
 	exemplarCount       atomic.Int64 // across all series
-	customSeries        customSeriesSet
+	customMetricSeries  customMetricSeriesStore
 
 	seriesCacheShards [numSeriesCacheShards]seriesCacheShard
 
 	// mu guards the fields below. It must be acquired before a shard's lock,
 	// never while holding one.
 	mu                sync.RWMutex
-	seriesByLabels    map[seriesID]*series
-	metricValuesByID  map[metricValueID]*labeledMetricValue // the cells of all enabled metrics
+	seriesByLabels    map[seriesID]*timeSeriesGroup
+	metricValuesByID  map[metricAndLabelsKey]*labeledMetricValue // the cells of all enabled metrics
 	statsConfigs      map[string]*statsConfig
-	overflowSeries    [numSeriesKinds]*series
+	overflowSeries    [numSeriesKinds]*timeSeriesGroup
 	lastIdleSweepTime time.Time
 }
 
@@ -93,7 +93,7 @@ type seriesCacheShard struct {
 // (a seriesKey) to the time series that counts such requests.
 type seriesCacheEntry struct {
 	key seriesKey
-	*series
+	*timeSeriesGroup
 	recentlyUsed atomic.Bool // used since the last sweep
 }
 
@@ -101,7 +101,7 @@ func (e *seriesCacheEntry) markUsed(now int64) {
 	if !e.recentlyUsed.Load() {
 		e.recentlyUsed.Store(true)
 	}
-	e.series.markUsed(now)
+	e.timeSeriesGroup.markUsed(now)
 }
 
 // NewMesh returns a Mesh that has no series yet.
@@ -125,7 +125,7 @@ func NewMesh(o MeshOptions) *Mesh {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	m := &Mesh{
-		opts: o, seriesByLabels: map[seriesID]*series{}, metricValuesByID: map[metricValueID]*labeledMetricValue{},
+		opts: o, seriesByLabels: map[seriesID]*timeSeriesGroup{}, metricValuesByID: map[metricAndLabelsKey]*labeledMetricValue{},
 		statsConfigs:      map[string]*statsConfig{},
 		lastIdleSweepTime: o.Now(),
 	}
@@ -168,10 +168,10 @@ func (m *Mesh) Chain(c *stats.PluginConfig) (chain *Chain, unsupported []string)
 	p, interval, unsupported := compileStatsConfig(c, m.opts.CEL)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if known := m.statsConfigs[p.canonicalKey]; known != nil {
+	if known := m.statsConfigs[p.deduplicationKey]; known != nil {
 		p = known
 	} else {
-		m.statsConfigs[p.canonicalKey] = p
+		m.statsConfigs[p.deduplicationKey] = p
 	}
 	return &Chain{meshMetrics: m, config: p, reportingInterval: interval}, unsupported
 }
@@ -184,7 +184,7 @@ func (c *Chain) ReportingInterval() time.Duration { return c.reportingInterval }
 // ObserveHTTP records one completed HTTP or gRPC request.
 func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 	d, done := r.Duration.Get()
-	s := c.findSeries(r, c.Values(r), seriesKindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
+	s := c.getOrCreateTimeSeries(r, c.Values(r), seriesKindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
 	s.metricValues[0].sum.Add(1)
 	if done {
 		s.metricValues[1].observe(uint64(d.Milliseconds()))
@@ -201,7 +201,7 @@ func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 // of [Chain.Values] for the stream.
 func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, responses uint64) {
 	d, _ := r.Duration.Get()
-	s := c.findSeries(r, v, seriesKindGRPCMessages, 0, 0, 0, d)
+	s := c.getOrCreateTimeSeries(r, v, seriesKindGRPCMessages, 0, 0, 0, d)
 	s.metricValues[0].sum.Add(requests)
 	s.metricValues[1].sum.Add(responses)
 }
@@ -228,9 +228,9 @@ func (c *Chain) Values(r *telemetry.Record) Values {
 // A Connection records the metrics of one open TCP connection. It is not safe
 // for concurrent use.
 type Connection struct {
-	series                                   *series
+	series                                   *timeSeriesGroup
 	reportedBytesSent, reportedBytesReceived uint64
-	chain                                    *Chain
+	filterChainMetrics                       *Chain
 }
 
 // OpenTCP records that a TCP connection was opened and returns a Connection for
@@ -238,11 +238,11 @@ type Connection struct {
 // soon as both peers are known, or when the connection ends if that happens
 // first.
 func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
-	s := c.findSeries(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
+	s := c.getOrCreateTimeSeries(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
 	s.openConns.Add(1)
 	s.markUsed(c.meshMetrics.opts.Now().Unix())
 	s.metricValues[0].sum.Add(1)
-	return Connection{series: s, chain: c}
+	return Connection{series: s, filterChainMetrics: c}
 }
 
 // Report records the bytes transferred since the previous report. The wire byte
@@ -264,24 +264,24 @@ func (t *Connection) Close(r *telemetry.Record) {
 	}
 	t.Report(r)
 	t.series.metricValues[1].sum.Add(1)
-	t.series.markUsed(t.chain.meshMetrics.opts.Now().Unix())
+	t.series.markUsed(t.filterChainMetrics.meshMetrics.opts.Now().Unix())
 	t.series.openConns.Add(-1)
 	t.series = nil
-	t.chain.observeCustomMetrics(r)
+	t.filterChainMetrics.observeCustomMetrics(r)
 }
 
 // findSeries returns the time series in which the request or connection r is
 // counted, and creates it if necessary. For a cached series, it compares one
 // key or acquires one read lock. It does not allocate unless the configuration
 // has CEL expressions.
-func (c *Chain) findSeries(
+func (c *Chain) getOrCreateTimeSeries(
 	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags,
 	d time.Duration,
-) *series {
+) *timeSeriesGroup {
 	k := seriesKey{
 		config: c.config, sourcePeer: r.Source, destinationPeer: r.Destination, service: r.Service,
-		principal:  r.PeerPrincipal,
-		celResults: string(v), responseFlags: flags, responseCode: code, kind: sh, isMTLS: r.LocalPrincipal != "",
+		principal:           r.PeerPrincipal,
+		joinedCELExprValues: string(v), responseFlags: flags, responseCode: code, kind: sh, isMTLS: r.LocalPrincipal != "",
 	}
 	if sh == seriesKindHTTP && r.GRPC {
 		k.grpcStatus, k.isGRPC = grpc, true
@@ -294,7 +294,7 @@ func (c *Chain) findSeries(
 	if last := sd.lastFoundEntry.Load(); last != nil && last.key == k {
 		// The order matters; see removeIdleSeriesLocked.
 		if last.markUsed(now); !last.deleted.Load() {
-			return last.series
+			return last.timeSeriesGroup
 		}
 	}
 	sd.mu.RLock()
@@ -311,7 +311,7 @@ func (c *Chain) findSeries(
 	if !e.isOverflow {
 		sd.lastFoundEntry.Store(e)
 	}
-	return e.series
+	return e.timeSeriesGroup
 }
 
 // shardIndex returns the index of the shard that caches k. It hashes the fields
@@ -331,7 +331,7 @@ func (k *seriesKey) shardIndex() uint64 {
 // When there are more distinct keys than the cache can hold, many requests
 // reach this function, so finding an existing series needs only the read lock
 // on m.mu.
-func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *series {
+func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *timeSeriesGroup {
 	// Compute the ID before locking, because that takes longer than the rest of
 	// this function.
 	id := computeSeriesID(&k, r)
@@ -380,7 +380,7 @@ func (k *seriesKey) idleTimeoutSeconds(m *Mesh) int64 {
 // series instead. It returns nil if the caller must acquire the write lock to
 // create a series, change its idle timeout or remove idle series. The caller
 // must hold m.mu for reading.
-func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *series {
+func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *timeSeriesGroup {
 	since := m.opts.Now().Sub(m.lastIdleSweepTime)
 	s := m.seriesByLabels[id]
 	if s == nil && len(m.seriesByLabels) >= m.opts.MaxSeries && since < sweepIntervalAtSeriesLimit {
@@ -400,16 +400,16 @@ func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *series {
 // Peers can be replaced faster than keys expire, so a full cache shard evicts
 // an arbitrary key. The evicted key's series is kept and can still be found by
 // its labels.
-func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
+func (m *Mesh) cacheSeries(k seriesKey, s *timeSeriesGroup, now int64) {
 	s.markUsed(max(now, m.opts.Now().Unix()))
 	k.destinationName = strings.Clone(k.destinationName) // may point into the request's headers
-	e := &seriesCacheEntry{key: k, series: s}
+	e := &seriesCacheEntry{key: k, timeSeriesGroup: s}
 	e.recentlyUsed.Store(true)
 	sd := &m.seriesCacheShards[k.shardIndex()]
 	sd.mu.Lock()
 	defer sd.mu.Unlock()
 	if _, cached := sd.entries[k]; !cached &&
-		len(sd.entries) >= max(maxCacheKeysPerSeries*m.opts.MaxSeries/numSeriesCacheShards, 1) {
+		len(sd.entries) >= max(seriesCacheSizeMultiplier*m.opts.MaxSeries/numSeriesCacheShards, 1) {
 		for old := range sd.entries { // evict an arbitrary key
 			delete(sd.entries, old)
 			break
@@ -429,35 +429,35 @@ func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 	case seriesKindTCP:
 		labels = append(labels, tcpLabels(r)...)
 	}
-	id, values := seriesID{kind: k.kind}, splitCELResults(k.celResults)
-	for i, metric := range metricsByKind[k.kind] {
-		if same := k.config.firstMetricWithSameLabels[metric]; same != metric {
-			id.labelsPerMetric[i] = id.labelsPerMetric[slices.Index(metricsByKind[k.kind], same)]
+	id, values := seriesID{kind: k.kind}, splitJoinedCELExprValues(k.joinedCELExprValues)
+	for i, metric := range metricIndexesBySeriesKind[k.kind] {
+		if same := k.config.metricIndexToCopyLabelsFrom[metric]; same != metric {
+			id.renderedLabelsByMetric[i] = id.renderedLabelsByMetric[slices.Index(metricIndexesBySeriesKind[k.kind], same)]
 			continue
 		}
 		if rules := k.config.overrideRules[metric]; isMetricDropped(rules, values) {
-			id.labelsPerMetric[i] = droppedMetricMarker
+			id.renderedLabelsByMetric[i] = droppedMetricMarker
 		} else {
-			id.labelsPerMetric[i] = applyLabelOverrides(rules, labels, values)
+			id.renderedLabelsByMetric[i] = applyLabelOverrides(rules, labels, values)
 		}
 	}
 	return id
 }
 
-func (m *Mesh) newSeries(id seriesID) *series {
-	s := &series{}
-	for i, metric := range metricsByKind[id.kind] {
-		s.metricValues[i] = m.getOrCreateMetricValueLocked(metricValueID{metric, id.labelsPerMetric[i]})
+func (m *Mesh) newSeries(id seriesID) *timeSeriesGroup {
+	s := &timeSeriesGroup{}
+	for i, metric := range metricIndexesBySeriesKind[id.kind] {
+		s.metricValues[i] = m.getOrCreateMetricValueLocked(metricAndLabelsKey{metric, id.renderedLabelsByMetric[i]})
 		s.metricValues[i].refCount++
 	}
 	return s
 }
 
-func (m *Mesh) getOrCreateMetricValueLocked(id metricValueID) *labeledMetricValue {
+func (m *Mesh) getOrCreateMetricValueLocked(id metricAndLabelsKey) *labeledMetricValue {
 	if c := m.metricValuesByID[id]; c != nil {
 		return c
 	}
-	c := &labeledMetricValue{id: id}
+	c := &labeledMetricValue{metricAndLabels: id}
 	if isHistogram(id.metricIndex) {
 		c.histogram = newHistogram(m.bucketBounds[id.metricIndex])
 	}
@@ -471,7 +471,7 @@ func (m *Mesh) getOrCreateMetricValueLocked(id metricValueID) *labeledMetricValu
 // MaxSeries limit, and counts the overflow. The series does not identify the
 // peers, but it keeps the totals correct. The caller must hold m.mu for
 // writing.
-func (m *Mesh) overflowSeriesLocked(k seriesKey) *series {
+func (m *Mesh) overflowSeriesLocked(k seriesKey) *timeSeriesGroup {
 	if m.seriesOverflowCount.Add(1) == 1 {
 		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one "+
 			"series with the label value unknown. "+
@@ -500,7 +500,7 @@ func (m *Mesh) forEachCacheShard(f func(*seriesCacheShard)) {
 // maxCacheKeysPerSeries limits the size of the time series cache to this many
 // keys per allowed series. With the default MaxSeries this permits 100,000
 // keys, which use 30 MB.
-const maxCacheKeysPerSeries = 10
+const seriesCacheSizeMultiplier = 10
 
 // sweepIntervalAtSeriesLimit is the minimum interval between scans for idle
 // time series while the MaxSeries limit is reached.
@@ -576,10 +576,10 @@ func (m *Mesh) removeIdleSeriesLocked(now time.Time, maxIdle time.Duration) {
 			continue
 		}
 		delete(m.seriesByLabels, id)
-		for _, c := range s.metricValues[:len(metricsByKind[id.kind])] {
+		for _, c := range s.metricValues[:len(metricIndexesBySeriesKind[id.kind])] {
 			if c.refCount--; c.refCount == 0 {
 				m.releaseExemplars(c)
-				delete(m.metricValuesByID, c.id)
+				delete(m.metricValuesByID, c.metricAndLabels)
 			}
 		}
 	}

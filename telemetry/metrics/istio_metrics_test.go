@@ -389,7 +389,7 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 // TestRemovedSeriesInCacheIsIgnored simulates a delayed request that puts an
 // already removed time series back into the cache's lastFoundEntry field. The
 // next request must be counted in a series that is exported.
-func TestRemovedSeriesInCacheIsIgnored(t *testing.T) {
+func TestRequestIsNotCountedInRemovedCachedTimeSeries(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	r := sampleHTTPTelemetryRecord()

@@ -91,6 +91,6 @@ func (e celExpressionList) evaluate(r *telemetry.Record) string {
 // that cannot occur in a header or a path.
 const celResultSeparator = 0
 
-func splitCELResults(values string) []string {
+func splitJoinedCELExprValues(values string) []string {
 	return strings.Split(values, string(rune(celResultSeparator)))
 }

@@ -106,7 +106,7 @@ func writeGatheredMetrics(w io.Writer, g prometheus.Gatherer) error {
 // serves the proxy's metrics.
 func (r *Registry) ProxyHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		serveScrape(w, req, r.writeProxyScrapeSection)
+		serveScrape(w, req, r.writeProxyMetricsToScrape)
 	})
 }
 
@@ -119,12 +119,12 @@ func (r *Registry) MergedHandler() http.Handler {
 		r.scrapeCount.Inc()
 		serveScrape(w, req, func(out io.Writer, exemplars bool) {
 			r.writeScrapeSection(out, "agent", r.WriteAgent)
-			r.writeProxyScrapeSection(out, exemplars)
+			r.writeProxyMetricsToScrape(out, exemplars)
 		})
 	})
 }
 
-func (r *Registry) writeProxyScrapeSection(w io.Writer, exemplars bool) {
+func (r *Registry) writeProxyMetricsToScrape(w io.Writer, exemplars bool) {
 	r.writeScrapeSection(w, "envoy", func(w io.Writer) error { return r.writeProxyMetrics(w, exemplars) })
 }
 

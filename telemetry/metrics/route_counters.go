@@ -22,11 +22,11 @@ import (
 type Routes struct {
 	countingEnabled atomic.Bool
 
-	mu                sync.RWMutex
-	countersByRoute   map[RouteKey]*routeCounters
-	countersByCaller  map[CallerKey]*callerCounters
-	stopCountingTimer *time.Timer
-	countingStartedAt time.Time
+	mu                      sync.RWMutex
+	countersByRoute         map[RouteKey]*routeCounters
+	requestCountersByClient map[CallerKey]*callerCounters
+	stopCountingTimer       *time.Timer
+	countingStartedAt       time.Time
 }
 
 // A RouteKey identifies a route of a Service. Service and Port are those that
@@ -167,7 +167,7 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	t.mu.Lock()
 	if t.countersByRoute == nil {
 		t.countersByRoute, t.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
-		t.countersByCaller = map[CallerKey]*callerCounters{}
+		t.requestCountersByClient = map[CallerKey]*callerCounters{}
 		t.stopCountingTimer = time.AfterFunc(routeCountingIdleTimeout, t.stopCounting)
 		t.countingEnabled.Store(true)
 	} else {
@@ -202,5 +202,5 @@ func (t *Routes) stopCounting() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.countingEnabled.Store(false)
-	t.countersByRoute, t.countersByCaller = nil, nil
+	t.countersByRoute, t.requestCountersByClient = nil, nil
 }

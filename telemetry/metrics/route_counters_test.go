@@ -27,7 +27,7 @@ func TestDurationBucketBoundsAreAccurate(t *testing.T) {
 	}
 }
 
-func TestRoutesCountOnlyWhileWatched(t *testing.T) {
+func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	r := &Routes{}
 	request := func(code int, d time.Duration, change ...func(*telemetry.Record)) {
 		x := telemetry.Record{Protocol: telemetry.HTTP11, ResponseCode: code, RouteName: "cart.0",

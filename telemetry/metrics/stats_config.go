@@ -56,14 +56,14 @@ const defaultReportingInterval = 5 * time.Second
 // configurations share one statsConfig, because its pointer is part of the key
 // under which time series are cached.
 type statsConfig struct {
-	canonicalKey string // canonical form, to find equal configs
+	deduplicationKey string // canonical form, to find equal configs
 	// overrideRules[i] holds the overrides for standard metric i, in
 	// configuration order.
 	overrideRules [numStandardMetrics][]metricOverrideRule
 	// firstMetricWithSameLabels[i] is the first metric that has the same
 	// default labels and the same rules as metric i. Most metrics have no
 	// rules.
-	firstMetricWithSameLabels [numStandardMetrics]int
+	metricIndexToCopyLabelsFrom [numStandardMetrics]int
 	// expressions holds the CEL expressions that are evaluated for each record.
 	expressions   celExpressionList
 	customMetrics []*customMetric
@@ -76,10 +76,10 @@ type statsConfig struct {
 // A metricOverrideRule is the compiled form of one MetricConfig, which drops a
 // metric or changes its labels.
 type metricOverrideRule struct {
-	matchExprIndex int // expression index, or noMatchExprIndex
-	dropsMetric    bool
-	removeLabels   []string
-	setLabels      []labelOverride // labels to replace or add
+	celConditionIndex int // expression index, or noMatchExprIndex
+	dropsMetric       bool
+	removeLabels      []string
+	setLabels         []labelOverride // labels to replace or add
 }
 
 const noMatchExprIndex = -1
@@ -90,7 +90,7 @@ type labelOverride struct {
 	name, value string
 	// exprIndex is the index of the expression in the celExpressionList. If it
 	// is noLabelExprIndex, the label is set to value.
-	exprIndex int
+	celValueExprIndex int
 }
 
 const noLabelExprIndex = -1
@@ -136,8 +136,8 @@ func compileStatsConfig(
 	for _, m := range c.GetMetrics() {
 		compileMetricConfig(p, m, env, report)
 	}
-	p.groupEquivalentMetrics()
-	p.canonicalKey = fmt.Sprintf("%#v %q %v %v %v", p.overrideRules, p.expressions.sourceStrings(), p.customMetrics,
+	p.findMetricsWithIdenticalLabels()
+	p.deduplicationKey = fmt.Sprintf("%#v %q %v %v %v", p.overrideRules, p.expressions.sourceStrings(), p.customMetrics,
 		p.useHostHeaderFallback, p.seriesIdleTimeout)
 	return p, interval, unsupported
 }
@@ -145,19 +145,19 @@ func compileStatsConfig(
 // defaultStatsConfig is a configuration without any overrides.
 var defaultStatsConfig = func() *statsConfig {
 	p := &statsConfig{}
-	p.groupEquivalentMetrics()
+	p.findMetricsWithIdenticalLabels()
 	return p
 }()
 
 // groupEquivalentMetrics fills in p.firstMetricWithSameLabels, so that labels
 // are rendered only once for all metrics that have identical override rules.
-func (p *statsConfig) groupEquivalentMetrics() {
-	for _, metrics := range metricsByKind {
+func (p *statsConfig) findMetricsWithIdenticalLabels() {
+	for _, metrics := range metricIndexesBySeriesKind {
 		for _, metric := range metrics {
 			i := slices.IndexFunc(metrics, func(other int) bool {
 				return reflect.DeepEqual(p.overrideRules[other], p.overrideRules[metric])
 			})
-			p.firstMetricWithSameLabels[metric] = metrics[i]
+			p.metricIndexToCopyLabelsFrom[metric] = metrics[i]
 		}
 	}
 }
@@ -203,7 +203,7 @@ func compileOverrideRule(
 		}
 		return i, true
 	}
-	r = metricOverrideRule{matchExprIndex: noMatchExprIndex, dropsMetric: m.GetDrop()}
+	r = metricOverrideRule{celConditionIndex: noMatchExprIndex, dropsMetric: m.GetDrop()}
 	for _, name := range m.GetTagsToRemove() {
 		r.removeLabels = append(r.removeLabels, sanitizeLabelName(name))
 	}
@@ -212,22 +212,22 @@ func compileOverrideRule(
 		// the documentation and applies the override only to records for which
 		// match is true. If match is invalid, the override is skipped, because
 		// without its condition it would drop or relabel more than intended.
-		if r.matchExprIndex, ok = add("match", m.GetMatch(), true); !ok {
+		if r.celConditionIndex, ok = add("match", m.GetMatch(), true); !ok {
 			return r, false
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.GetDimensions())) {
 		source := m.GetDimensions()[name]
-		a := labelOverride{name: sanitizeLabelName(name), exprIndex: noLabelExprIndex}
+		a := labelOverride{name: sanitizeLabelName(name), celValueExprIndex: noLabelExprIndex}
 		if a.name == "" || a.name == histogramBucketLabel || strings.HasPrefix(a.name, "__") {
 			report("%s.dimensions[%s]: the label name is invalid or reserved in Prometheus", where, name)
 			continue
 		}
 		var ok bool
 		if a.value, ok = parseCELStringLiteral(source); !ok {
-			if a.exprIndex, ok = add("dimensions["+name+"]", source, false); !ok {
+			if a.celValueExprIndex, ok = add("dimensions["+name+"]", source, false); !ok {
 				// Istio's value for a failed expression.
-				a.value, a.exprIndex = unknownLabelValue, noLabelExprIndex
+				a.value, a.celValueExprIndex = unknownLabelValue, noLabelExprIndex
 			}
 		}
 		r.setLabels = append(r.setLabels, a)
@@ -255,8 +255,8 @@ func parseCELStringLiteral(expr string) (string, bool) {
 // request or connection. The argument values holds the results of the stats
 // configuration's CEL expressions for that request or connection.
 func (r *metricOverrideRule) conditionMatches(values []string) bool {
-	return r.matchExprIndex == noMatchExprIndex ||
-		r.matchExprIndex < len(values) && values[r.matchExprIndex] == matchConditionTrueValue
+	return r.celConditionIndex == noMatchExprIndex ||
+		r.celConditionIndex < len(values) && values[r.celConditionIndex] == matchConditionTrueValue
 }
 
 // isMetricDropped reports whether one of a metric's override rules drops the
@@ -275,9 +275,9 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 	if len(rules) == 0 {
 		return renderLabels(labels)
 	}
-	var changes []labelChange
-	addChange := func(c labelChange) {
-		if i := slices.IndexFunc(changes, func(of labelChange) bool { return of.name == c.name }); i >= 0 {
+	var changes []metricLabelSetOrRemoval
+	addChange := func(c metricLabelSetOrRemoval) {
+		if i := slices.IndexFunc(changes, func(of metricLabelSetOrRemoval) bool { return of.name == c.name }); i >= 0 {
 			changes[i] = c
 			return
 		}
@@ -288,23 +288,23 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 			continue
 		}
 		for _, name := range rules[i].removeLabels {
-			addChange(labelChange{labelPair: labelPair{name: name}, isRemoved: true})
+			addChange(metricLabelSetOrRemoval{labelPair: labelPair{name: name}, removesLabel: true})
 		}
 		for _, a := range rules[i].setLabels {
 			v := a.value
-			if a.exprIndex != noLabelExprIndex && a.exprIndex < len(values) {
-				v = values[a.exprIndex]
+			if a.celValueExprIndex != noLabelExprIndex && a.celValueExprIndex < len(values) {
+				v = values[a.celValueExprIndex]
 			}
-			addChange(labelChange{labelPair: labelPair{a.name, v}})
+			addChange(metricLabelSetOrRemoval{labelPair: labelPair{a.name, v}})
 		}
 	}
 	out := make([]labelPair, 0, len(labels)+len(changes))
 	for _, l := range labels {
-		i := slices.IndexFunc(changes, func(c labelChange) bool { return c.name == l.name })
+		i := slices.IndexFunc(changes, func(c metricLabelSetOrRemoval) bool { return c.name == l.name })
 		switch {
 		case i < 0:
 			out = append(out, l)
-		case !changes[i].isRemoved:
+		case !changes[i].removesLabel:
 			out = append(out, changes[i].labelPair)
 		}
 	}
@@ -314,7 +314,7 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 		// As in Istio, an override of a standard label applies only to the
 		// metrics that have that label. For example, TCP metrics do not gain a
 		// response_code.
-		if !c.isRemoved && !exists && (len(labels) == 0 || !standardLabelNames[c.name]) {
+		if !c.removesLabel && !exists && (len(labels) == 0 || !standardLabelNames[c.name]) {
 			out = append(out, c.labelPair)
 		}
 	}
@@ -325,9 +325,9 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 }
 
 // A labelChange is the combined effect of a metric's rules on one label.
-type labelChange struct {
+type metricLabelSetOrRemoval struct {
 	labelPair
-	isRemoved bool
+	removesLabel bool
 }
 
 // sanitizeLabelName converts name to a valid Prometheus label name. It replaces

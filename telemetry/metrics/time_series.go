@@ -21,7 +21,7 @@ const (
 
 // metricsByKind lists the metrics of each series kind, with counters before
 // histograms.
-var metricsByKind = [numSeriesKinds][]int{
+var metricIndexesBySeriesKind = [numSeriesKinds][]int{
 	seriesKindHTTP:         {metricRequestsTotal, metricRequestDuration, metricRequestBytes, metricResponseBytes},
 	seriesKindGRPCMessages: {metricRequestMessages, metricResponseMessages},
 	seriesKindTCP:          {metricTCPConnsOpened, metricTCPConnsClosed, metricTCPSentBytes, metricTCPReceivedBytes},
@@ -38,13 +38,13 @@ type seriesKey struct {
 	principal                   string
 	// destinationName is set if the destination's name is not the service's
 	// name, but that of a special cluster or the Host header.
-	destinationName string
-	celResults      string // results of the config's expressions
-	responseFlags   telemetry.Flags
-	responseCode    int32
-	grpcStatus      telemetry.GRPCStatus
-	kind            seriesKind
-	isGRPC, isMTLS  bool
+	destinationName     string
+	joinedCELExprValues string // results of the config's expressions
+	responseFlags       telemetry.Flags
+	responseCode        int32
+	grpcStatus          telemetry.GRPCStatus
+	kind                seriesKind
+	isGRPC, isMTLS      bool
 }
 
 // A seriesID identifies a series by the exported labels of each of its metrics.
@@ -52,8 +52,8 @@ type seriesKey struct {
 // metrics therefore share a series. A configuration change that does not affect
 // the labels continues the existing series.
 type seriesID struct {
-	kind            seriesKind
-	labelsPerMetric [4]string // droppedMetricMarker for a dropped metric
+	kind                   seriesKind
+	renderedLabelsByMetric [4]string // droppedMetricMarker for a dropped metric
 }
 
 // droppedMetricMarker is used in place of the rendered labels of a metric that
@@ -63,7 +63,7 @@ const droppedMetricMarker = "dropped"
 // A series holds the values of a group of metrics, such as the HTTP request
 // metrics, for all requests or connections that have the same labels. It is
 // removed after it has been unused for its idle timeout.
-type series struct {
+type timeSeriesGroup struct {
 	metricValues [4]*labeledMetricValue
 	isOverflow   bool        // counts requests beyond MaxSeries
 	deleted      atomic.Bool // expired and removed by a sweep
@@ -75,7 +75,7 @@ type series struct {
 
 // A metricValueID identifies a [labeledMetricValue] as Prometheus does, by its
 // metric and labels.
-type metricValueID struct {
+type metricAndLabelsKey struct {
 	metricIndex    int
 	renderedLabels string // as returned by renderLabels
 }
@@ -86,22 +86,22 @@ type metricValueID struct {
 // have, for example after a configuration change. The labeledMetricValue is
 // kept as long as any of them, so its value never decreases.
 type labeledMetricValue struct {
-	histogram               // a counter uses only the sum
-	id        metricValueID // not exported if labels is droppedMetricMarker
-	refCount  int           // series using the cell; guarded by Mesh.mu
+	histogram                          // a counter uses only the sum
+	metricAndLabels metricAndLabelsKey // not exported if labels is droppedMetricMarker
+	refCount        int                // series using the cell; guarded by Mesh.mu
 
 	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar
 }
 
 // markUsed records that s was used at the Unix time now. It writes only when
 // the second has changed, to avoid cache line contention between CPUs.
-func (s *series) markUsed(now int64) {
+func (s *timeSeriesGroup) markUsed(now int64) {
 	if s.lastUsedUnixSeconds.Load() < now {
 		s.lastUsedUnixSeconds.Store(now)
 	}
 }
 
-func (s *series) isExpired(now, maxIdleSeconds int64) bool {
+func (s *timeSeriesGroup) isExpired(now, maxIdleSeconds int64) bool {
 	return s.openConns.Load() == 0 && now-s.lastUsedUnixSeconds.Load() > min(s.idleTimeoutSeconds, maxIdleSeconds)
 }
 

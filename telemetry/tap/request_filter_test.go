@@ -8,7 +8,7 @@ import (
 
 // TestCheckRejectsStatusThatMatchesNothing verifies that Check accepts only the
 // spellings of a status code or class that Match understands.
-func TestCheckRejectsStatusThatMatchesNothing(t *testing.T) {
+func TestFilterValidationRejectsMalformedStatusCode(t *testing.T) {
 	for status, valid := range map[string]bool{
 		"100": true, "599": true, "1xx": true, "5XX": true,
 		"5": false, "50x": false, "600": false, "0xx": false, "xx": false,

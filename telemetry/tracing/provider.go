@@ -69,7 +69,7 @@ type Provider struct {
 	spanCounts delivery.Counts
 
 	mu                sync.Mutex
-	exporters         map[string]*sharedExporter
+	exporters         map[string]*refCountedSpanExporter
 	lastWarningTimes  map[string]time.Time // when each warning was last logged
 	drainingExporters sync.WaitGroup       // released exporters that are still sending
 }
@@ -82,7 +82,7 @@ func NewProvider(o Options) *Provider {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Provider{opts: o, exporters: map[string]*sharedExporter{}, lastWarningTimes: map[string]time.Time{}}
+	return &Provider{opts: o, exporters: map[string]*refCountedSpanExporter{}, lastWarningTimes: map[string]time.Time{}}
 }
 
 // Counts returns the current delivery counters, for export as metrics.
@@ -123,11 +123,11 @@ const spanBatchSize = 100 // spans per batch, about 100 KiB
 
 // A sharedExporter is a reference-counted queue of spans for one collector. All
 // tracers with the same tracing provider configuration share it.
-type sharedExporter struct {
+type refCountedSpanExporter struct {
 	*delivery.Queue[finishedSpan]
-	configKey       string
-	refCount        int // guarded by Provider.mu
-	rootSpanLimiter rootSpanLimiter
+	configKey           string
+	refCount            int // guarded by Provider.mu
+	newTraceRateLimiter rootSpanLimiter
 }
 
 // acquireExporter returns the shared exporter for the provider configuration c
@@ -135,7 +135,7 @@ type sharedExporter struct {
 // create one.
 func (p *Provider) acquireExporter(
 	c *tracev3.Tracing_Http, start func() (*spanExporter, error),
-) (*sharedExporter, error) {
+) (*refCountedSpanExporter, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(c.GetTypedConfig())
 	if err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (p *Provider) acquireExporter(
 			return nil, err
 		}
 		log := p.opts.Log.With("provider", c.GetName(), "cluster", collectorCluster(c.GetTypedConfig()))
-		e = &sharedExporter{Queue: newSpanQueue(out, p.opts.Queue, &p.spanCounts, log), configKey: key}
+		e = &refCountedSpanExporter{Queue: newSpanQueue(out, p.opts.Queue, &p.spanCounts, log), configKey: key}
 		p.exporters[key] = e
 	}
 	e.refCount++
@@ -159,7 +159,7 @@ func (p *Provider) acquireExporter(
 
 // releaseExporter decrements the reference count of e. When the count reaches
 // zero, e sends its remaining spans in the background and stops.
-func (p *Provider) releaseExporter(e *sharedExporter) {
+func (p *Provider) releaseExporter(e *refCountedSpanExporter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Still in use, or already closed.
@@ -177,7 +177,7 @@ func (p *Provider) releaseExporter(e *sharedExporter) {
 func (p *Provider) Close(ctx context.Context) {
 	p.mu.Lock()
 	all := p.exporters
-	p.exporters = map[string]*sharedExporter{}
+	p.exporters = map[string]*refCountedSpanExporter{}
 	p.mu.Unlock()
 	var wg sync.WaitGroup
 	for _, e := range all {

@@ -33,7 +33,7 @@ const (
 // spans.
 type Tracer struct {
 	provider *Provider
-	exporter *sharedExporter // nil if no provider is configured
+	exporter *refCountedSpanExporter // nil if no provider is configured
 
 	clientSampling, randomSampling, overallSampling uint64 // sampling rates out of 10,000
 	requestIDConfig                                 RequestIDConfig
@@ -261,7 +261,7 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	default:
 		s.spanContext = t.newRootContext()
 	}
-	s.spanContext.usesB3SingleHeader, s.spanContext.hasTracestateWithoutParent = in.usesB3SingleHeader,
+	s.spanContext.usesB3SingleHeader, s.spanContext.tracestateLacksValidTraceparent = in.usesB3SingleHeader,
 		in.hasTracestateWithoutParent
 	s.spanContext.sampled = reason != NotTraced
 	switch {
@@ -269,7 +269,7 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 		s.spanContext.sampled = *in.sampled
 	case s.spanContext.sampled && t.rootSpansPerMinute > 0:
 		s.spanContext.parseIDsFromTraceparent()
-		s.spanContext.sampled = t.exporter.rootSpanLimiter.shouldSample(t.rootSpansPerMinute, time.Now(),
+		s.spanContext.sampled = t.exporter.newTraceRateLimiter.shouldSample(t.rootSpansPerMinute, time.Now(),
 			s.spanContext.traceIDLow)
 	}
 	if s.spanContext.sampled && s.spanContext.pregeneratedTraceparent != "" {

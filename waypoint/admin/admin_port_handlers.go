@@ -77,7 +77,7 @@ func (s *Server) adminEndpoints() []adminEndpoint {
 		{"/stats", "counters and gauges (?filter=, ?usedonly, ?format=text|json|prometheus)", false, s.serveStats},
 		{
 			"/stats/prometheus", "all metrics in Prometheus format (?filter=)", false,
-			withSeriesFilter(s.dataSources.Registry().ProxyHandler()),
+			withSeriesFilter(s.dataSources.MetricsRegistry().ProxyHandler()),
 		},
 		{
 			"/tap", "live stream of completed requests as JSON lines (?service, ?path, ?status, ?client, ?cause)",

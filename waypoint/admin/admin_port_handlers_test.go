@@ -319,7 +319,7 @@ func TestStatsEndpoint(t *testing.T) {
 // of label sets and the high-cardinality labels.
 func TestSeriesEndpointReportsCardinality(t *testing.T) {
 	w := newTestEnv(t)
-	chain, _ := w.adminServer.dataSources.Registry().Mesh.Chain(&statsv1.PluginConfig{
+	chain, _ := w.adminServer.dataSources.MetricsRegistry().Mesh.Chain(&statsv1.PluginConfig{
 		Reporter: statsv1.Reporter_SERVER_GATEWAY,
 	})
 	for i := range 7 {

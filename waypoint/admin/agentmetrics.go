@@ -13,7 +13,7 @@ import (
 // port 15020. The registry adds the prefix istio_agent_.
 func (s *Server) agentMetrics() []promfunc.Metric {
 	xds := func(of func(xdsclient.Status) uint64) func() uint64 {
-		return func() uint64 { return of(s.dataSources.XDS().Status()) }
+		return func() uint64 { return of(s.dataSources.XDSClient().Status()) }
 	}
 	return []promfunc.Metric{
 		{Name: "startup_duration_seconds", Help: "The time from the process starting to being marked ready.",
@@ -33,7 +33,7 @@ func (s *Server) agentMetrics() []promfunc.Metric {
 		{Name: "istiod_connection_terminations", Help: "The total number of connections to Istiod that ended.",
 			Labels: []string{"type"}, Type: prometheus.CounterValue,
 			Collect: func(emit promfunc.EmitFunc) {
-				st := s.dataSources.XDS().Status()
+				st := s.dataSources.XDSClient().Status()
 				emit(float64(st.Cancelled), "cancelled")
 				emit(float64(st.Broken), "error")
 			}},
@@ -47,7 +47,7 @@ func (s *Server) agentMetrics() []promfunc.Metric {
 // collectCertExpiry calls emit with the seconds until the earliest certificate
 // expiry of each secret.
 func (s *Server) collectCertExpiry(emit promfunc.EmitFunc) {
-	for _, sec := range s.dataSources.Secrets().Secrets() {
+	for _, sec := range s.dataSources.CertificateStore().Secrets() {
 		if end, ok := sec.Expiry(); ok {
 			emit(time.Until(end).Seconds(), sec.Name)
 		}
@@ -59,7 +59,7 @@ func (s *Server) collectCertExpiry(emit promfunc.EmitFunc) {
 // concurrently. The metrics are num_outgoing_requests,
 // num_failed_outgoing_requests, num_outgoing_retries, and outgoing_latency,
 // which is the total latency in milliseconds.
-func NewCSRObserver(agent prometheus.Registerer) func(latency time.Duration, err error) {
+func NewCertRequestMetricsRecorder(agent prometheus.Registerer) func(latency time.Duration, err error) {
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{
 			Name: name, Help: help, ConstLabels: prometheus.Labels{"request_type": "csr"},

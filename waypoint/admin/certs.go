@@ -14,7 +14,7 @@ import (
 // roots together, but in gowaypoint several contexts share a secret.
 func (s *Server) serveCerts(w http.ResponseWriter, _ *http.Request) {
 	out := &adminv3.Certificates{}
-	for _, sec := range s.dataSources.Secrets().Secrets() {
+	for _, sec := range s.dataSources.CertificateStore().Secrets() {
 		if len(sec.Chain)+len(sec.TrustedRoots) == 0 {
 			continue
 		}

@@ -19,7 +19,7 @@ import (
 // once.
 func (s *Server) buildRoutesDump(includeName resourceNameFilter) proto.Message {
 	d := &adminv3.RoutesConfigDump{}
-	for _, e := range s.dataSources.XDS().Snapshot(xdsclient.TypeListener).Entries {
+	for _, e := range s.dataSources.XDSClient().Snapshot(xdsclient.TypeListener).Entries {
 		l := &listenerv3.Listener{}
 		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), l) != nil {
 			continue
@@ -30,7 +30,7 @@ func (s *Server) buildRoutesDump(includeName resourceNameFilter) proto.Message {
 			})
 		}
 	}
-	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeRoute), includeName) {
+	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeRoute), includeName) {
 		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{
 			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}

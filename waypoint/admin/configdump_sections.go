@@ -78,7 +78,7 @@ func (s *Server) buildBootstrapDump(resourceNameFilter) proto.Message {
 }
 
 func (s *Server) buildClustersDump(names resourceNameFilter) proto.Message {
-	snap := s.dataSources.XDS().Snapshot(xdsclient.TypeCluster)
+	snap := s.dataSources.XDSClient().Snapshot(xdsclient.TypeCluster)
 	d := &adminv3.ClustersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		c := &adminv3.ClustersConfigDump_DynamicCluster{
@@ -104,7 +104,7 @@ func (s *Server) isClusterWarming(name string) bool {
 
 func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EcdsConfigDump{}
-	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeExtensionConfig), names) {
+	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeExtensionConfig), names) {
 		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{
 			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
@@ -118,14 +118,14 @@ func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
 // EDS resources and the clusters' inline assignments.
 func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
-	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
+	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeEndpoint), names) {
 		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
 			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.EndpointConfig = lastAcceptedXDSVersion(e)
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, c)
 	}
-	for _, e := range filterXDSEntries(s.dataSources.XDS().Snapshot(xdsclient.TypeCluster), names) {
+	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeCluster), names) {
 		c := &clusterv3.Cluster{}
 		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), c) != nil || c.GetLoadAssignment() == nil {
 			continue
@@ -142,7 +142,7 @@ func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
 }
 
 func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
-	snap := s.dataSources.XDS().Snapshot(xdsclient.TypeListener)
+	snap := s.dataSources.XDSClient().Snapshot(xdsclient.TypeListener)
 	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: toUpdateFailureStateProto(e.Failure)}
@@ -159,7 +159,7 @@ func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
 
 func (s *Server) buildSecretsDump(names resourceNameFilter) proto.Message {
 	d := &adminv3.SecretsConfigDump{}
-	for _, sec := range s.dataSources.Secrets().Secrets() {
+	for _, sec := range s.dataSources.CertificateStore().Secrets() {
 		if !names(sec.Name) {
 			continue
 		}

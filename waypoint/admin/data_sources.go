@@ -25,21 +25,21 @@ type Proxy interface {
 	// Node returns the xDS node that identifies the proxy to istiod.
 	Node() *corev3.Node
 	StartTime() time.Time
-	XDS() *xdsclient.Client
-	Secrets() *identity.Store
+	XDSClient() *xdsclient.Client
+	CertificateStore() *identity.SecretStore
 	Clusters() *cluster.Manager
-	Registry() *metrics.Registry
+	MetricsRegistry() *metrics.Registry
 
 	// CompiledConfig returns the active configuration. SupportReport returns
 	// the report of unsupported configuration.
 	CompiledConfig() *compiled.Config
-	SupportReport() *config.Report
+	UnsupportedConfigReport() *config.UnsupportedConfigReport
 	// Problems returns the current problems of the proxy itself. FailureLog
 	// returns the log of failed requests and their causes. Tap returns the live
 	// stream of completed requests.
-	Problems() *problems.List
+	Problems() *problems.Tracker
 	FailureLog() *diagnosis.Log
-	Tap() *tap.Tap
+	LiveRequestTap() *tap.Tap
 	// TrafficHistory returns the recent traffic of each Service.
 	TrafficHistory() *history.Recorder
 	// WorkloadCount returns the number of workloads known through WDS.
@@ -72,7 +72,7 @@ type DataSources struct {
 	Version, Revision string
 	// StatsInclusion selects the Envoy statistics to export in addition to
 	// Istio's defaults.
-	StatsInclusion bootstrap.StatsInclusion
+	StatsInclusion bootstrap.EnvoyStatNamePatterns
 	// Quit terminates the process without draining.
 	Quit func()
 	// LogLevel is the level of the process's logger. POST /logging changes it.

@@ -14,16 +14,16 @@ import (
 // registerStats registers the Envoy statistics that probes, dashboards and
 // operators read. Their values are computed when they are scraped.
 func (s *Server) registerStats() {
-	stats := s.dataSources.Registry().Stats
+	stats := s.dataSources.MetricsRegistry().Stats
 	xds := func(prefix, typeURL string) {
 		counter := func(name string, f func(xdsclient.TypeStats) uint64) {
-			stats.CounterFunc(func() uint64 { return f(s.dataSources.XDS().Stats(typeURL)) }, prefix+name)
+			stats.CounterFunc(func() uint64 { return f(s.dataSources.XDSClient().Stats(typeURL)) }, prefix+name)
 		}
 		counter("update_success", func(t xdsclient.TypeStats) uint64 { return t.Accepted })
 		counter("update_rejected", func(t xdsclient.TypeStats) uint64 { return t.Rejected })
 		counter("update_attempt", func(t xdsclient.TypeStats) uint64 { return t.Attempts })
 		stats.GaugeFunc(func() uint64 {
-			return clampToUint64(s.dataSources.XDS().Stats(typeURL).LastUpdate.UnixMilli())
+			return clampToUint64(s.dataSources.XDSClient().Stats(typeURL).LastUpdate.UnixMilli())
 		}, prefix+"update_time") // 0 before the first update
 	}
 	xds("cluster_manager.cds.", xdsclient.TypeCluster)
@@ -62,11 +62,11 @@ func (s *Server) registerStats() {
 
 	// The control plane dashboard counts proxies by their connection to istiod.
 	stats.GaugeFunc(func() uint64 {
-		return boolToUint64(s.dataSources.XDS().Status().Connected)
+		return boolToUint64(s.dataSources.XDSClient().Status().Connected)
 	}, "cluster.{cluster_name}.upstream_cx_active", "xds-grpc")
 	xdsCluster := func(name string, f func(xdsclient.Status) uint64) {
 		stats.CounterFunc(func() uint64 {
-			return f(s.dataSources.XDS().Status())
+			return f(s.dataSources.XDSClient().Status())
 		}, "cluster.{cluster_name}."+name, "xds-grpc")
 	}
 	xdsCluster("upstream_cx_total", func(st xdsclient.Status) uint64 { return st.Streams })
@@ -74,7 +74,7 @@ func (s *Server) registerStats() {
 	xdsCluster("upstream_cx_rx_bytes_total", func(st xdsclient.Status) uint64 { return st.BytesReceived })
 	xdsCluster("upstream_cx_tx_bytes_total", func(st xdsclient.Status) uint64 { return st.BytesSent })
 	gauge("control_plane.connected_state", func() uint64 {
-		return boolToUint64(s.dataSources.XDS().Status().Connected)
+		return boolToUint64(s.dataSources.XDSClient().Status().Connected)
 	})
 	gauge("workload_discovery.total", func() uint64 { return clampToUint64(int64(s.dataSources.WorkloadCount())) })
 }
@@ -93,7 +93,7 @@ func serverVersionStat(revision string) uint64 {
 // root certificate expires.
 func (s *Server) daysToCertExpiry() uint64 {
 	first := time.Duration(-1)
-	for _, sec := range s.dataSources.Secrets().Secrets() {
+	for _, sec := range s.dataSources.CertificateStore().Secrets() {
 		for _, c := range slices.Concat(sec.Chain, sec.TrustedRoots) {
 			if left := max(time.Until(c.NotAfter), 0); first < 0 || left < first {
 				first = left

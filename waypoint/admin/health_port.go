@@ -35,9 +35,9 @@ func (s *Server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 		// Traffic begins after this probe, possibly before a running "waypoint
 		// top" has connected to the new pod. Count routes for its usual 30
 		// seconds, so that top misses no request during a rollout.
-		s.firstReadyProbeOnce.Do(func() { s.dataSources.Registry().Routes.Snapshot() })
+		s.onFirstSuccessfulReadinessProbe.Do(func() { s.dataSources.MetricsRegistry().Routes.Snapshot() })
 	}
-	if s.lastReadinessLogMessage.Swap(line) != line {
+	if s.lastLoggedReadinessProbeMessage.Swap(line) != line {
 		s.log.Log(context.Background(), level, line)
 	}
 }

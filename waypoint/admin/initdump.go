@@ -22,12 +22,12 @@ func (s *Server) serveInitDump(w http.ResponseWriter, _ *http.Request) {
 		add("server", []string{err.Error()})
 	}
 	var clusters, secrets []string
-	for _, e := range s.dataSources.XDS().Snapshot(xdsclient.TypeCluster).Entries {
+	for _, e := range s.dataSources.XDSClient().Snapshot(xdsclient.TypeCluster).Entries {
 		if e.Accepted != nil && s.isClusterWarming(e.Name) {
 			clusters = append(clusters, "cluster "+e.Name)
 		}
 	}
-	for _, sec := range s.dataSources.Secrets().Secrets() {
+	for _, sec := range s.dataSources.CertificateStore().Secrets() {
 		if sec.Warming {
 			secrets = append(secrets, "secret "+sec.Name)
 		}

@@ -26,7 +26,7 @@ var logLevels = []logLevel{
 
 // loggerNames lists Envoy's loggers. istioctl checks that a name is in this
 // list before it sets the level.
-var loggerNames = strings.Fields(
+var envoyLoggerNames = strings.Fields(
 	`admin alternate_protocols_cache assert aws backtrace basic_auth cache_filter client compression
 	config conn_handler connection credential_injector decompression dns dynamic_forward_proxy envoy_bug
 	ext_authz ext_proc file filter forward_proxy geolocation golang grpc happy_eyeballs hc
@@ -48,14 +48,14 @@ type loggerLevels struct {
 }
 
 func newLoggerLevels(out *slog.LevelVar) *loggerLevels {
-	l := &loggerLevels{effectiveLevel: out, levels: make(map[string]logLevel, len(loggerNames))}
+	l := &loggerLevels{effectiveLevel: out, levels: make(map[string]logLevel, len(envoyLoggerNames))}
 	at := logLevels[len(logLevels)-1]
 	for _, level := range slices.Backward(logLevels) {
 		if level.slogLevel >= out.Level() {
 			at = level
 		}
 	}
-	for _, name := range loggerNames {
+	for _, name := range envoyLoggerNames {
 		l.levels[name] = at
 	}
 	return l
@@ -63,10 +63,10 @@ func newLoggerLevels(out *slog.LevelVar) *loggerLevels {
 
 // A levelChange sets the level of one logger, or of all loggers if logger is
 // empty.
-type levelChange struct{ logger, level string }
+type logLevelChange struct{ logger, level string }
 
 // applyChanges applies all of the changes, or none of them if one is invalid.
-func (l *loggerLevels) applyChanges(changes []levelChange) error {
+func (l *loggerLevels) applyChanges(changes []logLevelChange) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	levels := maps.Clone(l.levels)
@@ -107,7 +107,7 @@ func (l *loggerLevels) String() string {
 	defer l.mu.Unlock()
 	var b strings.Builder
 	b.WriteString("active loggers:\n")
-	for _, name := range loggerNames {
+	for _, name := range envoyLoggerNames {
 		b.WriteString("  " + name + ": " + l.levels[name].name + "\n")
 	}
 	b.WriteString("\n")

@@ -33,7 +33,7 @@ func (s *Server) serveLogging(w http.ResponseWriter, r *http.Request) {
 
 // parseLevelChanges parses the query of /logging, which may have at most one
 // parameter.
-func parseLevelChanges(q url.Values) ([]levelChange, error) {
+func parseLevelChanges(q url.Values) ([]logLevelChange, error) {
 	if len(q) > 1 {
 		return nil, errors.New("only one parameter is allowed")
 	}
@@ -41,21 +41,21 @@ func parseLevelChanges(q url.Values) ([]levelChange, error) {
 		value := values[len(values)-1]
 		switch key {
 		case "level":
-			return []levelChange{{"", value}}, nil
+			return []logLevelChange{{"", value}}, nil
 		case "paths":
-			var out []levelChange
+			var out []logLevelChange
 			for item := range strings.SplitSeq(value, ",") {
 				name, level, ok := strings.Cut(item, ":")
 				if !ok || name == "" {
 					return nil, fmt.Errorf("invalid entry %q: expected name:level", item)
 				}
-				out = append(out, levelChange{name, level})
+				out = append(out, logLevelChange{name, level})
 			}
 			return out, nil
 		case "":
 			return nil, errors.New("logger name is empty")
 		default:
-			return []levelChange{{key, value}}, nil
+			return []logLevelChange{{key, value}}, nil
 		}
 	}
 	return nil, nil

@@ -12,7 +12,7 @@ import (
 // the labels that have many values. Envoy has neither this endpoint nor such a
 // limit.
 func (s *Server) serveMetricCardinality(w http.ResponseWriter, r *http.Request) {
-	c := s.dataSources.Registry().Mesh.Cardinality()
+	c := s.dataSources.MetricsRegistry().Mesh.Cardinality()
 	if r.URL.Query().Get("format") == "json" {
 		writeJSONValue(w, c)
 		return

@@ -41,12 +41,12 @@ func TestHealthPortServesOnlyReadiness(t *testing.T) {
 func TestFirstKubeletProbeEnablesRouteCounters(t *testing.T) {
 	w := newTestEnv(t)
 	w.do(http.MethodGet, w.adminServer.HealthAddr(), "/healthz/ready")
-	if w.adminServer.dataSources.Registry().Routes.On() {
+	if w.adminServer.dataSources.MetricsRegistry().Routes.On() {
 		t.Error("routes are counted before the kubelet's first probe")
 	}
 	w.doWithHeader(http.MethodGet, w.adminServer.HealthAddr(), "/healthz/ready",
 		http.Header{"User-Agent": {"kube-probe/1.34"}})
-	if !w.adminServer.dataSources.Registry().Routes.On() {
+	if !w.adminServer.dataSources.MetricsRegistry().Routes.On() {
 		t.Error("routes are not counted after the kubelet's first probe")
 	}
 }
@@ -108,7 +108,7 @@ func TestStatusPort(t *testing.T) {
 
 func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 	r := metrics.NewRegistry(metrics.MeshOptions{}, nil)
-	observe := NewCSRObserver(r.Agent)
+	observe := NewCertRequestMetricsRecorder(r.Agent)
 	observe(1500*time.Microsecond, errors.New("unavailable"))
 	observe(500*time.Microsecond, nil)
 	observe(time.Millisecond, nil)

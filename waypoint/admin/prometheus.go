@@ -9,7 +9,7 @@ import (
 // prometheusHandler returns the handler for port 15090, which serves only the
 // proxy's metrics.
 func (s *Server) prometheusHandler() http.Handler {
-	h := withSeriesFilter(s.dataSources.Registry().ProxyHandler())
+	h := withSeriesFilter(s.dataSources.MetricsRegistry().ProxyHandler())
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if normalizeSlashes(r.URL.Path) != "/stats/prometheus" {
 			w.WriteHeader(http.StatusNotFound)

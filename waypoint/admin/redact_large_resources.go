@@ -15,7 +15,7 @@ const largeMessageThresholdBytes = 1 << 20
 
 // hasMultipleProtoFields reports whether the serialized message raw has more
 // than one field, and so can be split.
-func hasMultipleProtoFields(raw []byte) bool {
+func wireMessageHasMultipleFields(raw []byte) bool {
 	_, _, n := protowire.ConsumeField(raw)
 	return n > 0 && n < len(raw)
 }

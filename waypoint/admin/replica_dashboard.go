@@ -12,25 +12,25 @@ import (
 
 // ReplicaSource provides the data of all pods of a waypoint to a [Dashboard].
 // Its methods are called concurrently.
-type ReplicaSource interface {
+type AllReplicasDataSource interface {
 	// WaypointName returns the waypoint's name.
 	WaypointName() string
 	// MergedTopSnapshot returns the merged /top response.
-	MergedTopSnapshot(ctx context.Context) *TopSnapshot
+	MergedTopSnapshot(ctx context.Context) *TopEndpointResponse
 	// GetFromAllPods sends a GET request for path to every pod and returns the
 	// responses by pod name.
 	GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
 	// the coverage changes, until ctx is canceled.
-	Tap(ctx context.Context, filter url.Values, emit func(*TapStreamMessage) error, report func(*ReplicaCoverage)) error
+	Tap(ctx context.Context, filter url.Values, emit func(*TapStreamMessage) error, report func(*IncludedAndMissingReplicas)) error
 }
 
 // ReplicaCoverage describes how many of a waypoint's pods contributed to an
 // admin response that combines data from all pods, and which pods are missing.
-type ReplicaCoverage struct {
-	IncludedPodCount int              `json:"covered"`
-	TotalPodCount    int              `json:"total"`
-	MissingPods      []MissingReplica `json:"missing,omitempty"`
+type IncludedAndMissingReplicas struct {
+	IncludedPodCount int                          `json:"covered"`
+	TotalPodCount    int                          `json:"total"`
+	MissingPods      []ReplicaMissingFromResponse `json:"missing,omitempty"`
 	// PodListError is set if the list of pods, and so TotalPodCount, may be out
 	// of date.
 	PodListError string `json:"error,omitempty"`
@@ -38,14 +38,14 @@ type ReplicaCoverage struct {
 
 // MissingReplica names a waypoint pod whose data is missing from a combined
 // admin response, and gives the reason.
-type MissingReplica struct {
+type ReplicaMissingFromResponse struct {
 	Pod    string `json:"pod"`
 	Reason string `json:"reason"`
 }
 
 // String returns a summary of how many replicas are included, followed by one
 // line for each missing replica.
-func (c *ReplicaCoverage) String() string {
+func (c *IncludedAndMissingReplicas) String() string {
 	lines := []string{fmt.Sprintf("%d of %d replicas", c.IncludedPodCount, c.TotalPodCount)}
 	for _, m := range c.MissingPods {
 		lines = append(lines, "pod "+m.Pod+" is not included: "+m.Reason)
@@ -59,7 +59,7 @@ func (c *ReplicaCoverage) String() string {
 // Dashboard returns a handler that serves the admin UI with the merged data of
 // all replicas. It serves only the read-only endpoints that the UI uses. Like
 // the admin port, it rejects requests from other hosts and other sites.
-func Dashboard(replicas ReplicaSource) http.Handler {
+func NewMultiReplicaUIHandler(replicas AllReplicasDataSource) http.Handler {
 	d := dashboard{replicas}
 	pages := []adminEndpoint{
 		{"/census", "report of unsupported configuration (?format=json)", false, d.serveUnsupportedConfigReport},
@@ -98,7 +98,7 @@ func Dashboard(replicas ReplicaSource) http.Handler {
 	}))
 }
 
-type dashboard struct{ replicas ReplicaSource }
+type dashboard struct{ replicas AllReplicasDataSource }
 
 func (d dashboard) serveTopSnapshot(w http.ResponseWriter, r *http.Request) {
 	writeJSONValue(w, d.replicas.MergedTopSnapshot(r.Context()))
@@ -115,7 +115,7 @@ func (d dashboard) serveTap(w http.ResponseWriter, r *http.Request) {
 	err := d.replicas.Tap(r.Context(), r.URL.Query(), func(line *TapStreamMessage) error {
 		started = true
 		return errors.Join(out.Encode(line), controller.Flush())
-	}, func(*ReplicaCoverage) {})
+	}, func(*IncludedAndMissingReplicas) {})
 	if err != nil && !started {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 	}

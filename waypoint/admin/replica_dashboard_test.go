@@ -13,20 +13,22 @@ import (
 // each admin path to the response bodies of the two pods.
 type fakeTwoPodWaypoint map[string][2]string
 
-func (fakeTwoPodWaypoint) WaypointName() string                           { return "<waypoint>" }
-func (fakeTwoPodWaypoint) MergedTopSnapshot(context.Context) *TopSnapshot { return &TopSnapshot{} }
+func (fakeTwoPodWaypoint) WaypointName() string { return "<waypoint>" }
+func (fakeTwoPodWaypoint) MergedTopSnapshot(context.Context) *TopEndpointResponse {
+	return &TopEndpointResponse{}
+}
 
 func (r fakeTwoPodWaypoint) GetFromAllPods(_ context.Context, path string) (map[string][]byte, error) {
 	path, _, _ = strings.Cut(path, "?")
 	return map[string][]byte{"a": []byte(r[path][0]), "b": []byte(r[path][1])}, nil
 }
 
-func (fakeTwoPodWaypoint) Tap(_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*ReplicaCoverage)) error {
+func (fakeTwoPodWaypoint) Tap(_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*IncludedAndMissingReplicas)) error {
 	return emit(&TapStreamMessage{Pod: "a"})
 }
 
 func TestDashboardMergesReplicaResponses(t *testing.T) {
-	handler := Dashboard(fakeTwoPodWaypoint{
+	handler := NewMultiReplicaUIHandler(fakeTwoPodWaypoint{
 		"/services": {
 			`[{"host":"cart","endpoints":1,"healthy":1,"details":[{"address":"x","health":"healthy","requests":2}]}]`,
 			`[{"host":"cart","endpoints":1,"healthy":0,"details":[{"address":"x","health":"/failed","requests":3}]}]`,

@@ -34,16 +34,16 @@ type Server struct {
 	loggerLevels *loggerLevels
 	// optionalStatsMatcher selects the statistics that are exported only on
 	// request.
-	optionalStatsMatcher statsMatcher
+	optionalStatsMatcher optionalEnvoyStatsMatcher
 	// healthcheckFailed is set by POST /healthcheck/fail.
 	healthcheckFailed atomic.Bool
 	// lastReadinessLogMessage is the last message logged about a readiness
 	// probe. startupDuration is the time that the proxy took to become ready,
 	// or nil until then.
-	lastReadinessLogMessage atomic.Value
-	startupDuration         atomic.Pointer[time.Duration]
+	lastLoggedReadinessProbeMessage atomic.Value
+	startupDuration                 atomic.Pointer[time.Duration]
 	// firstReadyProbeOnce runs at the kubelet's first successful probe.
-	firstReadyProbeOnce sync.Once
+	onFirstSuccessfulReadinessProbe sync.Once
 
 	adminPort, statusPort, healthPort, prometheusPort portServer
 }
@@ -74,7 +74,7 @@ func New(src DataSources, o Options) *Server {
 	}
 	s.registerStats()
 	s.registerOptionalStats()
-	src.Registry().Agent.MustRegister(promfunc.NewCollector("", s.agentMetrics()))
+	src.MetricsRegistry().Agent.MustRegister(promfunc.NewCollector("", s.agentMetrics()))
 	return s
 }
 

@@ -16,7 +16,7 @@ func (s *Server) envoyServerState() adminv3.ServerInfo_State {
 		return adminv3.ServerInfo_DRAINING
 	case s.checkReady() == nil:
 		return adminv3.ServerInfo_LIVE
-	case s.dataSources.XDS().Stats(xdsclient.TypeCluster).Accepted == 0:
+	case s.dataSources.XDSClient().Stats(xdsclient.TypeCluster).Accepted == 0:
 		return adminv3.ServerInfo_PRE_INITIALIZING
 	}
 	return adminv3.ServerInfo_INITIALIZING

@@ -117,7 +117,7 @@ func (v *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 		return
 	}
 	for _, f := range c.HTTP.Filters {
-		v.addPolicies(f.HTTP)
+		v.addPolicies(f.HTTPFilter)
 	}
 	for _, h := range c.HTTP.Routes.VirtualHosts {
 		for _, r := range h.Routes {
@@ -127,8 +127,8 @@ func (v *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 }
 
 func (v *serviceStatus) addPolicies(of any) {
-	if f, ok := of.(filter.PolicyEnforcer); ok {
-		v.Policies = append(v.Policies, f.Policies()...)
+	if f, ok := of.(filter.AuthzPolicyNameLister); ok {
+		v.Policies = append(v.Policies, f.AuthzPolicyNames()...)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 func (s *Server) serveStats(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	if q.Get("format") == "prometheus" {
-		withSeriesFilter(s.dataSources.Registry().ProxyHandler()).ServeHTTP(w, r)
+		withSeriesFilter(s.dataSources.MetricsRegistry().ProxyHandler()).ServeHTTP(w, r)
 		return
 	}
 	re, ok := parseFilterParam(w, r)
@@ -18,12 +18,12 @@ func (s *Server) serveStats(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	keep := func(name string) bool { return re == nil || re.MatchString(name) }
-	write := s.dataSources.Registry().Stats.WriteText
+	write := s.dataSources.MetricsRegistry().Stats.WriteText
 	contentType := contentTypeText
 	switch format := q.Get("format"); format {
 	case "", "text":
 	case "json":
-		write, contentType = s.dataSources.Registry().Stats.WriteJSON, contentTypeJSON
+		write, contentType = s.dataSources.MetricsRegistry().Stats.WriteJSON, contentTypeJSON
 	default:
 		http.Error(w, "unknown format "+format+"; usage: /stats?format=(text|json|prometheus)", http.StatusBadRequest)
 		return

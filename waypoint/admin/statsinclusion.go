@@ -14,42 +14,42 @@ import (
 // ProxyConfig.proxyStatsMatcher. By default Istio exports no per-cluster or
 // per-listener Envoy statistics, because with thousands of Services they would
 // dominate a scrape.
-type statsMatcher []statsInclusionPattern
+type optionalEnvoyStatsMatcher []envoyStatNamePattern
 
-type statsInclusionPattern struct {
+type envoyStatNamePattern struct {
 	settingName, patternText string
 	matches                  func(name string) bool
 }
 
-func newStatsMatcher(requested bootstrap.StatsInclusion) (list statsMatcher) {
+func newStatsMatcher(requested bootstrap.EnvoyStatNamePatterns) (list optionalEnvoyStatsMatcher) {
 	for _, p := range requested.Prefixes {
-		list = append(list, statsInclusionPattern{
+		list = append(list, envoyStatNamePattern{
 			"statsInclusionPrefixes", p, func(name string) bool { return strings.HasPrefix(name, p) },
 		})
 	}
 	for _, p := range requested.Suffixes {
-		list = append(list, statsInclusionPattern{
+		list = append(list, envoyStatNamePattern{
 			"statsInclusionSuffixes", p, func(name string) bool { return strings.HasSuffix(name, p) },
 		})
 	}
 	for _, p := range requested.Regexps {
 		re, err := regexp.Compile(`^(?:` + p + `)$`) // match the whole name, as in Envoy
-		list = append(list, statsInclusionPattern{
+		list = append(list, envoyStatNamePattern{
 			"statsInclusionRegexps", p, func(name string) bool { return err == nil && re.MatchString(name) },
 		})
 	}
 	return list
 }
 
-func (list statsMatcher) matches(name string) bool {
-	return slices.ContainsFunc(list, func(p statsInclusionPattern) bool { return p.matches(name) })
+func (list optionalEnvoyStatsMatcher) matches(name string) bool {
+	return slices.ContainsFunc(list, func(p envoyStatNamePattern) bool { return p.matches(name) })
 }
 
 // reportUnmatchedPatterns returns a report for each stats inclusion pattern
 // that matches no statistic. It checks each pattern against both the statistics
 // that are already registered (stats) and the optional ones that a pattern
 // could enable (candidates).
-func (list statsMatcher) reportUnmatchedPatterns(
+func (list optionalEnvoyStatsMatcher) reportUnmatchedPatterns(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {
 	if len(list) == 0 {
@@ -83,7 +83,7 @@ func (s *Server) registerOptionalStats() {
 	if len(s.optionalStatsMatcher) == 0 {
 		return
 	}
-	s.dataSources.Registry().Stats.Source(func(add func(uint64, bool, string, ...string)) {
+	s.dataSources.MetricsRegistry().Stats.Source(func(add func(uint64, bool, string, ...string)) {
 		s.collectOptionalStats(func(value uint64, isCounter bool, template string, values ...string) {
 			if s.optionalStatsMatcher.matches(envoyStatName(template, values)) {
 				add(value, isCounter, template, values...)

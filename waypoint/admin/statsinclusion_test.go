@@ -21,7 +21,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	}
 	st.RequestsActive.Store(3)
 	src := w.adminDataSources()
-	src.StatsInclusion = bootstrap.StatsInclusion{
+	src.StatsInclusion = bootstrap.EnvoyStatNamePatterns{
 		Prefixes: []string{
 			"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.upstream_rq_pending",
 			"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.circuit_breakers",
@@ -31,7 +31,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	}
 	s := New(src, Options{})
 	var text strings.Builder
-	if err := s.dataSources.Registry().Stats.WriteText(&text, nil); err != nil {
+	if err := s.dataSources.MetricsRegistry().Stats.WriteText(&text, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"upstream_rq_pending_overflow: 1", "upstream_cx_overflow: 2", "upstream_rq_retry: 3",
@@ -59,16 +59,16 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		t.Errorf("not asked for:\n%s", got)
 	}
 	src := w.adminDataSources()
-	src.StatsInclusion = bootstrap.StatsInclusion{
+	src.StatsInclusion = bootstrap.EnvoyStatNamePatterns{
 		Prefixes: []string{"cluster.inbound-vip|5000", "http.ingress"}, Suffixes: []string{"downstream_cx_active"},
 		Regexps: []string{`listener\..*\.downstream_cx_total`, "upstream_cx_total", "("},
 	}
 	s := New(src, Options{})
 	var text, prom strings.Builder
-	if err := s.dataSources.Registry().Stats.WriteText(&text, nil); err != nil {
+	if err := s.dataSources.MetricsRegistry().Stats.WriteText(&text, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.dataSources.Registry().Stats.WritePrometheus(&prom); err != nil {
+	if err := s.dataSources.MetricsRegistry().Stats.WritePrometheus(&prom); err != nil {
 		t.Fatal(err)
 	}
 	const cluster = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"

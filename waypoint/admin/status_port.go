@@ -9,7 +9,7 @@ import (
 // statusHandler returns the handler for port 15020, which imitates
 // pilot-agent's status port.
 func (s *Server) statusHandler() http.Handler {
-	merged := withSeriesFilter(s.dataSources.Registry().MergedHandler())
+	merged := withSeriesFilter(s.dataSources.MetricsRegistry().MergedHandler())
 	mux := map[string]http.Handler{
 		readyPath:           http.HandlerFunc(s.serveReadiness),
 		"/stats/prometheus": merged,

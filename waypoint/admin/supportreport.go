@@ -33,29 +33,29 @@ type unsupportedConfigReport struct {
 	FieldCountsByClass map[string]int            `json:"counts"` // number of fields set, by class
 	UnsupportedFields  []config.UnsupportedField `json:"fields"`
 	// Parts that use their last good version.
-	ResourcesOnLastGoodVersion []config.FailClosedResource `json:"behind"`
-	FailClosedResources        []config.FailClosedResource `json:"refusals"`
-	Notes                      []config.Note               `json:"notes"`
-	UnsupportedStartupSettings []bootstrap.SettingReport   `json:"settings"`
+	ResourcesOnLastGoodVersion []config.FailClosedResource    `json:"behind"`
+	FailClosedResources        []config.FailClosedResource    `json:"refusals"`
+	Notes                      []config.IgnoredSettingWarning `json:"notes"`
+	UnsupportedStartupSettings []bootstrap.SettingReport      `json:"settings"`
 }
 
 func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
-	rep := s.dataSources.SupportReport()
+	rep := s.dataSources.UnsupportedConfigReport()
 	c := &unsupportedConfigReport{ // encode empty lists as [], not null
 		FieldCountsByClass:         map[string]int{},
 		UnsupportedFields:          append([]config.UnsupportedField{}, rep.UnsupportedFields...),
 		ResourcesOnLastGoodVersion: []config.FailClosedResource{}, FailClosedResources: []config.FailClosedResource{},
-		Notes: append([]config.Note{}, rep.Notes...),
+		Notes: append([]config.IgnoredSettingWarning{}, rep.Notes...),
 		UnsupportedStartupSettings: slices.Concat([]bootstrap.SettingReport{},
 			s.dataSources.IgnoredSettings,
-			s.optionalStatsMatcher.reportUnmatchedPatterns(s.dataSources.Registry().Stats, s.collectOptionalStats)),
+			s.optionalStatsMatcher.reportUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats, s.collectOptionalStats)),
 	}
-	for class, n := range rep.FieldCountsByClass {
+	for class, n := range rep.FieldCountBySupportLevel {
 		// class indexes a short array.
-		c.FieldCountsByClass[xdsfields.SupportClass(class).String()] = n
+		c.FieldCountsByClass[xdsfields.SupportLevel(class).String()] = n
 	}
 	for _, p := range s.dataSources.Problems().Current() {
-		switch part := (config.FailClosedResource{Resource: p.AffectedScope, Reason: p.Reason}); p.Kind {
+		switch part := (config.FailClosedResource{KindAndName: p.AffectedScope, Reason: p.Reason}); p.Kind {
 		case problems.ConfigStale:
 			c.ResourcesOnLastGoodVersion = append(c.ResourcesOnLastGoodVersion, part)
 		case problems.ConfigFailsClosed:
@@ -81,15 +81,15 @@ func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
 	}
 	line("\nresources still using their last valid version: %d", len(c.ResourcesOnLastGoodVersion))
 	for _, b := range c.ResourcesOnLastGoodVersion {
-		line("  %s\t%s", b.Resource, b.Reason)
+		line("  %s\t%s", b.KindAndName, b.Reason)
 	}
 	line("\nparts that fail closed: %d", len(c.FailClosedResources))
 	for _, r := range c.FailClosedResources {
-		line("  %s\t%s", r.Resource, r.Reason)
+		line("  %s\t%s", r.KindAndName, r.Reason)
 	}
 	line("\nnotes: %d", len(c.Notes))
 	for _, n := range c.Notes {
-		line("  %s\t%s", n.Resource, n.Text)
+		line("  %s\t%s", n.ResourceKindAndName, n.Text)
 	}
 	line("\nignored settings: %d", len(c.UnsupportedStartupSettings))
 	for _, s := range c.UnsupportedStartupSettings {

@@ -40,7 +40,7 @@ func (s *Server) serveTap(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	watcher, err := s.dataSources.Tap().Watch(f)
+	watcher, err := s.dataSources.LiveRequestTap().Watch(f)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusTooManyRequests)
 		return

@@ -13,7 +13,7 @@ import (
 // that a disconnected watcher frees its slot.
 func TestTapWatcherLimit(t *testing.T) {
 	w := newTestEnv(t)
-	all := w.adminServer.dataSources.Tap()
+	all := w.adminServer.dataSources.LiveRequestTap()
 	watch := func() (status int, leave func()) {
 		ctx, cancel := context.WithCancel(t.Context())
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet,

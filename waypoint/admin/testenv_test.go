@@ -59,8 +59,8 @@ type testEnv struct {
 	xdsClient           *xdsclient.Client
 	compiler            *config.Compiler
 	clusters            *cluster.Manager
-	secrets             *identity.Store
-	configSupportReport atomic.Pointer[config.Report]
+	secrets             *identity.SecretStore
+	configSupportReport atomic.Pointer[config.UnsupportedConfigReport]
 	adminServer         *Server
 	log                 *lockedBuffer
 
@@ -102,7 +102,7 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	for _, m := range extra {
 		w.addResource(m)
 	}
-	w.configSupportReport.Store(&config.Report{})
+	w.configSupportReport.Store(&config.UnsupportedConfigReport{})
 	w.clusters = cluster.NewManager(cluster.Options{Logger: logger})
 	t.Cleanup(w.clusters.Close)
 	w.secrets = identity.NewStore(identity.StoreOptions{})
@@ -152,7 +152,7 @@ func (w *testEnv) adminDataSources() DataSources {
 		},
 		Version: "1.2.3", Revision: "0123456789abcdef",
 		IgnoredSettings: []bootstrap.SettingReport{
-			{Setting: "env FOO", Value: "bar", Reason: "has no effect here", Warn: true},
+			{Setting: "env FOO", Value: "bar", Reason: "has no effect here", ShouldLogAsWarning: true},
 		},
 		Quit:     func() { w.quitCalls <- struct{}{} },
 		LogLevel: &slog.LevelVar{},
@@ -168,15 +168,17 @@ type fakeProxy struct {
 	tap       tap.Tap
 }
 
-func (p *fakeProxy) Node() *corev3.Node                { return &corev3.Node{Id: nodeID, Cluster: "w.ns"} }
-func (p *fakeProxy) StartTime() time.Time              { return p.startTime }
-func (p *fakeProxy) XDS() *xdsclient.Client            { return p.xdsClient }
-func (p *fakeProxy) Secrets() *identity.Store          { return p.secrets }
-func (p *fakeProxy) Clusters() *cluster.Manager        { return p.clusters }
-func (p *fakeProxy) Registry() *metrics.Registry       { return p.registry }
-func (p *fakeProxy) SupportReport() *config.Report     { return p.configSupportReport.Load() }
+func (p *fakeProxy) Node() *corev3.Node                      { return &corev3.Node{Id: nodeID, Cluster: "w.ns"} }
+func (p *fakeProxy) StartTime() time.Time                    { return p.startTime }
+func (p *fakeProxy) XDSClient() *xdsclient.Client            { return p.xdsClient }
+func (p *fakeProxy) CertificateStore() *identity.SecretStore { return p.secrets }
+func (p *fakeProxy) Clusters() *cluster.Manager              { return p.clusters }
+func (p *fakeProxy) MetricsRegistry() *metrics.Registry      { return p.registry }
+func (p *fakeProxy) UnsupportedConfigReport() *config.UnsupportedConfigReport {
+	return p.configSupportReport.Load()
+}
 func (p *fakeProxy) FailureLog() *diagnosis.Log        { return diagnosis.NewLog(eventlog.New(nil)) }
-func (p *fakeProxy) Tap() *tap.Tap                     { return &p.tap }
+func (p *fakeProxy) LiveRequestTap() *tap.Tap          { return &p.tap }
 func (p *fakeProxy) WorkloadCount() int                { return 7 }
 func (p *fakeProxy) ConnectionCounts() (uint64, int64) { return 7, 3 }
 func (p *fakeProxy) Draining() bool                    { return p.draining.Load() }
@@ -191,15 +193,15 @@ func (p *fakeProxy) CompiledConfig() *compiled.Config {
 	}}}
 }
 
-func (p *fakeProxy) Problems() *problems.List {
+func (p *fakeProxy) Problems() *problems.Tracker {
 	return problems.New(nil, nil, func() (list []problems.Problem) {
-		for _, b := range p.SupportReport().UnappliedResources {
+		for _, b := range p.UnsupportedConfigReport().UnappliedResources {
 			one := problems.Problem{
 				Kind: problems.ConfigFailsClosed, Reason: b.Reason, AffectedScope: b.Resource,
-				ServingState: problems.ServesNone,
+				TrafficImpact: problems.ServesNone,
 			}
-			if b.UsesLastGood {
-				one.Kind, one.ServingState = problems.ConfigStale, problems.ServesLastGoodConfig
+			if b.ServesLastGoodVersion {
+				one.Kind, one.TrafficImpact = problems.ConfigStale, problems.ServesLastGoodConfig
 			}
 			list = append(list, one)
 		}
@@ -303,7 +305,7 @@ func (w *testEnv) storeTestCertificates() {
 		w.secrets.SetTrustAnchors(c.PEM())); err != nil {
 		w.t.Fatal(err)
 	}
-	w.secrets.RequireSecret("kubernetes://never")
+	w.secrets.MarkSecretRequired("kubernetes://never")
 }
 
 func (w *testEnv) waitUntil(desc string, ok func() bool) {

@@ -13,7 +13,7 @@ import (
 // A TopSnapshot is the response of /top. It holds cumulative totals, and
 // "waypoint top" shows the difference between two snapshots. Envoy has no such
 // endpoint.
-type TopSnapshot struct {
+type TopEndpointResponse struct {
 	// NodeID is the xDS node ID, which contains the pod's name and namespace.
 	NodeID string `json:"node"`
 	// TakenAt is the time of the snapshot. CountingSince is when the counting
@@ -28,7 +28,7 @@ type TopSnapshot struct {
 	CallerCounts []metrics.CallerCounts `json:"callers,omitempty"`
 	// App404And429Counts count the 404 and 429 responses that came from
 	// applications. They are not failures.
-	App404And429Counts []diagnosis.FailureCount `json:"application_responses,omitempty"`
+	Backend404And429ResponseCounts []diagnosis.FailureCount `json:"application_responses,omitempty"`
 	// FailureCounts counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.
 	FailureCounts []diagnosis.FailureCount `json:"failures"`
@@ -43,7 +43,7 @@ type TopSnapshot struct {
 	NotReadyReason string             `json:"waiting,omitempty"`
 	ControlPlane   ControlPlaneStatus `json:"control"`
 	// ReplicaCoverage is set only in a response that merges several replicas.
-	ReplicaCoverage *ReplicaCoverage `json:"replicas,omitempty"`
+	ReplicaCoverage *IncludedAndMissingReplicas `json:"replicas,omitempty"`
 }
 
 // ControlPlaneStatus describes the connection to istiod.
@@ -57,18 +57,18 @@ type ControlPlaneStatus struct {
 // A PolicyDecisionCount is the number of times that an authorization policy
 // produced a given result. See metrics.Decisions.
 type PolicyDecisionCount struct {
-	Policy      string `json:"policy"`
-	Action      string `json:"action"`
-	Result      string `json:"result"`
-	Enforcement string `json:"enforcement"`
-	Decisions   uint64 `json:"decisions"`
+	Policy           string `json:"policy"`
+	Action           string `json:"action"`
+	Result           string `json:"result"`
+	EnforcedOrDryRun string `json:"enforcement"`
+	Decisions        uint64 `json:"decisions"`
 }
 
 // serveTop serves /top, which returns the traffic totals that "waypoint top"
 // displays. The proxy counts requests per route only on demand, and each call
 // keeps that counting enabled for another 30 seconds.
 func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
-	t := TopSnapshot{
+	t := TopEndpointResponse{
 		NodeID: s.dataSources.Node().GetId(), PolicyDecisionCounts: []PolicyDecisionCount{},
 		FailureCounts:            s.dataSources.FailureLog().FailureGroups(),
 		FailureCauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(),
@@ -80,18 +80,18 @@ func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 	if err := s.dataSources.Ready(); err != nil {
 		t.NotReadyReason = err.Error()
 	}
-	now := s.dataSources.XDS().Status()
+	now := s.dataSources.XDSClient().Status()
 	t.ControlPlane = ControlPlaneStatus{Connected: now.Connected, Since: now.Since}
 	if !now.Connected {
 		t.ControlPlane.Error = now.LastError
 	}
-	t.RouteCounts, t.CountingSince = s.dataSources.Registry().Routes.Snapshot()
-	t.CallerCounts, t.App404And429Counts = s.dataSources.Registry().Routes.Callers(),
+	t.RouteCounts, t.CountingSince = s.dataSources.MetricsRegistry().Routes.Snapshot()
+	t.CallerCounts, t.Backend404And429ResponseCounts = s.dataSources.MetricsRegistry().Routes.Callers(),
 		s.dataSources.FailureLog().ApplicationResponseCounts()
 	if t.RouteCounts == nil {
 		t.RouteCounts = []metrics.RouteCounts{}
 	}
-	for l, n := range s.dataSources.Registry().Decisions.All {
+	for l, n := range s.dataSources.MetricsRegistry().Decisions.All {
 		t.PolicyDecisionCounts = append(t.PolicyDecisionCounts,
 			PolicyDecisionCount{l.Policy, l.Action, l.Result(), l.Enforcement(), n})
 	}

@@ -36,7 +36,7 @@ func (d dashboard) serveHistory(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	if reports, ok := fetchReplicaJSON[history.Report](d, w, r, "/history?"+url.Values{"host": hosts}.Encode()); ok {
+	if reports, ok := fetchReplicaJSON[history.TrafficReport](d, w, r, "/history?"+url.Values{"host": hosts}.Encode()); ok {
 		writeJSONValue(w, history.MergeReports(reports))
 	}
 }

@@ -37,7 +37,7 @@ type fallbackTypeResolver struct {
 // decode, and JSON encoding tries the elements in order until one works. The
 // first allows all types, the second allows xDS resources without their
 // extensions, and the last allows only the admin API's own messages.
-var fallbackTypeAllowlists = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
+var anyTypePrefixesPerDecodeAttempt = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	name := url[strings.LastIndexByte(url, '/')+1:]
@@ -47,19 +47,19 @@ func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.Message
 			return mt, nil
 		}
 	}
-	return unknownAnyPlaceholderType(), nil
+	return placeholderForUnknownProtoType(), nil
 }
 
 // unknownAnyPlaceholderType returns the placeholder message type. It is created
 // on first use, because most proxies never need it.
-var unknownAnyPlaceholderType = sync.OnceValue(func() protoreflect.MessageType {
+var placeholderForUnknownProtoType = sync.OnceValue(func() protoreflect.MessageType {
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("undecoded.proto"), Package: proto.String("waypoint.admin"), Syntax: proto.String("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{{
 			Name: proto.String("Undecoded"),
 			Field: []*descriptorpb.FieldDescriptorProto{
-				newPlaceholderField("undecoded_bytes", 1, descriptorpb.FieldDescriptorProto_TYPE_UINT32),
-				newPlaceholderField("undecoded_sha256", 2, descriptorpb.FieldDescriptorProto_TYPE_STRING),
+				newOptionalProtoFieldDescriptor("undecoded_bytes", 1, descriptorpb.FieldDescriptorProto_TYPE_UINT32),
+				newOptionalProtoFieldDescriptor("undecoded_sha256", 2, descriptorpb.FieldDescriptorProto_TYPE_STRING),
 			},
 		}},
 	}, nil)
@@ -69,7 +69,7 @@ var unknownAnyPlaceholderType = sync.OnceValue(func() protoreflect.MessageType {
 	return undecodedMessageType{dynamicpb.NewMessageType(file.Messages().Get(0))}
 })
 
-func newPlaceholderField(
+func newOptionalProtoFieldDescriptor(
 	name string, number int32, kind descriptorpb.FieldDescriptorProto_Type,
 ) *descriptorpb.FieldDescriptorProto {
 	return &descriptorpb.FieldDescriptorProto{
@@ -81,20 +81,20 @@ func newPlaceholderField(
 type undecodedMessageType struct{ protoreflect.MessageType }
 
 func (t undecodedMessageType) New() protoreflect.Message {
-	return undecodedMessage{t.MessageType.New()}
+	return unknownProtoPlaceholder{t.MessageType.New()}
 }
 
 // An undecodedMessage replaces a protobuf message of unknown type in the config
 // dump. Unmarshaling any bytes into it records only their size and SHA-256
 // digest.
-type undecodedMessage struct{ protoreflect.Message }
+type unknownProtoPlaceholder struct{ protoreflect.Message }
 
-func (u undecodedMessage) ProtoReflect() protoreflect.Message   { return u }
-func (u undecodedMessage) Interface() protoreflect.ProtoMessage { return u }
-func (u undecodedMessage) ProtoMethods() *protoiface.Methods {
+func (u unknownProtoPlaceholder) ProtoReflect() protoreflect.Message   { return u }
+func (u unknownProtoPlaceholder) Interface() protoreflect.ProtoMessage { return u }
+func (u unknownProtoPlaceholder) ProtoMethods() *protoiface.Methods {
 	return &protoiface.Methods{Unmarshal: u.recordSizeAndDigest}
 }
-func (u undecodedMessage) recordSizeAndDigest(in protoiface.UnmarshalInput) (protoiface.UnmarshalOutput, error) {
+func (u unknownProtoPlaceholder) recordSizeAndDigest(in protoiface.UnmarshalInput) (protoiface.UnmarshalOutput, error) {
 	fields := u.Descriptor().Fields()
 	sum := sha256.Sum256(in.Buf)
 	u.Set(fields.ByNumber(1),

@@ -20,7 +20,7 @@ const jsonIndent = " "
 // marshalProtoJSON retries while decoding fewer types, so that one malformed
 // extension cannot break the dump.
 func marshalProtoJSON(m proto.Message) (b []byte, err error) {
-	for _, depth := range fallbackTypeAllowlists {
+	for _, depth := range anyTypePrefixesPerDecodeAttempt {
 		b, err = protojson.MarshalOptions{
 			UseProtoNames: true, AllowPartial: true, Resolver: fallbackTypeResolver{protoregistry.GlobalTypes, depth},
 		}.Marshal(m)

@@ -12,10 +12,10 @@ import (
 // package, it reports a value that does not parse and uses the default instead.
 type envReader struct {
 	vars           map[string]string
-	settingReports *settingReports
+	settingReports *settingReportList
 }
 
-func newEnvReader(list []string, rep *settingReports) envReader {
+func newEnvReader(list []string, rep *settingReportList) envReader {
 	e := envReader{vars: map[string]string{}, settingReports: rep}
 	for _, kv := range list {
 		if k, v, ok := strings.Cut(kv, "="); ok {

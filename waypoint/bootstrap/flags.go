@@ -32,7 +32,7 @@ func ParseFlags(args []string) (Flags, []SettingReport, error) {
 	f := Flags{
 		MeshConfigFile: "./etc/istio/config/mesh", ServiceCluster: defaultServiceCluster, ProxyLogLevel: "warning",
 	}
-	var rep settingReports
+	var rep settingReportList
 	texts := map[string]*string{
 		"domain": &f.Domain, "meshConfig": &f.MeshConfigFile, "serviceCluster": &f.ServiceCluster,
 		"proxyLogLevel": &f.ProxyLogLevel, "proxyComponentLogLevel": &f.ProxyComponentLogLevel,

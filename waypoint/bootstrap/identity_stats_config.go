@@ -80,7 +80,7 @@ func (b *Bootstrap) buildCAAndXDSConfig(env envReader) error {
 		switch curve := env.getString("ECC_CURVE", "P256"); curve {
 		case "P256":
 		case "P384":
-			key.P384 = true
+			key.UseCurveP384 = true
 		default:
 			env.settingReports.add(true, "env ECC_CURVE", curve, "must be P256 or P384; using P256")
 		}
@@ -98,8 +98,8 @@ func (b *Bootstrap) buildCAAndXDSConfig(env envReader) error {
 			TrustDomain: env.getString("TRUST_DOMAIN", "cluster.local"), Namespace: env.vars["POD_NAMESPACE"],
 			ServiceAccount: env.getString("SERVICE_ACCOUNT", env.vars["ISTIO_META_SERVICE_ACCOUNT"]),
 			KeyKind:        key, TTL: env.getDuration("SECRET_TTL", 24*time.Hour),
-			RenewalGraceRatio:  env.getFloat("SECRET_GRACE_PERIOD_RATIO", 0.5),
-			RenewalGraceJitter: env.getFloat("SECRET_GRACE_PERIOD_RATIO_JITTER", 0.01),
+			RenewalGraceRatio:       env.getFloat("SECRET_GRACE_PERIOD_RATIO", 0.5),
+			RenewalGraceRatioJitter: env.getFloat("SECRET_GRACE_PERIOD_RATIO_JITTER", 0.01),
 		},
 	}
 	return nil
@@ -124,16 +124,16 @@ func expectedServerName(address, override string) string {
 
 // StatsConfig specifies which Envoy statistics are exported, and how.
 type StatsConfig struct {
-	Asked            StatsInclusion       // requested in addition to Istio's defaults
-	Buckets          map[string][]float64 // bucket bounds by histogram name prefix
-	EvictionInterval time.Duration        // 0 disables eviction
+	Asked            EnvoyStatNamePatterns // requested in addition to Istio's defaults
+	Buckets          map[string][]float64  // bucket bounds by histogram name prefix
+	EvictionInterval time.Duration         // 0 disables eviction
 	// LocalhostOnly binds port 15090 to loopback
 	// (METRICS_LOCALHOST_ACCESS_ONLY).
 	LocalhostOnly bool
 }
 
 // StatsInclusion holds patterns that select Envoy statistics by name.
-type StatsInclusion struct {
+type EnvoyStatNamePatterns struct {
 	Prefixes, Suffixes []string
 	Regexps            []string // must match the whole name
 }
@@ -143,7 +143,7 @@ type StatsInclusion struct {
 // expanded for each of the pod's addresses. extraStatTags is not read because,
 // as in Istio's proxy, labels added by Telemetry resources appear whether or
 // not they are listed.
-func (b *Bootstrap) readStatsConfig(rep *settingReports) StatsConfig {
+func (b *Bootstrap) readStatsConfig(rep *settingReportList) StatsConfig {
 	const prefix = "sidecar.istio.io/"
 	pick := func(annotation string, list []string) (patterns []string) {
 		if v := b.Annotations[prefix+annotation]; v != "" {
@@ -173,7 +173,7 @@ func (b *Bootstrap) readStatsConfig(rep *settingReports) StatsConfig {
 	}
 	m := b.ProxyConfig.GetProxyStatsMatcher()
 	s := StatsConfig{
-		Asked: StatsInclusion{
+		Asked: EnvoyStatNamePatterns{
 			Prefixes: pick("statsInclusionPrefixes", m.GetInclusionPrefixes()),
 			Suffixes: pick("statsInclusionSuffixes", m.GetInclusionSuffixes()),
 			Regexps:  pick("statsInclusionRegexps", m.GetInclusionRegexps()),

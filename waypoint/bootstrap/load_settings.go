@@ -170,7 +170,7 @@ func Load(o Options) (*Bootstrap, error) {
 	if err != nil {
 		return nil, err
 	}
-	rep := new(settingReports(flagReports))
+	rep := new(settingReportList(flagReports))
 	env := newEnvReader(o.Env, rep)
 	env.reportUnsupportedEnvVars()
 	b := &Bootstrap{Flags: flags, RootDir: cmp.Or(o.RootDir, ".")}

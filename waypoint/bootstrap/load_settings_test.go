@@ -123,7 +123,7 @@ func loadAndFormatBootstrap(t *testing.T, o Options) string {
 	fmt.Fprintf(&out, "ca %s as %s headers=%v identity=%s/%s/%s key=%+v ttl=%v grace=%g±%g mounted=%v output=%q\n",
 		id.CSR.Address, id.CSR.ServerName,
 		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.KeyKind, id.CSR.TTL,
-		id.CSR.RenewalGraceRatio, id.CSR.RenewalGraceJitter, id.FileMountedCerts, id.OutputDir)
+		id.CSR.RenewalGraceRatio, id.CSR.RenewalGraceRatioJitter, id.FileMountedCerts, id.OutputDir)
 	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain,
 		b.Concurrency, b.CompliancePolicy, len(b.ExtraTrustAnchors))
 	fmt.Fprintf(&out, "stats %+v\n", b.Stats)
@@ -131,7 +131,7 @@ func loadAndFormatBootstrap(t *testing.T, o Options) string {
 		b.Flags.LogOutputLevel, b.Flags.LogAsJSON)
 	out.WriteString("-- reports --\n")
 	for _, r := range b.UnsupportedSettings {
-		fmt.Fprintf(&out, "%s: %s=%s: %s\n", map[bool]string{false: "info", true: "warning"}[r.Warn], r.Setting,
+		fmt.Fprintf(&out, "%s: %s=%s: %s\n", map[bool]string{false: "info", true: "warning"}[r.ShouldLogAsWarning], r.Setting,
 			r.Value, r.Reason)
 	}
 	return out.String()

@@ -48,7 +48,7 @@ func defaultProxyConfig() *meshv1.ProxyConfig {
 // Unknown fields are added to rep rather than rejected, because the control
 // plane may be newer. The argument source names the origin of the text in those
 // reports.
-func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *settingReports) error {
+func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *settingReportList) error {
 	js, err := yaml.YAMLToJSON(text)
 	if err != nil {
 		return fmt.Errorf("%s: %w", source, err)
@@ -109,7 +109,7 @@ func fieldByJSONName(d protoreflect.MessageDescriptor, name string) protoreflect
 
 // reportUnknownFields recursively reports the members of the JSON object js
 // that are not fields of the message type d.
-func reportUnknownFields(js []byte, d protoreflect.MessageDescriptor, source, path string, rep *settingReports) {
+func reportUnknownFields(js []byte, d protoreflect.MessageDescriptor, source, path string, rep *settingReportList) {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(js, &members) != nil { // a well-known type in scalar form
 		return
@@ -241,7 +241,7 @@ func readMaxConnections(pc *meshv1.ProxyConfig, env envReader) int {
 
 // reportUnsupportedProxyConfig reports the unsupported fields of pc that are
 // set to a non-default value.
-func reportUnsupportedProxyConfig(pc *meshv1.ProxyConfig, rep *settingReports) {
+func reportUnsupportedProxyConfig(pc *meshv1.ProxyConfig, rep *settingReportList) {
 	if _, has := pc.GetRuntimeValues()[maxConnectionsRuntimeKey]; has {
 		pc = proto.CloneOf(pc)
 		delete(pc.RuntimeValues, maxConnectionsRuntimeKey)

@@ -10,15 +10,15 @@ type SettingReport struct {
 	Reason  string `json:"why"`
 	// Warn is true if the difference affects traffic, policy or secrets, and
 	// should be logged as a warning rather than as information.
-	Warn bool `json:"loud"`
+	ShouldLogAsWarning bool `json:"loud"`
 }
 
-type settingReports []SettingReport
+type settingReportList []SettingReport
 
-func (r *settingReports) add(warn bool, field, value, reason string) {
+func (r *settingReportList) add(warn bool, field, value, reason string) {
 	const maxValueLen = 120
 	if len(value) > maxValueLen {
 		value = value[:maxValueLen] + "…"
 	}
-	*r = append(*r, SettingReport{Setting: field, Value: value, Reason: reason, Warn: warn})
+	*r = append(*r, SettingReport{Setting: field, Value: value, Reason: reason, ShouldLogAsWarning: warn})
 }

@@ -38,7 +38,7 @@ const (
 
 // EnvAllowNoGatewayName is the environment variable that downgrades
 // [ErrNoGatewayName] to a warning.
-const EnvAllowNoGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
+const EnvAllowMissingGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
 
 // ErrNoGatewayName is returned by [Load] if the pod has no label with its
 // Gateway's name. istiod attaches policies with targetRefs only by that label.
@@ -50,14 +50,14 @@ const EnvAllowNoGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
 // set WAYPOINT_ALLOW_NO_GATEWAY_NAME=true.
 var ErrNoGatewayName = errors.New("the pod has no label " + gatewayNameLabel +
 	", so istiod would skip every policy that targets this Gateway; set the label to the Gateway's name, or set " +
-	EnvAllowNoGatewayName + "=true to start anyway")
+	EnvAllowMissingGatewayName + "=true to start anyway")
 
 // checkPodLabels returns [ErrNoGatewayName] if the Gateway name label is
 // required and missing. It also reports label values that change the
 // configuration that istiod generates.
 func checkPodLabels(labels map[string]string, env envReader) error {
 	if labels[gatewayNameLabel] == "" {
-		if !env.getBool(EnvAllowNoGatewayName, false) {
+		if !env.getBool(EnvAllowMissingGatewayName, false) {
 			return ErrNoGatewayName
 		}
 		env.settingReports.add(true, "label "+gatewayNameLabel, "",

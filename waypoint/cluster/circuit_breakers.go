@@ -136,11 +136,11 @@ const pendingRequestPollInterval = 100 * time.Millisecond
 // other than errMaxConnectionsReached. If max_pending_requests are already
 // waiting, it returns [ErrCircuitBreakerOverflow].
 func (c *Cluster) waitForConnection(
-	ctx context.Context, h *Host, try func() (StreamLease, error),
-) (StreamLease, error) {
+	ctx context.Context, h *Host, try func() (ReservedUpstreamStream, error),
+) (ReservedUpstreamStream, error) {
 	if !incrementWithinLimit(&c.Stats.PendingRequestsActive, c.Config().CircuitBreakers.MaxPending) {
 		c.Stats.RequestOverflows.Add(1)
-		return StreamLease{}, ErrCircuitBreakerOverflow
+		return ReservedUpstreamStream{}, ErrCircuitBreakerOverflow
 	}
 	defer c.Stats.PendingRequestsActive.Add(-1)
 	w := &pendingRequest{host: h, wakeup: make(chan struct{}, 1)}
@@ -171,11 +171,11 @@ func (c *Cluster) waitForConnection(
 		case <-w.wakeup:
 		case <-poll:
 			if h.shouldSkipDial() {
-				return StreamLease{}, ErrHostUnreachable
+				return ReservedUpstreamStream{}, ErrHostUnreachable
 			}
 		case <-ctx.Done():
-			return StreamLease{}, &ConnectError{
-				FailedStep: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
+			return ReservedUpstreamStream{}, &ConnectError{
+				FailedDialOrHandshakeStep: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
 			}
 		}
 	}

@@ -132,7 +132,7 @@ func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 
 func sendGet(h *Host) error { return sendGetWithReuseConstraint(h, nil) }
 
-func sendGetWithReuseConstraint(h *Host, b *ConnReuseConstraint) error {
+func sendGetWithReuseConstraint(h *Host, b *SNIAndClientPoolKey) error {
 	l, ok := h.TryAcquireStream(message.HTTP11, b)
 	if !ok {
 		var err error

@@ -30,7 +30,7 @@ type Options struct {
 	// ClientTLS returns the tls.Config for an upstream TLS context and the
 	// server names of one connection. It is called for each connection, so that
 	// the current certificates and roots are used.
-	ClientTLS func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error)
+	ClientTLS func(*compiled.ClientTLS, identity.PerConnectionTLSOptions) (*tls.Config, error)
 	// Dialer opens TCP connections. If it is nil, a net.Dialer with keep-alive
 	// is used.
 	Dialer interface {
@@ -147,7 +147,7 @@ func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]
 
 func (m *Manager) newCluster(name string) *Cluster {
 	c := &Cluster{Name: name, manager: m, hosts: map[string]*Host{}}
-	c.snapshot.Store(&clusterSnapshot{cfg: &compiled.Cluster{Name: name}})
+	c.snapshot.Store(&configAndHostsSnapshot{cfg: &compiled.Cluster{Name: name}})
 	return c
 }
 

@@ -15,11 +15,11 @@ type Cluster struct {
 	Name string
 
 	manager                 *Manager
-	snapshot                atomic.Pointer[clusterSnapshot]
+	snapshot                atomic.Pointer[configAndHostsSnapshot]
 	livenessCheckRegistered atomic.Bool // registered with the livenessChecker
 	// hostToTestForRecovery is an unresponsive host that receives the next
 	// request, to test whether it has recovered. See recoveryProbe.
-	hostToTestForRecovery atomic.Pointer[Host]
+	unresponsiveHostToTryNext atomic.Pointer[Host]
 
 	mu    sync.Mutex
 	hosts map[string]*Host // hosts of the current snapshot, by key
@@ -42,8 +42,8 @@ type Cluster struct {
 	// slowDialThresholdTicks is the number of liveness ticks that a dial may
 	// take before its host is considered unreachable. Zero means the default of
 	// one second.
-	slowDialThresholdTicks atomic.Int32
-	livenessRequestTotals  struct { // sums over all hosts
+	dialTicksUntilHostUnreachable    atomic.Int32
+	requestTotalsAtLastLivenessCheck struct { // sums over all hosts
 		requestCounts
 		active int64
 		ticks  int
@@ -78,12 +78,12 @@ type Stats struct {
 
 // A clusterSnapshot holds a cluster's configuration and its hosts, as the load
 // balancer reads them. An update replaces the whole snapshot atomically.
-type clusterSnapshot struct {
+type configAndHostsSnapshot struct {
 	cfg *compiled.Cluster
 	// hosts lists all hosts in configuration order. levels groups the usable
 	// hosts by priority.
 	hosts          []*Host
-	priorityLevels []priorityLevel
+	priorityLevels []lbPriorityLevel
 	// originalDstHosts holds the hosts of an ORIGINAL_DST cluster, which are
 	// created on demand for each destination.
 	originalDstHosts *sync.Map
@@ -110,7 +110,7 @@ func (c *Cluster) applyConfig(cfg *compiled.Cluster) {
 	defer c.mu.Unlock()
 	endpoints := cfg.Endpoints
 	if cfg.DNS != nil {
-		if c.dnsRefresher == nil || !c.dnsRefresher.hasConfig(cfg.DNS) {
+		if c.dnsRefresher == nil || !c.dnsRefresher.usesSameDNSConfig(cfg.DNS) {
 			c.dnsRefresher.stop()
 			c.dnsRefresher = startDNSRefresher(c, cfg.DNS)
 		}
@@ -128,8 +128,8 @@ func (c *Cluster) applyConfig(cfg *compiled.Cluster) {
 func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compiled.Endpoint) {
 	cur := c.snapshot.Load()
 	sanCheckAdded := cfg.AutoSANValidation && !cur.cfg.AutoSANValidation
-	v := &clusterSnapshot{
-		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)), warmingState: c.nextWarmingState(cur.warmingState, cfg),
+	v := &configAndHostsSnapshot{
+		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)), warmingState: c.warmingStateAfterConfigUpdate(cur.warmingState, cfg),
 	}
 	c.ejectedHostCount = 0
 	c.endpointUpdateCount++
@@ -139,10 +139,10 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 			h = &Host{cluster: c, EndpointKey: ep.Key, createdAt: time.Now()}
 			c.hosts[ep.Key] = h
 		}
-		if h.lastSeenInEndpointUpdate == c.endpointUpdateCount {
+		if h.lastEndpointUpdateListingHost == c.endpointUpdateCount {
 			continue // ignore a duplicate address, as in Envoy
 		}
-		h.lastSeenInEndpointUpdate = c.endpointUpdateCount
+		h.lastEndpointUpdateListingHost = c.endpointUpdateCount
 		if sanCheckAdded || h.Endpoint() != ep {
 			h.setEndpoint(ep, sanCheckAdded)
 		}
@@ -176,7 +176,7 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	}
 	if len(c.hosts) > len(v.hosts) {
 		for key, h := range c.hosts {
-			if h.lastSeenInEndpointUpdate != c.endpointUpdateCount {
+			if h.lastEndpointUpdateListingHost != c.endpointUpdateCount {
 				delete(c.hosts, key)
 				h.close()
 			}
@@ -189,12 +189,12 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	if prev.originalDstHosts != nil && prev.originalDstHosts != v.originalDstHosts {
 		to := netip.AddrPort{} // any destination will do
 		tighter := cfg.OriginalDst != nil &&
-			isTLSStricterAfterUpdate(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
+			updateTightensUpstreamTLS(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
 		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).closeForReplacement(tighter); return true })
 	}
 	if prev.dnsCache != nil && prev.dnsCache != v.dnsCache {
 		prev.dnsCache.close(cfg.DynamicDNS != nil &&
-			isTLSStricterAfterUpdate(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
+			updateTightensUpstreamTLS(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
 	}
 }
 

@@ -97,13 +97,13 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		}}},
 	})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
-	for b, want := range map[*ConnReuseConstraint]string{
-		c.ReuseConstraintForTCPSession(client,
+	for b, want := range map[*SNIAndClientPoolKey]string{
+		c.SNIAndClientPoolKeyForTCP(client,
 			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.ReuseConstraintForRequest(&message.Head{Authority: "a"}, client,
+		c.SNIAndClientPoolKeyForRequest(&message.Head{Authority: "a"}, client,
 			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.ReuseConstraintForTCPSession(client, netip.AddrPort{}): "PROXY UNKNOWN\r\n",
-		c.ReuseConstraintForTCPSession(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
+		c.SNIAndClientPoolKeyForTCP(client, netip.AddrPort{}): "PROXY UNKNOWN\r\n",
+		c.SNIAndClientPoolKeyForTCP(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
 	} {
 		conn, err := c.Hosts()[0].Connect(context.Background(), b)
 		if err != nil {
@@ -124,20 +124,20 @@ func TestClusterOptionsSetReuseConstraint(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
 		cfg  compiled.Cluster
-		want ConnReuseConstraint
+		want SNIAndClientPoolKey
 	}{
 		{
 			compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"},
-			ConnReuseConstraint{ServerName: "a.example", SendSNI: true},
+			SNIAndClientPoolKey{ServerName: "a.example", SendSNI: true},
 		},
 		{
 			compiled.Cluster{AutoSANValidation: true},
-			ConnReuseConstraint{ServerName: "a.example", VerifyServerName: true},
+			SNIAndClientPoolKey{ServerName: "a.example", VerifyServerName: true},
 		},
-		{compiled.Cluster{SendsProxyHeader: true}, ConnReuseConstraint{ClientAddr: client, LocalAddr: client}},
+		{compiled.Cluster{SendsProxyHeader: true}, SNIAndClientPoolKey{ClientAddr: client, LocalAddr: client}},
 	} {
 		_, cluster := newSingleCluster(t, &c.cfg)
-		b := cluster.ReuseConstraintForRequest(&message.Head{
+		b := cluster.SNIAndClientPoolKeyForRequest(&message.Head{
 			Authority: "a.example", Fields: *makeHeaders("x-empty", ""),
 		},
 			client, client)
@@ -146,7 +146,7 @@ func TestClusterOptionsSetReuseConstraint(t *testing.T) {
 			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
 		}
 	}
-	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.ReuseConstraintForTCPSession(client, client) != nil {
+	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.SNIAndClientPoolKeyForTCP(client, client) != nil {
 		t.Error("a session is bound without a reason")
 	}
 }
@@ -169,10 +169,10 @@ func TestPoolKeysDifferByConnectionLayers(t *testing.T) {
 		{a, {ProxyProtocol: compiled.ProxyV1}}, {a, {ProxyProtocol: compiled.ProxyV2}},
 		{through(compiled.ConnectRequest{Authority: "y"}), one},
 	} {
-		if other, ok := seen[poolKeyForConnectionLayers(hops)]; ok {
+		if other, ok := seen[poolKeyForAddressTLSAndTunnels(hops)]; ok {
 			t.Errorf("ways %d and %d are one", other, i)
 		}
-		seen[poolKeyForConnectionLayers(hops)] = i
+		seen[poolKeyForAddressTLSAndTunnels(hops)] = i
 	}
 }
 
@@ -185,7 +185,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	cfg := compiled.Cluster{
 		Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1},
 	}
-	lease := func(f *fakeKubernetesNode, within time.Duration) (StreamLease, error) {
+	lease := func(f *fakeKubernetesNode, within time.Duration) (ReservedUpstreamStream, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), within)
 		defer cancel()
 		return f.cluster.AcquireUpstreamStream(ctx, &PickContext{}, message.HTTP11, nil)
@@ -251,7 +251,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 // TestProxyOriginatedRequestsSkipUnreachableHost verifies that requests and
 // connections that the proxy originates pick another host when one is
 // unreachable, without reporting a failure to outlier detection.
-func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
+func TestProxysOwnRequestsFailOverFromUnreachableHost(t *testing.T) {
 	for name, reach := range map[string]func(*Cluster) error{
 		"a request": func(c *Cluster) error {
 			l, err := c.AcquireUpstreamStream(context.Background(), &PickContext{}, message.HTTP11, nil)
@@ -277,7 +277,7 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 					p.setBehavior(h, podDead)
 				}
 				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 ||
-					!c.Hosts()[1].IsSkippedByLB() {
+					!c.Hosts()[1].IsExcludedFromLoadBalancing() {
 					t.Errorf("%s: %v, %d active, %d ejected", name, err, c.Stats.RequestsActive.Load(),
 						c.Stats.Ejections.Load())
 				}

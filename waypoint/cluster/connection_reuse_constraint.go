@@ -16,7 +16,7 @@ import (
 // request may use only a pooled connection whose ConnReuseConstraint equals its
 // own. For most clusters the ConnReuseConstraint is nil, and all requests share
 // connections.
-type ConnReuseConstraint struct {
+type SNIAndClientPoolKey struct {
 	// ServerName is the host name that the client requested, in lowercase and
 	// without a port.
 	ServerName string
@@ -36,7 +36,7 @@ type ConnReuseConstraint struct {
 // The server name is the value of the header named by override_auto_sni_header
 // if present, and otherwise the request's authority after route rewrites. The
 // arguments client and local are the addresses of the downstream connection.
-func (c *Cluster) ReuseConstraintForRequest(q *message.Head, client, local netip.AddrPort) *ConnReuseConstraint {
+func (c *Cluster) SNIAndClientPoolKeyForRequest(q *message.Head, client, local netip.AddrPort) *SNIAndClientPoolKey {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
 		return nil
@@ -55,7 +55,7 @@ func (c *Cluster) ReuseConstraintForRequest(q *message.Head, client, local netip
 // client. A session has no authority, so the service's host name is used as the
 // server name. Envoy neither sends nor verifies a name in this case, so with
 // the system roots it accepts any valid certificate.
-func (c *Cluster) ReuseConstraintForTCPSession(client, local netip.AddrPort) *ConnReuseConstraint {
+func (c *Cluster) SNIAndClientPoolKeyForTCP(client, local netip.AddrPort) *SNIAndClientPoolKey {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
 		return nil
@@ -65,8 +65,8 @@ func (c *Cluster) ReuseConstraintForTCPSession(client, local netip.AddrPort) *Co
 
 func newConnReuseConstraint(
 	cfg *compiled.Cluster, authority string, client, local netip.AddrPort,
-) *ConnReuseConstraint {
-	b := &ConnReuseConstraint{}
+) *SNIAndClientPoolKey {
+	b := &SNIAndClientPoolKey{}
 	if cfg.AutoSNI || cfg.AutoSANValidation {
 		b.ServerName, _ = splitAuthority(authority)
 		_, err := netip.ParseAddr(b.ServerName)
@@ -96,7 +96,7 @@ func splitAuthority(authority string) (host, port string) {
 // clone returns a deep copy of b. An upstream connection must store a copy,
 // because b points into the memory of a request and the connection outlives
 // that request.
-func (b *ConnReuseConstraint) clone() *ConnReuseConstraint {
+func (b *SNIAndClientPoolKey) clone() *SNIAndClientPoolKey {
 	if b == nil {
 		return nil
 	}
@@ -108,14 +108,14 @@ func (b *ConnReuseConstraint) clone() *ConnReuseConstraint {
 // sameReuseConstraint reports whether a and b have the same TLS server name
 // settings and client addresses. If so, requests with these constraints may
 // share an upstream connection.
-func sameReuseConstraint(a, b *ConnReuseConstraint) bool {
+func canShareUpstreamConn(a, b *SNIAndClientPoolKey) bool {
 	return a == b || a != nil && b != nil && *a == *b
 }
 
 // poolKey encodes the server name settings and client addresses in b as a
 // connection pool key. Equal constraints have equal keys. The key is empty if b
 // is nil.
-func (b *ConnReuseConstraint) poolKey() string {
+func (b *SNIAndClientPoolKey) poolKey() string {
 	if b == nil {
 		return ""
 	}
@@ -134,8 +134,8 @@ func (b *ConnReuseConstraint) poolKey() string {
 
 // tlsOptions returns the server names to send and verify in the TLS handshake
 // with an endpoint that has the given hostname.
-func (b *ConnReuseConstraint) tlsOptions(hostname string) identity.ConnectionOptions {
-	o := identity.ConnectionOptions{HostName: hostname}
+func (b *SNIAndClientPoolKey) tlsOptions(hostname string) identity.PerConnectionTLSOptions {
+	o := identity.PerConnectionTLSOptions{HostName: hostname}
 	if b != nil && b.SendSNI {
 		o.SNI = b.ServerName
 	}
@@ -152,7 +152,7 @@ const proxyProtocolV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 // downstream addresses in b to an endpoint (HAProxy's "The PROXY protocol", 2.1
 // and 2.2). If b has no client, as on connections that the proxy opens for
 // itself, the header carries no addresses.
-func proxyProtocolHeader(v compiled.ProxyProtocol, b *ConnReuseConstraint) []byte {
+func proxyProtocolHeader(v compiled.ProxyProtocol, b *SNIAndClientPoolKey) []byte {
 	if b == nil || !b.ClientAddr.IsValid() || !b.LocalAddr.IsValid() {
 		if v == compiled.ProxyV1 {
 			return []byte("PROXY UNKNOWN\r\n")

@@ -38,18 +38,18 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 		if e.header != "" {
 			q.Fields.Append("x-name", e.header)
 		}
-		got := c.ReuseConstraintForRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
+		got := c.SNIAndClientPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
 		if got.SNI != e.sni || len(got.ExpectedServerNames) != 1 || got.ExpectedServerNames[0] != e.verify {
 			t.Errorf("%+v: SNI %q, certificate %q", e, got.SNI, got.ExpectedServerNames)
 		}
 	}
-	if got := c.ReuseConstraintForTCPSession(netip.AddrPort{},
+	if got := c.SNIAndClientPoolKeyForTCP(netip.AddrPort{},
 		netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
 		got.ExpectedServerNames[0] != "db.example.com" {
 		t.Errorf("a TCP session: %+v", got)
 	}
 	if _, plain := newSingleCluster(t,
-		&compiled.Cluster{}); plain.ReuseConstraintForRequest(&message.Head{Authority: "a"},
+		&compiled.Cluster{}); plain.SNIAndClientPoolKeyForRequest(&message.Head{Authority: "a"},
 		netip.AddrPort{}, netip.AddrPort{}) != nil {
 		t.Error("connections of a cluster without such options belong to nobody")
 	}
@@ -67,7 +67,7 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 		server.StartTLS()
 		t.Cleanup(server.Close)
 		m := NewManager(Options{
-			ClientTLS: func(_ *compiled.ClientTLS, names identity.ConnectionOptions) (*tls.Config, error) {
+			ClientTLS: func(_ *compiled.ClientTLS, names identity.PerConnectionTLSOptions) (*tls.Config, error) {
 				next := "http/1.1"
 				if version == message.HTTP2 {
 					next = "h2"
@@ -122,7 +122,7 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 			server.StartTLS()
 			t.Cleanup(server.Close)
 			m := NewManager(Options{
-				ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
+				ClientTLS: func(*compiled.ClientTLS, identity.PerConnectionTLSOptions) (*tls.Config, error) {
 					cfg := &tls.Config{InsecureSkipVerify: true} // only ALPN is under test
 					if configured != "" {
 						cfg.NextProtos = []string{configured}
@@ -154,7 +154,7 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 // connections that are reserved for one server name or client address. Without
 // it, a client that uses a new name or connection for each request could
 // exhaust the memory of the proxy or the endpoint.
-func TestIdleDedicatedConnectionsAreLimited(t *testing.T) {
+func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 	one, _ := startHTTP1Backend(t)
 	release := make(chan struct{})
 	close(release)
@@ -168,9 +168,9 @@ func TestIdleDedicatedConnectionsAreLimited(t *testing.T) {
 			Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)},
 		})
 		h := c.Hosts()[0]
-		for port := range uint16(maxIdleDedicatedConns + 50) {
+		for port := range uint16(maxIdleSNIOrClientBoundConns + 50) {
 			if err := sendGetWithReuseConstraint(h,
-				c.ReuseConstraintForTCPSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
+				c.SNIAndClientPoolKeyForTCP(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
 					netip.AddrPort{})); err != nil {
 				t.Fatal(err)
 			}
@@ -178,9 +178,9 @@ func TestIdleDedicatedConnectionsAreLimited(t *testing.T) {
 		h.mu.Lock()
 		idle := len(h.idleConns)
 		h.mu.Unlock()
-		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleDedicatedConns {
+		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleSNIOrClientBoundConns {
 			t.Errorf("protocol %d: %d connections are kept, want some and at most %d", e.protocol, n,
-				maxIdleDedicatedConns)
+				maxIdleSNIOrClientBoundConns)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func TestIdleDedicatedConnectionsAreLimited(t *testing.T) {
 func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority string) (sni, connection string) {
 	t.Helper()
 	q := &message.Head{Method: "GET", Scheme: "https", Authority: authority, Path: "/"}
-	h, b := c.Hosts()[0], c.ReuseConstraintForRequest(q, netip.AddrPort{}, netip.AddrPort{})
+	h, b := c.Hosts()[0], c.SNIAndClientPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{})
 	l, ok := h.TryAcquireStream(v, b)
 	if !ok {
 		var err error
@@ -219,17 +219,17 @@ func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority st
 // TestProxyProtocolHeader covers the examples in HAProxy's specification and
 // the cases that it leaves to the implementation.
 func TestProxyProtocolHeader(t *testing.T) {
-	v4 := &ConnReuseConstraint{
+	v4 := &SNIAndClientPoolKey{
 		ClientAddr: netip.MustParseAddrPort("192.168.0.1:56324"),
 		LocalAddr:  netip.MustParseAddrPort("192.168.0.11:443"),
 	}
-	v6 := &ConnReuseConstraint{
+	v6 := &SNIAndClientPoolKey{
 		ClientAddr: netip.MustParseAddrPort("[2001:db8::1]:1"),
 		LocalAddr:  netip.MustParseAddrPort("[2001:db8::2]:65535"),
 	}
-	mixed := &ConnReuseConstraint{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
+	mixed := &SNIAndClientPoolKey{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
 	for _, e := range []struct {
-		b  *ConnReuseConstraint
+		b  *SNIAndClientPoolKey
 		v1 string
 		v2 string // without the signature
 	}{
@@ -264,13 +264,13 @@ func TestProxyProtocolHeader(t *testing.T) {
 // requests share a connection.
 func TestEqualReuseConstraintsSharePoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
-	all := []*ConnReuseConstraint{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
+	all := []*SNIAndClientPoolKey{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
 		{ServerName: "a", VerifyServerName: true}, {ServerName: "a", SendSNI: true, VerifyServerName: true},
 		{ClientAddr: one, LocalAddr: other}, {ClientAddr: other, LocalAddr: one},
 		{ServerName: "a", ClientAddr: one, LocalAddr: other}}
 	for i, a := range all {
 		for j, b := range all {
-			if sameReuseConstraint(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
+			if canShareUpstreamConn(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
 				t.Errorf("%+v and %+v", a, b)
 			}
 		}

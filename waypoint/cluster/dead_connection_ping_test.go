@@ -69,7 +69,7 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 			},
 		})
 		h := m.Get("c").Hosts()[0]
-		tunnel := func(longest time.Duration) message.Conn {
+		tunnel := func(longest time.Duration) message.TransportConn {
 			t.Helper()
 			start := time.Now()
 			h.BeginRequest()

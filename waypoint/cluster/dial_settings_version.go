@@ -15,30 +15,30 @@ import (
 // A ConnSettingsVersion records which version of a host's connection settings,
 // such as its TLS configuration, was used to open a connection. The version
 // number increases each time these settings change.
-type ConnSettingsVersion struct {
-	host          *Host
-	versionNumber uint32
+type HostDialConfigVersion struct {
+	upstreamHost      *Host
+	versionAtDialTime uint32
 }
 
 // ConnSettingsVersion returns the current version of the host's connection
 // settings, such as its TLS configuration. Call it before dialing, so that a
 // later change to the settings can be detected.
-func (h *Host) ConnSettingsVersion() ConnSettingsVersion {
-	return ConnSettingsVersion{h, h.connSettingsVersion.Load()}
+func (h *Host) CurrentDialConfigVersion() HostDialConfigVersion {
+	return HostDialConfigVersion{h, h.dialConfigVersion.Load()}
 }
 
 // AllowsLongLivedStreams reports whether a long-lived stream, such as a
 // WebSocket or a TCP session, may continue on a connection that was opened with
 // the settings version w. It returns false if TLS to the endpoint has since
 // been enabled or made stricter.
-func (w ConnSettingsVersion) AllowsLongLivedStreams() bool {
-	return w.host == nil || w.versionNumber >= w.host.minTLSCompliantSettingsVersion.Load()
+func (w HostDialConfigVersion) MeetsCurrentTLSRequirements() bool {
+	return w.upstreamHost == nil || w.versionAtDialTime >= w.upstreamHost.configVersionWhenTLSTightened.Load()
 }
 
 // isCurrent reports whether w is still the latest version of the host's
 // connection settings, such as its TLS configuration.
-func (w ConnSettingsVersion) isCurrent() bool {
-	return w.versionNumber == w.host.connSettingsVersion.Load()
+func (w HostDialConfigVersion) isLatestVersion() bool {
+	return w.versionAtDialTime == w.upstreamHost.dialConfigVersion.Load()
 }
 
 // setEndpoint replaces the host's endpoint configuration with ep. If the
@@ -50,14 +50,14 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	defer h.mu.Unlock()
 	oldHops := h.endpoint.Swap(ep)
 	if oldHops == nil ||
-		!sanCheckAdded && poolKeyForConnectionLayers(oldHops.Hops) == poolKeyForConnectionLayers(ep.Hops) {
+		!sanCheckAdded && poolKeyForAddressTLSAndTunnels(oldHops.Hops) == poolKeyForAddressTLSAndTunnels(ep.Hops) {
 		return
 	}
 	// Increment after storing the endpoint, so that a reader of the new
 	// generation also sees the new endpoint.
-	newHops := h.connSettingsVersion.Add(1)
-	if isTLSStricterAfterUpdate(oldHops.Hops, ep.Hops, sanCheckAdded) {
-		h.minTLSCompliantSettingsVersion.Store(newHops)
+	newHops := h.dialConfigVersion.Add(1)
+	if updateTightensUpstreamTLS(oldHops.Hops, ep.Hops, sanCheckAdded) {
+		h.configVersionWhenTLSTightened.Store(newHops)
 	}
 	h.closeIdleConnsLocked()
 }
@@ -68,7 +68,7 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 // the connection layers before and after the update, and only the innermost
 // layer is compared. It returns false if TLS was removed, because there is then
 // nothing to protect.
-func isTLSStricterAfterUpdate(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
+func updateTightensUpstreamTLS(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
 	key := endpointTLSKey(newHops)
 	return key != "" && (sanCheckAdded || key != endpointTLSKey(oldHops))
 }
@@ -86,7 +86,7 @@ func endpointTLSKey(hops []compiled.Hop) string {
 // the old host, such as WebSockets, must then end.
 func (h *Host) closeForReplacement(tightened bool) {
 	if tightened {
-		h.minTLSCompliantSettingsVersion.Store(h.connSettingsVersion.Add(1))
+		h.configVersionWhenTLSTightened.Store(h.dialConfigVersion.Add(1))
 	}
 	h.close()
 }

@@ -61,7 +61,7 @@ func startDNSRefresher(c *Cluster, cfg *compiled.DNS) *dnsRefresher {
 	return r
 }
 
-func (r *dnsRefresher) hasConfig(cfg *compiled.DNS) bool {
+func (r *dnsRefresher) usesSameDNSConfig(cfg *compiled.DNS) bool {
 	return r.cfg == cfg || reflect.DeepEqual(r.cfg, cfg)
 }
 

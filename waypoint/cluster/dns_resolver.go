@@ -30,15 +30,15 @@ func NewResolver(r *net.Resolver) Resolver {
 	if r == nil {
 		r = net.DefaultResolver
 	}
-	return &ttlResolver{dial: r.Dial, strictErrors: r.StrictErrors}
+	return &ttlReportingDNSResolver{dial: r.Dial, strictErrors: r.StrictErrors}
 }
 
-type ttlResolver struct {
+type ttlReportingDNSResolver struct {
 	dial         func(ctx context.Context, network, address string) (net.Conn, error)
 	strictErrors bool
 }
 
-func (r *ttlResolver) Lookup(ctx context.Context, network, host string) ([]netip.Addr, time.Duration, error) {
+func (r *ttlReportingDNSResolver) Lookup(ctx context.Context, network, host string) ([]netip.Addr, time.Duration, error) {
 	addrs, ttl, err := r.lookup(ctx, network, host, r.strictErrors)
 	if !isNameNotFound(err) {
 		return addrs, ttl, err
@@ -56,7 +56,7 @@ func (r *ttlResolver) Lookup(ctx context.Context, network, host string) ([]netip
 	return addrs, ttl, err
 }
 
-func (r *ttlResolver) lookup(
+func (r *ttlReportingDNSResolver) lookup(
 	ctx context.Context, network, host string, strict bool,
 ) ([]netip.Addr, time.Duration, error) {
 	recorder := &ttlRecorder{}

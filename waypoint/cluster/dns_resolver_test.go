@@ -271,7 +271,7 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 // TestResolverConfirmsNotFoundPerFamily verifies that each requested address
 // family is queried again before a name is reported as not found, because
 // package net may have ignored a failed query.
-func TestResolverConfirmsNotFoundPerFamily(t *testing.T) {
+func TestDNSRetriesEachIPFamilyBeforeReportingNotFound(t *testing.T) {
 	for network, want := range map[string][2]int32{"ip": {2, 2}, "ip4": {2, 0}, "ip6": {0, 2}} {
 		r := startDNSServer(t, false)
 		dial, queries := r.Dial, new([2]atomic.Int32)
@@ -294,13 +294,13 @@ func TestResolverConfirmsNotFoundPerFamily(t *testing.T) {
 // A queryCountingConn counts the IPv4 and IPv6 queries written to it.
 type queryCountingConn struct {
 	*net.UDPConn
-	queryCountsByIPFamily *[2]atomic.Int32
+	ipv4AndIPv6DNSQueryCounts *[2]atomic.Int32
 }
 
 func (c queryCountingConn) Write(b []byte) (int, error) {
 	var m dnsmessage.Message
 	if m.Unpack(b) == nil {
-		c.queryCountsByIPFamily[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
+		c.ipv4AndIPv6DNSQueryCounts[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
 	}
 	return c.UDPConn.Write(b)
 }

@@ -175,7 +175,7 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 // TestBogusNamesDoNotLockOutRealOnes verifies that the cache stays within
 // max_hosts, still admits real names, and never evicts a name with an active
 // request.
-func TestBogusNamesDoNotLockOutRealOnes(t *testing.T) {
+func TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes(t *testing.T) {
 	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
 	c := newWildcardCluster(t, z, Options{}, nil)
 	busy, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})

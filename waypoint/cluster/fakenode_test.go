@@ -39,12 +39,12 @@ type fakeKubernetesNode struct {
 	rejectTunnels        bool             // respond to CONNECT with 503
 	serverConns          []*h2.Conn       // the node's ends of HBONE connections
 	clientConns          []*blackholeConn // the proxy's ends of HBONE connections
-	tunnels              []*podTunnel
+	tunnels              []*fakeNodeTunnelToPod
 }
 
 // A podTunnel is a tunnel to a pod, as seen by the fakeKubernetesNode.
-type podTunnel struct {
-	message.Conn
+type fakeNodeTunnelToPod struct {
+	message.TransportConn
 	connectRequest     message.Head // the CONNECT request
 	closeReasonAndTime string       // how and when; empty while open
 }
@@ -70,7 +70,7 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeKubernetesN
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeKubernetesNode{t: t, startTime: time.Now(), done: make(chan struct{})}
 		f.manager = NewManager(Options{Dialer: f, Logger: slog.New(slog.DiscardHandler),
-			ClientTLS: func(c *compiled.ClientTLS, _ identity.ConnectionOptions) (*tls.Config, error) {
+			ClientTLS: func(c *compiled.ClientTLS, _ identity.PerConnectionTLSOptions) (*tls.Config, error) {
 				if c.Key == "none" {
 					return nil, errors.New("no certificate")
 				}
@@ -140,7 +140,7 @@ func (f *fakeKubernetesNode) DialContext(_ context.Context, _, address string) (
 }
 
 func (f *fakeKubernetesNode) acceptTunnel(s *h2.Stream) {
-	v := &podTunnel{Conn: s.Tunnel()}
+	v := &fakeNodeTunnelToPod{TransportConn: s.AsTunnelConn()}
 	if _, err := s.ReadHead(&v.connectRequest); err != nil {
 		return
 	}
@@ -175,7 +175,7 @@ var responseHeaderPaddingByPath = map[string]string{"/long": strings.Repeat("x",
 
 // servePod serves HTTP on the tunnel v. Each response carries the connection's
 // number. Over HTTP/2, a request for /slow takes a minute.
-func (f *fakeKubernetesNode) servePod(v *podTunnel, number int) error {
+func (f *fakeKubernetesNode) servePod(v *fakeNodeTunnelToPod, number int) error {
 	in := bufio.NewReader(v)
 	first, err := in.Peek(3)
 	if err != nil {
@@ -215,7 +215,7 @@ func (f *fakeKubernetesNode) servePod(v *podTunnel, number int) error {
 
 // acquireUpstreamStream acquires a stream to h for a downstream HTTP/1.1
 // request.
-func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *ConnReuseConstraint) *StreamLease {
+func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *SNIAndClientPoolKey) *ReservedUpstreamStream {
 	f.t.Helper()
 	l, ok := h.TryAcquireStream(message.HTTP11, b)
 	if !ok {
@@ -230,7 +230,7 @@ func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *ConnReuseConstrai
 // sendRequestAndReleaseStream sends a request for path on the upstream stream l
 // and then releases the stream. It returns the sequence number that the fake
 // pod gave the connection, or the error text.
-func sendRequestAndReleaseStream(l *StreamLease, path string) string {
+func sendRequestAndReleaseStream(l *ReservedUpstreamStream, path string) string {
 	defer l.Release()
 	head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}
 	err := l.Stream.WriteHead(head, true)
@@ -251,7 +251,7 @@ func sendRequestAndReleaseStream(l *StreamLease, path string) string {
 // checkRequestUsesConn sends a request to h and verifies that it is carried by
 // the expected connection. The fake pod numbers its connections in sequence,
 // and the last argument is the expected number.
-func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *ConnReuseConstraint, want string) {
+func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *SNIAndClientPoolKey, want string) {
 	f.t.Helper()
 	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, b), "/"); got != want {
 		f.t.Errorf("a request went on connection %s, want %s", got, want)

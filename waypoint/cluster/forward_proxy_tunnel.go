@@ -22,8 +22,8 @@ import (
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
 func (h *Host) OpenForwardProxyTunnel(
-	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
-) (message.Conn, error) {
+	ctx context.Context, b *SNIAndClientPoolKey, t *compiled.ConnectRequest,
+) (message.TransportConn, error) {
 	h.lastUsedNanos.Store(time.Now().UnixNano())
 	open := h.openHTTP1Tunnel
 	if h.usesHTTP2(message.HTTP2) {
@@ -39,18 +39,18 @@ func (h *Host) OpenForwardProxyTunnel(
 		err = fmt.Errorf("the forward proxy responded with status %d", denied.Status)
 	}
 	return nil, &ConnectError{
-		FailedStep: "tunnel to " + t.Authority, Err: err, TimedOut: errors.Is(err, context.DeadlineExceeded),
+		FailedDialOrHandshakeStep: "tunnel to " + t.Authority, Err: err, TimedOut: errors.Is(err, context.DeadlineExceeded),
 	}
 }
 
 // openHTTP2Tunnel opens a tunnel through the forward proxy h by sending the
 // request t as a stream on a pooled HTTP/2 connection.
 func (h *Host) openHTTP2Tunnel(
-	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
-) (message.Conn, error) {
+	ctx context.Context, b *SNIAndClientPoolKey, t *compiled.ConnectRequest,
+) (message.TransportConn, error) {
 	cfg := h.cluster.Config()
-	dial := func(ctx context.Context) (message.Conn, error) {
-		return h.connect(ctx, dialParams{reuseConstraint: b, alpnProtocol: "h2"})
+	dial := func(ctx context.Context) (message.TransportConn, error) {
+		return h.connect(ctx, dialParams{sniAndClientPoolKey: b, alpnProtocol: "h2"})
 	}
 	for {
 		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+b.poolKey(), dial, poolConfig{
@@ -72,9 +72,9 @@ func (h *Host) openHTTP2Tunnel(
 // openHTTP1Tunnel opens a tunnel through the forward proxy h by sending the
 // request t on a new HTTP/1.1 connection.
 func (h *Host) openHTTP1Tunnel(
-	ctx context.Context, b *ConnReuseConstraint, t *compiled.ConnectRequest,
-) (message.Conn, error) {
-	conn, err := h.connect(ctx, dialParams{reuseConstraint: b, alpnProtocol: "http/1.1"})
+	ctx context.Context, b *SNIAndClientPoolKey, t *compiled.ConnectRequest,
+) (message.TransportConn, error) {
+	conn, err := h.connect(ctx, dialParams{sniAndClientPoolKey: b, alpnProtocol: "http/1.1"})
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func sendTunnelRequest(s message.Stream, t *compiled.ConnectRequest) error {
 // response body.
 type http1Tunnel struct {
 	message.Stream
-	conn message.Conn
+	conn message.TransportConn
 }
 
 func (t *http1Tunnel) CloseWrite() error { return t.Stream.CloseWrite(nil) }

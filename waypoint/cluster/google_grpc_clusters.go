@@ -27,14 +27,14 @@ type GoogleGRPCTarget struct {
 
 type googleGRPCCluster struct {
 	*Cluster
-	usedSinceSweep bool
-	idleTime       time.Duration
+	usedSinceSweep   bool
+	timeSinceLastUse time.Duration
 }
 
 // googleGRPCClusterTTL is how long the proxy keeps an unused cluster that it
 // created for a filter's google_grpc address. The cluster must expire because
 // the filter may have been removed. Its DNS name is refreshed until then.
-const googleGRPCClusterTTL = 5 * time.Minute
+const unusedGoogleGRPCClusterTimeout = 5 * time.Minute
 
 // GoogleGRPCCluster returns the cluster for a server that the configuration
 // specifies by address, creating it if necessary. Like a gRPC channel, the
@@ -85,10 +85,10 @@ func (d *googleGRPCClusterSet) removeIdleConnsAndClusters(now time.Time, interva
 	defer d.mu.Unlock()
 	for to, c := range d.byTarget {
 		c.closeExpiredIdleConns(now, interval)
-		if c.idleTime += interval; c.usedSinceSweep || c.hasRequestsOrDialsInFlight() {
-			c.usedSinceSweep, c.idleTime = false, 0
+		if c.timeSinceLastUse += interval; c.usedSinceSweep || c.hasRequestsOrDialsInFlight() {
+			c.usedSinceSweep, c.timeSinceLastUse = false, 0
 		}
-		if c.idleTime >= googleGRPCClusterTTL {
+		if c.timeSinceLastUse >= unusedGoogleGRPCClusterTimeout {
 			delete(d.byTarget, to)
 			c.close()
 		}

@@ -32,12 +32,12 @@ func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 		first := pick("192.0.2.1:9191")
 		z.setAddrs("opa", "192.0.2.2")
 		for range 3 {
-			time.Sleep(googleGRPCClusterTTL - time.Minute)
+			time.Sleep(unusedGoogleGRPCClusterTimeout - time.Minute)
 			if pick("192.0.2.2:9191") != first {
 				t.Fatal("it was forgotten while it was in use")
 			}
 		}
-		time.Sleep(googleGRPCClusterTTL + time.Minute)
+		time.Sleep(unusedGoogleGRPCClusterTimeout + time.Minute)
 		before := lookups()
 		time.Sleep(time.Hour)
 		if n := lookups() - before; n > 0 {

@@ -30,7 +30,7 @@ func TestConnectionsAreReused(t *testing.T) {
 				l := f.acquireUpstreamStream(h, nil)
 				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
 					l.ConnTelemetry.LocalText != envoyInternalClientAddress ||
-					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isCurrent() {
+					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isLatestVersion() {
 					f.t.Errorf("request %d: %+v on %+v", i, l, l.ConnTelemetry)
 				}
 				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
@@ -54,7 +54,7 @@ func TestConnectionsAreReused(t *testing.T) {
 // endpoint has closed is skipped.
 func TestMostRecentIdleConnectionIsReused(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
-		for _, l := range []*StreamLease{
+		for _, l := range []*ReservedUpstreamStream{
 			f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil),
 		} {
 			sendRequestAndReleaseStream(l, "/")
@@ -118,7 +118,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 // short idle timeout are checked for idle connections every second. The
 // frequent check must stop when the timeout becomes long or the cluster is
 // removed.
-func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
+func TestIdleConnsCheckedEverySecondOnlyForShortTimeouts(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeKubernetesNode, _ *Host) {
 		for _, idle := range []time.Duration{0, maxIdleTimeoutForFastSweep, maxIdleTimeoutForFastSweep + 1, 1} {
 			f.pushConfig(func(c *compiled.Cluster) { c.IdleTimeout = idle })
@@ -137,9 +137,9 @@ func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
 
 // An enlargedReceiveWindowConn simulates a tunnel whose receive window has
 // grown for a large body.
-type enlargedReceiveWindowConn struct{ message.Conn }
+type fakeTunnelWithEnlargedH2Window struct{ message.TransportConn }
 
-func (enlargedReceiveWindowConn) WindowGrowthBytes() int64 { return 1 }
+func (fakeTunnelWithEnlargedH2Window) RecvWindowGrowthBytes() int64 { return 1 }
 
 // TestIdleConnectionReleasesGrownWindow verifies that an idle tunnel is closed
 // early if its HTTP/2 receive window has grown, so that other streams can use
@@ -147,7 +147,7 @@ func (enlargedReceiveWindowConn) WindowGrowthBytes() int64 { return 1 }
 func TestIdleConnectionReleasesGrownWindow(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		large, usual := f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil)
-		large.http1Conn.conn = enlargedReceiveWindowConn{large.http1Conn.conn}
+		large.http1Conn.conn = fakeTunnelWithEnlargedH2Window{large.http1Conn.conn}
 		sendRequestAndReleaseStream(large, "/")
 		sendRequestAndReleaseStream(usual, "/")
 		time.Sleep(time.Minute)
@@ -195,7 +195,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 				f.checkRequestUsesConn(h, nil, "2")
 				f.pushConfig(c.change)
 				if got := sendRequestAndReleaseStream(busy, "/"); got != "1" ||
-					!busy.ConnSettingsVersion().AllowsLongLivedStreams() {
+					!busy.ConnSettingsVersion().MeetsCurrentTLSRequirements() {
 					f.t.Errorf("the request that was under way: %s", got)
 				}
 				if c.kept {
@@ -283,21 +283,21 @@ func TestOnlyStricterTLSEndsLongLivedStreams(t *testing.T) {
 					return h
 				}
 				old := pick()
-				gen := old.ConnSettingsVersion()
+				gen := old.CurrentDialConfigVersion()
 				if f.pushConfig(func(*compiled.Cluster) {}); pick() != old || old.closed {
 					f.t.Errorf("%s: a push that changes nothing forgets the host", kind)
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
-				if gen.AllowsLongLivedStreams() != c.holds || !now.ConnSettingsVersion().AllowsLongLivedStreams() ||
+				if gen.MeetsCurrentTLSRequirements() != c.holds || !now.CurrentDialConfigVersion().MeetsCurrentTLSRequirements() ||
 					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c,
-						gen.AllowsLongLivedStreams(), old.closed)
+						gen.MeetsCurrentTLSRequirements(), old.closed)
 				}
 			})
 		}
 	}
-	if !(ConnSettingsVersion{}).AllowsLongLivedStreams() {
+	if !(HostDialConfigVersion{}).MeetsCurrentTLSRequirements() {
 		t.Error("what has no connection yet has to end")
 	}
 }
@@ -404,14 +404,14 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 // reserved for one server name or client address. It verifies that the oldest
 // one is closed when the limit on such connections or max_connections is
 // reached.
-func TestOldestDedicatedConnectionIsEvicted(t *testing.T) {
-	name := func(i int) *ConnReuseConstraint { return &ConnReuseConstraint{ServerName: fmt.Sprint(i)} }
+func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
+	name := func(i int) *SNIAndClientPoolKey { return &SNIAndClientPoolKey{ServerName: fmt.Sprint(i)} }
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
-		for i := 1; i <= maxIdleDedicatedConns+1; i++ {
+		for i := 1; i <= maxIdleSNIOrClientBoundConns+1; i++ {
 			f.checkRequestUsesConn(h, name(i), fmt.Sprint(i))
 		}
 		f.checkConnectionStates(h,
-			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleDedicatedConns)...)...)
+			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleSNIOrClientBoundConns)...)...)
 		f.checkRequestUsesConn(h, name(2), "2")
 	})
 	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
@@ -426,7 +426,7 @@ func TestOldestDedicatedConnectionIsEvicted(t *testing.T) {
 			busy.Release()
 		})
 	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
-		for i := 1; i < maxIdleDedicatedConns; i++ {
+		for i := 1; i < maxIdleSNIOrClientBoundConns; i++ {
 			go sendRequestAndReleaseStream(f.acquireUpstreamStream(h, name(i)), "/slow")
 			synctest.Wait()
 		}
@@ -435,7 +435,7 @@ func TestOldestDedicatedConnectionIsEvicted(t *testing.T) {
 		f.checkRequestUsesConn(h, name(101), "101") // evicts the only idle connection
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
-		if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConns || f.tunnels[99].closeReasonAndTime == "" {
+		if n := h.Stats.ConnectActive.Load(); n != maxIdleSNIOrClientBoundConns || f.tunnels[99].closeReasonAndTime == "" {
 			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeReasonAndTime)
 		}
 	})

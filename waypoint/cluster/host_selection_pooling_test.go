@@ -321,7 +321,7 @@ func TestConnectErrorReportsFailedStep(t *testing.T) {
 	})
 	_, err := c.Hosts()[0].AcquireStream(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
-	if !errors.As(err, &ce) || ce.FailedStep != "dial "+addr {
+	if !errors.As(err, &ce) || ce.FailedDialOrHandshakeStep != "dial "+addr {
 		t.Errorf("%v", err)
 	}
 }

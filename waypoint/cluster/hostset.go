@@ -9,7 +9,7 @@ import (
 
 // A hostSet is a set of hosts from which the load balancer picks. A weighted
 // pick takes only a few steps even in a large set, and needs no lock.
-type hostSet struct {
+type loadBalancerHostSet struct {
 	hosts             []*Host
 	totalWeight       uint64
 	cumulativeWeights []uint64 // prefix sums of the hosts' weights
@@ -18,10 +18,10 @@ type hostSet struct {
 	// cluster.
 	newestHostAddedAt time.Time
 	// loadReportWeights is set only if the cluster balances by load reports.
-	loadReportWeights *loadReportWeightCache
+	weightsFromORCAReports *loadReportWeightCache
 }
 
-func (g *hostSet) add(h *Host) {
+func (g *loadBalancerHostSet) add(h *Host) {
 	g.hosts = append(g.hosts, h)
 	share := uint64(max(h.Endpoint().Weight, 1))
 	g.totalWeight += share
@@ -34,9 +34,11 @@ func (g *hostSet) add(h *Host) {
 
 // hasEqualWeights reports whether all hosts have the same weight, so that
 // weights can be ignored.
-func (g *hostSet) hasEqualWeights() bool { return g.totalWeight == g.weightGCD*uint64(len(g.hosts)) }
+func (g *loadBalancerHostSet) hasEqualWeights() bool {
+	return g.totalWeight == g.weightGCD*uint64(len(g.hosts))
+}
 
-func (g *hostSet) pickRandom() *Host {
+func (g *loadBalancerHostSet) pickRandom() *Host {
 	if g.hasEqualWeights() {
 		return g.hosts[rand.IntN(len(g.hosts))]
 	}
@@ -47,7 +49,7 @@ func (g *hostSet) pickRandom() *Host {
 // from 0 to g.totalWeight-1 are divided into consecutive ranges, one per host
 // and as long as its weight. It returns the host whose range contains x, which
 // must be less than g.totalWeight.
-func (g *hostSet) hostAtCumulativeWeight(x uint64) *Host {
+func (g *loadBalancerHostSet) hostAtCumulativeWeight(x uint64) *Host {
 	i, found := slices.BinarySearch(g.cumulativeWeights, x)
 	if found { // x is the start of the next host's range
 		i++
@@ -58,9 +60,9 @@ func (g *hostSet) hostAtCumulativeWeight(x uint64) *Host {
 // pickWeightedRoundRobin returns the host for the nth pick of a weighted round
 // robin. In each cycle, every host is picked in proportion to its weight, and
 // its picks are spread evenly.
-func (g *hostSet) pickWeightedRoundRobin(n uint64) *Host {
+func (g *loadBalancerHostSet) pickWeightedRoundRobin(n uint64) *Host {
 	turns := g.totalWeight / g.weightGCD
-	high, low := bits.Mul64(n%turns, coprimeRoundRobinStride(turns))
+	high, low := bits.Mul64(n%turns, weightedRoundRobinStepSize(turns))
 	return g.hostAtCumulativeWeight(bits.Rem64(high, low, turns) * g.weightGCD)
 }
 
@@ -68,7 +70,7 @@ func (g *hostSet) pickWeightedRoundRobin(n uint64) *Host {
 // moves through a cycle of n positions. The step is coprime to n, so every
 // position is visited once per cycle. It is close to n divided by the golden
 // ratio, which keeps consecutive positions far apart.
-func coprimeRoundRobinStride(n uint64) uint64 {
+func weightedRoundRobinStepSize(n uint64) uint64 {
 	s := max(uint64(float64(n)*0.6180339887498949), 1)
 	for gcd(s, n) != 1 {
 		s++

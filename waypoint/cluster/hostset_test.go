@@ -7,8 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-func newWeightedHostSet(weights ...uint32) *hostSet {
-	g := &hostSet{}
+func newWeightedHostSet(weights ...uint32) *loadBalancerHostSet {
+	g := &loadBalancerHostSet{}
 	for i, w := range weights {
 		h := &Host{EndpointKey: fmt.Sprint(i)}
 		h.setEndpoint(&compiled.Endpoint{Key: h.EndpointKey, Weight: w}, false)

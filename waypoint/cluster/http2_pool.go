@@ -28,25 +28,25 @@ type HTTP2Pool struct {
 
 	// maxConnGroups is the number of groups at which creating another one
 	// evicts an idle group. Zero means no limit.
-	maxConnGroups int
+	maxDestinationsBeforeEviction int
 
 	mu                   sync.Mutex
 	connGroupsByPoolKey  map[string]*destinationConnGroup
-	connsAwaitingPingAck []*poolConn // awaiting a PING acknowledgment
+	connsAwaitingPingAck []*pooledHTTP2Conn // awaiting a PING acknowledgment
 	closed               bool
 }
 
 type destinationConnGroup struct {
-	conns        []*poolConn
-	pendingDials int // connections being dialed
-	waiters      []chan struct{}
+	conns                 []*pooledHTTP2Conn
+	pendingDials          int // connections being dialed
+	callersWaitingForConn []chan struct{}
 }
 
-type poolConn struct {
+type pooledHTTP2Conn struct {
 	*h2.Conn
 	streamsOpened uint32 // total since the connection was dialed
 	cfg           poolConfig
-	resetTracker  streamResetTracker
+	resetTracker  excessStreamResetTracker
 	pingState     pingState
 	connTelemetry *telemetry.UpstreamConn
 }
@@ -66,30 +66,30 @@ const maxExcessStreamResets = 200
 // the server's limit on stream resets. It counts as a server such as package h2
 // does: each stream that the proxy resets adds one, and each completed stream
 // subtracts one.
-type streamResetTracker struct {
+type excessStreamResetTracker struct {
 	resetStreams, completedStreams int64 // totals at the last check
-	excessResetCount               int64
+	resetsMinusCompletedStreams    int64
 	exceededResetLimit             bool // exceeded maxExcessStreamResets; now draining
 }
 
 // updateAndCheckResetLimit records the new totals of reset and completed
 // streams, and reports whether resets exceed completions by more than
 // maxExcessStreamResets.
-func (w *streamResetTracker) updateAndCheckResetLimit(resets, completed int64) bool {
-	w.excessResetCount = max(0,
-		w.excessResetCount+resets-w.resetStreams-(completed-w.completedStreams))
+func (w *excessStreamResetTracker) recordAndReportTooManyResets(resets, completed int64) bool {
+	w.resetsMinusCompletedStreams = max(0,
+		w.resetsMinusCompletedStreams+resets-w.resetStreams-(completed-w.completedStreams))
 	w.resetStreams, w.completedStreams = resets, completed
-	return w.excessResetCount > maxExcessStreamResets
+	return w.resetsMinusCompletedStreams > maxExcessStreamResets
 }
 
 // drainIfTooManyResets reports whether the connection has had too many resets
 // and, if so, starts draining it. active is its number of open streams.
-func (c *poolConn) drainIfTooManyResets(active int) bool {
+func (c *pooledHTTP2Conn) drainIfTooManyResets(active int) bool {
 	if c.resetTracker.exceededResetLimit {
 		return true
 	}
 	resets, ended := c.Stats().ResetsSent, int64(c.streamsOpened)-int64(active)
-	if c.resetTracker.updateAndCheckResetLimit(resets, max(ended, resets)-resets) {
+	if c.resetTracker.recordAndReportTooManyResets(resets, max(ended, resets)-resets) {
 		c.resetTracker.exceededResetLimit = true
 		// Shutdown removes the connection from the pool, whose lock is held
 		// here.
@@ -100,13 +100,13 @@ func (c *poolConn) drainIfTooManyResets(active int) bool {
 
 // reachedMaxRequests reports whether the connection has carried the maximum
 // number of requests.
-func (c *poolConn) reachedMaxRequests() bool {
+func (c *pooledHTTP2Conn) reachedMaxRequests() bool {
 	return c.cfg.maxRequests > 0 && c.streamsOpened >= c.cfg.maxRequests
 }
 
 // openStream opens a stream, and starts draining the connection if this is the
 // last stream that it may carry.
-func (c *poolConn) openStream() (*h2.Stream, error) {
+func (c *pooledHTTP2Conn) openStream() (*h2.Stream, error) {
 	s, err := c.Open()
 	if err == nil {
 		c.streamsOpened++
@@ -126,7 +126,7 @@ type poolConfig struct {
 	maxAge        time.Duration // 0 means no limit
 	onClose       func()
 	// nil if no telemetry link is needed.
-	newConnTelemetry func(message.Conn) *telemetry.UpstreamConn
+	newConnTelemetry func(message.TransportConn) *telemetry.UpstreamConn
 }
 
 // streamLimit returns how many concurrent streams a connection may carry. The
@@ -157,7 +157,7 @@ func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamCo
 func (g *destinationConnGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) {
 	for _, c := range g.conns {
 		active := c.ActiveStreams()
-		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isStalled() ||
+		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.noDataForOneSecondSincePing() ||
 			c.drainIfTooManyResets(active) {
 			continue
 		}
@@ -172,18 +172,18 @@ func (g *destinationConnGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.Ups
 // no such connection has capacity, it calls the function dial to create one. It
 // returns an error if dialing fails, ctx is done or the pool is closed.
 func (p *HTTP2Pool) openStream(
-	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
+	ctx context.Context, key string, dial func(context.Context) (message.TransportConn, error), cfg poolConfig,
 ) (*h2.Stream, *telemetry.UpstreamConn, error) {
 	for {
 		p.mu.Lock()
 		if p.closed {
 			p.mu.Unlock()
-			return nil, nil, &ConnectError{FailedStep: "pool", Err: errors.New("shut down")}
+			return nil, nil, &ConnectError{FailedDialOrHandshakeStep: "pool", Err: errors.New("shut down")}
 		}
 		g := p.connGroupsByPoolKey[key]
 		if g == nil {
-			if p.maxConnGroups > 0 && len(p.connGroupsByPoolKey) >= p.maxConnGroups {
-				p.evictIdleGroupLocked()
+			if p.maxDestinationsBeforeEviction > 0 && len(p.connGroupsByPoolKey) >= p.maxDestinationsBeforeEviction {
+				p.evictOneIdleDestinationLocked()
 			}
 			g = &destinationConnGroup{}
 			p.connGroupsByPoolKey[key] = g
@@ -194,16 +194,16 @@ func (p *HTTP2Pool) openStream(
 		}
 		// Wait instead of dialing if the pending connections have capacity for
 		// this caller and all earlier waiters.
-		if g.pendingDials*cfg.streamLimit() > len(g.waiters)+g.pendingDials && cfg.maxRequests != 1 {
+		if g.pendingDials*cfg.streamLimit() > len(g.callersWaitingForConn)+g.pendingDials && cfg.maxRequests != 1 {
 			ready := make(chan struct{})
-			g.waiters = append(g.waiters, ready)
+			g.callersWaitingForConn = append(g.callersWaitingForConn, ready)
 			p.mu.Unlock()
 			select {
 			case <-ready:
 				continue
 			case <-ctx.Done():
 				return nil, nil, &ConnectError{
-					FailedStep: "pool", Err: context.Cause(ctx),
+					FailedDialOrHandshakeStep: "pool", Err: context.Cause(ctx),
 					TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
 				}
 			}
@@ -217,7 +217,7 @@ func (p *HTTP2Pool) openStream(
 		g.pendingDials--
 		if err == nil {
 			if p.closed {
-				err = &ConnectError{FailedStep: "pool", Err: errors.New("shut down")}
+				err = &ConnectError{FailedDialOrHandshakeStep: "pool", Err: errors.New("shut down")}
 			} else if s, err = c.openStream(); err == nil {
 				// Add the connection only if it is still usable. If it has
 				// already ended, nothing would remove it again.
@@ -227,8 +227,8 @@ func (p *HTTP2Pool) openStream(
 				}
 			}
 		}
-		waiters := g.waiters
-		g.waiters = nil
+		waiters := g.callersWaitingForConn
+		g.callersWaitingForConn = nil
 		p.removeGroupIfEmptyLocked(key, g)
 		p.mu.Unlock()
 		for _, w := range waiters {
@@ -248,9 +248,9 @@ func (p *HTTP2Pool) openStream(
 
 // evictIdleGroupLocked shuts down the connections of one pool key that has no
 // open streams, pending dials or waiting callers. The caller must hold p.mu.
-func (p *HTTP2Pool) evictIdleGroupLocked() {
+func (p *HTTP2Pool) evictOneIdleDestinationLocked() {
 	for key, g := range p.connGroupsByPoolKey {
-		busy := g.pendingDials > 0 || len(g.waiters) > 0
+		busy := g.pendingDials > 0 || len(g.callersWaitingForConn) > 0
 		for _, c := range g.conns {
 			busy = busy || c.ActiveStreams() > 0
 		}
@@ -267,17 +267,17 @@ func (p *HTTP2Pool) evictIdleGroupLocked() {
 
 // connect dials a connection and starts serving it in a new goroutine.
 func (p *HTTP2Pool) connect(
-	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
-) (*poolConn, error) {
+	ctx context.Context, key string, dial func(context.Context) (message.TransportConn, error), cfg poolConfig,
+) (*pooledHTTP2Conn, error) {
 	conn, err := dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	o := p.manager.opts.HTTP2Options
 	cfg.http2.ApplyTo(&o)
-	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(cfg.headerOptions.MaxBytes), cfg.headerOptions.MaxCount
+	o.MaxHeaderListSize, o.AbuseLimits.MaxHeaderFields = uint32(cfg.headerOptions.MaxBytes), cfg.headerOptions.MaxCount
 	o.IdleTimeout, o.MaxConnectionAge = cmp.Or(cfg.idleTimeout, defaultIdleTimeout), cfg.maxAge
-	c := &poolConn{cfg: cfg}
+	c := &pooledHTTP2Conn{cfg: cfg}
 	if cfg.newConnTelemetry != nil {
 		c.connTelemetry = cfg.newConnTelemetry(conn)
 	}
@@ -293,14 +293,14 @@ func (p *HTTP2Pool) connect(
 	return c, nil
 }
 
-func (p *HTTP2Pool) removeConn(key string, c *poolConn) {
+func (p *HTTP2Pool) removeConn(key string, c *pooledHTTP2Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := p.connGroupsByPoolKey[key]
 	if g == nil {
 		return
 	}
-	g.conns = slices.DeleteFunc(g.conns, func(e *poolConn) bool { return e == c })
+	g.conns = slices.DeleteFunc(g.conns, func(e *pooledHTTP2Conn) bool { return e == c })
 	p.removeGroupIfEmptyLocked(key, g)
 }
 
@@ -308,7 +308,7 @@ func (p *HTTP2Pool) removeConn(key string, c *poolConn) {
 // dials or waiters. No periodic sweep is needed, because idle connections close
 // on their own timeout. The caller must hold p.mu.
 func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *destinationConnGroup) {
-	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.connGroupsByPoolKey[key] == g {
+	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.callersWaitingForConn) == 0 && p.connGroupsByPoolKey[key] == g {
 		delete(p.connGroupsByPoolKey, key)
 	}
 }
@@ -361,14 +361,16 @@ func (p *HTTP2Pool) NumConns() int {
 // pingState tracks a connection after a liveness PING was sent on it. It is
 // guarded by HTTP2Pool.mu.
 type pingState struct {
-	awaitingAck     bool // any received data counts as an ack
-	bytesReadAtPing int64
-	ticksSincePing  int
+	awaitingAck               bool // any received data counts as an ack
+	connBytesReadWhenPingSent int64
+	ticksSincePing            int
 }
 
 // isStalled reports whether the peer has sent nothing for one second since the
 // PING. A stalled connection gets no new streams.
-func (p *pingState) isStalled() bool { return p.ticksSincePing >= livenessTicksPerSecond }
+func (p *pingState) noDataForOneSecondSincePing() bool {
+	return p.ticksSincePing >= livenessTicksPerSecond
+}
 
 // pingTimeoutTicks is how long a connection may stay unresponsive after a PING
 // before it is closed, in ticks of the liveness check (250 ms each). It matches
@@ -390,7 +392,7 @@ func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	}
 	for _, c := range g.conns {
 		if !c.pingState.awaitingAck {
-			c.pingState = pingState{awaitingAck: true, bytesReadAtPing: c.Stats().BytesRead}
+			c.pingState = pingState{awaitingAck: true, connBytesReadWhenPingSent: c.Stats().BytesRead}
 			p.connsAwaitingPingAck = append(p.connsAwaitingPingAck, c)
 			go c.Ping() // may wait for the output lock
 		}
@@ -401,7 +403,7 @@ func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 // allConnsHaveUnackedPings reports whether the pool has connections with the
 // given key, and none of them has received any data in the second or more since
 // it was sent a PING.
-func (p *HTTP2Pool) allConnsHaveUnackedPings(key string) bool {
+func (p *HTTP2Pool) allConnsUnresponsiveToPing(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := p.connGroupsByPoolKey[key]
@@ -410,7 +412,7 @@ func (p *HTTP2Pool) allConnsHaveUnackedPings(key string) bool {
 
 func (g *destinationConnGroup) allConnsHaveUnackedPings() bool {
 	for _, c := range g.conns {
-		if !c.pingState.isStalled() {
+		if !c.pingState.noDataForOneSecondSincePing() {
 			return false
 		}
 	}
@@ -423,15 +425,15 @@ func (g *destinationConnGroup) allConnsHaveUnackedPings() bool {
 // download.
 func (p *HTTP2Pool) closeConnsOnPingTimeout() {
 	p.mu.Lock()
-	var timedOut []*poolConn
-	p.connsAwaitingPingAck = slices.DeleteFunc(p.connsAwaitingPingAck, func(c *poolConn) bool {
+	var timedOut []*pooledHTTP2Conn
+	p.connsAwaitingPingAck = slices.DeleteFunc(p.connsAwaitingPingAck, func(c *pooledHTTP2Conn) bool {
 		select {
 		case <-c.Done():
 			return true
 		default:
 		}
 		switch {
-		case c.Stats().BytesRead != c.pingState.bytesReadAtPing:
+		case c.Stats().BytesRead != c.pingState.connBytesReadWhenPingSent:
 			c.pingState = pingState{}
 		case c.pingState.ticksSincePing >= pingTimeoutTicks:
 			timedOut = append(timedOut, c)

@@ -13,7 +13,7 @@ import (
 )
 
 // openTunnel opens a tunnel to h.
-func (f *fakeKubernetesNode) openTunnel(h *Host) message.Conn {
+func (f *fakeKubernetesNode) openTunnel(h *Host) message.TransportConn {
 	conn, err := h.Connect(context.Background(), nil)
 	if err != nil {
 		f.t.Error(err)
@@ -59,7 +59,7 @@ func TestTunnelsShareAConnection(t *testing.T) {
 			f.checkHBONEConnCounts(2, 2, 2)
 			f.manager.Close()
 			f.checkHBONEConnCounts(2, 0, 0)
-			if _, err := f.cluster.manager.establishConnectionLayers(context.Background(), podEndpoint(1).Hops,
+			if _, err := f.cluster.manager.dialThroughTLSAndTunnels(context.Background(), podEndpoint(1).Hops,
 				dialParams{}); err == nil {
 				f.t.Error("a tunnel after the end")
 			}
@@ -124,11 +124,11 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 // instead. The returned function count reports the number of dials so far.
 func (f *fakeKubernetesNode) newSlowDialFunc(
 	failures int,
-) (dial func(context.Context) (message.Conn, error), count func() int) {
+) (dial func(context.Context) (message.TransportConn, error), count func() int) {
 	var mu sync.Mutex
 	n := 0
 	count = func() int { mu.Lock(); defer mu.Unlock(); return n }
-	return func(ctx context.Context) (message.Conn, error) {
+	return func(ctx context.Context) (message.TransportConn, error) {
 		mu.Lock()
 		n++
 		fails := n <= failures
@@ -136,7 +136,7 @@ func (f *fakeKubernetesNode) newSlowDialFunc(
 		if time.Sleep(time.Second); fails {
 			return nil, errors.New("refused")
 		}
-		return f.manager.establishConnectionLayers(ctx, podEndpoint(1).Hops[:1], dialParams{})
+		return f.manager.dialThroughTLSAndTunnels(ctx, podEndpoint(1).Hops[:1], dialParams{})
 	}, count
 }
 
@@ -209,7 +209,7 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			// Wait until the liveness check stops, because this test runs the
 			// ticks itself.
 			time.Sleep(time.Minute)
-			p, key := f.manager.hboneConnPool, poolKeyForConnectionLayers(podEndpoint(1).Hops[:1])
+			p, key := f.manager.hboneConnPool, poolKeyForAddressTLSAndTunnels(podEndpoint(1).Hops[:1])
 			advanceTicks := func(n int) {
 				for range n {
 					synctest.Wait()
@@ -217,15 +217,15 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 				}
 			}
 			f.clientConns[0].dropsWrites.Store(!responds)
-			if p.pingConnGroup("other") || p.allConnsHaveUnackedPings("other") || p.pingConnGroup(key) ||
+			if p.pingConnGroup("other") || p.allConnsUnresponsiveToPing("other") || p.pingConnGroup(key) ||
 				p.pingConnGroup(key) ||
 				len(p.connsAwaitingPingAck) != 1 {
 				f.t.Errorf("silent before it was waited for; %d are asked", len(p.connsAwaitingPingAck))
 			}
-			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsHaveUnackedPings(key) {
+			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsUnresponsiveToPing(key) {
 				f.t.Error("silent before a second")
 			}
-			if advanceTicks(1); p.allConnsHaveUnackedPings(key) == responds {
+			if advanceTicks(1); p.allConnsUnresponsiveToPing(key) == responds {
 				f.t.Errorf("it answers: %v, and is silent: %v", responds, responds)
 			}
 			if !responds && !p.pingConnGroup(key) {

@@ -20,7 +20,7 @@ const maxWeightedPickCandidates = 32
 // Like Envoy, it has two modes. If all weights are equal, it returns the least
 // busy of ChoiceCount random hosts. If they differ, or a host is in slow start,
 // each host gets traffic in proportion to weight / (active requests + 1).
-func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *Host {
+func (g *loadBalancerHostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *Host {
 	slowStart := lb.SlowStart
 	if slowStart != nil && time.Since(g.newestHostAddedAt) >= slowStart.Window {
 		slowStart = nil
@@ -41,7 +41,7 @@ func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *
 // configured weight, reduced by the host's active requests and by slow start.
 // slowStart may be nil. The argument turn is the number of picks that the
 // cluster has made.
-func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
+func (g *loadBalancerHostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
 	var candidates [maxWeightedPickCandidates]*Host
 	var upTo [maxWeightedPickCandidates]float64
 	n, sum := min(len(g.hosts), maxWeightedPickCandidates), 0.0

@@ -15,7 +15,7 @@ import (
 
 // hostLoadWeight holds the weight derived from a host's ORCA load reports.
 // Times are in Unix nanoseconds, and 0 means never.
-type hostLoadWeight struct {
+type hostWeightFromORCAReports struct {
 	weight        atomic.Uint32
 	firstReportAt atomic.Int64 // start of the current series of reports
 	lastReportAt  atomic.Int64
@@ -62,7 +62,7 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 
 // weightIfUsable returns the host's reported weight. It returns false if the
 // host is still in its blackout period or its last report has expired.
-func (r *hostLoadWeight) weightIfUsable(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
+func (r *hostWeightFromORCAReports) weightUnlessBlackoutOrExpired(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
 	since := r.firstReportAt.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):
@@ -77,8 +77,8 @@ func (r *hostLoadWeight) weightIfUsable(now int64, cfg *compiled.LoadReportConfi
 // loadReportWeightCache caches the load-based weights of the hosts in a
 // hostSet. The first pick after nextUpdateAt recomputes them.
 type loadReportWeightCache struct {
-	nextUpdateAt atomic.Int64
-	weights      atomic.Pointer[[]uint16] // in host order; nil if all are equal
+	nextRecomputeUnixNano atomic.Int64
+	weights               atomic.Pointer[[]uint16] // in host order; nil if all are equal
 }
 
 // pickByLoadReportWeight picks a host in proportion to the weights derived from
@@ -87,13 +87,13 @@ type loadReportWeightCache struct {
 // the highest weight, for example, is picked on every second visit. The host
 // with the highest weight is never skipped, so a pick examines each host at
 // most once.
-func (l *hostSet) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
+func (l *loadBalancerHostSet) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
-	if due := l.loadReportWeights.nextUpdateAt.Load(); now >= due &&
-		l.loadReportWeights.nextUpdateAt.CompareAndSwap(due, now+int64(cfg.Update)) {
-		l.loadReportWeights.weights.Store(computeLoadWeights(l.hosts, now, cfg))
+	if due := l.weightsFromORCAReports.nextRecomputeUnixNano.Load(); now >= due &&
+		l.weightsFromORCAReports.nextRecomputeUnixNano.CompareAndSwap(due, now+int64(cfg.Update)) {
+		l.weightsFromORCAReports.weights.Store(computeLoadWeights(l.hosts, now, cfg))
 	}
-	weights := l.loadReportWeights.weights.Load()
+	weights := l.weightsFromORCAReports.weights.Load()
 	for n := uint64(len(l.hosts)); ; {
 		turn := counter.Add(1)
 		i, round := turn%n, turn/n
@@ -117,7 +117,7 @@ func computeLoadWeights(hosts []*Host, now int64, cfg *compiled.LoadReportConfig
 	all := make([]uint32, len(hosts)) // 0 if the host has no valid report
 	known := make([]uint32, 0, len(hosts))
 	for i, h := range hosts {
-		if w, ok := h.loadReportWeight.weightIfUsable(now, cfg); ok {
+		if w, ok := h.loadReportWeight.weightUnlessBlackoutOrExpired(now, cfg); ok {
 			all[i] = w
 			known = append(known, w)
 		}

@@ -55,33 +55,37 @@ const MaxHostReselections = 10
 
 // livenessState holds the data with which the proxy detects that one host has
 // stopped responding, and later that it has recovered.
-type livenessState struct {
-	liveness    atomic.Int32
-	skippedByLB atomic.Bool // changed while holding Cluster.mu
+type hostLivenessTracker struct {
+	currentState              atomic.Int32
+	excludedFromLoadBalancing atomic.Bool // changed while holding Cluster.mu
 
 	pendingDials            dialTracker
 	connectedSinceLastCheck atomic.Bool         // a dial succeeded since the last tick
-	previousObservation     livenessObservation // used only by the liveness check
+	previousObservation     hostLivenessHistory // used only by the liveness check
 	// recoveryProbe is used only by the liveness check, except for its atomic
 	// fields.
-	recoveryProbe recoveryProbe
+	recoveryProbe hostRecoveryProbe
 }
 
 // Liveness returns the host's current liveness state.
-func (h *Host) Liveness() Liveness { return Liveness(h.liveness.liveness.Load()) }
+func (h *Host) Liveness() Liveness { return Liveness(h.liveness.currentState.Load()) }
 
 // IsSkippedByLB reports whether the load balancer skips the host because it is
 // unreachable or unresponsive.
-func (h *Host) IsSkippedByLB() bool { return h.liveness.skippedByLB.Load() }
+func (h *Host) IsExcludedFromLoadBalancing() bool { return h.liveness.excludedFromLoadBalancing.Load() }
 
 // MarkAlive records that the host sent a response or a reset, which shows the
 // liveness check that it is alive.
-func (h *Host) MarkAlive() { h.requestCountAtLastResponse.Store(h.Stats.RequestsTotal.Load()) }
+func (h *Host) RecordResponseForLivenessCheck() {
+	h.totalRequestsWhenLastResponded.Store(h.Stats.RequestsTotal.Load())
+}
 
 // shouldSkipDial reports whether a request should pick another host instead of
 // dialing this one. That is the case if the host does not accept connections
 // and the load balancer is skipping it.
-func (h *Host) shouldSkipDial() bool { return h.IsSkippedByLB() && h.Liveness() == Unreachable }
+func (h *Host) shouldSkipDial() bool {
+	return h.IsExcludedFromLoadBalancing() && h.Liveness() == Unreachable
+}
 
 // A livenessChange pairs a host with the new liveness state that the periodic
 // liveness check has determined for it.
@@ -93,7 +97,7 @@ type livenessChange struct {
 // applyLivenessChanges sets the new liveness state of each host in changes. It
 // rebuilds the load balancer's priority levels only once, because a zone
 // failure can affect a thousand hosts.
-func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
+func (c *Cluster) updateHostLivenessStates(changes []livenessChange) {
 	if len(changes) == 0 {
 		return
 	}
@@ -101,9 +105,9 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	c.mu.Lock()
 	for _, h := range changes {
 		was := h.Liveness()
-		h.liveness.liveness.Store(int32(h.newState))
+		h.liveness.currentState.Store(int32(h.newState))
 		if h.newState == Responsive {
-			h.MarkAlive() // earlier requests are no longer evidence
+			h.RecordResponseForLivenessCheck() // earlier requests are no longer evidence
 			recovered = true
 		} else {
 			h.liveness.recoveryProbe.start(h.Host, was)
@@ -137,7 +141,7 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 // ejected. If max_ejection_percent is set explicitly, it limits the sum of the
 // skipped and the ejected hosts. If no responsive host remains, no host is
 // skipped, because a heuristic must not cause requests to be rejected.
-func markHostsSkippedByLB(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
+func excludeDownHostsFromLoadBalancing(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
 	allowed, hasResponsiveHost := len(hosts), false
 	if o != nil && o.LimitsUnresponsive {
 		allowed = int(min(o.MaxEjectionPercent, 100))*len(hosts)/100 - ejected
@@ -150,8 +154,8 @@ func markHostsSkippedByLB(hosts []*Host, ejected int, o *compiled.OutlierDetecti
 		if avoid {
 			allowed--
 		}
-		if h.IsSkippedByLB() != avoid {
-			h.liveness.skippedByLB.Store(avoid)
+		if h.IsExcludedFromLoadBalancing() != avoid {
+			h.liveness.excludedFromLoadBalancing.Store(avoid)
 		}
 	}
 }
@@ -159,16 +163,16 @@ func markHostsSkippedByLB(hosts []*Host, ejected int, o *compiled.OutlierDetecti
 // A dialTracker tracks the connection attempts to a host that are in progress.
 // No other lock is acquired while its lock is held.
 type dialTracker struct {
-	mu              sync.Mutex
-	attempts        []*dialAttempt
-	anyDialTimedOut bool // a dial got no response since last tick
+	mu                         sync.Mutex
+	attempts                   []*dialAttempt
+	dialTimedOutSinceLastCheck bool // a dial got no response since last tick
 }
 
 // A dialAttempt is one connection attempt in a dialTracker.
 type dialAttempt struct {
-	cancel   func()
-	ageTicks int // liveness ticks since it started
-	isRedial bool
+	cancel                   func()
+	livenessChecksSinceStart int // liveness ticks since it started
+	isRedial                 bool
 	// cancelCause is ErrHostUnreachable or errTunnelStalled if the liveness
 	// check canceled the attempt, and nil otherwise.
 	cancelCause error
@@ -192,7 +196,7 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.attempts = slices.DeleteFunc(l.attempts, func(e *dialAttempt) bool { return e == c })
-	l.anyDialTimedOut = l.anyDialTimedOut || timedOut && c.cancelCause == nil
+	l.dialTimedOutSinceLastCheck = l.dialTimedOutSinceLastCheck || timedOut && c.cancelCause == nil
 	return c.cancelCause
 }
 
@@ -203,10 +207,10 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 func (l *dialTracker) incrementAttemptAges(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	unreachable, l.anyDialTimedOut = l.anyDialTimedOut, false
+	unreachable, l.dialTimedOutSinceLastCheck = l.dialTimedOutSinceLastCheck, false
 	for _, c := range l.attempts {
-		c.ageTicks++
-		unreachable = unreachable || c.ageTicks > graceTicks
+		c.livenessChecksSinceStart++
+		unreachable = unreachable || c.livenessChecksSinceStart > graceTicks
 	}
 	return unreachable
 }
@@ -258,7 +262,7 @@ func (r *livenessLog) logChange(h *Host, s Liveness) {
 	switch {
 	case s == Responsive:
 		r.manager.opts.Logger.Info("endpoint is responding again", args...)
-	case h.IsSkippedByLB():
+	case h.IsExcludedFromLoadBalancing():
 		r.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers",
 			append(args, "because_it", s.String())...)
 	default:

@@ -122,31 +122,31 @@ func (f requestCounts) sub(g requestCounts) requestCounts {
 // A livenessObservation holds a host's request counters and PING state from
 // earlier runs of the periodic liveness check. Each run compares the host's
 // current counters with them to detect that the host has stopped responding.
-type livenessObservation struct {
+type hostLivenessHistory struct {
 	requestCounts // at the last tick
 	// Requests in flight at the last tick.
-	activeRequests int64
+	inFlightRequestsAtLastCheck int64
 	// Started count per tick, latest first.
-	startedRequestsByTick [livenessTicksPerSecond + 1]uint64
-	initialized           bool // at least one tick has run
+	requestTotalsAtRecentChecks [livenessTicksPerSecond + 1]uint64
+	hasBeenCheckedOnce          bool // at least one tick has run
 	// The Host's value at the last tick.
-	requestCountAtLastResponse uint64
+	totalRequestsWhenLastResponded uint64
 	// Responded between the last two ticks.
-	respondedInLastTick bool
-	ticksSinceResponse  int
+	respondedBetweenLastTwoChecks bool
+	ticksSinceResponse            int
 	// responseGraceTicks is the minimum ticksSinceResponse before the host can
 	// be marked as unresponsive. Zero means the default of one second.
-	responseGraceTicks       int
-	countsBeforeLastResponse struct { // counters one tick before the last response
+	checksBeforeMarkingUnresponsive  int
+	requestCountsBeforeHostWentQuiet struct { // counters one tick before the last response
 		own, all        requestCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	hbonePingsUnacked    bool // its tunnel connections ignore PINGs
-	ticksWithoutResponse int  // ticks with requests but no response
+	hboneConnsIgnorePings bool // its tunnel connections ignore PINGs
+	ticksWithoutResponse  int  // ticks with requests but no response
 	// nextPingTick is the value of ticksWithoutResponse after which a PING is
 	// sent or its result is checked.
-	nextPingTick int
-	pingSent     bool // the PING's result is not checked yet
+	noResponseTicksBeforeNextPing int
+	pingSent                      bool // the PING's result is not checked yet
 }
 
 // checkLiveness examines the cluster's hosts once to find those that have
@@ -158,31 +158,31 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	if v.originalDstHosts != nil || v.dnsCache != nil { // clients choose the host; no alternative
 		return keepWatching
 	}
-	was, active := c.livenessRequestTotals, int64(0)
+	was, active := c.requestTotalsAtLastLivenessCheck, int64(0)
 	for _, h := range v.hosts {
 		e := &h.liveness.previousObservation
-		atLastResponse := h.requestCountAtLastResponse.Load()
+		atLastResponse := h.totalRequestsWhenLastResponded.Load()
 		now := requestCounts{respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
 		// Load last, so that started >= responded.
 		now.startedRequests = h.Stats.RequestsTotal.Load()
 		e.ticksSinceResponse++
-		if e.respondedInLastTick = atLastResponse != e.requestCountAtLastResponse ||
-			!e.initialized; e.respondedInLastTick {
-			e.initialized, e.requestCountAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
-			e.countsBeforeLastResponse.own, e.countsBeforeLastResponse.all = e.requestCounts, was.requestCounts
-			e.countsBeforeLastResponse.activeElsewhere = was.active - e.activeRequests
+		if e.respondedBetweenLastTwoChecks = atLastResponse != e.totalRequestsWhenLastResponded ||
+			!e.hasBeenCheckedOnce; e.respondedBetweenLastTwoChecks {
+			e.hasBeenCheckedOnce, e.totalRequestsWhenLastResponded, e.ticksSinceResponse = true, atLastResponse, 0
+			e.requestCountsBeforeHostWentQuiet.own, e.requestCountsBeforeHostWentQuiet.all = e.requestCounts, was.requestCounts
+			e.requestCountsBeforeHostWentQuiet.activeElsewhere = was.active - e.inFlightRequestsAtLastCheck
 		}
 		more := now.sub(e.requestCounts)
-		c.livenessRequestTotals.startedRequests += more.startedRequests
-		c.livenessRequestTotals.respondedRequests += more.respondedRequests
-		e.requestCounts, e.activeRequests = now, h.InFlightCount()
-		active += e.activeRequests
-		copy(e.startedRequestsByTick[1:], e.startedRequestsByTick[:])
-		e.startedRequestsByTick[0] = now.startedRequests
+		c.requestTotalsAtLastLivenessCheck.startedRequests += more.startedRequests
+		c.requestTotalsAtLastLivenessCheck.respondedRequests += more.respondedRequests
+		e.requestCounts, e.inFlightRequestsAtLastCheck = now, h.InFlightCount()
+		active += e.inFlightRequestsAtLastCheck
+		copy(e.requestTotalsAtRecentChecks[1:], e.requestTotalsAtRecentChecks[:])
+		e.requestTotalsAtRecentChecks[0] = now.startedRequests
 	}
-	c.livenessRequestTotals.active = active
-	if c.livenessRequestTotals.ticks++; c.livenessRequestTotals.ticks%livenessTicksPerMinute == 0 {
-		c.halveLivenessGracePeriods(v)
+	c.requestTotalsAtLastLivenessCheck.active = active
+	if c.requestTotalsAtLastLivenessCheck.ticks++; c.requestTotalsAtLastLivenessCheck.ticks%livenessTicksPerMinute == 0 {
+		c.decayRaisedHostDownThresholds(v)
 	}
 	var changes []livenessChange
 	for _, h := range v.hosts {
@@ -190,12 +190,12 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 			changes = append(changes, livenessChange{h, to})
 		}
 	}
-	c.applyLivenessChanges(changes)
+	c.updateHostLivenessStates(changes)
 	for _, h := range v.hosts {
 		switch s := &h.liveness; {
 		case h.shouldSkipDial():
 			s.pendingDials.cancelAll(ErrHostUnreachable)
-		case s.previousObservation.hbonePingsUnacked:
+		case s.previousObservation.hboneConnsIgnorePings:
 			s.pendingDials.cancelAll(errTunnelStalled)
 		}
 		keepWatching = keepWatching || h.Liveness() != Responsive
@@ -207,28 +207,28 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 // marking a host as down. The liveness check raises these thresholds when hosts
 // turn out to be slow rather than down. This method halves the raised
 // thresholds for responses and dials, and is called once a minute.
-func (c *Cluster) halveLivenessGracePeriods(v *clusterSnapshot) {
-	if n := c.slowDialThresholdTicks.Load(); n > 0 {
-		c.slowDialThresholdTicks.Store(n / 2)
+func (c *Cluster) decayRaisedHostDownThresholds(v *configAndHostsSnapshot) {
+	if n := c.dialTicksUntilHostUnreachable.Load(); n > 0 {
+		c.dialTicksUntilHostUnreachable.Store(n / 2)
 	}
 	for _, h := range v.hosts {
-		h.liveness.previousObservation.responseGraceTicks /= 2
+		h.liveness.previousObservation.checksBeforeMarkingUnresponsive /= 2
 	}
 }
 
 // evaluateLiveness determines whether the host h is now responsive, unreachable
 // or unresponsive. It also advances the schedules for the host's PINGs and
 // recovery probes.
-func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
+func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) Liveness {
 	s := &h.liveness
-	dialGrace := max(int(c.slowDialThresholdTicks.Load()), livenessTicksPerSecond)
-	s.previousObservation.hbonePingsUnacked = c.pingTunnelConns(h)
-	unreachable := s.pendingDials.incrementAttemptAges(dialGrace) || s.previousObservation.hbonePingsUnacked
+	dialGrace := max(int(c.dialTicksUntilHostUnreachable.Load()), livenessTicksPerSecond)
+	s.previousObservation.hboneConnsIgnorePings = c.pingTunnelConns(h)
+	unreachable := s.pendingDials.incrementAttemptAges(dialGrace) || s.previousObservation.hboneConnsIgnorePings
 	connected := s.connectedSinceLastCheck.Swap(false)
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
-		return s.recoveryProbe.livenessAfterConnect
-	case was == Unreachable && s.previousObservation.respondedInLastTick && s.recoveryProbe.blockedByConnLimit.Load():
+		return s.recoveryProbe.hostStateIfConnectSucceeds
+	case was == Unreachable && s.previousObservation.respondedBetweenLastTwoChecks && s.recoveryProbe.lastProbeHitMaxConnections.Load():
 		// max_connections prevents a probe, so accept a response as proof of
 		// recovery.
 		return Responsive
@@ -237,9 +237,9 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 		return was
 	case unreachable:
 		return Unreachable
-	case was == Unresponsive && s.previousObservation.respondedInLastTick:
+	case was == Unresponsive && s.previousObservation.respondedBetweenLastTwoChecks:
 		// The host may always be this slow.
-		s.previousObservation.responseGraceTicks = min(max(2*s.previousObservation.responseGraceTicks,
+		s.previousObservation.checksBeforeMarkingUnresponsive = min(max(2*s.previousObservation.checksBeforeMarkingUnresponsive,
 			2*livenessTicksPerSecond),
 			maxResponseGraceTicks)
 		return Responsive
@@ -259,16 +259,16 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 // coincidence.
 func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.previousObservation
-	old := e.startedRequestsByTick[livenessTicksPerSecond] // only requests at least a second old
-	if old < e.requestCountAtLastResponse+minRequestsWithoutResponse || e.ticksSinceResponse < e.responseGraceTicks {
+	old := e.requestTotalsAtRecentChecks[livenessTicksPerSecond] // only requests at least a second old
+	if old < e.totalRequestsWhenLastResponded+minRequestsWithoutResponse || e.ticksSinceResponse < e.checksBeforeMarkingUnresponsive {
 		return false
 	}
-	all, own := c.livenessRequestTotals.sub(e.countsBeforeLastResponse.all),
-		e.requestCounts.sub(e.countsBeforeLastResponse.own)
+	all, own := c.requestTotalsAtLastLivenessCheck.sub(e.requestCountsBeforeHostWentQuiet.all),
+		e.requestCounts.sub(e.requestCountsBeforeHostWentQuiet.own)
 	others := float64(all.startedRequests - own.startedRequests +
-		uint64(max(e.countsBeforeLastResponse.activeElsewhere, 0)))
+		uint64(max(e.requestCountsBeforeHostWentQuiet.activeElsewhere, 0)))
 	waiting := max(others-float64(all.respondedRequests-own.respondedRequests), 0)
-	return float64(old-e.requestCountAtLastResponse)*math.Log((waiting+1)/(others+1)) < lnFalseUnresponsiveProbability
+	return float64(old-e.totalRequestsWhenLastResponded)*math.Log((waiting+1)/(others+1)) < lnFalseUnresponsiveProbability
 }
 
 // pingTunnelConns sends PINGs on the connections that carry the tunnels of h
@@ -279,20 +279,20 @@ func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 	e := &h.liveness.previousObservation
 	// Requests that have already timed out also count as waiting, because a
 	// rate limit service may allow only 20 ms.
-	if e.startedRequestsByTick[1] <= e.requestCountAtLastResponse {
-		e.ticksWithoutResponse, e.nextPingTick, e.pingSent = 0, 0, false
+	if e.requestTotalsAtRecentChecks[1] <= e.totalRequestsWhenLastResponded {
+		e.ticksWithoutResponse, e.noResponseTicksBeforeNextPing, e.pingSent = 0, 0, false
 		return false
 	}
 	hops := h.Endpoint().Hops
-	if e.ticksWithoutResponse++; e.ticksWithoutResponse <= e.nextPingTick || len(hops) == 0 ||
+	if e.ticksWithoutResponse++; e.ticksWithoutResponse <= e.noResponseTicksBeforeNextPing || len(hops) == 0 ||
 		hops[len(hops)-1].Connect == nil {
 		return false
 	}
 	if e.pingSent = !e.pingSent; e.pingSent {
-		e.nextPingTick = e.ticksWithoutResponse + livenessTicksPerSecond
-		return c.manager.hboneConnPool.pingConnGroup(poolKeyForConnectionLayers(hops[:len(hops)-1]))
+		e.noResponseTicksBeforeNextPing = e.ticksWithoutResponse + livenessTicksPerSecond
+		return c.manager.hboneConnPool.pingConnGroup(poolKeyForAddressTLSAndTunnels(hops[:len(hops)-1]))
 	}
-	e.nextPingTick = e.ticksWithoutResponse +
+	e.noResponseTicksBeforeNextPing = e.ticksWithoutResponse +
 		min(max(2*e.ticksWithoutResponse, 5*livenessTicksPerSecond), livenessTicksPerMinute)
-	return c.manager.hboneConnPool.allConnsHaveUnackedPings(poolKeyForConnectionLayers(hops[:len(hops)-1]))
+	return c.manager.hboneConnPool.allConnsUnresponsiveToPing(poolKeyForAddressTLSAndTunnels(hops[:len(hops)-1]))
 }

@@ -183,8 +183,8 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				t.Logf("clients of the first two seconds were done after %v", time.Since(begin))
 				for i, h := range hosts {
 					if want := map[fakePodBehavior]Liveness{podDead: Unreachable,
-						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.IsSkippedByLB() {
-						t.Errorf("%s: %v, avoided %v, want: %v", h.EndpointKey, h.Liveness(), h.IsSkippedByLB(), want)
+						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.IsExcludedFromLoadBalancing() {
+						t.Errorf("%s: %v, avoided %v, want: %v", h.EndpointKey, h.Liveness(), h.IsExcludedFromLoadBalancing(), want)
 					}
 					p.dialCounts[h.EndpointKey].Store(0)
 				}
@@ -282,8 +282,8 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 			}
 		}
 		for _, h := range c.Hosts() {
-			if h.Liveness() != Unreachable || h.IsSkippedByLB() {
-				t.Errorf("%s: %v, avoided: %v", h.EndpointKey, h.Liveness(), h.IsSkippedByLB())
+			if h.Liveness() != Unreachable || h.IsExcludedFromLoadBalancing() {
+				t.Errorf("%s: %v, avoided: %v", h.EndpointKey, h.Liveness(), h.IsExcludedFromLoadBalancing())
 			}
 		}
 	})
@@ -333,7 +333,7 @@ func TestMaxEjectionPercentLimitsSkippedHosts(t *testing.T) {
 				generateLoad(c, 5*time.Second, 10*time.Millisecond, "/")
 				avoided := 0
 				for _, h := range c.Hosts() {
-					if h.IsSkippedByLB() {
+					if h.IsExcludedFromLoadBalancing() {
 						avoided++
 					}
 				}

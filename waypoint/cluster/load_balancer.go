@@ -67,8 +67,8 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 	if v.dnsCache != nil {
 		return v.dnsCache.pickHost(p.DynamicDNSHost, p.DynamicDNSPort)
 	}
-	if c.hostToTestForRecovery.Load() != nil {
-		if h := c.hostToTestForRecovery.Swap(nil); h != nil && h.IsSkippedByLB() && h.Liveness() == Unresponsive {
+	if c.unresponsiveHostToTryNext.Load() != nil {
+		if h := c.unresponsiveHostToTryNext.Swap(nil); h != nil && h.IsExcludedFromLoadBalancing() && h.Liveness() == Unresponsive {
 			return h, nil
 		}
 	}
@@ -88,7 +88,7 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 	}
 }
 
-func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, error) {
+func (c *Cluster) pickOriginalDst(v *configAndHostsSnapshot, p *PickContext) (*Host, error) {
 	dst := p.OriginalDst
 	if !dst.IsValid() {
 		c.Stats.NoHealthyHostErrors.Add(1)
@@ -115,7 +115,7 @@ func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, er
 // of the remaining traffic as its health allows. Levels whose bits are set in
 // skipMask are excluded, unless no other level has capacity. It may return nil
 // if no level has capacity.
-func (v *clusterSnapshot) choosePriority(randomValue float64, skipMask uint16) *priorityLevel {
+func (v *configAndHostsSnapshot) choosePriority(randomValue float64, skipMask uint16) *lbPriorityLevel {
 	if len(v.priorityLevels) == 1 {
 		return &v.priorityLevels[0]
 	}
@@ -154,7 +154,7 @@ func (v *clusterSnapshot) choosePriority(randomValue float64, skipMask uint16) *
 // pickHostByLBPolicy picks a host from the priority levels of v with the
 // cluster's load balancing policy. The host may have been ejected since the
 // levels were built. It returns nil if there is no host.
-func (c *Cluster) pickHostByLBPolicy(v *clusterSnapshot, p *PickContext, attempt int) *Host {
+func (c *Cluster) pickHostByLBPolicy(v *configAndHostsSnapshot, p *PickContext, attempt int) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RingHash, compiled.Maglev:
 		return v.pickHostByHash(p, attempt)
@@ -173,7 +173,7 @@ func (c *Cluster) pickHostByLBPolicy(v *clusterSnapshot, p *PickContext, attempt
 	}
 	h := c.pickFromHostSet(v, l)
 	if s := v.cfg.LB.SlowStart; s != nil {
-		for range maxSlowStartRepicks {
+		for range maxHostRepicksDuringSlowStart {
 			if rand.Float64() < h.slowStartFactor(s) {
 				break
 			}
@@ -187,7 +187,7 @@ func (c *Cluster) pickHostByLBPolicy(v *clusterSnapshot, p *PickContext, attempt
 // host for one request because of slow start. Slow start reduces a new host's
 // traffic by randomly discarding picks of that host. If all hosts are in slow
 // start, one request in five reaches the limit and uses the last host picked.
-const maxSlowStartRepicks = 16
+const maxHostRepicksDuringSlowStart = 16
 
 // slowStartFactor returns the fraction of its normal traffic that the host h
 // should currently receive under the slow start settings s. The load balancer
@@ -204,7 +204,7 @@ func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
 // pickFromHostSet picks one of the hosts in l for a load balancing policy that
 // does not depend on the number of active requests, such as ROUND_ROBIN or
 // RANDOM. It does not apply slow start.
-func (c *Cluster) pickFromHostSet(v *clusterSnapshot, l *hostSet) *Host {
+func (c *Cluster) pickFromHostSet(v *configAndHostsSnapshot, l *loadBalancerHostSet) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RoundRobin:
 		if l.hasEqualWeights() {
@@ -220,7 +220,7 @@ func (c *Cluster) pickFromHostSet(v *clusterSnapshot, l *hostSet) *Host {
 
 // pickHostByHash picks a host for RING_HASH or MAGLEV. As in Envoy, the hash
 // also selects the priority, so equal hashes use the same level.
-func (v *clusterSnapshot) pickHostByHash(p *PickContext, attempt int) *Host {
+func (v *configAndHostsSnapshot) pickHostByHash(p *PickContext, attempt int) *Host {
 	hash := p.Hash
 	if !p.HasHash {
 		hash = rand.Uint64()

@@ -372,7 +372,7 @@ func TestFailurePercentageIsPerInterval(t *testing.T) {
 	o.Consecutive5xx, o.ConsecutiveLocalOriginFailure, o.SplitLocalOrigin, o.MaxEjectionPercent, o.BaseEjectionTime = 0,
 		0, true, 100, time.Hour
 	o.FailurePercentage = &compiled.FailurePercentage{Threshold: 50, MinHosts: 2, Enforce: 100, EnforceLocal: 100}
-	outcomes := map[rune]OutlierOutcome{
+	outcomes := map[rune]OutlierDetectionResult{
 		'a': OutcomeSucceeded, 'E': OutcomeServerError, 'G': OutcomeGatewayError, 'c': OutcomeConnected,
 		's': OutcomeTCPSessionConnected,
 		'F': OutcomeConnectFailed, 'T': OutcomeTimedOut,
@@ -390,7 +390,7 @@ func TestFailurePercentageIsPerInterval(t *testing.T) {
 			for interval := range strings.SplitSeq(intervals, "|") {
 				for i, word := range strings.Fields(interval) {
 					for _, letter := range word {
-						c.Hosts()[i].ReportOutcome(outcomes[letter])
+						c.Hosts()[i].ReportToOutlierDetection(outcomes[letter])
 					}
 				}
 				time.Sleep(o.Interval)

@@ -11,7 +11,7 @@ import (
 
 // An OutlierOutcome is the result of a request, or of connecting a TCP session,
 // as seen by outlier detection.
-type OutlierOutcome uint8
+type OutlierDetectionResult uint8
 
 // These are the values of [OutlierOutcome]. OutcomeSucceeded,
 // OutcomeServerError and OutcomeGatewayError describe a response from the
@@ -19,7 +19,7 @@ type OutlierOutcome uint8
 // which Envoy calls local origin events.
 const (
 	// OutcomeSucceeded is a response with a status below 500.
-	OutcomeSucceeded OutlierOutcome = iota
+	OutcomeSucceeded OutlierDetectionResult = iota
 	// OutcomeServerError is a response with a status of 500 or above that is
 	// not a OutcomeGatewayError.
 	OutcomeServerError
@@ -40,7 +40,7 @@ const (
 
 // OutcomeForStatus returns the outcome of a response with the given HTTP
 // status.
-func OutcomeForStatus(status int) OutlierOutcome {
+func OutcomeForStatus(status int) OutlierDetectionResult {
 	switch {
 	case status == 502, status == 503, status == 504:
 		return OutcomeGatewayError
@@ -54,16 +54,16 @@ func OutcomeForStatus(status int) OutlierOutcome {
 // and to outlier detection. If the configuration lists error statuses, only
 // those count as errors.
 func (h *Host) ReportResponse(status int) {
-	h.MarkAlive()
+	h.RecordResponseForLivenessCheck()
 	cfg := h.cluster.Config().Outlier
 	switch {
 	case cfg == nil:
 	case cfg.ErrorStatuses == nil:
-		h.ReportOutcome(OutcomeForStatus(status))
+		h.ReportToOutlierDetection(OutcomeForStatus(status))
 	case slices.Contains(cfg.ErrorStatuses, status):
-		h.ReportOutcome(OutcomeServerError)
+		h.ReportToOutlierDetection(OutcomeServerError)
 	default:
-		h.ReportOutcome(OutcomeSucceeded)
+		h.ReportToOutlierDetection(OutcomeSucceeded)
 	}
 }
 
@@ -99,7 +99,7 @@ type outlierState struct {
 //
 // ORIGINAL_DST clusters never eject hosts, because a request for one address
 // cannot be sent to another.
-func (h *Host) ReportOutcome(o OutlierOutcome) {
+func (h *Host) ReportToOutlierDetection(o OutlierDetectionResult) {
 	cfg := h.cluster.Config().Outlier
 	if cfg == nil {
 		return
@@ -172,7 +172,7 @@ func (c *Cluster) eject(h *Host) {
 }
 
 // containsHostLocked reports whether h still belongs to the cluster.
-func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
+func (c *Cluster) containsHostLocked(v *configAndHostsSnapshot, h *Host) bool {
 	if v.dnsCache != nil {
 		return v.dnsCache.containsHost(h)
 	}
@@ -182,7 +182,7 @@ func (c *Cluster) containsHostLocked(v *clusterSnapshot, h *Host) bool {
 // outlierDetectionHostsLocked returns the hosts that outlier detection applies
 // to. For a DYNAMIC_DNS cluster, it also updates the count of ejected hosts,
 // because such a cluster gains and loses hosts without a configuration update.
-func (c *Cluster) outlierDetectionHostsLocked(v *clusterSnapshot) []*Host {
+func (c *Cluster) outlierDetectionHostsLocked(v *configAndHostsSnapshot) []*Host {
 	if v.dnsCache == nil {
 		return v.hosts
 	}
@@ -200,7 +200,7 @@ func (c *Cluster) outlierDetectionHostsLocked(v *clusterSnapshot) []*Host {
 // did. It does not eject h if that would exceed max_ejection_percent of
 // hostCount, the number of hosts in the cluster. The caller must update the
 // priority levels.
-func (c *Cluster) ejectLocked(v *clusterSnapshot, h *Host, hostCount int) bool {
+func (c *Cluster) ejectLocked(v *configAndHostsSnapshot, h *Host, hostCount int) bool {
 	cfg := v.cfg.Outlier
 	if cfg == nil || v.originalDstHosts != nil || h.Ejected() {
 		return false
@@ -297,7 +297,7 @@ func (t *outcomeCounts) add(failed bool) {
 // which outlier detection computes its failure percentage. With
 // split_external_local_origin_errors, connection attempts are counted
 // separately from responses.
-func (h *Host) recordFailurePercentageSample(o OutlierOutcome) {
+func (h *Host) recordFailurePercentageSample(o OutlierDetectionResult) {
 	if h.cluster.snapshot.Load().originalDstHosts != nil {
 		return // ORIGINAL_DST hosts are never ejected
 	}
@@ -324,7 +324,7 @@ func (h *Host) recordFailurePercentageSample(o OutlierOutcome) {
 // ejectByFailurePercentage ejects the hosts whose failure percentage in the
 // past interval reached the threshold, and sets *changed if it ejected any. It
 // reports whether the interval had any requests.
-func (c *Cluster) ejectByFailurePercentage(v *clusterSnapshot, hosts []*Host, changed *bool) (busy bool) {
+func (c *Cluster) ejectByFailurePercentage(v *configAndHostsSnapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := v.cfg.Outlier.FailurePercentage
 	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responseCounts },
 		func(o *outlierState) *outcomeCounts { return &o.connectAttempts }

@@ -35,9 +35,9 @@ func fourHostConfig(o *compiled.OutlierDetection) *compiled.Config {
 	}
 }
 
-func reportOutcomes(h *Host, outcomes ...OutlierOutcome) {
+func reportOutcomes(h *Host, outcomes ...OutlierDetectionResult) {
 	for _, o := range outcomes {
-		h.ReportOutcome(o)
+		h.ReportToOutlierDetection(o)
 	}
 }
 
@@ -48,61 +48,61 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		cfg      *compiled.OutlierDetection
-		outcomes []OutlierOutcome
+		outcomes []OutlierDetectionResult
 		want     bool
 	}{
 		{
 			"three in a row", testOutlierConfig(),
-			[]OutlierOutcome{OutcomeServerError, OutcomeGatewayError, OutcomeServerError}, true,
+			[]OutlierDetectionResult{OutcomeServerError, OutcomeGatewayError, OutcomeServerError}, true,
 		},
 		{
 			"two, and a good one, and two", testOutlierConfig(),
-			[]OutlierOutcome{
+			[]OutlierDetectionResult{
 				OutcomeServerError, OutcomeServerError, OutcomeSucceeded, OutcomeServerError, OutcomeServerError,
 			}, false,
 		},
 		{
 			"failures to connect are 503", testOutlierConfig(),
-			[]OutlierOutcome{OutcomeConnectFailed, OutcomeTimedOut, OutcomeServerError}, true,
+			[]OutlierDetectionResult{OutcomeConnectFailed, OutcomeTimedOut, OutcomeServerError}, true,
 		},
 		{
 			"a connection is no answer", testOutlierConfig(),
-			[]OutlierOutcome{
+			[]OutlierDetectionResult{
 				OutcomeServerError, OutcomeConnected, OutcomeServerError, OutcomeConnected, OutcomeServerError,
 			}, true,
 		},
 		{
 			"a session is one", testOutlierConfig(),
-			[]OutlierOutcome{
+			[]OutlierDetectionResult{
 				OutcomeConnectFailed, OutcomeConnectFailed, OutcomeTCPSessionConnected, OutcomeConnectFailed,
 			}, false,
 		},
-		{"gateway errors alone", gateway, []OutlierOutcome{OutcomeGatewayError, OutcomeTimedOut}, true},
+		{"gateway errors alone", gateway, []OutlierDetectionResult{OutcomeGatewayError, OutcomeTimedOut}, true},
 		{
 			"gateway errors, interrupted", gateway,
-			[]OutlierOutcome{
+			[]OutlierDetectionResult{
 				OutcomeGatewayError, OutcomeServerError, OutcomeGatewayError, OutcomeServerError, OutcomeServerError,
 			}, false,
 		},
 		{
 			"not enforced", gateway,
-			[]OutlierOutcome{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError}, false,
+			[]OutlierDetectionResult{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError}, false,
 		},
 		{
 			"split: local failures", split,
-			[]OutlierOutcome{OutcomeConnectFailed, OutcomeSucceeded, OutcomeTimedOut}, true,
+			[]OutlierDetectionResult{OutcomeConnectFailed, OutcomeSucceeded, OutcomeTimedOut}, true,
 		},
 		{
 			"split: a connection in between", split,
-			[]OutlierOutcome{OutcomeConnectFailed, OutcomeConnected, OutcomeTimedOut}, false,
+			[]OutlierDetectionResult{OutcomeConnectFailed, OutcomeConnected, OutcomeTimedOut}, false,
 		},
 		{
 			"split: two local, two of the endpoint", split,
-			[]OutlierOutcome{OutcomeConnectFailed, OutcomeServerError, OutcomeServerError}, false,
+			[]OutlierDetectionResult{OutcomeConnectFailed, OutcomeServerError, OutcomeServerError}, false,
 		},
 		{
 			"none configured", nil,
-			[]OutlierOutcome{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError}, false,
+			[]OutlierDetectionResult{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError}, false,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -138,7 +138,7 @@ func TestOnlyConfiguredStatusesCountAsErrors(t *testing.T) {
 }
 
 func TestOutlierOutcomeForStatus(t *testing.T) {
-	for status, want := range map[int]OutlierOutcome{200: OutcomeSucceeded, 404: OutcomeSucceeded,
+	for status, want := range map[int]OutlierDetectionResult{200: OutcomeSucceeded, 404: OutcomeSucceeded,
 		499: OutcomeSucceeded, 500: OutcomeServerError,
 		501: OutcomeServerError,
 		502: OutcomeGatewayError, 503: OutcomeGatewayError, 504: OutcomeGatewayError, 599: OutcomeServerError} {

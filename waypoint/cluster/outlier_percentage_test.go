@@ -43,9 +43,9 @@ func TestHighFailurePercentageEjectsHost(t *testing.T) {
 			for i, h := range c.Hosts() {
 				for k := range tt.requests {
 					if i == 0 && k%2 == 1 && k/2 < tt.failing {
-						h.ReportOutcome(OutcomeServerError)
+						h.ReportToOutlierDetection(OutcomeServerError)
 					} else {
-						h.ReportOutcome(OutcomeSucceeded)
+						h.ReportToOutlierDetection(OutcomeSucceeded)
 					}
 				}
 			}
@@ -88,7 +88,7 @@ func TestLocalOriginFailurePercentage(t *testing.T) {
 		c := m.Get("c")
 		for _, h := range c.Hosts() {
 			for range 10 {
-				h.ReportOutcome(OutcomeConnectFailed)
+				h.ReportToOutlierDetection(OutcomeConnectFailed)
 			}
 		}
 		time.Sleep(11 * time.Second)

@@ -157,13 +157,13 @@ func TestSplitAuthority(t *testing.T) {
 func TestConnectFailureReasonWording(t *testing.T) {
 	for want, err := range map[string]error{
 		"delayed connect error: Connection refused": &ConnectError{
-			FailedStep: "dial 10.0.0.1:80", Err: syscall.ECONNREFUSED, dialedDirectly: true,
+			FailedDialOrHandshakeStep: "dial 10.0.0.1:80", Err: syscall.ECONNREFUSED, dialedDirectly: true,
 		},
 		"dial 10.0.0.1:15008: connection refused": &ConnectError{
-			FailedStep: "dial 10.0.0.1:15008", Err: syscall.ECONNREFUSED,
+			FailedDialOrHandshakeStep: "dial 10.0.0.1:15008", Err: syscall.ECONNREFUSED,
 		},
 		"TLS: no certificate": &ConnectError{
-			FailedStep: "TLS", Err: errors.New("no certificate"), dialedDirectly: true,
+			FailedDialOrHandshakeStep: "TLS", Err: errors.New("no certificate"), dialedDirectly: true,
 		},
 		"overflow": errors.New("overflow"),
 	} {

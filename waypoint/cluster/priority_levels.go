@@ -10,12 +10,12 @@ import (
 
 // A priorityLevel holds the hosts of a cluster that have the same load
 // balancing priority, together with their health totals.
-type priorityLevel struct {
-	hostSet               // usable hosts; all hosts in panic mode
-	healthyHostCount  int // usable hosts, out of total
-	hostCount         int
-	drainingHostCount int // not counted in total, because they have not failed
-	inPanicMode       bool
+type lbPriorityLevel struct {
+	loadBalancerHostSet     // usable hosts; all hosts in panic mode
+	healthyHostCount    int // usable hosts, out of total
+	hostCount           int
+	drainingHostCount   int // not counted in total, because they have not failed
+	inPanicMode         bool
 	// maxTrafficFraction is the fraction of all traffic that the level can
 	// accept.
 	maxTrafficFraction float64
@@ -33,7 +33,7 @@ type priorityLevel struct {
 // Its effective weight is the configured LocalityWeight, reduced if many of its
 // hosts are down.
 type localityHosts struct {
-	hostSet
+	loadBalancerHostSet
 	hostCount        int
 	configuredWeight uint32
 	effectiveWeight  float64
@@ -45,15 +45,15 @@ const overprovisioningFactor = 1.4
 
 // buildPriorityLevelsLocked groups hosts by priority and omits those that must
 // not be picked. The caller must hold c.mu.
-func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []priorityLevel {
+func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []lbPriorityLevel {
 	c.pendingEjections.Store(0)
-	markHostsSkippedByLB(hosts, c.ejectedHostCount, cfg.Outlier)
+	excludeDownHostsFromLoadBalancing(hosts, c.ejectedHostCount, cfg.Outlier)
 	lb := &cfg.LB
-	var ls []priorityLevel
+	var ls []lbPriorityLevel
 	for _, h := range hosts {
 		p := int(h.Endpoint().Priority)
 		for len(ls) <= p {
-			ls = append(ls, priorityLevel{})
+			ls = append(ls, lbPriorityLevel{})
 		}
 		if h.Endpoint().Health == compiled.Draining {
 			ls[p].drainingHostCount++
@@ -69,10 +69,10 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 	for i := range ls {
 		l := &ls[i]
 		if l.inPanicMode {
-			l.hostSet = hostSet{}
+			l.loadBalancerHostSet = loadBalancerHostSet{}
 			for _, h := range hosts {
 				if int(h.Endpoint().Priority) == i {
-					h.liveness.skippedByLB.Store(false)
+					h.liveness.excludedFromLoadBalancing.Store(false)
 					l.add(h)
 				}
 			}
@@ -81,9 +81,9 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 			l.splitByLocality(hosts, uint32(i))
 		}
 		if lb.Policy == compiled.ClientSideWRR {
-			l.loadReportWeights = &loadReportWeightCache{}
+			l.weightsFromORCAReports = &loadReportWeightCache{}
 			for k := range l.localities {
-				l.localities[k].loadReportWeights = &loadReportWeightCache{}
+				l.localities[k].weightsFromORCAReports = &loadReportWeightCache{}
 			}
 		}
 		switch shares := l.normalizedHostWeights; lb.Policy {
@@ -105,7 +105,7 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 //
 // As in Envoy, no level panics while the levels together can accept all
 // traffic. If all levels panic, each gets traffic in proportion to its size.
-func setCapacityAndPanicMode(levels []priorityLevel, panicThreshold float64) {
+func setCapacityAndPanicMode(levels []lbPriorityLevel, panicThreshold float64) {
 	capacity, hosts := 0.0, 0
 	for i := range levels {
 		l := &levels[i]
@@ -132,7 +132,7 @@ func setCapacityAndPanicMode(levels []priorityLevel, panicThreshold float64) {
 // splitByLocality groups the level's usable hosts by locality. Localities with
 // no weight or no usable host get no traffic. If that excludes all localities,
 // as when none has a weight, the level is not split.
-func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
+func (l *lbPriorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 	index := map[compiled.Locality]int{}
 	var all []localityHosts
 	for _, h := range hosts {
@@ -169,7 +169,7 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 // first divided among the localities and then among their hosts. As in Envoy, a
 // locality's fraction does not shrink when its hosts fail; its remaining hosts
 // take over their part.
-func (l *priorityLevel) normalizedHostWeights() []normalizedHostWeight {
+func (l *lbPriorityLevel) normalizedHostWeights() []normalizedHostWeight {
 	if len(l.localities) == 0 {
 		return l.appendNormalizedWeights(nil, 1)
 	}
@@ -188,7 +188,7 @@ func (l *priorityLevel) normalizedHostWeights() []normalizedHostWeight {
 // appendNormalizedWeights appends to out the fraction of a consistent hash
 // table that each host in the set should get. The argument size is the fraction
 // for the whole set, and it is divided among the hosts by weight.
-func (g *hostSet) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
+func (g *loadBalancerHostSet) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
 	for _, h := range g.hosts {
 		out = append(out, normalizedHostWeight{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
 	}
@@ -197,18 +197,18 @@ func (g *hostSet) appendNormalizedWeights(out []normalizedHostWeight, size float
 
 // pickLocality returns the hosts of a locality chosen at random by weight, or
 // all of the level's hosts if the level is not split by locality.
-func (l *priorityLevel) pickLocality() *hostSet {
+func (l *lbPriorityLevel) pickLocality() *loadBalancerHostSet {
 	if len(l.localities) == 0 {
-		return &l.hostSet
+		return &l.loadBalancerHostSet
 	}
 	x := rand.Float64() * l.totalLocalityWeight
 	for i := range l.localities {
 		if x < l.localities[i].effectiveWeight {
-			return &l.localities[i].hostSet
+			return &l.localities[i].loadBalancerHostSet
 		}
 		x -= l.localities[i].effectiveWeight
 	}
-	return &l.localities[len(l.localities)-1].hostSet // reached only through rounding errors
+	return &l.localities[len(l.localities)-1].loadBalancerHostSet // reached only through rounding errors
 }
 
 // In a cluster of at least largeClusterSize hosts, the load balancer's priority
@@ -225,7 +225,7 @@ const (
 // onEjectedLocked updates the priority levels after a host was ejected. It
 // rebuilds them immediately in a small cluster, and after
 // priorityLevelRebuildDelay in a large one. The caller must hold c.mu.
-func (c *Cluster) onEjectedLocked(v *clusterSnapshot) {
+func (c *Cluster) onEjectedLocked(v *configAndHostsSnapshot) {
 	if n := c.pendingEjections.Add(1); len(v.hosts) < largeClusterSize {
 		c.rebuildPriorityLevelsLocked()
 	} else if n == 1 {
@@ -235,7 +235,7 @@ func (c *Cluster) onEjectedLocked(v *clusterSnapshot) {
 
 // pickNonEjectedHost picks a host that is not ejected, unless its priority
 // level is in panic mode.
-func (c *Cluster) pickNonEjectedHost(v *clusterSnapshot, p *PickContext, attempt int) *Host {
+func (c *Cluster) pickNonEjectedHost(v *configAndHostsSnapshot, p *PickContext, attempt int) *Host {
 	// At most one draw in four hits an ejected host, so this many draws rarely
 	// force a rebuild.
 	const draws = 8

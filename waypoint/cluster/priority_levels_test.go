@@ -5,11 +5,11 @@ import "testing"
 // TestRetryAvoidsExcludedPriorities verifies that the priority levels that a
 // retry wants to avoid get no traffic as long as another level has capacity.
 func TestRetryAvoidsExcludedPriorities(t *testing.T) {
-	hosts := hostSet{hosts: []*Host{{}}}
-	v := &clusterSnapshot{
-		priorityLevels: []priorityLevel{
-			{hostSet: hosts, healthyHostCount: 1, hostCount: 1},
-			{hostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostCount: 1},
+	hosts := loadBalancerHostSet{hosts: []*Host{{}}}
+	v := &configAndHostsSnapshot{
+		priorityLevels: []lbPriorityLevel{
+			{loadBalancerHostSet: hosts, healthyHostCount: 1, hostCount: 1},
+			{loadBalancerHostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostCount: 1},
 		},
 	}
 	setCapacityAndPanicMode(v.priorityLevels, 0)

@@ -18,19 +18,19 @@ import (
 // application. If a request is already pending at the host, its response serves
 // as the probe. Otherwise, a client's request is occasionally sent to the host
 // as a trial.
-type recoveryProbe struct {
+type hostRecoveryProbe struct {
 	// ticksUntilNextProbe counts down to the next probe, and backoffTicks is
 	// the delay between that probe and the one after it.
 	ticksUntilNextProbe, backoffTicks int
 	// livenessAfterConnect is the state to which the host returns when it
 	// accepts a connection. That is not always Responsive, because a hung
 	// process accepts connections until its backlog is full.
-	livenessAfterConnect Liveness
+	hostStateIfConnectSucceeds Liveness
 
 	inFlight atomic.Bool
 	cancel   atomic.Pointer[context.CancelFunc] // cancels the probe's dial
 	// max_connections prevented the last probe.
-	blockedByConnLimit atomic.Bool
+	lastProbeHitMaxConnections atomic.Bool
 }
 
 // These are the limits of the delay between attempts to connect to a host that
@@ -49,16 +49,16 @@ const (
 
 // start begins probing the host h, which has just gone down. prevState is the
 // host's previous liveness state.
-func (p *recoveryProbe) start(h *Host, prevState Liveness) {
-	p.ticksUntilNextProbe, p.backoffTicks, p.livenessAfterConnect = 0, minProbeBackoffTicks, prevState
+func (p *hostRecoveryProbe) start(h *Host, prevState Liveness) {
+	p.ticksUntilNextProbe, p.backoffTicks, p.hostStateIfConnectSucceeds = 0, minProbeBackoffTicks, prevState
 	if h.Liveness() == Unresponsive {
 		p.ticksUntilNextProbe = maxProbeBackoffTicks
 	}
-	p.blockedByConnLimit.Store(false)
+	p.lastProbeHitMaxConnections.Store(false)
 	p.probeIfDue(h)
 }
 
-func (p *recoveryProbe) probeIfDue(h *Host) {
+func (p *hostRecoveryProbe) probeIfDue(h *Host) {
 	if p.inFlight.Load() {
 		return
 	}
@@ -70,7 +70,7 @@ func (p *recoveryProbe) probeIfDue(h *Host) {
 			return
 		}
 		p.ticksUntilNextProbe = maxProbeBackoffTicks
-		h.cluster.hostToTestForRecovery.Store(h)
+		h.cluster.unresponsiveHostToTryNext.Store(h)
 		return
 	}
 	p.ticksUntilNextProbe, p.backoffTicks = p.backoffTicks, min(2*p.backoffTicks, maxProbeBackoffTicks)
@@ -89,7 +89,7 @@ func (p *recoveryProbe) probeIfDue(h *Host) {
 // carry all the traffic in the meantime. A probe that is still dialing is
 // canceled, because the kernel may wait for seconds before it retransmits the
 // SYN.
-func (p *recoveryProbe) resetBackoff() {
+func (p *hostRecoveryProbe) resetBackoff() {
 	if p.backoffTicks > minProbeBackoffTicks {
 		p.ticksUntilNextProbe, p.backoffTicks = 1, minProbeBackoffTicks
 		if cancel := p.cancel.Load(); cancel != nil {
@@ -116,7 +116,7 @@ func (h *Host) probeConnect() bool {
 	c := h.cluster
 	for retried := false; ; retried = true {
 		start := time.Now()
-		if !h.probeConnectOnce() {
+		if !h.dialToCheckRecovery() {
 			return false
 		}
 		ticks := int32(time.Since(start) / livenessTickInterval)
@@ -124,26 +124,26 @@ func (h *Host) probeConnect() bool {
 			return true
 		}
 		if retried {
-			c.slowDialThresholdTicks.Store(max(c.slowDialThresholdTicks.Load(), 3*ticks))
+			c.dialTicksUntilHostUnreachable.Store(max(c.dialTicksUntilHostUnreachable.Load(), 3*ticks))
 			return true
 		}
 	}
 }
 
-func (h *Host) probeConnectOnce() bool {
+func (h *Host) dialToCheckRecovery() bool {
 	ctx, cancel := context.WithTimeout(h.cluster.manager.ctx, h.cluster.ConnectTimeout())
 	defer cancel()
 	h.liveness.recoveryProbe.cancel.Store(&cancel)
 	full := !h.reserveConnection()
-	h.liveness.recoveryProbe.blockedByConnLimit.Store(full)
+	h.liveness.recoveryProbe.lastProbeHitMaxConnections.Store(full)
 	if full {
 		return false
 	}
 	// Do not keep the reservation. A probe may wait for seconds, and sessions
 	// to other endpoints would be rejected in the meantime.
 	h.releaseConnection()
-	conn, err := h.dialConnectionLayers(ctx, dialParams{
-		reuseConstraint: h.cluster.ReuseConstraintForTCPSession(netip.AddrPort{}, netip.AddrPort{}),
+	conn, err := h.dialAndHandshakeOnce(ctx, dialParams{
+		sniAndClientPoolKey: h.cluster.SNIAndClientPoolKeyForTCP(netip.AddrPort{}, netip.AddrPort{}),
 	})
 	if err == nil {
 		_ = conn.Close() // nothing was sent

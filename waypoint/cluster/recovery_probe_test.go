@@ -83,7 +83,7 @@ func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (n
 
 // takeDialsAndLog returns the times at which the first endpoint was dialed and
 // the log output, both since the previous call.
-func (w *livenessFixture) takeDialsAndLog() (dialed, log string) {
+func (w *livenessFixture) dialTimesAndLogSinceLastCall() (dialed, log string) {
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -112,7 +112,7 @@ func completeRequest(h *Host) {
 
 // TestDialErrorsThatMarkHostUnreachable verifies that a failed dial marks a
 // host as unreachable only if the host did not respond at all.
-func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
+func TestDialMarksHostUnreachableOnlyIfNoResponse(t *testing.T) {
 	for err, unreachable := range map[error]bool{
 		syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false,
 	} {
@@ -147,7 +147,7 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			time.Sleep(25 * time.Second)
-			dialed, log := w.takeDialsAndLog()
+			dialed, log := w.dialTimesAndLogSinceLastCall()
 			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" ||
 				!strings.Contains(log,
 					`sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
@@ -155,7 +155,7 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			}
 			w.setDialResult(0, back)
 			took := w.advanceUntilLivenessState(Responsive)
-			if _, log = w.takeDialsAndLog(); took != 6500*time.Millisecond || w.hostUnderTest.IsSkippedByLB() ||
+			if _, log = w.dialTimesAndLogSinceLastCall(); took != 6500*time.Millisecond || w.hostUnderTest.IsExcludedFromLoadBalancing() ||
 				!strings.Contains(log, "is responding again") {
 				t.Errorf("back after %v; the log has %s", took, log)
 			}
@@ -186,10 +186,10 @@ func TestProbesOneAtATime(t *testing.T) {
 		// Synchronize with the previous and next liveness ticks, which access
 		// the same state.
 		w.manager.livenessChecker.mu.Lock()
-		w.applyLivenessChanges([]livenessChange{{w.healthyHost, Responsive}})
+		w.updateHostLivenessStates([]livenessChange{{w.healthyHost, Responsive}})
 		w.manager.livenessChecker.mu.Unlock()
 		time.Sleep(time.Second)
-		if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s 12.25s 15.25s" {
+		if dialed, _ := w.dialTimesAndLogSinceLastCall(); dialed != "0s 1.25s 12.25s 15.25s" {
 			t.Errorf("dialled at %s", dialed)
 		}
 	})
@@ -206,15 +206,15 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 			t.Errorf("at first: %v", err)
 		}
 		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
-			int(w.slowDialThresholdTicks.Load()) != 6*livenessTicksPerSecond {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
+			int(w.dialTicksUntilHostUnreachable.Load()) != 6*livenessTicksPerSecond {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.dialTicksUntilHostUnreachable.Load())
 		}
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
 			t.Errorf("then: %v", err)
 		}
 		w.healthyHost.BeginRequest()
-		if time.Sleep(time.Minute); int(w.slowDialThresholdTicks.Load()) != 3*livenessTicksPerSecond {
-			t.Errorf("a minute later: patience for %d rounds", w.slowDialThresholdTicks.Load())
+		if time.Sleep(time.Minute); int(w.dialTicksUntilHostUnreachable.Load()) != 3*livenessTicksPerSecond {
+			t.Errorf("a minute later: patience for %d rounds", w.dialTicksUntilHostUnreachable.Load())
 		}
 	})
 	// An interruption adds no grace.
@@ -224,8 +224,8 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 		synctest.Wait()
 		w.setDialResult(800*time.Millisecond, nil)
 		if took := w.advanceUntilLivenessState(Responsive); took != 3*time.Second ||
-			w.slowDialThresholdTicks.Load() != 0 {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
+			w.dialTicksUntilHostUnreachable.Load() != 0 {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.dialTicksUntilHostUnreachable.Load())
 		}
 	})
 }
@@ -251,7 +251,7 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.hostUnderTest.Liveness(),
 					w.hostUnderTest.Stats.ConnectActive.Load())
 			}
-			w.hostUnderTest.MarkAlive()
+			w.hostUnderTest.RecordResponseForLivenessCheck()
 			if took := w.advanceUntilLivenessState(Responsive); (took == livenessTickInterval) != back {
 				t.Errorf("max_connections %d: back after %v", limit, took)
 			}
@@ -266,7 +266,7 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 		func(w *livenessFixture) {
 			w.setDialResult(time.Hour, nil)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
-			if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s" {
+			if dialed, _ := w.dialTimesAndLogSinceLastCall(); dialed != "0s 1.25s" {
 				t.Fatalf("dialled at %s: no probe is under way", dialed)
 			}
 			if !w.healthyHost.TryBeginTCPSession() || w.healthyHost.TryBeginTCPSession() {
@@ -328,7 +328,7 @@ func TestThresholdForMarkingHostUnresponsive(t *testing.T) {
 // TestUnresponsiveHostGetsTrialRequests verifies that an unresponsive endpoint
 // receives a client's request every eight seconds, or a minute later while a
 // request is pending there. A response restores it.
-func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
+func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 	for waits, want := range map[bool]string{
 		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s",
 	} {
@@ -347,12 +347,12 @@ func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 					tried = append(tried, time.Since(start).String())
 				}
 			}
-			dialed, log := w.takeDialsAndLog()
+			dialed, log := w.dialTimesAndLogSinceLastCall()
 			if got := strings.Join(tried, " "); got != want || dialed != "" ||
 				!strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
-			w.hostUnderTest.MarkAlive()
+			w.hostUnderTest.RecordResponseForLivenessCheck()
 			if took := w.advanceUntilLivenessState(Responsive); took != livenessTickInterval ||
 				w.advanceUntilLivenessState(Unresponsive) != time.Minute {
 				t.Errorf("back after %v, and then it %v", took, w.hostUnderTest.Liveness())
@@ -412,7 +412,7 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 		if got := fmt.Sprint(pingTimes(3 * time.Minute)); got != "[500ms 7s 24.5s 1m17s 2m18.5s]" {
 			f.t.Errorf("asked at %s", got)
 		}
-		h.MarkAlive()
+		h.RecordResponseForLivenessCheck()
 		if got := pingTimes(2 * time.Minute); got != nil {
 			f.t.Errorf("when all is answered: asked at %s", got)
 		}
@@ -431,7 +431,7 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 		f.checkRequestUsesConn(h, nil, "1")
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
-		if synctest.Wait(); h.Liveness() != Unreachable || h.IsSkippedByLB() ||
+		if synctest.Wait(); h.Liveness() != Unreachable || h.IsExcludedFromLoadBalancing() ||
 			f.tunnels[0].closeReasonAndTime != "closed at 1.25s" {
 			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].closeReasonAndTime)
 		}
@@ -452,20 +452,20 @@ func TestMarkAvoidedHosts(t *testing.T) {
 	} {
 		hosts, ejected := newWeightedHostSet(1, 1, 1, 1).hosts, 0
 		for i, h := range hosts {
-			h.liveness.skippedByLB.Store(i%2 == 0) // the previous value must not matter
+			h.liveness.excludedFromLoadBalancing.Store(i%2 == 0) // the previous value must not matter
 			if c.hosts[i] == 's' || c.hosts[i] == 'b' {
-				h.liveness.liveness.Store(int32(Unresponsive))
+				h.liveness.currentState.Store(int32(Unresponsive))
 			}
 			if c.hosts[i] == 'e' || c.hosts[i] == 'b' {
 				h.outlierState.ejected.Store(true)
 				ejected++
 			}
 		}
-		markHostsSkippedByLB(hosts, ejected,
+		excludeDownHostsFromLoadBalancing(hosts, ejected,
 			&compiled.OutlierDetection{LimitsUnresponsive: c.percent > 0, MaxEjectionPercent: c.percent})
 		got := ""
 		for _, h := range hosts {
-			got += map[bool]string{true: "a", false: "."}[h.IsSkippedByLB()]
+			got += map[bool]string{true: "a", false: "."}[h.IsExcludedFromLoadBalancing()]
 		}
 		if got != c.want {
 			t.Errorf("%+v: %s", c, got)
@@ -489,7 +489,7 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 				w.manager.livenessLog.logChange(w.hostUnderTest, Responsive)
 				time.Sleep(time.Second)
 			}
-			_, log := w.takeDialsAndLog()
+			_, log := w.dialTimesAndLogSinceLastCall()
 			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines ||
 				!strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
 				t.Errorf("%+v: %s", c, log)

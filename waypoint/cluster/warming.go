@@ -17,7 +17,7 @@ type warmingState struct {
 // nextWarmingState returns the cluster's warming state after the configuration
 // cfg is applied, or nil if the cluster is not waiting for its first endpoints.
 // The argument last is the current warming state.
-func (c *Cluster) nextWarmingState(last *warmingState, cfg *compiled.Cluster) *warmingState {
+func (c *Cluster) warmingStateAfterConfigUpdate(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
 	case cfg.Warm || c.manager.opts.ClusterWarmingTimeout == 0:
 		return nil

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func newProtocolMatchForChain(name string) *ProtocolMatch {
+func matchAnyProtocolToChain(name string) *ProtocolMatch {
 	return &ProtocolMatch{Chain: &Chain{Name: name}}
 }
 
@@ -18,7 +18,7 @@ func TestAddressTableLookup(t *testing.T) {
 		{"10.0.0.0/8", "eight"}, {"10.1.0.0/16", "sixteen"}, {"10.1.2.3/32", "single"}, {"10.1.2.3/32", "too late"},
 		{"::ffff:10.9.9.9/128", "mapped"}, {"fd00::/8", "six"}, {"10.1.77.1/16", "too late"},
 	} {
-		r.Add(netip.MustParsePrefix(e.prefix), &PortMatch{AnyPort: newProtocolMatchForChain(e.name)})
+		r.Add(netip.MustParsePrefix(e.prefix), &PortMatch{AnyPort: matchAnyProtocolToChain(e.name)})
 	}
 	for addr, want := range map[string]string{
 		"10.1.2.3": "single", "10.1.2.4": "sixteen", "10.2.0.1": "eight", "fd12::1": "six", "10.9.9.9": "mapped",
@@ -45,9 +45,9 @@ func TestInternalListenerLookup(t *testing.T) {
 	}
 	sniffed := &ProtocolMatch{HTTP11: &Chain{Name: "http"}, H2C: &Chain{Name: "http"}, Default: &Chain{Name: "tcp"}}
 	d.Addresses.Add(netip.MustParsePrefix("10.96.0.1/32"), &PortMatch{
-		Ports: map[uint16]*ProtocolMatch{80: newProtocolMatchForChain("web"), 7000: sniffed},
+		Ports: map[uint16]*ProtocolMatch{80: matchAnyProtocolToChain("web"), 7000: sniffed},
 	})
-	d.Authorities = map[string]*PortMatch{"svc.test:80": {AnyPort: newProtocolMatchForChain("by name")}}
+	d.Authorities = map[string]*PortMatch{"svc.test:80": {AnyPort: matchAnyProtocolToChain("by name")}}
 	for _, c := range []struct {
 		authority, local string
 		protocol         SniffedProtocol

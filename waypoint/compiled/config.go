@@ -106,7 +106,7 @@ type InternalListener struct {
 	BufferLimit int
 	// AccessLogs receive a record, with response flag NR, for each tunnel that
 	// matches no chain.
-	AccessLogs []filter.AccessLog
+	AccessLogs []filter.AccessLogger
 	ConfigErr  error
 }
 
@@ -115,9 +115,9 @@ type Chain struct {
 	Name string
 	// NetworkFilters lists, in order, the network filters that precede the
 	// terminal filter.
-	NetworkFilters []filter.Network
+	NetworkFilters []filter.NetworkFilter
 	// NetworkPlan describes the network filters for a recheck after a push.
-	NetworkPlan *recheck.AccessFilters
+	NetworkPlan *recheck.AccessControlFilters
 	// ReadsServerName is true if a network filter uses the server name from the
 	// client's TLS ClientHello.
 	ReadsServerName bool
@@ -128,7 +128,7 @@ type Chain struct {
 	ConfigErr error
 	// History is a cache that requests update atomically. It is the only field
 	// that changes after compilation.
-	History history.ServiceHandle
+	History history.ServiceCountersCache
 }
 
 // An HTTPManager is a compiled http_connection_manager.
@@ -220,10 +220,10 @@ type HTTPManager struct {
 	// router.
 	Filters []Filter
 	// RecheckPlan describes the filters for a recheck after a push.
-	RecheckPlan *recheck.AccessFilters
+	RecheckPlan *recheck.AccessControlFilters
 
 	Routes     *route.Config
-	AccessLogs []filter.AccessLog
+	AccessLogs []filter.AccessLogger
 	LogDetails telemetry.Details // details that AccessLogs need
 	Tracer     *tracing.Tracer   // nil if tracing is disabled
 }
@@ -252,9 +252,9 @@ type AddressDetector struct {
 // [NewFilter], instead of for each request. Responder and Finisher are nil if
 // the filter does not implement them.
 type Filter struct {
-	filter.HTTP
-	Responder filter.Responder
-	Finisher  filter.Finisher
+	filter.HTTPFilter
+	Responder filter.ResponseHeaderFilter
+	Finisher  filter.RequestEndObserver
 	// IsRecheckStage is true if the filter is a guard or transformer of
 	// [HTTPManager.RecheckPlan]. The request's attributes are saved after it
 	// has run.
@@ -263,10 +263,10 @@ type Filter struct {
 
 // NewFilter wraps the HTTP filter f in a [Filter], and sets Responder and
 // Finisher if f implements those interfaces.
-func NewFilter(f filter.HTTP) Filter {
-	out := Filter{HTTP: f}
-	out.Responder, _ = f.(filter.Responder)
-	out.Finisher, _ = f.(filter.Finisher)
+func NewFilter(f filter.HTTPFilter) Filter {
+	out := Filter{HTTPFilter: f}
+	out.Responder, _ = f.(filter.ResponseHeaderFilter)
+	out.Finisher, _ = f.(filter.RequestEndObserver)
 	return out
 }
 
@@ -292,7 +292,7 @@ type TCPProxy struct {
 	// Tunnel is the request that opens each session if the cluster's endpoints
 	// are forward proxies (tunneling_config). It is nil otherwise.
 	Tunnel     *ConnectRequest
-	AccessLogs []filter.AccessLog
+	AccessLogs []filter.AccessLogger
 	LogDetails telemetry.Details // details that AccessLogs need
 }
 

@@ -32,7 +32,7 @@ func (p *HTTP2Settings) ApplyTo(o *h2.Options) {
 func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2.Options {
 	h.HTTP2.ApplyTo(&o)
 	o.MaxConcurrentStreams = h.HTTP2.MaxConcurrentStreams
-	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(h.MaxRequestHeaderBytes),
+	o.MaxHeaderListSize, o.AbuseLimits.MaxHeaderFields = uint32(h.MaxRequestHeaderBytes),
 		h.MaxRequestHeaders // at most 8 MiB
 	o.IdleTimeout = h.IdleTimeout
 	o.MaxConnectionAge, o.MaxLifetimeStreams = h.Lifetime.OrDefault(fallback).JitteredLimits()
@@ -59,9 +59,9 @@ type ConnectionLifetime struct {
 // and otherwise returns the default limits in its argument. Fields of the two
 // values are never mixed, so a limit always keeps the jitter configured with
 // it.
-func (l ConnectionLifetime) OrDefault(other ConnectionLifetime) ConnectionLifetime {
+func (l ConnectionLifetime) OrDefault(defaults ConnectionLifetime) ConnectionLifetime {
 	if l.Duration == 0 && l.MaxRequests == 0 {
-		return other
+		return defaults
 	}
 	return l
 }

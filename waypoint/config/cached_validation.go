@@ -33,7 +33,7 @@ type ResourceValidator struct {
 	// recentValidConfigHashes and olderValidConfigHashes are the two
 	// generations of the cache of valid parts.
 	recentValidConfigHashes, olderValidConfigHashes map[uint64]struct{}
-	typeCanContainAnyOrRegex                        map[protoreflect.FullName]bool
+	needsDeepValidationByType                       map[protoreflect.FullName]bool
 	protoFieldSplitter
 }
 
@@ -41,7 +41,7 @@ type ResourceValidator struct {
 func NewResourceValidator() *ResourceValidator {
 	return &ResourceValidator{
 		hashSeed: maphash.MakeSeed(), recentValidConfigHashes: map[uint64]struct{}{},
-		typeCanContainAnyOrRegex: map[protoreflect.FullName]bool{},
+		needsDeepValidationByType: map[protoreflect.FullName]bool{},
 	}
 }
 
@@ -51,7 +51,7 @@ func NewResourceValidator() *ResourceValidator {
 // capacity of each. A mesh of 10,000 Services has 30,000 parts.
 const maxValidationCacheEntries = 1 << 17
 
-func (c *ResourceValidator) hash(kind byte, parts ...[]byte) uint64 {
+func (c *ResourceValidator) validationCacheKey(kind byte, parts ...[]byte) uint64 {
 	var h maphash.Hash
 	h.SetSeed(c.hashSeed)
 	_ = h.WriteByte(kind) // never fails
@@ -82,7 +82,7 @@ func (c *ResourceValidator) markValid(h uint64) {
 // checkUnlessCached calls the function check unless the piece of configuration
 // with hash h is known to be valid. If that function adds no error to v, h is
 // cached as valid.
-func (c *ResourceValidator) checkUnlessCached(v *validator, h uint64, check func()) {
+func (c *ResourceValidator) checkUnlessCached(v *validationErrorCollector, h uint64, check func()) {
 	if c.isKnownValid(h) {
 		return
 	}
@@ -109,8 +109,8 @@ var errUnsupportedType = errors.New("unsupported resource type")
 // in individual filter chains of the listener r.
 func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 	if r.lazyListener != nil {
-		for i := range r.lazyListener.chains {
-			own, _ := errors.AsType[validationErrors](r.lazyListener.chains[i].validationErr)
+		for i := range r.lazyListener.undecodedFilterChains {
+			own, _ := errors.AsType[validationErrors](r.lazyListener.undecodedFilterChains[i].validationErr)
 			problems = append(problems, own...)
 		}
 	}
@@ -126,10 +126,10 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 // compiler makes only those chains fail closed, so that the other chains become
 // active.
 func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
-	if r.SerializedFields != nil && typeURL != TypeListener { // normally only listeners are large
-		r = Resource{Serialized: bytes.Join(r.SerializedFields, nil)}
+	if r.SerializedTopLevelFields != nil && typeURL != TypeListener { // normally only listeners are large
+		r = Resource{Serialized: bytes.Join(r.SerializedTopLevelFields, nil)}
 	}
-	v := &validator{typeCanContainAnyOrRegex: c.typeCanContainAnyOrRegex}
+	v := &validationErrorCollector{needsDeepValidationByType: c.needsDeepValidationByType}
 	v.onExtension = func(a *anypb.Any) bool { return c.checkExtension(v, a) }
 	var err error
 	switch typeURL {
@@ -140,7 +140,7 @@ func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource
 	case TypeEndpoint:
 		r.lazyLoadAssignment, err = c.checkAssignment(v, name, r.Serialized)
 	default:
-		err = c.checkMessage(v, typeURL, name, r.Serialized)
+		err = c.decodeAndValidate(v, typeURL, name, r.Serialized)
 	}
 	if err != nil {
 		return Resource{},
@@ -155,8 +155,8 @@ func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource
 // checkMessage decodes the serialized xDS resource raw and validates all of it,
 // adding errors to v. Only the validation of its nested extension
 // configurations uses the cache.
-func (c *ResourceValidator) checkMessage(v *validator, typeURL, name string, raw []byte) error {
-	m := NewMessage(typeURL)
+func (c *ResourceValidator) decodeAndValidate(v *validationErrorCollector, typeURL, name string, raw []byte) error {
+	m := NewProtoForTypeURL(typeURL)
 	if m == nil {
 		return errUnsupportedType
 	}
@@ -167,12 +167,12 @@ func (c *ResourceValidator) checkMessage(v *validator, typeURL, name string, raw
 	return nil
 }
 
-func (c *ResourceValidator) checkListener(v *validator, name string, r, old Resource) (*lazyDecodedListener, error) {
+func (c *ResourceValidator) checkListener(v *validationErrorCollector, name string, r, old Resource) (*lazyDecodedListener, error) {
 	var before []serializedFilterChain
 	if old.lazyListener != nil {
-		before = old.lazyListener.chains
+		before = old.lazyListener.undecodedFilterChains
 	}
-	l, chains, err := decodeListenerExceptChains(r.serializedParts(), before)
+	l, chains, err := decodeListenerExceptChains(r.serializedChunks(), before)
 	if err != nil {
 		return nil, err
 	}
@@ -183,8 +183,8 @@ func (c *ResourceValidator) checkListener(v *validator, name string, r, old Reso
 		ch := &chains[i]
 		if !ch.passedValidation { // otherwise validated in the old listener
 			raw := ch.messageBytes()
-			if h := c.hash(validationCacheKindChain, raw); !c.isKnownValid(h) {
-				ch.validationErr = c.checkChain(v, i, raw, h)
+			if h := c.validationCacheKey(validationCacheKindChain, raw); !c.isKnownValid(h) {
+				ch.validationErr = c.validateFilterChain(v, i, raw, h)
 			}
 			ch.nameHash, ch.passedValidation = c.hashChainName(raw), ch.validationErr == nil
 		}
@@ -197,7 +197,7 @@ func (c *ResourceValidator) checkListener(v *validator, name string, r, old Reso
 		}
 	}
 	v.checkMessage(l)
-	return &lazyDecodedListener{listener: l, chains: chains}, nil
+	return &lazyDecodedListener{listener: l, undecodedFilterChains: chains}, nil
 }
 
 // hashChainName returns the hash of a serialized filter chain's name, or 0 if
@@ -214,7 +214,7 @@ func (c *ResourceValidator) hashChainName(chain []byte) uint64 {
 // its listener. h is the chain's hash, which the caller did not find in the
 // cache of valid chains. checkChain returns the chain's errors instead of
 // adding them to v.
-func (c *ResourceValidator) checkChain(v *validator, i int, raw []byte, h uint64) error {
+func (c *ResourceValidator) validateFilterChain(v *validationErrorCollector, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {
 		return validationErrors{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
@@ -229,13 +229,13 @@ func (c *ResourceValidator) checkChain(v *validator, i int, raw []byte, h uint64
 	return nil
 }
 
-func (c *ResourceValidator) checkCluster(v *validator, name string, raw []byte) error {
-	if _, _, err := c.split(raw, clusterSpecificFieldNumbers); err != nil {
+func (c *ResourceValidator) checkCluster(v *validationErrorCollector, name string, raw []byte) error {
+	if _, _, err := c.extractFieldsByNumber(raw, clusterSpecificFieldNumbers); err != nil {
 		return err
 	}
-	h := c.hash(validationCacheKindCluster, c.remainingFields)
+	h := c.validationCacheKey(validationCacheKindCluster, c.remainingFields)
 	if !c.isKnownValid(h) {
-		if err := c.checkMessage(v, TypeCluster, name, raw); err != nil {
+		if err := c.decodeAndValidate(v, TypeCluster, name, raw); err != nil {
 			return err
 		}
 		if len(v.errs) == 0 {
@@ -262,14 +262,14 @@ func (c *ResourceValidator) checkCluster(v *validator, name string, raw []byte) 
 // adds errors to v. It skips the parts that are cached as valid. It returns
 // false if it could not check the extension this way, in which case the caller
 // must validate it without the cache.
-func (c *ResourceValidator) checkExtension(v *validator, a *anypb.Any) bool {
+func (c *ResourceValidator) checkExtension(v *validationErrorCollector, a *anypb.Any) bool {
 	switch messageNameFromURL(a.GetTypeUrl()) {
 	case typeHCM:
 		return c.checkHCM(v, a)
 	case typeIPMatcher:
-		return c.checkIPMatcher(v, a)
+		return c.isValidIPMatcher(v, a)
 	}
-	c.checkUnlessCached(v, c.hash(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
+	c.checkUnlessCached(v, c.validationCacheKey(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
 		func() { v.checkAny(a) })
 	return true
 }
@@ -277,15 +277,15 @@ func (c *ResourceValidator) checkExtension(v *validator, a *anypb.Any) bool {
 // checkHCM validates an http_connection_manager. If the manager without its
 // routes is known to be valid, only the routes are validated. It returns false
 // if the manager is malformed or has no inline routes.
-func (c *ResourceValidator) checkHCM(v *validator, a *anypb.Any) bool {
-	if _, _, err := c.split(a.GetValue(), hcmRouteFieldNumbers); err != nil {
+func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) bool {
+	if _, _, err := c.extractFieldsByNumber(a.GetValue(), hcmRouteFieldNumbers); err != nil {
 		return false
 	}
 	routes := &hcmv3.HttpConnectionManager{}
 	if proto.Unmarshal(c.selectedFields, routes) != nil || routes.GetRouteConfig() == nil {
 		return false
 	}
-	h := c.hash(validationCacheKindHCM, c.remainingFields)
+	h := c.validationCacheKey(validationCacheKindHCM, c.remainingFields)
 	if !c.isKnownValid(h) {
 		c.checkUnlessCached(v, h, func() { v.checkAny(a) })
 		return true
@@ -298,10 +298,10 @@ func (c *ResourceValidator) checkHCM(v *validator, a *anypb.Any) bool {
 // range at a time, and skips the ranges that are cached as valid. It returns
 // true if the whole matcher is valid. Otherwise the caller must validate the
 // matcher without the cache, which yields precise error messages.
-func (c *ResourceValidator) checkIPMatcher(v *validator, a *anypb.Any) bool {
+func (c *ResourceValidator) isValidIPMatcher(v *validationErrorCollector, a *anypb.Any) bool {
 	before, i := len(v.errs), 0
 	rest, err := extractProtoFields(a.GetValue(), rangeMatchersFieldNumber, func(_, raw []byte) {
-		c.checkUnlessCached(v, c.hash(validationCacheKindIPRange, raw), func() {
+		c.checkUnlessCached(v, c.validationCacheKey(validationCacheKindIPRange, raw), func() {
 			r := &matcherv3.IPMatcher_IPRangeMatcher{}
 			if err := proto.Unmarshal(raw, r); err != nil {
 				v.addError("", "%v", err) // discarded below; the caller reports it

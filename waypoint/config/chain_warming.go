@@ -31,13 +31,13 @@ type chainWarmingState struct {
 	startedAt time.Time
 	// previousChain serves until the chain is warm. It is nil if the chain is
 	// new or its previous version failed closed.
-	previousChain *compiled.Chain
+	chainServingUntilWarm *compiled.Chain
 }
 
 // startChainWarming marks the newly compiled filter chain ch as warming if it
 // needs a resource that has not arrived, such as an extension config. The
 // argument last is the previous version of the chain, or nil.
-func startChainWarming(ch, last *compiledChain) {
+func startChainWarming(ch, last *compiledFilterChain) {
 	switch {
 	case len(ch.pendingResources) == 0:
 	case last == nil:
@@ -46,7 +46,7 @@ func startChainWarming(ch, last *compiledChain) {
 		// Further pushes do not extend the wait.
 		ch.warmingState = last.warmingState
 	case last.runtimeChain.ConfigErr == nil:
-		ch.warmingState = &chainWarmingState{startedAt: time.Now(), previousChain: last.runtimeChain}
+		ch.warmingState = &chainWarmingState{startedAt: time.Now(), chainServingUntilWarm: last.runtimeChain}
 	case !slices.Equal(ch.pendingResources, last.pendingResources):
 		ch.warmingState = &chainWarmingState{startedAt: time.Now()}
 	}
@@ -54,7 +54,7 @@ func startChainWarming(ch, last *compiledChain) {
 
 // warmingDeadline returns the time at which the filter chain stops waiting for
 // its missing resources.
-func (c *compiledChain) warmingDeadline() time.Time {
+func (c *compiledFilterChain) warmingDeadline() time.Time {
 	if slices.ContainsFunc(c.pendingResources, func(a compiled.PendingResource) bool { return a.Slow }) {
 		return c.warmingState.startedAt.Add(wasmModuleWaitTimeout)
 	}
@@ -76,7 +76,7 @@ func (c *Compiler) updateWarmingChains(ls *compiledListener, p *compiled.Config)
 		if p.WarmingChains == nil {
 			p.WarmingChains = map[*compiled.Chain]*compiled.Chain{}
 		}
-		p.WarmingChains[ch.runtimeChain] = ch.warmingState.previousChain
+		p.WarmingChains[ch.runtimeChain] = ch.warmingState.chainServingUntilWarm
 		if c.nextWarmingDeadline.IsZero() || deadline.Before(c.nextWarmingDeadline) {
 			c.nextWarmingDeadline = deadline
 		}

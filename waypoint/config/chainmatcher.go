@@ -28,25 +28,25 @@ import (
 // applies. The longest matching prefix is tried first. If it yields no match,
 // the next shorter prefix is tried, unless that prefix is exclusive.
 type matcherCompiler struct {
-	*resourceGraph
-	listener            *compiledListener         // owner of the matcher
-	chainsByName        map[string]*compiledChain // the first chain with each name
-	hasUniqueChainNames bool                      // no two chains have the same name
-	decoder             *anyDecoder
-	internalListener    *compiled.InternalListener
+	*configCompilation
+	listener            *compiledListener               // owner of the matcher
+	chainsByName        map[string]*compiledFilterChain // the first chain with each name
+	hasUniqueChainNames bool                            // no two chains have the same name
+	decoder             *protoAnyDecoder
+	listenerBeingBuilt  *compiled.InternalListener
 	// matcherLeafErrors describes the leaves that cannot be represented or that
 	// name a missing chain.
-	matcherLeafErrors []string
+	chainSelectionErrors []string
 	// chainRefs records the chain names that were resolved.
 	chainRefs []filterChainRef
 
 	// prevIPRanges holds the IP ranges of the previous compilation, for reuse.
 	// ipRanges collects those of this compilation.
-	prevIPRanges prevVersionIndex[compiledIPRange]
+	prevIPRanges previousListenerIndex[compiledIPRange]
 	ipRanges     []*compiledIPRange
 	// fieldUsage covers the IPMatcher, which is skipped when the listener's
 	// fields are counted.
-	fieldUsage []*xdsFieldUsage
+	ipMatcherFieldStats []*xdsFieldSupportStats
 }
 
 // A matcherInput is the connection property that a matcher tree tests.
@@ -82,7 +82,7 @@ func (m *matcherCompiler) classifyInput(t *xdscorev3.TypedExtensionConfig) (matc
 	return matcherInputOther, fmt.Errorf("selecting a filter chain by input %s is not supported", e.TypeName)
 }
 
-func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
+func (m *matcherCompiler) compileFilterChainMatcher(top *matcherv3.Matcher) error {
 	return m.compileAuthorities(&matcherv3.Matcher_OnMatch{OnMatch: &matcherv3.Matcher_OnMatch_Matcher{Matcher: top}})
 }
 
@@ -127,9 +127,9 @@ func (m *matcherCompiler) compileAuthorities(onMatch *matcherv3.Matcher_OnMatch)
 	if err != nil {
 		return fmt.Errorf("authority: %w", err)
 	}
-	m.internalListener.Authorities = make(map[string]*compiled.PortMatch, len(values))
+	m.listenerBeingBuilt.Authorities = make(map[string]*compiled.PortMatch, len(values))
 	for authority, next := range values {
-		m.internalListener.Authorities[authority] = m.compilePorts(next)
+		m.listenerBeingBuilt.Authorities[authority] = m.compilePorts(next)
 	}
 	if t.GetOnNoMatch() == nil {
 		return nil
@@ -143,11 +143,11 @@ func (m *matcherCompiler) compileAddresses(onMatch *matcherv3.Matcher_OnMatch) e
 		return err
 	}
 	if t == nil || in != matcherInputAddress {
-		m.internalListener.DefaultMatch = mergePorts(m.compilePorts(onMatch), m.internalListener.DefaultMatch)
+		m.listenerBeingBuilt.DefaultMatch = mergePorts(m.compilePorts(onMatch), m.listenerBeingBuilt.DefaultMatch)
 		return nil
 	}
 	if no := t.GetOnNoMatch(); no != nil {
-		m.internalListener.DefaultMatch = mergePorts(m.compilePorts(no), m.internalListener.DefaultMatch)
+		m.listenerBeingBuilt.DefaultMatch = mergePorts(m.compilePorts(no), m.listenerBeingBuilt.DefaultMatch)
 	}
 	custom := t.GetMatcherTree().GetCustomMatch()
 	if custom == nil {
@@ -157,7 +157,7 @@ func (m *matcherCompiler) compileAddresses(onMatch *matcherv3.Matcher_OnMatch) e
 	if err != nil {
 		return fmt.Errorf("address: custom_match: %w", err)
 	}
-	m.internalListener.Addresses = buildAddressTable(all, m.internalListener.DefaultMatch)
+	m.listenerBeingBuilt.Addresses = buildAddressTable(all, m.listenerBeingBuilt.DefaultMatch)
 	return nil
 }
 
@@ -180,14 +180,14 @@ func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
 func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
 	t, in, err := m.nestedMatcherTree(onMatch)
 	if err != nil {
-		return &compiled.PortMatch{AnyPort: m.failClosedMatch(err)}
+		return &compiled.PortMatch{AnyPort: m.newMatchThatFailsClosed(err)}
 	}
 	if t == nil || in != matcherInputPort {
 		return &compiled.PortMatch{AnyPort: m.compileProtocols(onMatch)}
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {
-		return &compiled.PortMatch{AnyPort: m.failClosedMatch(fmt.Errorf("port: %w", err))}
+		return &compiled.PortMatch{AnyPort: m.newMatchThatFailsClosed(fmt.Errorf("port: %w", err))}
 	}
 	out := &compiled.PortMatch{Ports: make(map[uint16]*compiled.ProtocolMatch, len(values))}
 	for text, next := range values {
@@ -218,22 +218,22 @@ func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *
 	t, in, err := m.nestedMatcherTree(onMatch)
 	switch {
 	case err != nil:
-		return m.failClosedMatch(err)
+		return m.newMatchThatFailsClosed(err)
 	case t == nil:
 		return &compiled.ProtocolMatch{Chain: m.resolveAction(onMatch)}
 	case in != matcherInputProtocol:
-		return m.failClosedMatch(
+		return m.newMatchThatFailsClosed(
 			errors.New("matchers must be nested in this order: authority, address, port, protocol"))
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {
-		return m.failClosedMatch(fmt.Errorf("protocol: %w", err))
+		return m.newMatchThatFailsClosed(fmt.Errorf("protocol: %w", err))
 	}
 	out := &compiled.ProtocolMatch{}
 	for key, next := range values {
 		to := m.compileProtocols(next)
 		if to.Chain == nil {
-			return m.failClosedMatch(fmt.Errorf("protocol %s: the match must select a filter chain", key))
+			return m.newMatchThatFailsClosed(fmt.Errorf("protocol %s: the match must select a filter chain", key))
 		}
 		switch key {
 		case protocolKeyHTTP10:
@@ -246,7 +246,7 @@ func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *
 		}
 	}
 	if no := t.GetOnNoMatch(); no != nil {
-		out = mergeProtocols(out, m.compileProtocols(no))
+		out = mergeProtocolMatches(out, m.compileProtocols(no))
 	}
 	return out
 }
@@ -278,11 +278,11 @@ func newFailClosedChain(name string, err error) *compiled.Chain {
 // fails closed.
 func (m *matcherCompiler) failClosedChain(name string, err error) *compiled.Chain {
 	err = fmt.Errorf("filter_chain_matcher: %w", err)
-	m.matcherLeafErrors = append(m.matcherLeafErrors, err.Error())
+	m.chainSelectionErrors = append(m.chainSelectionErrors, err.Error())
 	return newFailClosedChain(name, err)
 }
 
-func (m *matcherCompiler) failClosedMatch(err error) *compiled.ProtocolMatch {
+func (m *matcherCompiler) newMatchThatFailsClosed(err error) *compiled.ProtocolMatch {
 	return &compiled.ProtocolMatch{Chain: m.failClosedChain("", err)}
 }
 
@@ -293,22 +293,22 @@ func mergePorts(a, b *compiled.PortMatch) *compiled.PortMatch {
 	if a == nil || b == nil || a == b {
 		return cmp.Or(a, b)
 	}
-	out := &compiled.PortMatch{AnyPort: mergeProtocols(a.AnyPort, b.AnyPort)}
+	out := &compiled.PortMatch{AnyPort: mergeProtocolMatches(a.AnyPort, b.AnyPort)}
 	if len(a.Ports)+len(b.Ports) > 0 {
 		out.Ports = map[uint16]*compiled.ProtocolMatch{}
 	}
 	for p, m := range a.Ports {
-		out.Ports[p] = mergeProtocols(mergeProtocols(m, a.AnyPort), mergeProtocols(b.Ports[p], b.AnyPort))
+		out.Ports[p] = mergeProtocolMatches(mergeProtocolMatches(m, a.AnyPort), mergeProtocolMatches(b.Ports[p], b.AnyPort))
 	}
 	for p, m := range b.Ports {
 		if _, ok := a.Ports[p]; !ok {
-			out.Ports[p] = mergeProtocols(a.AnyPort, mergeProtocols(m, b.AnyPort))
+			out.Ports[p] = mergeProtocolMatches(a.AnyPort, mergeProtocolMatches(m, b.AnyPort))
 		}
 	}
 	return out
 }
 
-func mergeProtocols(a, b *compiled.ProtocolMatch) *compiled.ProtocolMatch {
+func mergeProtocolMatches(a, b *compiled.ProtocolMatch) *compiled.ProtocolMatch {
 	if a == nil || b == nil || a.Chain != nil {
 		return cmp.Or(a, b)
 	}

@@ -114,7 +114,7 @@ func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 		}
 		fields, raw = append(fields, sharedFields[string(raw[:n])]), raw[n:]
 	}
-	return Resource{SerializedFields: fields}
+	return Resource{SerializedTopLevelFields: fields}
 }
 
 func TestGeneratedLargeConfigCompiles(t *testing.T) {
@@ -162,7 +162,7 @@ func BenchmarkEndpointChange(b *testing.B) {
 			reportCPUTime(b)
 			for i := range b.N {
 				res.Endpoints[name] = Resource{Serialized: two.Serialized[:len(two.Serialized)*(i%2)]}
-				c.CompileChanged(res, ResourceChanges{TypeEndpoint: {name}})
+				c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {name}})
 			}
 		})
 	}
@@ -212,7 +212,7 @@ func BenchmarkServiceChange(b *testing.B) {
 					check.ValidateUpdate(TypeListener, "main_internal", res.Listeners["main_internal"],
 						before.Listeners["main_internal"])
 				} else {
-					c.CompileChanged(res, ResourceChanges{
+					c.CompileIncrementally(res, ChangedResourceNames{
 						TypeListener: {"main_internal"}, TypeCluster: {name}, TypeEndpoint: {name},
 					})
 				}

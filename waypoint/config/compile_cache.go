@@ -18,13 +18,13 @@ import (
 // There are few listeners, so all of them are checked whenever a change
 // concerns listeners. There are many clusters, so
 // [resourceGraph.clustersToRecompile] selects the ones to check.
-type compileCache struct {
+type compiledResourceCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
 	// resolvedInternalListeners of the last compilation.
-	prevResolvedListeners map[string]resolvedInternalListener
+	previousInternalListeners map[string]resolvedInternalListener
 	// Clusters that lead to an internal listener.
-	clustersToInternalListeners map[string]*compiled.Cluster
+	internalListenerClusters map[string]*compiled.Cluster
 	// Clusters held back until a secret arrives.
 	clustersAwaitingSecrets map[string]bool
 	clustersWithProblems    map[string]bool // clusters with faults to report
@@ -35,15 +35,15 @@ type compileCache struct {
 	// wasSubscribedByEDSName holds the assignments whose use may have changed
 	// since the last call to [Compiler.EDSChanges], and whether each was in use
 	// at that time.
-	wasSubscribedByEDSName map[string]bool
+	previousEDSSubscriptions map[string]bool
 }
 
-func newCompileCache() compileCache {
-	return compileCache{
+func newCompileCache() compiledResourceCache {
+	return compiledResourceCache{
 		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
-		clustersToInternalListeners: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
+		internalListenerClusters: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
 		clustersWithProblems: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
-		clustersByEDSName: map[string][]string{}, wasSubscribedByEDSName: map[string]bool{},
+		clustersByEDSName: map[string][]string{}, previousEDSSubscriptions: map[string]bool{},
 	}
 }
 
@@ -61,23 +61,23 @@ func computeDigest(b []byte) (d contentDigest) {
 // compileDependencies records the other xDS resources and internal listeners on
 // which a compiled filter chain or cluster depends. The compiled result can be
 // reused as long as they are unchanged.
-type compileDependencies struct {
-	resourceLookups        []recordedResourceLookup
-	listenerLookups        []recordedListenerLookup
-	pendingFilterResources []*filter.PendingResource
+type resourceDependencies struct {
+	resourceLookups         []xdsResourceDependency
+	internalListenersUsed   []internalListenerDependency
+	resourcesFiltersWaitFor []*filter.AwaitedResource
 }
 
 // A recordedResourceLookup records the result of looking up a resource, which
 // may not have existed.
-type recordedResourceLookup struct {
-	typeURL, name string
-	exists        bool
-	resourceBytes []byte
+type xdsResourceDependency struct {
+	typeURL, name      string
+	resourceExisted    bool
+	serializedResource []byte
 }
 
 // A recordedListenerLookup records the result of looking up an internal
 // listener by name.
-type recordedListenerLookup struct {
+type internalListenerDependency struct {
 	listenerName string
 	resolvedInternalListener
 }
@@ -87,22 +87,22 @@ type recordedListenerLookup struct {
 // a filter chain, and its forwarder field if the listener forwards the
 // connection into a tunnel. Both are nil if the listener does not exist.
 type resolvedInternalListener struct {
-	compiledInternalListener *compiled.InternalListener
-	forwarder                *tunnelForwarder
+	chainSelectingListener *compiled.InternalListener
+	tunnelingListener      *tunnelingListener
 }
 
 // A dependencyRecorder looks up xDS resources and internal listeners for the
 // filter chain or cluster that is being compiled. It records each lookup, so
 // that a later push can tell whether the chain or cluster must be recompiled.
 type dependencyRecorder struct {
-	*resourceGraph
-	recordedDependencies compileDependencies
+	*configCompilation
+	dependenciesSoFar resourceDependencies
 }
 
 func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, bool) {
 	x, ok := r.resources.ByType(typeURL, false)[name]
-	r.recordedDependencies.resourceLookups = append(r.recordedDependencies.resourceLookups,
-		recordedResourceLookup{typeURL, name, ok, x.Serialized})
+	r.dependenciesSoFar.resourceLookups = append(r.dependenciesSoFar.resourceLookups,
+		xdsResourceDependency{typeURL, name, ok, x.Serialized})
 	return x, ok
 }
 
@@ -110,10 +110,10 @@ func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, boo
 // records the result as a dependency of the filter chain or cluster that is
 // being compiled.
 func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalListener {
-	inputs := recordedListenerLookup{listener, r.resolvedInternalListeners[listener]}
+	inputs := internalListenerDependency{listener, r.internalListenersByName[listener]}
 	// A cluster's endpoints usually refer to the same listener.
-	if !slices.Contains(r.recordedDependencies.listenerLookups, inputs) {
-		r.recordedDependencies.listenerLookups = append(r.recordedDependencies.listenerLookups, inputs)
+	if !slices.Contains(r.dependenciesSoFar.internalListenersUsed, inputs) {
+		r.dependenciesSoFar.internalListenersUsed = append(r.dependenciesSoFar.internalListenersUsed, inputs)
 	}
 	return inputs.resolvedInternalListener
 }
@@ -122,26 +122,26 @@ func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalLis
 // listeners that a compiled filter chain or cluster depends on are all
 // unchanged. It also points the recorded dependencies at the newest copy of
 // each resource's bytes, so that older copies can be freed.
-func (g *resourceGraph) dependenciesUnchanged(inputs *compileDependencies) bool {
+func (g *configCompilation) dependenciesUnchanged(inputs *resourceDependencies) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]
 		r, exists := g.resources.ByType(prev.typeURL, false)[prev.name]
-		if exists != prev.exists || !equalBytes(r.Serialized, prev.resourceBytes) {
+		if exists != prev.resourceExisted || !equalBytes(r.Serialized, prev.serializedResource) {
 			return false
 		}
-		prev.resourceBytes = r.Serialized
+		prev.serializedResource = r.Serialized
 	}
-	return !slices.ContainsFunc(inputs.pendingFilterResources,
-		func(p *filter.PendingResource) bool { return p.IsDone() }) &&
+	return !slices.ContainsFunc(inputs.resourcesFiltersWaitFor,
+		func(p *filter.AwaitedResource) bool { return p.IsLoadedOrFailed() }) &&
 		g.referencedListenersUnchanged(inputs)
 }
 
 // referencedListenersUnchanged reports whether the internal listeners that a
 // compiled filter chain or cluster depends on still have the same compiled
 // form.
-func (g *resourceGraph) referencedListenersUnchanged(inputs *compileDependencies) bool {
-	return !slices.ContainsFunc(inputs.listenerLookups, func(prev recordedListenerLookup) bool {
-		return g.resolvedInternalListeners[prev.listenerName] != prev.resolvedInternalListener
+func (g *configCompilation) referencedListenersUnchanged(inputs *resourceDependencies) bool {
+	return !slices.ContainsFunc(inputs.internalListenersUsed, func(prev internalListenerDependency) bool {
+		return g.internalListenersByName[prev.listenerName] != prev.resolvedInternalListener
 	})
 }
 
@@ -149,7 +149,7 @@ func (g *resourceGraph) referencedListenersUnchanged(inputs *compileDependencies
 // recompiled. A cluster is affected if it changed, if its endpoints changed, if
 // an internal listener that it refers to changed, or if its wait for secrets is
 // over.
-func (g *resourceGraph) clustersToRecompile(changed ResourceChanges) map[string]bool {
+func (g *configCompilation) clustersToRecompile(changed ChangedResourceNames) map[string]bool {
 	touched := map[string]bool{}
 	add := func(names []string) {
 		for _, name := range names {
@@ -160,7 +160,7 @@ func (g *resourceGraph) clustersToRecompile(changed ResourceChanges) map[string]
 	for _, name := range changed[TypeEndpoint] {
 		add(g.clustersByEDSName[name])
 	}
-	if !maps.Equal(g.resolvedInternalListeners, g.prevResolvedListeners) {
+	if !maps.Equal(g.internalListenersByName, g.previousInternalListeners) {
 		for name, c := range g.clusters {
 			if !g.referencedListenersUnchanged(&c.dependencies) {
 				touched[name] = true
@@ -168,15 +168,15 @@ func (g *resourceGraph) clustersToRecompile(changed ResourceChanges) map[string]
 		}
 	}
 	for name := range g.clustersAwaitingSecrets {
-		if g.secretsArrivedOrTimedOut(g.clusters[name].settings) {
+		if g.secretsArrivedOrTimedOut(g.clusters[name].settingsWithoutEndpoints) {
 			touched[name] = true
 		}
 	}
 	// Resolving a forwarder may already have replaced the base of its cluster.
-	for _, t := range g.resolvedInternalListeners {
-		if t.forwarder != nil {
-			if c := g.clusters[t.forwarder.destinationCluster.name]; c != nil && c.clusterWithEndpoints == nil {
-				touched[t.forwarder.destinationCluster.name] = true
+	for _, t := range g.internalListenersByName {
+		if t.tunnelingListener != nil {
+			if c := g.clusters[t.tunnelingListener.destinationCluster.name]; c != nil && c.clusterWithEndpoints == nil {
+				touched[t.tunnelingListener.destinationCluster.name] = true
 			}
 		}
 	}
@@ -186,40 +186,40 @@ func (g *resourceGraph) clustersToRecompile(changed ResourceChanges) map[string]
 // storeCluster adds the named cluster to the cache, replacing any entry with
 // that name, and returns the new entry. raw is the serialized Cluster resource,
 // and b holds its compiled settings without endpoints.
-func (m *compileCache) storeCluster(name string, raw []byte, b *clusterSettings) *compiledCluster {
+func (m *compiledResourceCache) storeCluster(name string, raw []byte, b *compiledClusterSettings) *compiledCluster {
 	m.removeCluster(name)
-	now := &compiledCluster{serializedCluster: raw, settings: b}
+	now := &compiledCluster{serializedCluster: raw, settingsWithoutEndpoints: b}
 	m.clusters[name] = now
 	for _, s := range b.secrets {
 		m.secretRefCounts[s]++
 	}
 	if b.edsName != "" {
-		m.recordEDSChange(b.edsName)
+		m.markEDSSubscriptionChanged(b.edsName)
 		m.clustersByEDSName[b.edsName] = append(m.clustersByEDSName[b.edsName], name)
 	}
-	if b.lastGoodVersionState != nil && len(b.lastGoodVersionState.awaitedSecrets) > 0 {
+	if b.lastGoodFallback != nil && len(b.lastGoodFallback.awaitedSecrets) > 0 {
 		m.clustersAwaitingSecrets[name] = true
 	}
 	return now
 }
 
 // removeCluster removes the named cluster from the cache and its indexes.
-func (m *compileCache) removeCluster(name string) {
+func (m *compiledResourceCache) removeCluster(name string) {
 	old := m.clusters[name]
 	if old == nil {
 		return
 	}
 	delete(m.clusters, name)
 	delete(m.clustersAwaitingSecrets, name)
-	delete(m.clustersToInternalListeners, name)
+	delete(m.internalListenerClusters, name)
 	delete(m.clustersWithProblems, name)
-	for _, s := range old.settings.secrets {
+	for _, s := range old.settingsWithoutEndpoints.secrets {
 		if m.secretRefCounts[s]--; m.secretRefCounts[s] == 0 {
 			delete(m.secretRefCounts, s)
 		}
 	}
-	if eds := old.settings.edsName; eds != "" {
-		m.recordEDSChange(eds)
+	if eds := old.settingsWithoutEndpoints.edsName; eds != "" {
+		m.markEDSSubscriptionChanged(eds)
 		if m.clustersByEDSName[eds] = slices.DeleteFunc(m.clustersByEDSName[eds],
 			func(other string) bool { return other == name }); len(m.clustersByEDSName[eds]) == 0 {
 			delete(m.clustersByEDSName, eds)
@@ -227,9 +227,9 @@ func (m *compileCache) removeCluster(name string) {
 	}
 }
 
-func (m *compileCache) recordEDSChange(name string) {
-	if _, noted := m.wasSubscribedByEDSName[name]; !noted {
-		m.wasSubscribedByEDSName[name] = m.clustersByEDSName[name] != nil
+func (m *compiledResourceCache) markEDSSubscriptionChanged(name string) {
+	if _, noted := m.previousEDSSubscriptions[name]; !noted {
+		m.previousEDSSubscriptions[name] = m.clustersByEDSName[name] != nil
 	}
 }
 
@@ -241,7 +241,7 @@ func (c *Compiler) EDSNames() []string { return slices.Sorted(maps.Keys(c.cluste
 // EDSChanges returns the names added to and removed from [Compiler.EDSNames]
 // since the previous call to EDSChanges, in unspecified order.
 func (c *Compiler) EDSChanges() (added, removed []string) {
-	for name, before := range c.wasSubscribedByEDSName {
+	for name, before := range c.previousEDSSubscriptions {
 		switch inUse := c.clustersByEDSName[name] != nil; {
 		case inUse && !before:
 			added = append(added, name)
@@ -249,7 +249,7 @@ func (c *Compiler) EDSChanges() (added, removed []string) {
 			removed = append(removed, name)
 		}
 	}
-	c.wasSubscribedByEDSName = map[string]bool{}
+	c.previousEDSSubscriptions = map[string]bool{}
 	return added, removed
 }
 

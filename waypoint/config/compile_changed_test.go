@@ -21,10 +21,10 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		Endpoints: maps.Clone(base.Endpoints),
 	}
 	hinted, unhinted := New(fakeOptions()), New(fakeOptions())
-	hinted.disableLastGoodFallback, unhinted.disableLastGoodFallback = true, true
+	hinted.neverKeepLastGoodConfig, unhinted.neverKeepLastGoodConfig = true, true
 	hinted.Compile(res)
 	unhinted.Compile(res)
-	for step := range randomCaseCount(300) {
+	for step := range randomTestIterations(300) {
 		typeURL := []string{TypeListener, TypeCluster, TypeEndpoint}[r.IntN(3)]
 		set, full := res.ByType(typeURL, false), base.ByType(typeURL, false)
 		names := slices.Sorted(maps.Keys(full))
@@ -37,7 +37,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		case 2:
 			set[name] = Resource{Serialized: full[name].Serialized[:r.IntN(len(full[name].Serialized))]}
 		}
-		a, ra := hinted.CompileChanged(res, ResourceChanges{typeURL: {name}}), hinted.Report()
+		a, ra := hinted.CompileIncrementally(res, ChangedResourceNames{typeURL: {name}}), hinted.Report()
 		b, rb := unhinted.Compile(res)
 		fresh := New(fakeOptions())
 		c, rc := fresh.Compile(res)
@@ -47,8 +47,8 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name,
 				firstDifference(dumpConfig(c), dumpConfig(a)), firstDifference(dumpConfig(c), dumpConfig(b)))
 		}
-		for _, x := range []*Report{ra, rb} {
-			if x.FieldCountsByClass != rc.FieldCountsByClass ||
+		for _, x := range []*UnsupportedConfigReport{ra, rb} {
+			if x.FieldCountBySupportLevel != rc.FieldCountBySupportLevel ||
 				!reflect.DeepEqual(x.UnsupportedFields, rc.UnsupportedFields) ||
 				!reflect.DeepEqual(x.FailClosedResources, rc.FailClosedResources) ||
 				!reflect.DeepEqual(x.Notes, rc.Notes) {
@@ -70,10 +70,10 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()
-	want.FieldCountsByClass, want.UnsupportedFields = fieldSupportCounts{},
+	want.FieldCountBySupportLevel, want.UnsupportedFields = fieldCountBySupportLevel{},
 		slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
 			func(e UnsupportedField) bool { return e.Class == xdsfields.IgnoredWithoutEffect })
-	if got := c.ProblemsOnlyReport(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
+	if got := c.ReportConfigProblems(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
 		!slices.Equal(got.UnappliedResources, want.UnappliedResources) ||
 		!slices.Equal(got.FailClosedResources, want.FailClosedResources) ||
 		!slices.Equal(got.Notes, want.Notes) {

@@ -21,17 +21,17 @@ import (
 
 // defaultConnectTimeout is Envoy's default connect_timeout. A waypoint's
 // built-in clusters do not set one.
-const defaultConnectTimeout = 5 * time.Second
+const defaultClusterConnectTimeout = 5 * time.Second
 
 // A compiledCluster is a compiled Cluster together with its endpoints.
 type compiledCluster struct {
-	serializedCluster []byte
-	settings          *clusterSettings
+	serializedCluster        []byte
+	settingsWithoutEndpoints *compiledClusterSettings
 	// clusterWithEndpoints is the cluster built from base and inputs. It is nil
 	// until the endpoints have been compiled.
-	clusterWithEndpoints *compiled.Cluster
-	dependencies         compileDependencies
-	endpointFieldUsage   *xdsFieldUsage // nil if there is no EDS assignment
+	clusterWithEndpoints  *compiled.Cluster
+	dependencies          resourceDependencies
+	endpointXDSFieldStats *xdsFieldSupportStats // nil if there is no EDS assignment
 	// endpointCache holds the compiled endpoints of a large assignment for
 	// reuse.
 	endpointCache map[contentDigest]compiledEndpoint
@@ -40,7 +40,7 @@ type compiledCluster struct {
 // A clusterSettings is the compiled form of an xDS Cluster resource without its
 // endpoints. It is recompiled only when the Cluster resource changes, and is
 // immutable.
-type clusterSettings struct {
+type compiledClusterSettings struct {
 	// clusterTemplate is copied for each assignment, and its endpoints,
 	// internal listener, DNS names and original destination are then filled in.
 	clusterTemplate        compiled.Cluster
@@ -51,11 +51,11 @@ type clusterSettings struct {
 	transportSocketMatches []transportSocketMatch
 	originalDstConfig      *clusterv3.Cluster_OriginalDstLbConfig
 	secrets                []SecretRef
-	fieldUsage             []*xdsFieldUsage
+	xdsFieldStats          []*xdsFieldSupportStats
 	reportNotes            []string
 	// lastGoodVersionState is non-nil if this is an older version, kept because
 	// the newest one cannot be applied.
-	lastGoodVersionState *lastGoodClusterState
+	lastGoodFallback *clusterVersionFallback
 	// securitySettingsFailedToCompile is true if the settings that secure
 	// upstream connections could not be compiled.
 	securitySettingsFailedToCompile bool
@@ -63,20 +63,20 @@ type clusterSettings struct {
 
 // compileCluster returns the named cluster with its endpoints. It reuses the
 // previous result if the inputs are unchanged.
-func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
+func (g *configCompilation) compileCluster(name string) *compiled.Cluster {
 	c := g.updateCachedClusterSettings(name, g.resources.Clusters[name])
 	if c.clusterWithEndpoints != nil && g.dependenciesUnchanged(&c.dependencies) {
 		return c.clusterWithEndpoints
 	}
-	from := &dependencyRecorder{resourceGraph: g}
+	from := &dependencyRecorder{configCompilation: g}
 	var cla *endpointv3.ClusterLoadAssignment
 	var large *lazyLoadAssignment
-	var usage *xdsFieldUsage
+	var usage *xdsFieldSupportStats
 	var err error
-	if c.settings.edsName != "" {
-		if r, ok := from.lookupResource(TypeEndpoint, c.settings.edsName); ok &&
+	if c.settingsWithoutEndpoints.edsName != "" {
+		if r, ok := from.lookupResource(TypeEndpoint, c.settingsWithoutEndpoints.edsName); ok &&
 			len(r.Serialized) >= largeLoadAssignmentThresholdBytes {
-			large, err = r.takeLazyLoadAssignment()
+			large, err = r.splitLoadAssignment()
 			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
 		} else if ok {
 			if cla, err = decodeResource(r, &endpointv3.ClusterLoadAssignment{}); err == nil {
@@ -84,22 +84,22 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 			}
 		}
 	}
-	out := c.settings.buildCluster(cla, from)
+	out := c.settingsWithoutEndpoints.buildCluster(cla, from)
 	if large != nil && err == nil {
 		usage, err = g.compileLargeAssignment(c, out, large, from)
 	}
 	if err == nil && usage != nil {
-		err = failClosedError(usage)
+		err = unsafeUnsupportedFieldsError(usage)
 	}
 	if err != nil {
 		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
 	}
-	c.clusterWithEndpoints, c.dependencies, c.endpointFieldUsage = out, from.recordedDependencies, usage
+	c.clusterWithEndpoints, c.dependencies, c.endpointXDSFieldStats = out, from.dependenciesSoFar, usage
 	if delete(g.clustersWithProblems, name); c.hasProblems() {
 		g.clustersWithProblems[name] = true
 	}
-	if delete(g.clustersToInternalListeners, name); out.InternalListener != nil {
-		g.clustersToInternalListeners[name] = out
+	if delete(g.internalListenerClusters, name); out.InternalListener != nil {
+		g.internalListenerClusters[name] = out
 	}
 	return out
 }
@@ -108,55 +108,55 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 // cluster. It first recompiles the cluster's settings, excluding endpoints,
 // from the resource r if r has changed or the cluster has stopped waiting for
 // secrets.
-func (g *resourceGraph) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
+func (g *configCompilation) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
 	raw, old := r.Serialized, g.clusters[name]
 	if old == nil {
 		return g.storeCluster(name, raw, g.compileClusterSettings(name, raw))
 	}
-	if equalBytes(old.serializedCluster, raw) && !g.secretsArrivedOrTimedOut(old.settings) {
+	if equalBytes(old.serializedCluster, raw) && !g.secretsArrivedOrTimedOut(old.settingsWithoutEndpoints) {
 		old.serializedCluster = raw
 		return old
 	}
-	return g.storeCluster(name, raw, g.selectClusterVersion(old.settings, g.compileClusterSettings(name, raw)))
+	return g.storeCluster(name, raw, g.newestOrLastGoodCluster(old.settingsWithoutEndpoints, g.compileClusterSettings(name, raw)))
 }
 
 // compileClusterSettings compiles the serialized Cluster raw without its
 // endpoints. Clusters that differ only in [clusterSpecificFieldNumbers] share
 // one compilation of the remaining fields.
-func (g *resourceGraph) compileClusterSettings(name string, raw []byte) *clusterSettings {
-	failed := func(err error) *clusterSettings {
+func (g *configCompilation) compileClusterSettings(name string, raw []byte) *compiledClusterSettings {
+	failed := func(err error) *compiledClusterSettings {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
-		return &clusterSettings{
+		return &compiledClusterSettings{
 			clusterTemplate:                 compiled.Cluster{Name: name, ConfigErr: err},
 			defaultTransportSocket:          &transportSocket{configErr: err},
 			securitySettingsFailedToCompile: true,
 		}
 	}
-	own, rest, err := g.sharedCache.split(raw, clusterSpecificFieldNumbers)
+	own, rest, err := g.commonSettingsCache.extractFieldsByNumber(raw, clusterSpecificFieldNumbers)
 	if err != nil {
 		return failed(err)
 	}
-	shared := g.sharedCache.clusters[string(rest)]
+	shared := g.commonSettingsCache.clusters[string(rest)]
 	if shared == nil {
 		m := &clusterv3.Cluster{}
 		if err := proto.Unmarshal(rest, m); err != nil {
 			return failed(err)
 		}
 		d := newAnyDecoder()
-		shared = d.compileSharedClusterSettings(m)
-		shared.fieldUsage = []*xdsFieldUsage{g.fieldCounter.countFields(d, m)}
+		shared = d.compileCommonClusterFields(m)
+		shared.xdsFieldStats = []*xdsFieldSupportStats{g.fieldCounter.countFields(d, m)}
 		shared.clusterTemplate.ConfigErr = errors.Join(shared.clusterTemplate.ConfigErr,
-			failClosedError(shared.fieldUsage...))
-		g.sharedCache.clusters[string(rest)] = shared
+			unsafeUnsupportedFieldsError(shared.xdsFieldStats...))
+		g.commonSettingsCache.clusters[string(rest)] = shared
 	}
 	m := &clusterv3.Cluster{}
 	if err := proto.Unmarshal(own, m); err != nil {
 		return failed(err)
 	}
-	b := shared.withClusterSpecificFields(m)
+	b := shared.copyForCluster(m)
 	b.clusterTemplate.Name = name
-	b.fieldUsage = append(slices.Clip(shared.fieldUsage), g.fieldCounter.countFields(newAnyDecoder(), m))
-	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr, failClosedError(b.fieldUsage[1:]...))
+	b.xdsFieldStats = append(slices.Clip(shared.xdsFieldStats), g.fieldCounter.countFields(newAnyDecoder(), m))
+	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr, unsafeUnsupportedFieldsError(b.xdsFieldStats[1:]...))
 	return b
 }
 
@@ -171,11 +171,11 @@ var clusterSpecificFieldNumbers = protoFieldNumbers(&clusterv3.Cluster{}, "name"
 // clusters have in common, which are all fields except
 // [clusterSpecificFieldNumbers]. Any error makes the whole cluster fail closed,
 // and requests to it receive a 503.
-func (d *anyDecoder) compileSharedClusterSettings(c *clusterv3.Cluster) *clusterSettings {
-	b := &clusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
+func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *compiledClusterSettings {
+	b := &compiledClusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
 	out := &b.clusterTemplate
 	errs := []error{b.setType(d, c)}
-	out.ConnectTimeout = xdsvalue.DurationOr(c.GetConnectTimeout(), defaultConnectTimeout)
+	out.ConnectTimeout = xdsvalue.DurationOr(c.GetConnectTimeout(), defaultClusterConnectTimeout)
 
 	out.LB, b.reportNotes = d.compileLBConfig(c)
 	out.CircuitBreakers = compileCircuitBreakers(c.GetCircuitBreakers())
@@ -200,7 +200,7 @@ func (d *anyDecoder) compileSharedClusterSettings(c *clusterv3.Cluster) *cluster
 		b.transportSocketMatches = append(b.transportSocketMatches, transportSocketMatch{m.GetName(), match, t})
 	}
 	if out.DynamicDNS != nil {
-		b.setDynamicDNSConnectionLayers()
+		b.setDynamicDNSTransportAndPort()
 	}
 	if c.GetTransportSocketMatcher() != nil {
 		errs = append(errs, errors.New("transport_socket_matcher is not supported"))
@@ -213,7 +213,7 @@ func (d *anyDecoder) compileSharedClusterSettings(c *clusterv3.Cluster) *cluster
 		e, err := d.unpack(f.GetTypedConfig())
 		if err != nil {
 			errs = append(errs, fmt.Errorf("filters %q: %w", f.GetName(), err))
-		} else if _, ok := noEffectExtensions[e.TypeName]; !ok {
+		} else if _, ok := safelyIgnoredExtensions[e.TypeName]; !ok {
 			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.TypeName))
 		}
 	}
@@ -230,7 +230,7 @@ func (d *anyDecoder) compileSharedClusterSettings(c *clusterv3.Cluster) *cluster
 // withClusterSpecificFields completes the shared cluster settings b for the
 // cluster c. It returns a copy of b with the name of c and the other fields
 // listed in [clusterSpecificFieldNumbers] filled in.
-func (b *clusterSettings) withClusterSpecificFields(c *clusterv3.Cluster) *clusterSettings {
+func (b *compiledClusterSettings) copyForCluster(c *clusterv3.Cluster) *compiledClusterSettings {
 	clone := *b
 	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),
 		c.GetAltStatName(), c.GetMetadata()
@@ -242,7 +242,7 @@ func (b *clusterSettings) withClusterSpecificFields(c *clusterv3.Cluster) *clust
 	} else {
 		clone.inlineAssignment = c.GetLoadAssignment()
 	}
-	clone.setServiceMetadata(c.GetMetadata())
+	clone.setServiceNameForTelemetry(c.GetMetadata())
 	if d := clone.clusterTemplate.DynamicDNS; d != nil {
 		own := *d
 		if own.HostWildcard = clone.clusterTemplate.Service.Host; !strings.HasPrefix(own.HostWildcard, "*") {
@@ -253,7 +253,7 @@ func (b *clusterSettings) withClusterSpecificFields(c *clusterv3.Cluster) *clust
 	return &clone
 }
 
-func (b *clusterSettings) setType(d *anyDecoder, c *clusterv3.Cluster) error {
+func (b *compiledClusterSettings) setType(d *protoAnyDecoder, c *clusterv3.Cluster) error {
 	if ct := c.GetClusterType(); ct != nil {
 		return b.compileDynamicDNS(d, ct)
 	}
@@ -276,7 +276,7 @@ func (b *clusterSettings) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 
 // setServiceMetadata records, for telemetry, the Service that istiod names in
 // the cluster metadata m.
-func (b *clusterSettings) setServiceMetadata(m *corev3.Metadata) {
+func (b *compiledClusterSettings) setServiceNameForTelemetry(m *corev3.Metadata) {
 	istio := m.GetFilterMetadata()["istio"].GetFields()
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
 		s := list[0].GetStructValue().GetFields()
@@ -289,7 +289,7 @@ func (b *clusterSettings) setServiceMetadata(m *corev3.Metadata) {
 
 // buildCluster combines the cluster settings b with the endpoints in cla and
 // returns the complete cluster. cla is nil if no EDS assignment has arrived.
-func (b *clusterSettings) buildCluster(
+func (b *compiledClusterSettings) buildCluster(
 	cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder,
 ) *compiled.Cluster {
 	c := b.clusterTemplate
@@ -320,9 +320,9 @@ func (b *clusterSettings) buildCluster(
 
 // buildOriginalDst returns the dialing settings of an ORIGINAL_DST cluster,
 // which dials the tunnel's own destination without HBONE.
-func (b *clusterSettings) buildOriginalDst() *compiled.OriginalDst {
+func (b *compiledClusterSettings) buildOriginalDst() *compiled.OriginalDst {
 	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
-	layers := b.defaultTransportSocket.connectionLayers
+	layers := b.defaultTransportSocket.tlsAndProxyProtocolLayers
 	return &compiled.OriginalDst{
 		Hops: func(dst netip.AddrPort) []compiled.Hop {
 			return append(plainTCPConnectionLayers(withPort(dst, port)), layers...)

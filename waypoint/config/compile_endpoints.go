@@ -29,7 +29,7 @@ func plainTCPConnectionLayers(a netip.AddrPort) []compiled.Hop {
 }
 
 // compileEndpoints fills c with the endpoints of the assignment cla.
-func (b *clusterSettings) compileEndpoints(
+func (b *compiledClusterSettings) compileEndpoints(
 	c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder,
 ) {
 	total := 0
@@ -38,7 +38,7 @@ func (b *clusterSettings) compileEndpoints(
 	}
 	c.Endpoints = make([]*compiled.Endpoint, 0, total)
 	list := endpointBuilder{
-		clusterSettings: b, cluster: c, dependencies: from, seenEndpointKeys: map[string]bool{},
+		clusterSettings: b, cluster: c, dependencyRecorder: from, seenEndpointKeys: map[string]bool{},
 		hasSingleEndpoint: total == 1,
 	}
 	for _, loc := range cla.GetEndpoints() {
@@ -51,11 +51,11 @@ func (b *clusterSettings) compileEndpoints(
 
 // An endpointBuilder compiles endpoints and adds them to a cluster.
 type endpointBuilder struct {
-	clusterSettings   *clusterSettings
-	cluster           *compiled.Cluster
-	dependencies      *dependencyRecorder
-	seenEndpointKeys  map[string]bool // as in Envoy, the first duplicate wins
-	hasSingleEndpoint bool            // the assignment has exactly one endpoint
+	clusterSettings    *compiledClusterSettings
+	cluster            *compiled.Cluster
+	dependencyRecorder *dependencyRecorder
+	seenEndpointKeys   map[string]bool // as in Envoy, the first duplicate wins
+	hasSingleEndpoint  bool            // the assignment has exactly one endpoint
 }
 
 // add compiles the endpoint lb of the locality loc. It returns the endpoint if
@@ -95,12 +95,12 @@ func (l *endpointBuilder) sortByPriority() {
 
 // newEndpoint converts the xDS endpoint lb in the locality loc to a compiled
 // endpoint. The caller still has to set its connection layers (Hops).
-func (b *clusterSettings) newEndpoint(
+func (b *compiledClusterSettings) newEndpoint(
 	loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint,
 ) *compiled.Endpoint {
 	addr := lb.GetEndpoint().GetAddress()
 	ep := &compiled.Endpoint{
-		Health:   convertHealth(lb.GetHealthStatus()),
+		Health:   healthFromXDSStatus(lb.GetHealthStatus()),
 		Weight:   max(1, xdsvalue.ValueOr(lb.GetLoadBalancingWeight(), 1)),
 		Priority: loc.GetPriority(),
 		Locality: compiled.Locality{
@@ -141,7 +141,7 @@ func socketHostPort(a *corev3.SocketAddress) string {
 	return net.JoinHostPort(a.GetAddress(), strconv.FormatUint(uint64(a.GetPortValue()), 10))
 }
 
-func convertHealth(h corev3.HealthStatus) compiled.Health {
+func healthFromXDSStatus(h corev3.HealthStatus) compiled.Health {
 	switch h {
 	case corev3.HealthStatus_UNHEALTHY, corev3.HealthStatus_TIMEOUT:
 		return compiled.Unhealthy
@@ -182,28 +182,28 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.Soc
 	}
 	if ip, err := netip.ParseAddr(a.GetAddress()); err == nil {
 		ep.Address = netip.AddrPortFrom(ip.Unmap(), uint16(a.GetPortValue()))
-		ep.Hops = append(plainTCPConnectionLayers(ep.Address), t.connectionLayers...)
+		ep.Hops = append(plainTCPConnectionLayers(ep.Address), t.tlsAndProxyProtocolLayers...)
 		c.Endpoints = append(c.Endpoints, ep)
 		return nil
 	}
 	ep.Hostname = cmp.Or(ep.Hostname, a.GetAddress())
-	ep.Hops = slices.Clone(t.connectionLayers) // the resolver prepends the dial
+	ep.Hops = slices.Clone(t.tlsAndProxyProtocolLayers) // the resolver prepends the dial
 	c.DNS.Names = append(c.DNS.Names,
 		compiled.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
 	return nil
 }
 
 func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener string, t *transportSocket) error {
-	switch to := l.dependencies.lookupListener(listener); {
-	case to.forwarder != nil:
-		return l.addHBONEEndpoint(ep, to.forwarder, t)
-	case to.compiledInternalListener == nil:
+	switch to := l.dependencyRecorder.lookupListener(listener); {
+	case to.tunnelingListener != nil:
+		return l.addHBONEEndpoint(ep, to.tunnelingListener, t)
+	case to.chainSelectingListener == nil:
 		return fmt.Errorf("internal listener %q does not exist", listener)
 	case !l.hasSingleEndpoint:
 		return fmt.Errorf("internal listener %q selects a filter chain per connection, so it must be the cluster's "+
 			"only endpoint", listener)
 	default:
-		l.cluster.InternalListener = to.compiledInternalListener
+		l.cluster.InternalListener = to.chainSelectingListener
 		return nil
 	}
 }
@@ -212,10 +212,10 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 // the cluster. p is the internal listener that opens the tunnel, and determines
 // the endpoint's connection layers.
 func (l *endpointBuilder) addHBONEEndpoint(
-	ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket,
+	ep *compiled.Endpoint, p *tunnelingListener, t *transportSocket,
 ) (err error) {
-	env := internalListenerConnInfo{endpointMetadata: ep.Metadata, transportSocket: t}
-	if l.hasSingleEndpoint && !t.passesThroughMetadata(originalDstNamespace) {
+	env := internalConnectionAttributes{endpointMetadata: ep.Metadata, internalUpstreamTransport: t}
+	if l.hasSingleEndpoint && !t.forwardsMetadataNamespace(originalDstNamespace) {
 		l.cluster.OriginalDst, err = forwardToOriginalDst(p, t)
 		return err
 	}
@@ -223,7 +223,7 @@ func (l *endpointBuilder) addHBONEEndpoint(
 	if err != nil {
 		return err
 	}
-	ep.Hops = slices.Concat(hops, t.connectionLayers)
+	ep.Hops = slices.Concat(hops, t.tlsAndProxyProtocolLayers)
 	local, _ := env.lookupMetadata(originalDstNamespace, originalDstAddressMetadataKey)
 	// If local is not an address, peer metadata is found by other means.
 	ep.Address, _ = netip.ParseAddrPort(local)
@@ -235,16 +235,16 @@ func (l *endpointBuilder) addHBONEEndpoint(
 // endpoint is an internal listener and has no destination address, such as
 // Istio's "encap" cluster. The listener p tunnels each connection to the
 // original destination of the client's request.
-func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.OriginalDst, error) {
+func forwardToOriginalDst(p *tunnelingListener, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
-		h, err := p.computeConnectionLayers(internalListenerConnInfo{
-			transportSocket: t,
-			filterState:     map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
+		h, err := p.computeConnectionLayers(internalConnectionAttributes{
+			internalUpstreamTransport: t,
+			filterState:               map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
 		})
 		if err != nil {
 			return nil, err
 		}
-		return append(h, t.connectionLayers...), nil
+		return append(h, t.tlsAndProxyProtocolLayers...), nil
 	}
 	// The TEST-NET-1 address is only used to check that hops can be computed.
 	probe := netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, 1}), 1)

@@ -47,7 +47,7 @@ func corruptResources(res Resources, seed uint64) {
 // FuzzCompile verifies that Compile does not panic on any input, and that every
 // chain that serves traffic has all the RBAC filters in its serialized form.
 func FuzzCompile(f *testing.F) {
-	for seed := range uint64(randomCaseCount(300)) {
+	for seed := range uint64(randomTestIterations(300)) {
 		f.Add(seed, []byte{})
 	}
 	base := loadSampleResources(f)
@@ -70,7 +70,7 @@ func FuzzCompile(f *testing.F) {
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
-				if m := NewMessage(typeURL); proto.Unmarshal(r.Serialized, m) == nil {
+				if m := NewProtoForTypeURL(typeURL); proto.Unmarshal(r.Serialized, m) == nil {
 					validateUncached(name, m) // must not panic
 				}
 			}
@@ -87,12 +87,12 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 			continue
 		}
 		ls := c.listeners[name]
-		if len(ls.chains) < len(raws) && ls.unresolvedForwarder == nil {
+		if len(ls.chains) < len(raws) && ls.tunnelingBeforeClusterLookup == nil {
 			t.Errorf("listener %s: %d chains of %d", name, len(ls.chains), len(raws))
 		}
 		for i, raw := range raws {
 			fc, err := decodeChain(raw)
-			if err != nil || ls.unresolvedForwarder != nil {
+			if err != nil || ls.tunnelingBeforeClusterLookup != nil {
 				continue
 			}
 			out := ls.chains[i].runtimeChain
@@ -124,7 +124,7 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 			}
 			if out.HTTP != nil {
 				for _, h := range out.HTTP.Filters {
-					if _, ok := h.HTTP.(*fakeHTTPFilter).config.(*rbacv3.RBAC); ok {
+					if _, ok := h.HTTPFilter.(*fakeHTTPFilter).config.(*rbacv3.RBAC); ok {
 						gotHTTP++
 					}
 				}

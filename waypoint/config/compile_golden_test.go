@@ -81,13 +81,13 @@ func runFixture(t *testing.T, file string) {
 	}
 }
 
-func dumpReport(r *Report) string {
+func dumpReport(r *UnsupportedConfigReport) string {
 	var b strings.Builder
 	for _, x := range r.FailClosedResources {
-		fmt.Fprintf(&b, "refused %s: %s\n", x.Resource, strings.ReplaceAll(x.Reason, "\n", "; "))
+		fmt.Fprintf(&b, "refused %s: %s\n", x.KindAndName, strings.ReplaceAll(x.Reason, "\n", "; "))
 	}
 	for _, x := range r.UnappliedResources {
-		if x.UsesLastGood {
+		if x.ServesLastGoodVersion {
 			fmt.Fprintf(&b, "held back %s: %s\n", x.Resource, strings.ReplaceAll(x.Reason, "\n", "; "))
 		}
 	}
@@ -98,7 +98,7 @@ func dumpReport(r *Report) string {
 		}
 	}
 	for _, n := range r.Notes {
-		fmt.Fprintf(&b, "note %s: %s\n", n.Resource, n.Text)
+		fmt.Fprintf(&b, "note %s: %s\n", n.ResourceKindAndName, n.Text)
 	}
 	return b.String()
 }

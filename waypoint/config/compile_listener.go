@@ -21,9 +21,9 @@ import (
 // internal listener that only sends connections into a CONNECT tunnel has a
 // [tunnelForwarder] instead of chains.
 type compiledListener struct {
-	serializedListenerParts [][]byte // the serialized Listener
-	chains                  []*compiledChain
-	chainsWithProblems      []*compiledChain // the chains whose hasProblems is true
+	serializedProtoChunks [][]byte // the serialized Listener
+	chains                []*compiledFilterChain
+	chainsWithProblems    []*compiledFilterChain // the chains whose hasProblems is true
 
 	// socketListener is set for a listener with an address, and internal for a
 	// listener that selects chains for tunnels. Both are set if the Listener
@@ -31,13 +31,13 @@ type compiledListener struct {
 	socketListener   *compiled.Listener
 	internalListener *compiled.InternalListener
 	matcherIPRanges  []*compiledIPRange // the matcher's IP ranges, for reuse
-	fieldUsage       []*xdsFieldUsage
+	xdsFieldStats    []*xdsFieldSupportStats
 	reportNotes      []string
 
-	unresolvedForwarder *tunnelForwarder // destination cluster not resolved
-	tunnelForwarder     *tunnelForwarder // destination cluster resolved
+	tunnelingBeforeClusterLookup *tunnelingListener // destination cluster not resolved
+	tunnelingListener            *tunnelingListener // destination cluster resolved
 
-	hadValidVersion bool // an earlier version did not fail closed
+	wasPreviouslyValid bool // an earlier version did not fail closed
 }
 
 // configErr returns the reason why the listener as a whole fails closed, or
@@ -45,8 +45,8 @@ type compiledListener struct {
 // to which a tunneling listener forwards.
 func (l *compiledListener) configErr() error {
 	switch {
-	case l.unresolvedForwarder != nil:
-		return l.unresolvedForwarder.err
+	case l.tunnelingBeforeClusterLookup != nil:
+		return l.tunnelingBeforeClusterLookup.err
 	case l.internalListener != nil:
 		return l.internalListener.ConfigErr
 	}
@@ -55,12 +55,12 @@ func (l *compiledListener) configErr() error {
 
 // compileListener compiles the Listener r and its chains. It reuses the
 // unchanged parts of old, the previous version, which may be nil.
-func (g *resourceGraph) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
+func (g *configCompilation) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
 	out := &compiledListener{
-		serializedListenerParts: r.serializedParts(),
-		hadValidVersion:         old != nil && (old.hadValidVersion || old.configErr() == nil),
+		serializedProtoChunks: r.serializedChunks(),
+		wasPreviouslyValid:    old != nil && (old.wasPreviouslyValid || old.configErr() == nil),
 	}
-	l, chains, err := r.takeListenerAndChains()
+	l, chains, err := r.decodeListenerExceptChains()
 	if err != nil { // the kind is unknown, so fail both
 		out.socketListener = &compiled.Listener{Name: name, ConfigErr: err}
 		out.internalListener = &compiled.InternalListener{
@@ -69,12 +69,12 @@ func (g *resourceGraph) compileListener(name string, r Resource, old *compiledLi
 		return out
 	}
 	c := &listenerCompiler{
-		anyDecoder: newAnyDecoder(), resourceGraph: g, listener: l, result: out, previousListener: old,
+		protoAnyDecoder: newAnyDecoder(), configCompilation: g, listener: l, result: out, previousListener: old,
 	}
 	if old == nil {
 		c.previousListener = &compiledListener{}
 	}
-	if len(chains) == 1 && c.tryCompileTunnelForwarder(&chains[0]) {
+	if len(chains) == 1 && c.compileIfTunnelingListener(&chains[0]) {
 		return out
 	}
 	c.compileChains(chains)
@@ -93,8 +93,8 @@ func (g *resourceGraph) compileListener(name string, r Resource, old *compiledLi
 
 // A listenerCompiler holds the state for compiling one listener.
 type listenerCompiler struct {
-	*anyDecoder
-	*resourceGraph
+	*protoAnyDecoder
+	*configCompilation
 	listener                 *listenerv3.Listener // without filter_chains
 	result, previousListener *compiledListener
 }
@@ -102,30 +102,30 @@ type listenerCompiler struct {
 // tryCompileTunnelForwarder compiles a listener with a single filter chain as a
 // [tunnelForwarder], an internal listener that sends every connection into a
 // CONNECT tunnel. It returns false if the listener is of another kind.
-func (c *listenerCompiler) tryCompileTunnelForwarder(chain *serializedFilterChain) bool {
+func (c *listenerCompiler) compileIfTunnelingListener(chain *serializedFilterChain) bool {
 	fc, err := decodeChain(chain.messageBytes())
-	if err != nil || !isTunnelForwarder(c.listener, fc, c.anyDecoder) {
+	if err != nil || !isTunnelForwarder(c.listener, fc, c.protoAnyDecoder) {
 		return false
 	}
-	p := c.compileTunnelForwarder(c.listener, fc, c.opt.Baggage)
-	c.result.fieldUsage = []*xdsFieldUsage{c.fieldCounter.countFields(c.anyDecoder, c.listener, fc)}
-	if err := errors.Join(chain.validationErr, failClosedError(c.result.fieldUsage...)); err != nil && p.err == nil {
+	p := c.compileTunnelForwarder(c.listener, fc, c.opt.LocalPeerBaggageHeader)
+	c.result.xdsFieldStats = []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, c.listener, fc)}
+	if err := errors.Join(chain.validationErr, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...)); err != nil && p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
 	}
-	c.result.unresolvedForwarder = p
+	c.result.tunnelingBeforeClusterLookup = p
 	return true
 }
 
 // compileChains compiles the listener's filter_chains, reusing those that have
 // not changed.
 func (c *listenerCompiler) compileChains(fields []serializedFilterChain) {
-	before := prevVersionIndex[compiledChain]{
-		elements: c.previousListener.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
+	before := previousListenerIndex[compiledFilterChain]{
+		elements: c.previousListener.filterChains(), keyOf: func(ch *compiledFilterChain) string { return ch.name },
 	}
-	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
+	c.result.chains = make([]*compiledFilterChain, 0, len(fields)+1)
 	for i := range fields {
 		raw := fields[i].messageBytes()
-		last := before.find(chainName(raw))
+		last := before.findByKey(chainName(raw))
 		ch := last
 		// The second of two identical chains is compiled again.
 		if last == nil || !equalBytes(last.serializedChain, raw) || last.listener == c.result ||
@@ -135,7 +135,7 @@ func (c *listenerCompiler) compileChains(fields []serializedFilterChain) {
 			if ch.name == "" && len(c.previousListener.filterChains()) != 1 {
 				last = nil
 			}
-			c.applyRouteFallbackAndWarming(ch, last)
+			c.fallBackToLastGoodRoutesAndWarm(ch, last)
 		}
 		// Refer to the new bytes, so that the old listener can be freed.
 		ch.serializedChain = raw
@@ -158,21 +158,21 @@ func (c *listenerCompiler) compileDefaultChain() {
 		// A later invalid version then has no routes to fall back to.
 		ch.serializedChain = nil
 	}
-	c.applyRouteFallbackAndWarming(ch, c.previousListener.defaultChain())
+	c.fallBackToLastGoodRoutesAndWarm(ch, c.previousListener.defaultChain())
 	c.addChain(ch)
 }
 
-func (c *listenerCompiler) addChain(ch *compiledChain) {
+func (c *listenerCompiler) addChain(ch *compiledFilterChain) {
 	ch.listener = c.result
 	c.result.chains = append(c.result.chains, ch)
-	if ch.hasProblems {
+	if ch.hasErrorsOrWarnings {
 		c.result.chainsWithProblems = append(c.result.chainsWithProblems, ch)
 	}
 }
 
 // defaultChain returns the listener's default_filter_chain, which is stored
 // last, or nil if there is none.
-func (l *compiledListener) defaultChain() *compiledChain {
+func (l *compiledListener) defaultChain() *compiledFilterChain {
 	if n := len(l.chains); n > 0 && l.chains[n-1].isDefault {
 		return l.chains[n-1]
 	}
@@ -180,7 +180,7 @@ func (l *compiledListener) defaultChain() *compiledChain {
 }
 
 // filterChains returns the listener's chains without the default chain.
-func (l *compiledListener) filterChains() []*compiledChain {
+func (l *compiledListener) filterChains() []*compiledFilterChain {
 	if l.defaultChain() != nil {
 		return l.chains[:len(l.chains)-1]
 	}
@@ -223,8 +223,8 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
 				"supports only a single catch-all chain", len(chains)))
 	}
-	c.result.socketListener, c.result.fieldUsage = out, []*xdsFieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)}
-	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.fieldUsage...))...)
+	c.result.socketListener, c.result.xdsFieldStats = out, []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)}
+	out.ConfigErr = errors.Join(append(errs, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...))...)
 }
 
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
@@ -245,7 +245,7 @@ const defaultListenerFiltersTimeout = 15 * time.Second
 
 // compileInternalListener compiles an internal listener that selects a filter
 // chain by the tunnel's destination.
-func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs []filter.AccessLog) {
+func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs []filter.AccessLogger) {
 	out := &compiled.InternalListener{
 		Name:              l.GetName(),
 		InspectTimeout:    xdsvalue.DurationOr(l.GetListenerFiltersTimeout(), defaultListenerFiltersTimeout),
@@ -261,9 +261,9 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	chains := c.result.filterChains()
 	m := &matcherCompiler{
-		resourceGraph: c.resourceGraph, listener: c.result, decoder: c.anyDecoder, internalListener: out,
-		chainsByName: make(map[string]*compiledChain, len(chains)),
-		prevIPRanges: prevVersionIndex[compiledIPRange]{
+		configCompilation: c.configCompilation, listener: c.result, decoder: c.protoAnyDecoder, listenerBeingBuilt: out,
+		chainsByName: make(map[string]*compiledFilterChain, len(chains)),
+		prevIPRanges: previousListenerIndex[compiledIPRange]{
 			elements: c.previousListener.matcherIPRanges,
 			keyOf:    func(r *compiledIPRange) string { return r.serializedRange },
 		},
@@ -287,8 +287,8 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	switch {
 	case l.GetFilterChainMatcher() != nil:
 		m.hasUniqueChainNames = len(m.chainsByName) == len(chains)
-		errs = append(errs, m.compile(l.GetFilterChainMatcher()))
-		slices.Sort(m.matcherLeafErrors) // collected in map order
+		errs = append(errs, m.compileFilterChainMatcher(l.GetFilterChainMatcher()))
+		slices.Sort(m.chainSelectionErrors) // collected in map order
 	case matched > 0:
 		errs = append(errs, errors.New(
 			"filter_chains: filter_chain_match is not supported on an internal listener; use filter_chain_matcher"))
@@ -304,11 +304,11 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 		out.Addresses = compiled.NewAddressTable(0)
 	}
 	c.result.internalListener, c.result.matcherIPRanges = out, m.ipRanges
-	c.result.fieldUsage = slices.Concat(m.fieldUsage, []*xdsFieldUsage{c.fieldCounter.countFields(c.anyDecoder, l)})
-	c.result.reportNotes = append(c.result.reportNotes, m.matcherLeafErrors...)
-	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.fieldUsage...))...)
+	c.result.xdsFieldStats = slices.Concat(m.ipMatcherFieldStats, []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)})
+	c.result.reportNotes = append(c.result.reportNotes, m.chainSelectionErrors...)
+	out.ConfigErr = errors.Join(append(errs, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...))...)
 }
 
-func catchAllMatch(ch *compiledChain) *compiled.PortMatch {
+func catchAllMatch(ch *compiledFilterChain) *compiled.PortMatch {
 	return &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: ch.runtimeChain}}
 }

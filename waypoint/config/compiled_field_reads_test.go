@@ -14,7 +14,7 @@ import (
 // struct field in which each setting is stored, and that field must be read
 // outside package config. A name that follows " + " in the table must also be
 // read outside its own package. An assignment does not count as a read.
-func TestEveryCompiledSettingIsUsed(t *testing.T) {
+func TestEveryCompiledXDSSettingIsReadAtRuntime(t *testing.T) {
 	l := getPackageIndex(t)
 	read := func(where string, hook bool) bool {
 		pkg, field, _ := strings.Cut(where, ".")
@@ -29,7 +29,7 @@ func TestEveryCompiledSettingIsUsed(t *testing.T) {
 		return false
 	}
 	unread := map[string][]string{}
-	for path, r := range xdsfields.Load().Rules {
+	for path, r := range xdsfields.LoadFieldSupportTable().Rules {
 		needs, _, _ := strings.Cut(r.Reason, ": ")
 		for i, id := range strings.Split(needs, " + ") {
 			if r.Class == xdsfields.Supported && strings.Count(id, ".") == 2 && !read(id, i > 0) {

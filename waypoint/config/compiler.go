@@ -20,14 +20,14 @@ type Options struct {
 	// FilterRegistry compiles HTTP and network filters. A filter that is
 	// neither registered nor known to be safe to skip makes its chain fail
 	// closed.
-	FilterRegistry filter.Registry
+	FilterRegistry filter.CompilerRegistry
 	// RouteOptions holds the base options for compiling routes and local reply
 	// configuration. Each chain adds its own settings to a copy.
 	RouteOptions route.Options
 	// CompileAccessLogs compiles access loggers. Its notes are added to the
 	// report, and an error makes the chain fail closed. If it is nil, chains
 	// have no loggers and the report notes this.
-	CompileAccessLogs func([]*accesslogv3.AccessLog) (logs []filter.AccessLog, notes []string, err error)
+	CompileAccessLogs func([]*accesslogv3.AccessLog) (logs []filter.AccessLogger, notes []string, err error)
 	// CompileTracer compiles the tracing and request_id_extension fields of a
 	// connection manager that enables tracing. An error is reported, and the
 	// chain serves without tracing. If it is nil, nothing is traced.
@@ -42,10 +42,10 @@ type Options struct {
 	EnableFilterChainWarming bool
 	// Baggage describes this proxy to upstream proxies when a filter is
 	// configured to send it. See peermetadata.Baggage.
-	Baggage string
+	LocalPeerBaggageHeader string
 }
 
-func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
+func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.AccessLogger, []string, error) {
 	if len(logs) == 0 {
 		return nil, nil, nil
 	}
@@ -59,37 +59,37 @@ func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.Acc
 // so that the cost of each compilation is proportional to the change. A
 // Compiler is not safe for concurrent use, but the Configs that it returns are.
 type Compiler struct {
-	compileCache
-	opt           Options
-	fieldCounter  *xdsFieldCounter
-	routingCycles routingCycleState
-	latestConfig  *compiled.Config
+	compiledResourceCache
+	opt                   Options
+	fieldCounter          *xdsFieldCounter
+	internalListenerLoops internalListenerLoops
+	latestConfig          *compiled.Config
 	// fullReport and problemsOnlyReport describe the latest Config. They are
 	// computed on first use.
-	fullReport, problemsOnlyReport *Report
+	fullReport, problemsOnlyReport *UnsupportedConfigReport
 	// changedClusterNames names the clusters that the last compilation may have
 	// changed.
 	changedClusterNames []string
 	// nextWarmingDeadline is when the first warming chain times out, or zero.
 	nextWarmingDeadline time.Time
 
-	disableLastGoodFallback bool // for tests: never use a last good version
+	neverKeepLastGoodConfig bool // for tests: never use a last good version
 }
 
 // New returns a Compiler with an empty cache.
 func New(o Options) *Compiler {
 	return &Compiler{
-		compileCache: newCompileCache(), opt: o, fieldCounter: newFieldCounter(),
+		compiledResourceCache: newCompileCache(), opt: o, fieldCounter: newFieldCounter(),
 		latestConfig: &compiled.Config{Clusters: map[string]*compiled.Cluster{}},
 	}
 }
 
 // ResourceChanges maps a type URL to the names of the resources that were
 // added, changed or removed.
-type ResourceChanges map[string][]string
+type ChangedResourceNames map[string][]string
 
 // Len returns the total number of names of all types.
-func (c ResourceChanges) Len() int {
+func (c ChangedResourceNames) Len() int {
 	n := 0
 	for _, names := range c {
 		n += len(names)
@@ -101,17 +101,17 @@ func (c ResourceChanges) Len() int {
 // a report of unsupported settings. It never fails; a listener, filter chain or
 // cluster that cannot be compiled fails closed instead. Compile examines every
 // resource to detect changes. [Compiler.CompileChanged] avoids that cost.
-func (c *Compiler) Compile(res Resources) (*compiled.Config, *Report) {
-	all := ResourceChanges{ // all current and previous resources
+func (c *Compiler) Compile(res Resources) (*compiled.Config, *UnsupportedConfigReport) {
+	all := ChangedResourceNames{ // all current and previous resources
 		TypeListener: slices.AppendSeq(slices.Collect(maps.Keys(res.Listeners)), maps.Keys(c.listeners)),
 		TypeCluster:  slices.AppendSeq(slices.Collect(maps.Keys(res.Clusters)), maps.Keys(c.clusters)),
 	}
-	return c.CompileChanged(res, all), c.Report()
+	return c.CompileIncrementally(res, all), c.Report()
 }
 
 // CompileChanged is like [Compiler.Compile], but examines only the resources in
 // changed. All other resources must be the same as in the previous compilation.
-func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compiled.Config {
+func (c *Compiler) CompileIncrementally(res Resources, changed ChangedResourceNames) *compiled.Config {
 	g := c.newResourceGraph(&res)
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
 		g.compileListeners()
@@ -133,7 +133,7 @@ func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compi
 			p.InternalListeners[name] = ls.internalListener
 		}
 	}
-	c.prevResolvedListeners, c.latestConfig, c.fullReport, c.problemsOnlyReport = g.resolvedInternalListeners,
+	c.previousInternalListeners, c.latestConfig, c.fullReport, c.problemsOnlyReport = g.internalListenersByName,
 		p, nil, nil
 	return p
 }
@@ -141,36 +141,36 @@ func (c *Compiler) CompileChanged(res Resources, changed ResourceChanges) *compi
 // PossiblyChangedClusters returns the names of the clusters that the last
 // compilation may have added, changed or removed. All other clusters are the
 // same as in the previous Config.
-func (c *Compiler) PossiblyChangedClusters() []string { return c.changedClusterNames }
+func (c *Compiler) RecompiledClusterNames() []string { return c.changedClusterNames }
 
 // A resourceGraph holds the state of one compilation: the resources, which
 // refer to one another by name, and the references resolved so far.
-type resourceGraph struct {
+type configCompilation struct {
 	*Compiler
-	resources                 *Resources
-	sharedCache               *sharedCompileCache
-	resolvedInternalListeners map[string]resolvedInternalListener // by internal listener name
+	resources               *Resources
+	commonSettingsCache     *commonSettingsCache
+	internalListenersByName map[string]resolvedInternalListener // by internal listener name
 }
 
-func (c *Compiler) newResourceGraph(res *Resources) *resourceGraph {
-	return &resourceGraph{
-		Compiler: c, resources: res, sharedCache: newSharedCompileCache(),
-		resolvedInternalListeners: map[string]resolvedInternalListener{},
+func (c *Compiler) newResourceGraph(res *Resources) *configCompilation {
+	return &configCompilation{
+		Compiler: c, resources: res, commonSettingsCache: newSharedCompileCache(),
+		internalListenersByName: map[string]resolvedInternalListener{},
 	}
 }
 
 // compileListeners brings the compiled listeners up to date. It drops the
 // removed listeners. It recompiles a listener if its resource has changed, or
 // if a resource that one of its filter chains depends on has changed.
-func (g *resourceGraph) compileListeners() {
+func (g *configCompilation) compileListeners() {
 	maps.DeleteFunc(g.listeners, func(name string, _ *compiledListener) bool {
 		_, exists := g.resources.Listeners[name]
 		return !exists
 	})
 	for name, r := range g.resources.Listeners {
 		old := g.listeners[name]
-		if old != nil && equalByteChunks(old.serializedListenerParts, r.serializedParts()) &&
-			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool {
+		if old != nil && equalByteSliceLists(old.serializedProtoChunks, r.serializedChunks()) &&
+			!slices.ContainsFunc(old.chains, func(ch *compiledFilterChain) bool {
 				return !g.dependenciesUnchanged(&ch.dependencies)
 			}) {
 			continue
@@ -181,7 +181,7 @@ func (g *resourceGraph) compileListeners() {
 
 // compileClusters returns all clusters by name. It recompiles only the clusters
 // that the resources listed in the argument changed can affect.
-func (g *resourceGraph) compileClusters(changed ResourceChanges) map[string]*compiled.Cluster {
+func (g *configCompilation) compileClusters(changed ChangedResourceNames) map[string]*compiled.Cluster {
 	g.changedClusterNames = slices.Collect(maps.Keys(g.clustersToRecompile(changed)))
 	if len(g.changedClusterNames) == 0 {
 		return g.latestConfig.Clusters

@@ -146,14 +146,14 @@ func (d *configDumper) writeInternalListener(depth int, x *compiled.InternalList
 
 func (d *configDumper) writePorts(depth int, m *compiled.PortMatch) {
 	for _, p := range slices.Sorted(maps.Keys(m.Ports)) {
-		d.writeProtocols(depth, fmt.Sprintf("port %d", p), m.Ports[p])
+		d.writeChainsByProtocol(depth, fmt.Sprintf("port %d", p), m.Ports[p])
 	}
 	if m.AnyPort != nil {
-		d.writeProtocols(depth, "any port", m.AnyPort)
+		d.writeChainsByProtocol(depth, "any port", m.AnyPort)
 	}
 }
 
-func (d *configDumper) writeProtocols(depth int, prefix string, m *compiled.ProtocolMatch) {
+func (d *configDumper) writeChainsByProtocol(depth int, prefix string, m *compiled.ProtocolMatch) {
 	one := func(label string, c *compiled.Chain) {
 		if c == nil {
 			return

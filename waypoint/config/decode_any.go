@@ -42,25 +42,25 @@ type decodedAny struct {
 // An anyDecoder decodes protobuf Any messages and caches the results while one
 // filter chain, listener or cluster is compiled. The compiler and the code that
 // reports unsupported fields therefore see the same decoded messages.
-type anyDecoder struct {
+type protoAnyDecoder struct {
 	cache map[*anypb.Any]decodedAny
 	// excludedFromFieldUsage holds the Anys that the field counter must skip,
 	// because their content is counted separately.
-	excludedFromFieldUsage map[*anypb.Any]bool
+	skipWhenCountingFields map[*anypb.Any]bool
 }
 
-func newAnyDecoder() *anyDecoder {
-	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, excludedFromFieldUsage: map[*anypb.Any]bool{}}
+func newAnyDecoder() *protoAnyDecoder {
+	return &protoAnyDecoder{cache: map[*anypb.Any]decodedAny{}, skipWhenCountingFields: map[*anypb.Any]bool{}}
 }
 
 // excludeFromFieldUsage excludes the given Any when the xDS fields in use are
 // counted for the report of unsupported configuration.
-func (d *anyDecoder) excludeFromFieldUsage(a *anypb.Any) { d.excludedFromFieldUsage[a] = true }
+func (d *protoAnyDecoder) excludeFromXDSFieldCounts(a *anypb.Any) { d.skipWhenCountingFields[a] = true }
 
 // unpack decodes the given Any, unwrapping a TypedStruct, and caches the
 // result. A type that is not linked in is not an error; the result's Message is
 // nil.
-func (d *anyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
+func (d *protoAnyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
 	if a == nil {
 		return decodedAny{}, nil
 	}
@@ -106,7 +106,7 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 		value = &structpb.Struct{}
 	}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)
-	if err != nil || typedStructTypes[e.TypeName] || xdsfields.Load().ListedMessages["struct:"+e.TypeName] {
+	if err != nil || typedStructTypes[e.TypeName] || xdsfields.LoadFieldSupportTable().ListedProtoMessageNames["struct:"+e.TypeName] {
 		e.Message = value
 		return e, nil //nolint:nilerr // keep the Struct
 	}
@@ -128,7 +128,7 @@ func messageNameFromURL(url string) string { return url[strings.LastIndexByte(ur
 // decodeAs decodes the given Any and returns its message, which must be of type
 // T. If the Any is nil, it returns the last argument, which should be an empty
 // T.
-func decodeAs[T proto.Message](d *anyDecoder, a *anypb.Any, want T) (T, error) {
+func decodeAs[T proto.Message](d *protoAnyDecoder, a *anypb.Any, want T) (T, error) {
 	if a == nil {
 		return want, nil
 	}

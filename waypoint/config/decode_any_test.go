@@ -17,7 +17,7 @@ import (
 // a Struct receives a Struct even if a message of the same name is linked in.
 // go-control-plane's contrib packages, which istiod links, define such a
 // message.
-func TestTypedStructIgnoresLinkedMessageType(t *testing.T) {
+func TestTypedStructStaysStructEvenIfProtoTypeIsRegistered(t *testing.T) {
 	const name = "envoy.tcp.metadataexchange.config.MetadataExchange"
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("metadata_exchange.proto"), Package: proto.String("envoy.tcp.metadataexchange.config"),

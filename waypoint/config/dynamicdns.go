@@ -17,7 +17,7 @@ import (
 // a ServiceEntry with resolution DYNAMIC_DNS.
 // [clusterSettings.setDynamicDNSConnectionLayers] adds the transport socket
 // later.
-func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
+func (b *compiledClusterSettings) compileDynamicDNS(d *protoAnyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
 	e, err := d.unpack(ct.GetTypedConfig())
 	if err != nil {
 		return fmt.Errorf("cluster_type %q: %w", ct.GetName(), err)
@@ -46,9 +46,9 @@ func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster
 // dynamic DNS cluster adds on top of TCP. It also sets the cluster's default
 // port. As in Envoy, that port is 443 if the connection uses TLS, and 80
 // otherwise.
-func (b *clusterSettings) setDynamicDNSConnectionLayers() {
+func (b *compiledClusterSettings) setDynamicDNSTransportAndPort() {
 	d := b.clusterTemplate.DynamicDNS
-	d.Hops, d.DefaultPort = b.defaultTransportSocket.connectionLayers, 80
+	d.Hops, d.DefaultPort = b.defaultTransportSocket.tlsAndProxyProtocolLayers, 80
 	for i := range d.Hops {
 		if d.Hops[i].TLS != nil {
 			d.DefaultPort = 443
@@ -60,11 +60,11 @@ func (b *clusterSettings) setDynamicDNSConnectionLayers() {
 // uses the server name in the client's TLS ClientHello as the endpoint. In
 // gowaypoint the cluster resolves the name, so the filter only sets the port
 // and causes the ClientHello to be read.
-func (c *chainCompiler) compileSNIForwardProxy(m *snidynamicv3.FilterConfig) error {
+func (c *filterChainCompiler) compileSNIForwardProxy(m *snidynamicv3.FilterConfig) error {
 	if m.GetPortValue() > 65535 {
 		return fmt.Errorf("invalid port_value %d", m.GetPortValue())
 	}
-	c.chain.runtimeChain.ReadsServerName = true
-	c.sniForwardProxyPort = cmp.Or(uint16(m.GetPortValue()), 443) // Envoy's default for TLS
+	c.chainBeingBuilt.runtimeChain.ReadsServerName = true
+	c.sniDynamicForwardProxyPort = cmp.Or(uint16(m.GetPortValue()), 443) // Envoy's default for TLS
 	return nil
 }

@@ -29,17 +29,17 @@ const (
 
 // compileWithMatcher compiles the ExtensionWithMatcher m into an HTTP filter
 // with the given name.
-func (c *chainCompiler) compileWithMatcher(
+func (c *filterChainCompiler) compileWithMatcher(
 	name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTPManager,
-) (filter.HTTP, error) {
+) (filter.HTTPFilter, error) {
 	packed := m.GetExtensionConfig().GetTypedConfig()
 	e, err := c.unpack(packed)
 	if err != nil {
 		return nil, fmt.Errorf("extension_config: %w", err)
 	}
-	f := &withmatcher.Filter{Named: filter.Named(name)}
+	f := &withmatcher.ExtensionWithMatcher{InstanceName: filter.InstanceName(name)}
 	if e.TypeName != compositeFilterTypeName {
-		if f.DefaultAction.Filters, err = c.appendInnerFilter(nil, name, packed, h); err != nil {
+		if f.DefaultAction.Filters, err = c.appendFilterNestedInMatcher(nil, name, packed, h); err != nil {
 			return nil, fmt.Errorf("extension_config: %w", err)
 		}
 	}
@@ -61,7 +61,7 @@ func (c *chainCompiler) compileWithMatcher(
 // filterTypeString returns the type name to record for an HTTP filter with the
 // configuration e. The compiler stores it in c.configTypeByFilterName, and
 // later uses it to compile the filter's per-route configuration.
-func (c *chainCompiler) filterTypeString(e decodedAny) string {
+func (c *filterChainCompiler) filterTypeString(e decodedAny) string {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {
 		return e.TypeName
@@ -73,31 +73,31 @@ func (c *chainCompiler) filterTypeString(e decodedAny) string {
 
 // compileRouteMatcher compiles the matcher with which a route overrides the
 // matcher of the named filter.
-func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
+func (c *filterChainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
 	innerType, ok := strings.CutPrefix(c.configTypeByFilterName[name], matcherWrappedTypePrefix)
 	if !ok {
 		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
 	}
 	if m.GetXdsMatcher() == nil {
-		return filter.PerRouteEnabled(true), nil
+		return filter.EnabledOnRoute(true), nil
 	}
-	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chain.runtimeChain.HTTP)
+	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chainBeingBuilt.runtimeChain.HTTP)
 }
 
 // compileFilterMatcher compiles the matcher tree of an ExtensionWithMatcher,
 // which selects the filters to run for each request. innerType is the
 // configuration type of the filter that the ExtensionWithMatcher wraps.
-func (c *chainCompiler) compileFilterMatcher(
+func (c *filterChainCompiler) compileFilterMatcher(
 	name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager,
-) (*withmatcher.Matcher, error) {
-	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
+) (*withmatcher.FilterSelector, error) {
+	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.MatchAction, error) {
 		e, err := c.unpack(config)
 		if err != nil {
 			return nil, err
 		}
 		switch action := e.Message.(type) {
 		case *actionv3.SkipFilter:
-			return &withmatcher.Action{}, nil
+			return &withmatcher.MatchAction{}, nil
 		case *compositev3.ExecuteFilterAction:
 			if innerType != compositeFilterTypeName {
 				return nil, errors.New("ExecuteFilterAction requires the composite filter")
@@ -114,23 +114,23 @@ func (c *chainCompiler) compileFilterMatcher(
 
 // compileExecuteAction compiles the filters that a composite filter delegates
 // to.
-func (c *chainCompiler) compileExecuteAction(
+func (c *filterChainCompiler) compileExecuteAction(
 	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
-) (*withmatcher.Action, error) {
+) (*withmatcher.MatchAction, error) {
 	// The field counter skips matchers.
-	c.referencedConfigMessages = append(c.referencedConfigMessages, m)
+	c.referencedXDSMessages = append(c.referencedXDSMessages, m)
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
 		configs = append(configs, m.GetTypedConfig())
 	}
-	action := new(withmatcher.Action)
+	action := new(withmatcher.MatchAction)
 	if p := m.GetSamplePercent(); p != nil {
 		numerator, denominator := xdsvalue.Fraction(p.GetDefaultValue())
-		action.UnsampledFraction = 1 - float64(numerator)/float64(denominator)
+		action.SkipFiltersProbability = 1 - float64(numerator)/float64(denominator)
 	}
 	for _, config := range configs {
 		var err error
-		if action.Filters, err = c.appendInnerFilter(action.Filters, name, config.GetTypedConfig(), h); err != nil {
+		if action.Filters, err = c.appendFilterNestedInMatcher(action.Filters, name, config.GetTypedConfig(), h); err != nil {
 			return nil, fmt.Errorf("filter %q: %w", config.GetName(), err)
 		}
 	}
@@ -139,9 +139,9 @@ func (c *chainCompiler) compileExecuteAction(
 
 // appendInnerFilter compiles a filter inside an ExtensionWithMatcher and
 // appends it to list, unless it has no effect.
-func (c *chainCompiler) appendInnerFilter(
-	list []filter.HTTP, name string, packed *anypb.Any, h *compiled.HTTPManager,
-) ([]filter.HTTP, error) {
+func (c *filterChainCompiler) appendFilterNestedInMatcher(
+	list []filter.HTTPFilter, name string, packed *anypb.Any, h *compiled.HTTPManager,
+) ([]filter.HTTPFilter, error) {
 	e, f, err := c.compileHTTPFilter(name, packed, h)
 	switch e.Message.(type) {
 	case *routerv3.Router, *matchingv3.ExtensionWithMatcher:

@@ -28,8 +28,8 @@ type fakeHTTPFilter struct {
 	config proto.Message
 }
 
-func (d *fakeHTTPFilter) Name() string                           { return d.name }
-func (d *fakeHTTPFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (d *fakeHTTPFilter) Name() string                                      { return d.name }
+func (d *fakeHTTPFilter) Request(*filter.Exchange) filter.FilterChainAction { return filter.Continue }
 
 type fakeNetworkFilter struct {
 	name   string
@@ -45,13 +45,13 @@ const (
 )
 
 func fakeOptions() Options {
-	h := func(name string, m proto.Message) (filter.HTTP, error) {
+	h := func(name string, m proto.Message) (filter.HTTPFilter, error) {
 		if r, ok := m.(*rbacv3.RBAC); ok && len(r.GetRules().GetPolicies()) == 0 && r.GetRules() != nil {
 			return nil, fmt.Errorf("double: rules without policies")
 		}
 		return &fakeHTTPFilter{name, m}, nil
 	}
-	n := func(name string, m proto.Message) (filter.Network, error) {
+	n := func(name string, m proto.Message) (filter.NetworkFilter, error) {
 		if _, ok := m.(*netrbacv3.RBAC); !ok && m == nil {
 			return nil, fmt.Errorf("double: no configuration")
 		}
@@ -59,11 +59,11 @@ func fakeOptions() Options {
 	}
 	per := func(m proto.Message) (any, error) { return m, nil }
 	o := Options{
-		FilterRegistry: filter.Registry{
-			HTTP: map[string]filter.Compiler[filter.HTTP]{}, Network: map[string]filter.Compiler[filter.Network]{},
+		FilterRegistry: filter.CompilerRegistry{
+			HTTP: map[string]filter.ConfigCompiler[filter.HTTPFilter]{}, Network: map[string]filter.ConfigCompiler[filter.NetworkFilter]{},
 		},
-		CompileAccessLogs: func(l []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
-			return make([]filter.AccessLog, len(l)), nil, nil
+		CompileAccessLogs: func(l []*accesslogv3.AccessLog) ([]filter.AccessLogger, []string, error) {
+			return make([]filter.AccessLogger, len(l)), nil, nil
 		},
 		CompileTracer: func(*hcmv3.HttpConnectionManager) (*tracing.Tracer, []string, error) { return nil, nil, nil },
 	}
@@ -73,12 +73,12 @@ func fakeOptions() Options {
 		"envoy.extensions.filters.http.cors.v3.Cors", "stats.PluginConfig",
 		"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication",
 	} {
-		o.FilterRegistry.HTTP[t] = filter.Compiler[filter.HTTP]{New: h, NewPerRouteConfig: per}
+		o.FilterRegistry.HTTP[t] = filter.ConfigCompiler[filter.HTTPFilter]{New: h, NewPerRouteConfig: per}
 	}
 	for _, t := range []string{
 		typeNetworkRBAC, "envoy.extensions.filters.network.set_filter_state.v3.Config", "stats.PluginConfig",
 	} {
-		o.FilterRegistry.Network[t] = filter.Compiler[filter.Network]{New: n}
+		o.FilterRegistry.Network[t] = filter.ConfigCompiler[filter.NetworkFilter]{New: n}
 	}
 	return o
 }
@@ -156,7 +156,7 @@ func addYAMLResources(res *Resources, text string) error {
 // randomCaseCount returns the number of random cases to run: n, or a tenth of n
 // with -short. Short mode is used with the race detector, which makes each case
 // ten times slower and finds no races in single-goroutine tests.
-func randomCaseCount(n int) int {
+func randomTestIterations(n int) int {
 	if testing.Short() {
 		return n / 10
 	}

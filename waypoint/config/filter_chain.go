@@ -22,15 +22,15 @@ import (
 
 // A compiledChain is a compiled filter chain, together with the state needed to
 // reuse it and to report on it.
-type compiledChain struct {
+type compiledFilterChain struct {
 	// The first fields are read for each of up to 10,000 chains on every push,
 	// so they are kept adjacent.
 
-	listener        *compiledListener // the newest listener that contains the chain
-	serializedChain []byte
-	dependencies    compileDependencies // the ECDS and RDS resources it uses
-	runtimeChain    *compiled.Chain
-	hasProblems     bool // see [subresourceStatus.hasProblems]
+	listener            *compiledListener // the newest listener that contains the chain
+	serializedChain     []byte
+	dependencies        resourceDependencies // the ECDS and RDS resources it uses
+	runtimeChain        *compiled.Chain
+	hasErrorsOrWarnings bool // see [subresourceStatus.hasProblems]
 
 	name                string
 	tls                 *compiled.ServerTLS
@@ -40,58 +40,58 @@ type compiledChain struct {
 	secrets             []SecretRef
 	// clusterNames lists the destination clusters that the chain's
 	// configuration names.
-	clusterNames     []string
-	fieldUsage       []*xdsFieldUsage
-	reportNotes      []string
-	routeErr         error                      // non-nil if some routes fail closed
-	lastGoodRoutes   *lastGoodRoutes            // set if its newest routes are invalid
-	hadValidVersion  bool                       // an earlier version did not fail closed
-	pendingResources []compiled.PendingResource // referenced but not yet received
-	warmingState     *chainWarmingState         // non-nil while it waits for pendingResources
+	clusterNames       []string
+	xdsFieldStats      []*xdsFieldSupportStats
+	reportNotes        []string
+	routeErr           error                      // non-nil if some routes fail closed
+	lastGoodRoutes     *lastGoodRoutes            // set if its newest routes are invalid
+	wasPreviouslyValid bool                       // an earlier version did not fail closed
+	pendingResources   []compiled.PendingResource // referenced but not yet received
+	warmingState       *chainWarmingState         // non-nil while it waits for pendingResources
 }
 
 // A chainCompiler holds the state for compiling one filter chain.
-type chainCompiler struct {
-	*anyDecoder
-	dependencies *dependencyRecorder
-	chain        *compiledChain
-	errs         []error
+type filterChainCompiler struct {
+	*protoAnyDecoder
+	dependencyRecorder *dependencyRecorder
+	chainBeingBuilt    *compiledFilterChain
+	errs               []error
 	// referencedConfigMessages holds messages from other resources whose fields
 	// are counted as part of this chain.
-	referencedConfigMessages []proto.Message
+	referencedXDSMessages []proto.Message
 	// sniForwardProxyPort is the port of the sni_dynamic_forward_proxy filter,
 	// or 0 if the chain has none.
-	sniForwardProxyPort uint16
+	sniDynamicForwardProxyPort uint16
 	// configTypeByFilterName maps the name of each HTTP filter to its
 	// configuration type, for compiling per-route configuration.
 	configTypeByFilterName map[string]string
 	// disabledFilters names the filters that run only where a route enables
 	// them. routeToggledFilters names the filters that some route enables or
 	// disables.
-	disabledFilters     []string
-	routeToggledFilters map[string]bool
+	disabledFilters        []string
+	filtersToggledByRoutes map[string]bool
 	// recheckPlanEntries has one element for each compiled HTTP filter.
-	recheckPlanEntries []recheckPlanEntry
+	filterRecheckInfos []filterRecheckInfo
 	// perRouteFilterNames holds the names of the filters that a route
 	// configures.
-	perRouteFilterNames map[string]bool
+	filtersWithPerRouteConfig map[string]bool
 }
 
-func (c *chainCompiler) addError(format string, args ...any) {
+func (c *filterChainCompiler) addError(format string, args ...any) {
 	c.errs = append(c.errs, fmt.Errorf(format, args...))
 }
 
-func (c *chainCompiler) addReportNote(format string, args ...any) {
-	c.chain.reportNotes = append(c.chain.reportNotes, fmt.Sprintf(format, args...))
+func (c *filterChainCompiler) addReportNote(format string, args ...any) {
+	c.chainBeingBuilt.reportNotes = append(c.chainBeingBuilt.reportNotes, fmt.Sprintf(format, args...))
 }
 
 // compileSerializedChain decodes and compiles the serialized filter chain f.
 // The chain fails closed if it is malformed or a ResourceValidator rejected it.
-func (g *resourceGraph) compileSerializedChain(f *serializedFilterChain) *compiledChain {
+func (g *configCompilation) compileSerializedChain(f *serializedFilterChain) *compiledFilterChain {
 	fc, err := decodeChain(f.messageBytes())
 	if err != nil {
 		name := string(chainName(f.messageBytes()))
-		return &compiledChain{
+		return &compiledFilterChain{
 			name: name, serializedChain: f.messageBytes(), runtimeChain: newFailClosedChain(name, err),
 		}
 	}
@@ -106,14 +106,14 @@ func (g *resourceGraph) compileSerializedChain(f *serializedFilterChain) *compil
 
 // compileChain compiles the filter chain fc. Any error is recorded in the
 // result's ConfigErr, which makes the chain fail closed.
-func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain {
-	c := &chainCompiler{
-		anyDecoder: newAnyDecoder(), dependencies: &dependencyRecorder{resourceGraph: g},
-		chain: &compiledChain{name: fc.GetName(), runtimeChain: &compiled.Chain{Name: fc.GetName()}},
+func (g *configCompilation) compileChain(fc *listenerv3.FilterChain) *compiledFilterChain {
+	c := &filterChainCompiler{
+		protoAnyDecoder: newAnyDecoder(), dependencyRecorder: &dependencyRecorder{configCompilation: g},
+		chainBeingBuilt: &compiledFilterChain{name: fc.GetName(), runtimeChain: &compiled.Chain{Name: fc.GetName()}},
 	}
-	c.chain.hasFilterChainMatch = fc.GetFilterChainMatch() != nil && proto.Size(fc.GetFilterChainMatch()) > 0
+	c.chainBeingBuilt.hasFilterChainMatch = fc.GetFilterChainMatch() != nil && proto.Size(fc.GetFilterChainMatch()) > 0
 	var err error
-	c.chain.tls, c.chain.secrets, err = c.compileDownstreamTLS(fc.GetTransportSocket())
+	c.chainBeingBuilt.tls, c.chainBeingBuilt.secrets, err = c.compileDownstreamTLS(fc.GetTransportSocket())
 	if err != nil {
 		c.errs = append(c.errs, err)
 	}
@@ -121,13 +121,13 @@ func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain 
 		c.addError("use_proxy_proto is not supported")
 	}
 	c.compileNetworkFilters(fc.GetFilters())
-	c.chain.dependencies = c.dependencies.recordedDependencies
-	c.chain.fieldUsage = append(c.chain.fieldUsage,
-		g.fieldCounter.countFields(c.anyDecoder, append(c.referencedConfigMessages, fc)...))
-	if err := errors.Join(append(c.errs, failClosedError(c.chain.fieldUsage...))...); err != nil {
-		c.chain.failClosed(err)
+	c.chainBeingBuilt.dependencies = c.dependencyRecorder.dependenciesSoFar
+	c.chainBeingBuilt.xdsFieldStats = append(c.chainBeingBuilt.xdsFieldStats,
+		g.fieldCounter.countFields(c.protoAnyDecoder, append(c.referencedXDSMessages, fc)...))
+	if err := errors.Join(append(c.errs, unsafeUnsupportedFieldsError(c.chainBeingBuilt.xdsFieldStats...))...); err != nil {
+		c.chainBeingBuilt.failClosed(err)
 	}
-	return c.chain
+	return c.chainBeingBuilt
 }
 
 // failClosed marks a newly compiled chain as failed with err. It also removes
@@ -135,7 +135,7 @@ func (g *resourceGraph) compileChain(fc *listenerv3.FilterChain) *compiledChain 
 // ConfigErr cannot serve traffic with an incomplete chain. The HTTP manager
 // remains, so that the proxy can respond with 500 instead of closing the
 // connection.
-func (c *compiledChain) failClosed(err error) {
+func (c *compiledFilterChain) failClosed(err error) {
 	c.runtimeChain.ConfigErr, c.runtimeChain.TCP, c.runtimeChain.NetworkFilters, c.runtimeChain.NetworkPlan = err,
 		nil, nil, nil
 	// The manager is this chain's own copy; see [chainCompiler.compileHCM].
@@ -144,7 +144,7 @@ func (c *compiledChain) failClosed(err error) {
 	}
 }
 
-func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
+func (c *filterChainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 	if len(fs) == 0 {
 		c.addError("filters: must not be empty")
 		return
@@ -155,12 +155,12 @@ func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 			c.addError("%s: %w", where, err)
 		}
 	}
-	c.rejectProtocolFilterMetadataUse(fs)
-	if c.chain.runtimeChain.HTTP == nil && c.chain.runtimeChain.TCP == nil && len(c.errs) == 0 {
+	c.failIfReadsMongoOrZKMetadata(fs)
+	if c.chainBeingBuilt.runtimeChain.HTTP == nil && c.chainBeingBuilt.runtimeChain.TCP == nil && len(c.errs) == 0 {
 		c.addError("filters: the last filter must be http_connection_manager or tcp_proxy")
 	}
-	for _, n := range c.chain.runtimeChain.NetworkFilters {
-		if _, sessions := n.(filter.TCPOnlyFilter); sessions && c.chain.runtimeChain.HTTP != nil {
+	for _, n := range c.chainBeingBuilt.runtimeChain.NetworkFilters {
+		if _, sessions := n.(filter.TCPOnlyFilter); sessions && c.chainBeingBuilt.runtimeChain.HTTP != nil {
 			c.addError("filter %s is only supported before tcp_proxy", n.Name())
 		}
 	}
@@ -170,7 +170,7 @@ func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 // network filter reads the dynamic metadata of a preceding ZooKeeper or MongoDB
 // proxy filter. gowaypoint does not parse those protocols, so a DENY rule on
 // that metadata would never match.
-func (c *chainCompiler) rejectProtocolFilterMetadataUse(fs []*listenerv3.Filter) {
+func (c *filterChainCompiler) failIfReadsMongoOrZKMetadata(fs []*listenerv3.Filter) {
 	for i, f := range fs {
 		var namespace string
 		switch messageNameFromURL(f.GetTypedConfig().GetTypeUrl()) {
@@ -193,7 +193,7 @@ func (c *chainCompiler) rejectProtocolFilterMetadataUse(fs []*listenerv3.Filter)
 // compileFilter compiles the network filter f. The argument where identifies f
 // in error messages, and the argument last is true if f is the chain's last
 // filter.
-func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last bool) error {
+func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, last bool) error {
 	packed, err := c.resolveFilterConfig(f.GetName(), f.GetTypedConfig(), f.GetConfigDiscovery())
 	if err != nil {
 		return err
@@ -206,7 +206,7 @@ func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last b
 		return nil
 	}
 	if messageNameFromURL(packed.GetTypeUrl()) == typeHCM {
-		c.excludeFromFieldUsage(packed)
+		c.excludeFromXDSFieldCounts(packed)
 		return terminal(func() { c.compileHCM(packed.GetValue()) })
 	}
 	e, err := c.unpack(packed)
@@ -219,7 +219,7 @@ func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last b
 		if err != nil {
 			return err
 		}
-		c.excludeFromFieldUsage(packed)
+		c.excludeFromXDSFieldCounts(packed)
 		return terminal(func() { c.compileHCM(raw) })
 	case *tcpv3.TcpProxy:
 		return terminal(func() { c.compileTCPProxy(m) })
@@ -231,9 +231,9 @@ func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last b
 
 // compileNetworkFilter compiles a non-terminal network filter and appends it to
 // the chain.
-func (c *chainCompiler) compileNetworkFilter(name, where string, e decodedAny, packed *anypb.Any) error {
-	k := c.dependencies.opt.FilterRegistry.Network[e.TypeName]
-	if k.New == nil && canSkipFilter(e.TypeName) {
+func (c *filterChainCompiler) compileNetworkFilter(name, where string, e decodedAny, packed *anypb.Any) error {
+	k := c.dependencyRecorder.opt.FilterRegistry.Network[e.TypeName]
+	if k.New == nil && canSkipUnimplementedFilter(e.TypeName) {
 		return nil
 	}
 	if k.New == nil {
@@ -244,15 +244,15 @@ func (c *chainCompiler) compileNetworkFilter(name, where string, e decodedAny, p
 		return err
 	}
 	c.addFilterReportNotes(where, n)
-	c.chain.runtimeChain.NetworkFilters = append(c.chain.runtimeChain.NetworkFilters, n)
-	if entry := newRecheckPlanEntry(n, e, packed); entry.filterRole != filterRolePassive || entry.policy != nil {
-		if c.chain.runtimeChain.NetworkPlan == nil {
-			c.chain.runtimeChain.NetworkPlan = new(recheck.AccessFilters)
+	c.chainBeingBuilt.runtimeChain.NetworkFilters = append(c.chainBeingBuilt.runtimeChain.NetworkFilters, n)
+	if entry := newFilterRecheckInfo(n, e, packed); entry.accessControlRole != filterRolePassive || entry.rbacPolicy != nil {
+		if c.chainBeingBuilt.runtimeChain.NetworkPlan == nil {
+			c.chainBeingBuilt.runtimeChain.NetworkPlan = new(recheck.AccessControlFilters)
 		}
-		entry.addToPlan(c.chain.runtimeChain.NetworkPlan)
+		entry.addToAccessFilters(c.chainBeingBuilt.runtimeChain.NetworkPlan)
 	}
-	if r, ok := n.(filter.ServerNameReader); ok && r.ReadsServerName() {
-		c.chain.runtimeChain.ReadsServerName = true
+	if r, ok := n.(filter.SNIReader); ok && r.ReadsServerName() {
+		c.chainBeingBuilt.runtimeChain.ReadsServerName = true
 	}
 	return nil
 }
@@ -260,7 +260,7 @@ func (c *chainCompiler) compileNetworkFilter(name, where string, e decodedAny, p
 // defaultTCPIdleTimeout is Envoy's default for tcp_proxy.idle_timeout.
 const defaultTCPIdleTimeout = defaultUpstreamIdleTimeout
 
-func (c *chainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
+func (c *filterChainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 	out := &compiled.TCPProxy{
 		IdleTimeout: xdsvalue.DurationOr(m.GetIdleTimeout(), defaultTCPIdleTimeout),
 		MaxDuration: m.GetMaxDownstreamConnectionDuration().AsDuration(),
@@ -281,10 +281,10 @@ func (c *chainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 		c.addError("tcp_proxy: cluster or weighted_clusters is required")
 	}
 	for _, w := range out.Clusters {
-		c.chain.clusterNames = append(c.chain.clusterNames, w.Name)
+		c.chainBeingBuilt.clusterNames = append(c.chainBeingBuilt.clusterNames, w.Name)
 		out.TotalWeight += w.Weight
 	}
-	out.SNIPort = c.sniForwardProxyPort
+	out.SNIPort = c.sniDynamicForwardProxyPort
 	out.ConnectAttempts = int(xdsvalue.ValueOr(m.GetMaxConnectAttempts(), 1))
 	for _, h := range m.GetHashPolicy() {
 		if h.GetSourceIp() != nil {
@@ -304,11 +304,11 @@ func (c *chainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 				"forward to a tunnel")
 		}
 	}
-	logs, notes, err := c.dependencies.opt.compileAccessLogs(m.GetAccessLog())
+	logs, notes, err := c.dependencyRecorder.opt.compileAccessLogs(m.GetAccessLog())
 	if err != nil {
 		c.addError("tcp_proxy: access_log: %w", err)
 	}
-	c.chain.reportNotes = append(c.chain.reportNotes, notes...)
-	out.AccessLogs, out.LogDetails = logs, filter.DetailsNeededByAccessLogs(logs)
-	c.chain.runtimeChain.TCP = out
+	c.chainBeingBuilt.reportNotes = append(c.chainBeingBuilt.reportNotes, notes...)
+	out.AccessLogs, out.LogDetails = logs, filter.OptionalFieldsUsedByAccessLogs(logs)
+	c.chainBeingBuilt.runtimeChain.TCP = out
 }

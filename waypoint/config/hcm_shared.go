@@ -20,67 +20,67 @@ var hcmRouteFieldNumbers = protoFieldNumbers(&hcmv3.HttpConnectionManager{}, "rd
 // several filter chains or clusters have in common, keyed by their serialized
 // bytes. Each compilation starts with an empty cache, so no entry outlives the
 // chains and clusters that use it.
-type sharedCompileCache struct {
+type commonSettingsCache struct {
 	// hcmCompilers holds each distinct http_connection_manager, compiled
 	// without its routes. All chains with that manager share its filters,
 	// loggers and tracer.
-	hcmCompilers map[string]*chainCompiler
-	clusters     map[string]*clusterSettings
+	compiledHCMsByConfig map[string]*filterChainCompiler
+	clusters             map[string]*compiledClusterSettings
 	protoFieldSplitter
 }
 
-func newSharedCompileCache() *sharedCompileCache {
-	return &sharedCompileCache{hcmCompilers: map[string]*chainCompiler{}, clusters: map[string]*clusterSettings{}}
+func newSharedCompileCache() *commonSettingsCache {
+	return &commonSettingsCache{compiledHCMsByConfig: map[string]*filterChainCompiler{}, clusters: map[string]*compiledClusterSettings{}}
 }
 
 // compileHCM compiles the serialized http_connection_manager raw for the
 // current filter chain. Chains with the same settings share the compilation of
 // everything except the routes. Each chain gets a copy of that result with its
 // own routes added.
-func (c *chainCompiler) compileHCM(raw []byte) {
-	routeBytes, rest, err := c.dependencies.sharedCache.split(raw, hcmRouteFieldNumbers)
+func (c *filterChainCompiler) compileHCM(raw []byte) {
+	routeBytes, rest, err := c.dependencyRecorder.commonSettingsCache.extractFieldsByNumber(raw, hcmRouteFieldNumbers)
 	if err != nil {
 		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	m := c.dependencies.sharedCache.hcmCompilers[string(rest)]
+	m := c.dependencyRecorder.commonSettingsCache.compiledHCMsByConfig[string(rest)]
 	if m == nil {
-		m = c.compileSharedHCM(rest)
-		c.dependencies.sharedCache.hcmCompilers[string(rest)] = m
+		m = c.compileHCMWithoutRoutes(rest)
+		c.dependencyRecorder.commonSettingsCache.compiledHCMsByConfig[string(rest)] = m
 	}
-	c.chain.reportNotes = append(c.chain.reportNotes, m.chain.reportNotes...)
-	c.chain.pendingResources = append(c.chain.pendingResources, m.chain.pendingResources...)
+	c.chainBeingBuilt.reportNotes = append(c.chainBeingBuilt.reportNotes, m.chainBeingBuilt.reportNotes...)
+	c.chainBeingBuilt.pendingResources = append(c.chainBeingBuilt.pendingResources, m.chainBeingBuilt.pendingResources...)
 	c.errs = append(c.errs, m.errs...)
-	c.dependencies.recordedDependencies.resourceLookups = append(c.dependencies.recordedDependencies.resourceLookups,
-		m.dependencies.recordedDependencies.resourceLookups...)
-	c.dependencies.recordedDependencies.pendingFilterResources = append(
-		c.dependencies.recordedDependencies.pendingFilterResources,
-		m.dependencies.recordedDependencies.pendingFilterResources...)
-	c.chain.fieldUsage = append(c.chain.fieldUsage, m.chain.fieldUsage...)
-	if m.chain.runtimeChain.HTTP == nil {
+	c.dependencyRecorder.dependenciesSoFar.resourceLookups = append(c.dependencyRecorder.dependenciesSoFar.resourceLookups,
+		m.dependencyRecorder.dependenciesSoFar.resourceLookups...)
+	c.dependencyRecorder.dependenciesSoFar.resourcesFiltersWaitFor = append(
+		c.dependencyRecorder.dependenciesSoFar.resourcesFiltersWaitFor,
+		m.dependencyRecorder.dependenciesSoFar.resourcesFiltersWaitFor...)
+	c.chainBeingBuilt.xdsFieldStats = append(c.chainBeingBuilt.xdsFieldStats, m.chainBeingBuilt.xdsFieldStats...)
+	if m.chainBeingBuilt.runtimeChain.HTTP == nil {
 		return
 	}
-	h := *m.chain.runtimeChain.HTTP
-	c.chain.runtimeChain.HTTP = &h
+	h := *m.chainBeingBuilt.runtimeChain.HTTP
+	c.chainBeingBuilt.runtimeChain.HTTP = &h
 	routes := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(routeBytes, routes); err != nil {
 		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	c.configTypeByFilterName, c.disabledFilters, c.recheckPlanEntries = m.configTypeByFilterName, m.disabledFilters,
-		m.recheckPlanEntries
+	c.configTypeByFilterName, c.disabledFilters, c.filterRecheckInfos = m.configTypeByFilterName, m.disabledFilters,
+		m.filterRecheckInfos
 	c.compileRoutes(routes, &h)
-	c.referencedConfigMessages = append(c.referencedConfigMessages, routes)
+	c.referencedXDSMessages = append(c.referencedXDSMessages, routes)
 }
 
 // compileSharedHCM compiles a serialized http_connection_manager that has no
 // routes, so that several filter chains can share the result. It returns a new
 // chainCompiler that holds the compiled manager, its errors and notes, and the
 // counts of the xDS fields that it sets.
-func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
-	x := &chainCompiler{
-		anyDecoder: newAnyDecoder(), dependencies: &dependencyRecorder{resourceGraph: c.dependencies.resourceGraph},
-		chain: &compiledChain{runtimeChain: &compiled.Chain{}},
+func (c *filterChainCompiler) compileHCMWithoutRoutes(raw []byte) *filterChainCompiler {
+	x := &filterChainCompiler{
+		protoAnyDecoder: newAnyDecoder(), dependencyRecorder: &dependencyRecorder{configCompilation: c.dependencyRecorder.configCompilation},
+		chainBeingBuilt: &compiledFilterChain{runtimeChain: &compiled.Chain{}},
 	}
 	manager := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(raw, manager); err != nil {
@@ -88,11 +88,11 @@ func (c *chainCompiler) compileSharedHCM(raw []byte) *chainCompiler {
 		return x
 	}
 	x.compileHCMOptions(manager)
-	x.chain.fieldUsage = []*xdsFieldUsage{
-		c.dependencies.fieldCounter.countFields(x.anyDecoder, append(x.referencedConfigMessages, manager)...),
+	x.chainBeingBuilt.xdsFieldStats = []*xdsFieldSupportStats{
+		c.dependencyRecorder.fieldCounter.countFields(x.protoAnyDecoder, append(x.referencedXDSMessages, manager)...),
 	}
 	// Release the decoded messages, because thousands of Services may each have
 	// a manager.
-	x.anyDecoder, x.referencedConfigMessages = nil, nil
+	x.protoAnyDecoder, x.referencedXDSMessages = nil, nil
 	return x
 }

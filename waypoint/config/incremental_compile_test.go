@@ -113,7 +113,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 			push.change(res.ByType(push.typeURL, false))
 			var now *compiled.Config
 			if hinted {
-				now = c.CompileChanged(res, ResourceChanges{push.typeURL: {push.name}})
+				now = c.CompileIncrementally(res, ChangedResourceNames{push.typeURL: {push.name}})
 			} else {
 				now, _ = c.Compile(res)
 			}

@@ -18,13 +18,13 @@ import (
 
 // A filterRecheckRole specifies how a change to a filter affects in-flight
 // requests. See package recheck.
-type filterRecheckRole uint8
+type filterAccessControlRole uint8
 
 const (
 	// filterRoleAccessControl is for a filter that can deny a request based on
 	// its attributes. It is the default, so that a newly implemented filter is
 	// safe.
-	filterRoleAccessControl filterRecheckRole = iota
+	filterRoleAccessControl filterAccessControlRole = iota
 	// filterRoleChangesAttributes is for a filter that changes attributes that
 	// a later policy or guard can read.
 	filterRoleChangesAttributes
@@ -36,7 +36,7 @@ const (
 
 // recheckRoleForType returns the role of a filter by the type of its
 // configuration.
-func recheckRoleForType(configType string) filterRecheckRole {
+func accessControlRoleOfFilterType(configType string) filterAccessControlRole {
 	switch configType {
 	case "envoy.extensions.filters.http.decompressor.v3.Decompressor",
 		"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
@@ -73,38 +73,38 @@ func recheckRoleForType(configType string) filterRecheckRole {
 // A recheckPlanEntry describes one compiled filter for a
 // [recheck.AccessFilters], which determines how a configuration change affects
 // in-flight requests.
-type recheckPlanEntry struct {
-	filterConfigKey recheck.FilterConfigKey
-	filterRole      filterRecheckRole
-	policy          filter.Policy // nil unless the filter can be evaluated again
+type filterRecheckInfo struct {
+	filterConfigHash  recheck.FilterConfigHash
+	accessControlRole filterAccessControlRole
+	rbacPolicy        filter.ReevaluablePolicy // nil unless the filter can be evaluated again
 }
 
 // newRecheckPlanEntry returns the recheck plan entry for the filter f, which
 // was compiled from the decoded configuration e. The argument packed is the
 // serialized form of e.
-func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntry {
-	entry := recheckPlanEntry{filterRole: recheckRoleForType(e.TypeName)}
-	if _, ok := f.(filter.NonAccessControlFilter); ok {
-		entry.filterRole = filterRolePassive
+func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterRecheckInfo {
+	entry := filterRecheckInfo{accessControlRole: accessControlRoleOfFilterType(e.TypeName)}
+	if _, ok := f.(filter.NeverDeniesAccess); ok {
+		entry.accessControlRole = filterRolePassive
 	}
-	if p, ok := f.(filter.Policy); ok {
-		entry.policy, entry.filterRole = p, filterRolePassive
+	if p, ok := f.(filter.ReevaluablePolicy); ok {
+		entry.rbacPolicy, entry.accessControlRole = p, filterRolePassive
 		if p.WritesRequestMetadata() {
-			entry.filterRole = filterRoleChangesAttributes
+			entry.accessControlRole = filterRoleChangesAttributes
 		}
-	} else if entry.filterRole == filterRolePassive {
+	} else if entry.accessControlRole == filterRolePassive {
 		return entry
 	}
 	h := sha256.New()
 	hashLengthPrefixedBytes(h, []byte(e.TypeName))
-	if entry.filterRole == filterRolePassive || e.Message == nil {
+	if entry.accessControlRole == filterRolePassive || e.Message == nil {
 		// Policies can be large. If only their serialization changes, they are
 		// evaluated again, which is harmless.
 		hashLengthPrefixedBytes(h, packed.GetValue())
 	} else {
 		hashMessage(h, e.Message)
 	}
-	copy(entry.filterConfigKey[:], h.Sum(nil))
+	copy(entry.filterConfigHash[:], h.Sum(nil))
 	return entry
 }
 
@@ -112,18 +112,18 @@ func newRecheckPlanEntry(f any, e decodedAny, packed *anypb.Any) recheckPlanEntr
 // are compared against after a configuration change. It reports whether the
 // filter is one that can reject or modify requests, as opposed to a passive
 // one.
-func (e recheckPlanEntry) addToPlan(p *recheck.AccessFilters) (isStage bool) {
-	if e.policy != nil {
-		p.AddPolicy(e.filterConfigKey, e.policy)
+func (e filterRecheckInfo) addToAccessFilters(p *recheck.AccessControlFilters) (isStage bool) {
+	if e.rbacPolicy != nil {
+		p.AddRBACFilter(e.filterConfigHash, e.rbacPolicy)
 	}
-	switch e.filterRole {
+	switch e.accessControlRole {
 	case filterRoleAccessControl:
-		p.AddRejectingFilter(e.filterConfigKey)
+		p.AddRejectingFilter(e.filterConfigHash)
 	case filterRoleChangesAttributes:
-		p.AddMutatingFilter(e.filterConfigKey)
+		p.AddRequestMutatingFilter(e.filterConfigHash)
 	case filterRolePassive:
 	}
-	return e.filterRole != filterRolePassive
+	return e.accessControlRole != filterRolePassive
 }
 
 // addRoutesToRecheckPlan adds per-route filter settings to h.RecheckPlan, the
@@ -135,24 +135,24 @@ func (e recheckPlanEntry) addToPlan(p *recheck.AccessFilters) (isStage bool) {
 // filter's per-route settings counts as a change to the filter. For the same
 // reason, an RBAC filter with per-route settings cannot be evaluated again, and
 // is treated like any other access control filter.
-func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
-	if len(c.disabledFilters) == 0 && len(c.perRouteFilterNames) == 0 {
+func (c *filterChainCompiler) addRouteConfigToAccessFilters(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
+	if len(c.disabledFilters) == 0 && len(c.filtersWithPerRouteConfig) == 0 {
 		return
 	}
-	h.RecheckPlan, h.Filters = new(recheck.AccessFilters), slices.Clone(h.Filters)
-	for i, entry := range c.recheckPlanEntries {
+	h.RecheckPlan, h.Filters = new(recheck.AccessControlFilters), slices.Clone(h.Filters)
+	for i, entry := range c.filterRecheckInfos {
 		name := h.Filters[i].Name()
 		off := slices.Contains(c.disabledFilters, name)
-		if off && !c.routeToggledFilters[name] {
+		if off && !c.filtersToggledByRoutes[name] {
 			continue
 		}
-		if c.perRouteFilterNames[name] && (entry.filterRole != filterRolePassive || entry.policy != nil) {
-			if entry.policy != nil {
-				entry.policy, entry.filterRole = nil, filterRoleAccessControl
+		if c.filtersWithPerRouteConfig[name] && (entry.accessControlRole != filterRolePassive || entry.rbacPolicy != nil) {
+			if entry.rbacPolicy != nil {
+				entry.rbacPolicy, entry.accessControlRole = nil, filterRoleAccessControl
 			}
-			entry.filterConfigKey = filterKeyWithPerRouteConfig(entry.filterConfigKey, name, off, rc)
+			entry.filterConfigHash = hashFilterAndPerRouteConfig(entry.filterConfigHash, name, off, rc)
 		}
-		h.Filters[i].IsRecheckStage = entry.addToPlan(h.RecheckPlan)
+		h.Filters[i].IsRecheckStage = entry.addToAccessFilters(h.RecheckPlan)
 	}
 }
 
@@ -161,9 +161,9 @@ func (c *chainCompiler) addRoutesToRecheckPlan(h *compiled.HTTPManager, rc *rout
 // the hash of the filter's own configuration, with the filter's per-route
 // settings in rc and the conditions of those routes. Routes that do not mention
 // the filter do not affect the result.
-func filterKeyWithPerRouteConfig(
-	key recheck.FilterConfigKey, name string, off bool, rc *routev3.RouteConfiguration,
-) recheck.FilterConfigKey {
+func hashFilterAndPerRouteConfig(
+	key recheck.FilterConfigHash, name string, off bool, rc *routev3.RouteConfiguration,
+) recheck.FilterConfigHash {
 	h := sha256.New()
 	hashLengthPrefixedBytes(h, key[:])
 	if off {

@@ -26,24 +26,24 @@ type compiledIPRange struct {
 	prefixes        []cidrPrefixMatch
 	err             error
 	// chainRefs lists the filter chains that the range's leaves name.
-	chainRefs         []filterChainRef
-	matcherLeafErrors []string
-	fieldUsage        *xdsFieldUsage
+	chainRefs            []filterChainRef
+	chainSelectionErrors []string
+	xdsFieldStats        *xdsFieldSupportStats
 }
 
 // A filterChainRef records which filter chain a name in a filter chain matcher
 // referred to. The chain is nil if none had that name.
 type filterChainRef struct {
 	name  string
-	chain *compiledChain
+	chain *compiledFilterChain
 }
 
 // A cidrPrefixMatch is one CIDR prefix of an IPMatcher, together with the
 // filter chains for that prefix by destination port.
 type cidrPrefixMatch struct {
-	prefix    netip.Prefix
-	exclusive bool
-	portMatch *compiled.PortMatch
+	prefix                       netip.Prefix
+	notInheritedByLongerPrefixes bool
+	chainsByPort                 *compiled.PortMatch
 }
 
 // serializedIPMatcher returns the serialized IPMatcher in a, unwrapping a
@@ -67,17 +67,17 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 	if err != nil {
 		return nil, err
 	}
-	m.decoder.excludeFromFieldUsage(packed)
+	m.decoder.excludeFromXDSFieldCounts(packed)
 	prefixMatches := make([]cidrPrefixMatch, 0, len(m.prevIPRanges.elements)+1)
 	var failed error
 	n := 0
 	rest, err := extractProtoFields(raw, rangeMatchersFieldNumber, func(_, one []byte) {
-		r := m.reuseOrCompileRange(one)
+		r := m.compileIPRangeCached(one)
 		if r.err != nil && failed == nil {
 			failed = fmt.Errorf("range_matchers[%d]: %w", n, r.err)
 		}
-		m.matcherLeafErrors = append(m.matcherLeafErrors, r.matcherLeafErrors...)
-		m.fieldUsage = append(m.fieldUsage, r.fieldUsage)
+		m.chainSelectionErrors = append(m.chainSelectionErrors, r.chainSelectionErrors...)
+		m.ipMatcherFieldStats = append(m.ipMatcherFieldStats, r.xdsFieldStats)
 		prefixMatches = append(prefixMatches, r.prefixes...)
 		n++
 	})
@@ -88,7 +88,7 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 			if n > 0 {
 				ips.RangeMatchers = append(ips.GetRangeMatchers(), &matcherv3.IPMatcher_IPRangeMatcher{})
 			}
-			m.fieldUsage = append(m.fieldUsage, m.fieldCounter.countFields(newAnyDecoder(), ips))
+			m.ipMatcherFieldStats = append(m.ipMatcherFieldStats, m.fieldCounter.countFields(newAnyDecoder(), ips))
 		}
 	}
 	if err != nil {
@@ -99,9 +99,9 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 
 // reuseOrCompileRange returns the compiled form of the serialized range raw. It
 // reuses the previous compilation's result if that is still correct.
-func (m *matcherCompiler) reuseOrCompileRange(raw []byte) *compiledIPRange {
-	r := m.prevIPRanges.find(raw)
-	if r == nil || !m.chainRefsUnchanged(r) {
+func (m *matcherCompiler) compileIPRangeCached(raw []byte) *compiledIPRange {
+	r := m.prevIPRanges.findByKey(raw)
+	if r == nil || !m.stillSelectsSameChains(r) {
 		r = m.compileRange(raw)
 		r.serializedRange = string(raw)
 	}
@@ -111,7 +111,7 @@ func (m *matcherCompiler) reuseOrCompileRange(raw []byte) *compiledIPRange {
 
 // chainRefsUnchanged reports whether the chain names in r still resolve to the
 // same chains.
-func (m *matcherCompiler) chainRefsUnchanged(r *compiledIPRange) bool {
+func (m *matcherCompiler) stillSelectsSameChains(r *compiledIPRange) bool {
 	for _, l := range r.chainRefs {
 		// If the chain is still in the listener and names are unique, its name
 		// must resolve to it.
@@ -128,13 +128,13 @@ func (m *matcherCompiler) chainRefsUnchanged(r *compiledIPRange) bool {
 func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	one := &matcherv3.IPMatcher_IPRangeMatcher{}
 	if err := proto.Unmarshal(raw, one); err != nil {
-		return &compiledIPRange{err: err, fieldUsage: &xdsFieldUsage{}}
+		return &compiledIPRange{err: err, xdsFieldStats: &xdsFieldSupportStats{}}
 	}
 	x := &matcherCompiler{chainsByName: m.chainsByName, decoder: newAnyDecoder()}
 	to := x.compilePorts(one.GetOnMatch())
 	r := &compiledIPRange{
-		chainRefs: x.chainRefs, matcherLeafErrors: x.matcherLeafErrors,
-		fieldUsage: m.fieldCounter.countFields(x.decoder, one),
+		chainRefs: x.chainRefs, chainSelectionErrors: x.chainSelectionErrors,
+		xdsFieldStats: m.fieldCounter.countFields(x.decoder, one),
 	}
 	for _, c := range one.GetRanges() {
 		p, err := parseCIDR(c)
@@ -153,7 +153,7 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 func buildExactAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	out := compiled.NewAddressTable(len(prefixMatches))
 	for _, r := range prefixMatches {
-		if !r.prefix.IsSingleIP() || !out.Add(r.prefix, mergePorts(r.portMatch, fallback)) {
+		if !r.prefix.IsSingleIP() || !out.Add(r.prefix, mergePorts(r.chainsByPort, fallback)) {
 			return nil
 		}
 	}
@@ -176,11 +176,11 @@ func buildAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortM
 	var lengths []int
 	for _, r := range prefixMatches {
 		l := byPrefix[r.prefix]
-		if l.own == nil || !r.exclusive {
-			l.own = mergePorts(l.own, r.portMatch)
+		if l.own == nil || !r.notInheritedByLongerPrefixes {
+			l.own = mergePorts(l.own, r.chainsByPort)
 		}
-		if !r.exclusive {
-			l.inherited = mergePorts(l.inherited, r.portMatch)
+		if !r.notInheritedByLongerPrefixes {
+			l.inherited = mergePorts(l.inherited, r.chainsByPort)
 		}
 		byPrefix[r.prefix] = l
 		if !slices.Contains(lengths, r.prefix.Bits()) {

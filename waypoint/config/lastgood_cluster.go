@@ -32,57 +32,57 @@ const secretWaitTimeout = 15 * time.Second
 
 // lastGoodClusterState records why a cluster uses its last good version instead
 // of the newest one.
-type lastGoodClusterState struct {
-	fallbackReason error
-	activeSecrets  []SecretRef // needed by the active version
+type clusterVersionFallback struct {
+	newestVersionErr       error
+	secretsOfActiveVersion []SecretRef // needed by the active version
 	// awaitedSecrets is set if the newest version is valid and becomes active
 	// once these secrets arrive.
 	awaitedSecrets []SecretRef
 	// secretWaitDeadline is when the newest version becomes active even without
 	// its secrets. Zero means never.
-	secretWaitDeadline time.Time
+	tlsSecretsDeadline time.Time
 }
 
 // isSecretWaitExpired reports whether the cluster has waited too long for its
 // TLS secrets. Its newest version then becomes active without them.
-func (h *lastGoodClusterState) isSecretWaitExpired() bool {
-	return !h.secretWaitDeadline.IsZero() && !time.Now().Before(h.secretWaitDeadline)
+func (h *clusterVersionFallback) timedOutWaitingForSecrets() bool {
+	return !h.tlsSecretsDeadline.IsZero() && !time.Now().Before(h.tlsSecretsDeadline)
 }
 
 // selectClusterVersion decides which version of a cluster to activate. It
 // normally returns the newest version, b. It keeps the previous version if that
 // one is usable and b is unsupported or is missing TLS secrets.
-func (g *resourceGraph) selectClusterVersion(previous, b *clusterSettings) *clusterSettings {
-	if previous.clusterTemplate.ConfigErr != nil || g.disableLastGoodFallback {
+func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledClusterSettings) *compiledClusterSettings {
+	if previous.clusterTemplate.ConfigErr != nil || g.neverKeepLastGoodConfig {
 		return b
 	}
-	h := &lastGoodClusterState{fallbackReason: b.clusterTemplate.ConfigErr, activeSecrets: previous.activeSecrets()}
+	h := &clusterVersionFallback{newestVersionErr: b.clusterTemplate.ConfigErr, secretsOfActiveVersion: previous.secretsOfActiveVersion()}
 	out := *previous
-	if h.fallbackReason != nil {
+	if h.newestVersionErr != nil {
 		if !out.copySecuritySettingsFrom(b) {
 			return b
 		}
-		h.activeSecrets = out.secrets
+		h.secretsOfActiveVersion = out.secrets
 	} else {
-		if h.fallbackReason = g.checkSecrets(b.secrets); h.fallbackReason == nil ||
-			g.checkSecrets(h.activeSecrets) != nil {
+		if h.newestVersionErr = g.checkSecrets(b.secrets); h.newestVersionErr == nil ||
+			g.checkSecrets(h.secretsOfActiveVersion) != nil {
 			return b
 		}
 		if previous.securitySettingsKey() != b.securitySettingsKey() {
-			h.secretWaitDeadline = time.Now().Add(secretWaitTimeout)
+			h.tlsSecretsDeadline = time.Now().Add(secretWaitTimeout)
 			// A further update does not extend the wait, because the old
 			// security settings are still active.
-			if previous.lastGoodVersionState != nil && !previous.lastGoodVersionState.secretWaitDeadline.IsZero() {
-				h.secretWaitDeadline = previous.lastGoodVersionState.secretWaitDeadline
+			if previous.lastGoodFallback != nil && !previous.lastGoodFallback.tlsSecretsDeadline.IsZero() {
+				h.tlsSecretsDeadline = previous.lastGoodFallback.tlsSecretsDeadline
 			}
-			if h.isSecretWaitExpired() {
+			if h.timedOutWaitingForSecrets() {
 				return b
 			}
 		}
 		h.awaitedSecrets = b.secrets
 	}
-	out.lastGoodVersionState, out.fieldUsage = h, b.fieldUsage
-	out.secrets = slices.Clone(h.activeSecrets)
+	out.lastGoodFallback, out.xdsFieldStats = h, b.xdsFieldStats
+	out.secrets = slices.Clone(h.secretsOfActiveVersion)
 	for _, s := range b.secrets { // request them, to keep the wait short
 		if !slices.Contains(out.secrets, s) {
 			out.secrets = append(out.secrets, s)
@@ -94,7 +94,7 @@ func (g *resourceGraph) selectClusterVersion(previous, b *clusterSettings) *clus
 // copySecuritySettingsFrom replaces the upstream security settings of b with
 // those of newest. It returns false if the settings of newest could not be
 // compiled.
-func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool {
+func (b *compiledClusterSettings) copySecuritySettingsFrom(newest *compiledClusterSettings) bool {
 	if newest.securitySettingsFailedToCompile {
 		return false
 	}
@@ -109,7 +109,7 @@ func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool
 	if b.clusterTemplate.DynamicDNS != nil {
 		own := *b.clusterTemplate.DynamicDNS
 		b.clusterTemplate.DynamicDNS = &own
-		b.setDynamicDNSConnectionLayers()
+		b.setDynamicDNSTransportAndPort()
 	}
 	return true
 }
@@ -117,7 +117,7 @@ func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool
 // securitySettingsKey returns a string that is equal for clusters with the same
 // upstream security settings. It excludes the client certificate that the proxy
 // presents.
-func (b *clusterSettings) securitySettingsKey() string {
+func (b *compiledClusterSettings) securitySettingsKey() string {
 	var s strings.Builder
 	writeHops := func(hops []compiled.Hop) {
 		for i := range hops {
@@ -134,26 +134,26 @@ func (b *clusterSettings) securitySettingsKey() string {
 	fmt.Fprint(&s, b.clusterTemplate.AutoSANValidation,
 		b.clusterTemplate.AutoSNI && b.clusterTemplate.AutoSANValidation,
 		b.clusterTemplate.SNIHeader)
-	writeHops(b.defaultTransportSocket.connectionLayers)
+	writeHops(b.defaultTransportSocket.tlsAndProxyProtocolLayers)
 	for _, m := range b.transportSocketMatches {
 		fmt.Fprintf(&s, "|%q ", m.criteria) // fmt sorts the map keys
-		writeHops(m.connectionLayers)
+		writeHops(m.tlsAndProxyProtocolLayers)
 	}
 	return s.String()
 }
 
 // activeSecrets returns the secrets that the active version of the cluster
 // needs.
-func (b *clusterSettings) activeSecrets() []SecretRef {
-	if b.lastGoodVersionState != nil {
-		return b.lastGoodVersionState.activeSecrets
+func (b *compiledClusterSettings) secretsOfActiveVersion() []SecretRef {
+	if b.lastGoodFallback != nil {
+		return b.lastGoodFallback.secretsOfActiveVersion
 	}
 	return b.secrets
 }
 
 // checkSecrets returns an error that lists the missing secrets, or nil if all
 // are available.
-func (g *resourceGraph) checkSecrets(secrets []SecretRef) error {
+func (g *configCompilation) checkSecrets(secrets []SecretRef) error {
 	if g.opt.CheckSecret == nil {
 		return nil
 	}
@@ -168,9 +168,9 @@ func (g *resourceGraph) checkSecrets(secrets []SecretRef) error {
 
 // secretsArrivedOrTimedOut reports whether the cluster b was waiting for
 // secrets and they have now arrived, or the wait has timed out.
-func (g *resourceGraph) secretsArrivedOrTimedOut(b *clusterSettings) bool {
-	return b.lastGoodVersionState != nil && len(b.lastGoodVersionState.awaitedSecrets) > 0 &&
-		(b.lastGoodVersionState.isSecretWaitExpired() || g.checkSecrets(b.lastGoodVersionState.awaitedSecrets) == nil)
+func (g *configCompilation) secretsArrivedOrTimedOut(b *compiledClusterSettings) bool {
+	return b.lastGoodFallback != nil && len(b.lastGoodFallback.awaitedSecrets) > 0 &&
+		(b.lastGoodFallback.timedOutWaitingForSecrets() || g.checkSecrets(b.lastGoodFallback.awaitedSecrets) == nil)
 }
 
 // NextResourceWaitDeadline returns the earliest time at which a cluster stops
@@ -180,7 +180,7 @@ func (g *resourceGraph) secretsArrivedOrTimedOut(b *clusterSettings) bool {
 func (c *Compiler) NextResourceWaitDeadline() time.Time {
 	next := c.nextWarmingDeadline
 	for name := range c.clustersAwaitingSecrets {
-		if until := c.clusters[name].settings.lastGoodVersionState.secretWaitDeadline; !until.IsZero() &&
+		if until := c.clusters[name].settingsWithoutEndpoints.lastGoodFallback.tlsSecretsDeadline; !until.IsZero() &&
 			(next.IsZero() || until.Before(next)) {
 			next = until
 		}

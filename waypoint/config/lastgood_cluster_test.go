@@ -22,9 +22,9 @@ import (
 // requireLastGoodVersionInUse verifies that the report r lists exactly one
 // resource whose update was not applied, and that the resource keeps serving
 // its last valid version. It returns the report's entry for that resource.
-func requireLastGoodVersionInUse(t *testing.T, r *Report) UnappliedResource {
+func requireLastGoodVersionInUse(t *testing.T, r *UnsupportedConfigReport) UnappliedResource {
 	t.Helper()
-	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].UsesLastGood || r.UnappliedResources[0].Reason == "" {
+	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].ServesLastGoodVersion || r.UnappliedResources[0].Reason == "" {
 		t.Fatalf("behind: %+v", r.UnappliedResources)
 	}
 	return r.UnappliedResources[0]
@@ -46,7 +46,7 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 			m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 		})
 	p, report := c.Compile(res)
-	if x := p.Clusters[helloworldClusterName]; x.ConfigErr != nil || c.clusters[helloworldClusterName].settings.discoveryType !=
+	if x := p.Clusters[helloworldClusterName]; x.ConfigErr != nil || c.clusters[helloworldClusterName].settingsWithoutEndpoints.discoveryType !=
 		clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Errorf("%+v", x)
 	}
@@ -82,7 +82,7 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		m.TransportSocketMatches = append(m.TransportSocketMatches,
 			&clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
 	})
-	p, report := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloworldClusterName}}), c.Report()
+	p, report := c.CompileIncrementally(res, ChangedResourceNames{TypeCluster: {helloworldClusterName}}), c.Report()
 	checkProblemReportIsComplete(t, c)
 	if b := requireLastGoodVersionInUse(t, report); !strings.Contains(b.Reason, "missing.pem") ||
 		p.Clusters[helloworldClusterName].ConfigErr != nil {
@@ -92,15 +92,15 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		t.Error("nobody asks for the secret")
 	}
 	held := p.Clusters[helloworldClusterName]
-	if p = c.CompileChanged(res, ResourceChanges{}); p.Clusters[helloworldClusterName] != held {
+	if p = c.CompileIncrementally(res, ChangedResourceNames{}); p.Clusters[helloworldClusterName] != held {
 		t.Error("it is compiled again though nothing has come")
 	}
 	available = true
-	p, report = c.CompileChanged(res, ResourceChanges{}), c.Report()
+	p, report = c.CompileIncrementally(res, ChangedResourceNames{}), c.Report()
 	checkProblemReportIsComplete(t, c)
 	// The endpoints now fail for an unrelated reason: this TLS socket replaces
 	// the socket that passes their destination to the tunnel.
-	if slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool { return b.UsesLastGood }) ||
+	if slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool { return b.ServesLastGoodVersion }) ||
 		p.Clusters[helloworldClusterName] == held {
 		t.Errorf("the secret has come: %+v", report.UnappliedResources)
 	}
@@ -126,7 +126,7 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 			t.Errorf("%s: a waypoint that starts now gives something else: %s", name, firstDifference(want, got))
 		}
 		if !slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool {
-			return b.Name == name && b.NotifyIstiod && !b.UsesLastGood && strings.Contains(b.Reason, "typo")
+			return b.Name == name && b.NotifyIstiod && !b.ServesLastGoodVersion && strings.Contains(b.Reason, "typo")
 		}) {
 			t.Errorf("%s: %+v", name, report.UnappliedResources)
 		}
@@ -163,12 +163,12 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 		}
 		return nil
 	}
-	p := c.CompileChanged(res, ResourceChanges{TypeCluster: {"connect_originate"}})
+	p := c.CompileIncrementally(res, ChangedResourceNames{TypeCluster: {"connect_originate"}})
 	if got := trusts(p); slices.Contains(got, "new-root") || len(got) == 0 {
 		t.Errorf("before the secret is there, the tunnel needs %v", got)
 	}
 	available = true
-	if p = c.CompileChanged(res, ResourceChanges{}); !slices.Equal(trusts(p), []string{"new-root"}) {
+	if p = c.CompileIncrementally(res, ChangedResourceNames{}); !slices.Equal(trusts(p), []string{"new-root"}) {
 		t.Errorf("the secret has come, and the tunnel needs %v", trusts(p))
 	}
 }
@@ -199,7 +199,7 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 // innermostTLSSecretNames returns the names of the TLS secrets that the
 // innermost connection layer of the sample cluster's first endpoint needs. It
 // returns nil if that layer is not TLS.
-func innermostTLSSecretNames(p *compiled.Config) []string {
+func firstEndpointTLSSecretNames(p *compiled.Config) []string {
 	hops := p.Clusters[helloworldClusterName].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {
 		return tlsSecretNames(t.Context)
@@ -222,11 +222,11 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		c, res := New(o), loadSampleResources(t)
 		c.Compile(res)
 		push := func() *compiled.Config {
-			p := c.CompileChanged(res, ResourceChanges{TypeCluster: {helloworldClusterName}})
+			p := c.CompileIncrementally(res, ChangedResourceNames{TypeCluster: {helloworldClusterName}})
 			return p
 		}
 		setClientCertificate(t, res, "missing")
-		if got := innermostTLSSecretNames(push()); got != nil {
+		if got := firstEndpointTLSSecretNames(push()); got != nil {
 			t.Errorf("at once: %v", got)
 		}
 		wait := time.Until(c.NextResourceWaitDeadline())
@@ -236,10 +236,10 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		if time.Sleep(wait / 2); !c.NextResourceWaitDeadline().Equal(time.Now()) {
 			t.Errorf("the wait ends in %v", time.Until(c.NextResourceWaitDeadline()))
 		}
-		if p := c.CompileChanged(res,
-			ResourceChanges{}); !slices.Equal(innermostTLSSecretNames(p), []string{"missing too"}) ||
+		if p := c.CompileIncrementally(res,
+			ChangedResourceNames{}); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) ||
 			wait != secretWaitTimeout {
-			t.Errorf("after %v: %v", wait, innermostTLSSecretNames(p))
+			t.Errorf("after %v: %v", wait, firstEndpointTLSSecretNames(p))
 		}
 		if !c.NextResourceWaitDeadline().IsZero() {
 			t.Error("something still waits")
@@ -247,7 +247,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		setClientCertificate(t, res, "there")
 		push()
 		setClientCertificate(t, res, "missing")
-		if got := innermostTLSSecretNames(push()); !slices.Equal(got, []string{"there"}) ||
+		if got := firstEndpointTLSSecretNames(push()); !slices.Equal(got, []string{"there"}) ||
 			!c.NextResourceWaitDeadline().IsZero() {
 			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextResourceWaitDeadline())
 		}
@@ -256,7 +256,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 
 // TestLastGoodClusterUsesNewestTLS verifies that a cluster that keeps its last
 // good version still adopts the newest security settings.
-func TestLastGoodClusterUsesNewestTLS(t *testing.T) {
+func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 	c, res := New(fakeOptions()), loadSampleResources(t)
 	c.Compile(res)
 	setClientCertificate(t, res, "there")
@@ -264,9 +264,9 @@ func TestLastGoodClusterUsesNewestTLS(t *testing.T) {
 		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
 	})
 	p, report := c.Compile(res)
-	if requireLastGoodVersionInUse(t, report); !slices.Equal(innermostTLSSecretNames(p), []string{"there"}) ||
+	if requireLastGoodVersionInUse(t, report); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"there"}) ||
 		p.Clusters[helloworldClusterName].ConfigErr != nil {
-		t.Errorf("%v, refused %v", innermostTLSSecretNames(p), p.Clusters[helloworldClusterName].ConfigErr)
+		t.Errorf("%v, refused %v", firstEndpointTLSSecretNames(p), p.Clusters[helloworldClusterName].ConfigErr)
 	}
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{

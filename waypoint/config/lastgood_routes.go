@@ -37,14 +37,14 @@ import (
 // applyRouteFallbackAndWarming completes the newly compiled filter chain ch: it
 // falls back to the last valid routes if necessary, and starts warming. The
 // argument last is the previous version of the chain, or nil.
-func (g *resourceGraph) applyRouteFallbackAndWarming(ch, last *compiledChain) {
+func (g *configCompilation) fallBackToLastGoodRoutesAndWarm(ch, last *compiledFilterChain) {
 	if last != nil {
 		if ch.failedValidation {
 			g.applyLastGoodRoutes(ch, last)
 		}
-		ch.hadValidVersion = last.hadValidVersion || errors.Join(last.runtimeChain.ConfigErr, last.routeErr) == nil
+		ch.wasPreviouslyValid = last.wasPreviouslyValid || errors.Join(last.runtimeChain.ConfigErr, last.routeErr) == nil
 	}
-	ch.hasProblems = ch.status("").hasProblems()
+	ch.hasErrorsOrWarnings = ch.status("").hasErrorsOrWarnings()
 	if g.opt.EnableFilterChainWarming {
 		startChainWarming(ch, last)
 	}
@@ -56,20 +56,20 @@ type lastGoodRoutes struct {
 	config *routev3.RouteConfiguration
 	// fallbackReason is why the last valid routes are in use. It is nil if they
 	// are not, and the chain fails closed.
-	fallbackReason error
+	newestRoutesErr error
 }
 
 // applyLastGoodRoutes recompiles the invalid filter chain ch with its last
 // valid routes, if that is safe. The argument last is the previous chain with
 // the same name.
-func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
-	good := last.lastGoodRoutes.routeConfig()
+func (g *configCompilation) applyLastGoodRoutes(ch, last *compiledFilterChain) {
+	good := last.lastGoodRoutes.routeConfigOrNil()
 	if !last.failedValidation {
 		_, m := decodeChainAndHCM(last.serializedChain)
 		good = m.GetRouteConfig()
 	}
 	fc, m := decodeChainAndHCM(ch.serializedChain)
-	if g.disableLastGoodFallback || good == nil || m.GetRouteConfig() == nil {
+	if g.neverKeepLastGoodConfig || good == nil || m.GetRouteConfig() == nil {
 		return
 	}
 	ch.lastGoodRoutes = &lastGoodRoutes{config: good}
@@ -95,7 +95,7 @@ func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
 	*ch = *x
 }
 
-func (h *lastGoodRoutes) routeConfig() *routev3.RouteConfiguration {
+func (h *lastGoodRoutes) routeConfigOrNil() *routev3.RouteConfiguration {
 	if h == nil {
 		return nil
 	}
@@ -123,7 +123,7 @@ func decodeChainAndHCM(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnec
 //
 // The result may differ from the old configuration only by added routes with
 // direct responses. If that is not possible, revertInvalidRoutes returns nil.
-func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
+func (g *configCompilation) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	if len(old.GetVirtualHosts()) != len(new.GetVirtualHosts()) {
 		return nil
 	}
@@ -133,7 +133,7 @@ func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration
 		same.VirtualHosts[i].Routes, out.VirtualHosts[i].Routes = before, nil
 		for _, r := range v.GetRoutes() {
 			switch ok := isValidMessage(r); {
-			case len(before) > 0 && (proto.Equal(r, before[0]) || !ok && routesDifferOnlyInMatch(r, before[0])):
+			case len(before) > 0 && (proto.Equal(r, before[0]) || !ok && routesEqualIgnoringMatch(r, before[0])):
 				r, before = before[0], before[1:]
 			case !ok && g.isPlainForwardingRoute(r):
 				continue
@@ -152,7 +152,7 @@ func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration
 	return out
 }
 
-func routesDifferOnlyInMatch(a, b *routev3.Route) bool {
+func routesEqualIgnoringMatch(a, b *routev3.Route) bool {
 	a = proto.CloneOf(a)
 	a.Match = b.GetMatch()
 	return proto.Equal(a, b)
@@ -161,12 +161,12 @@ func routesDifferOnlyInMatch(a, b *routev3.Route) bool {
 // isPlainForwardingRoute reports whether r only forwards requests. Such a route
 // has no rate limit, no per-filter configuration and no field that fails
 // closed.
-func (g *resourceGraph) isPlainForwardingRoute(r *routev3.Route) bool {
+func (g *configCompilation) isPlainForwardingRoute(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false
 	}
 	return !slices.ContainsFunc(g.fieldCounter.countFields(newAnyDecoder(), r).unsupportedFields,
-		func(f unsupportedFieldUse) bool {
+		func(f unsupportedFieldOccurrences) bool {
 			return f.Class == xdsfields.FailClosed
 		})
 }

@@ -55,7 +55,7 @@ func (p *pushSimulator) editHCM(chain string, change func(*hcmv3.HttpConnectionM
 
 // compile validates and compiles the resources as a push does. It returns the
 // chains by name, and the report.
-func (p *pushSimulator) compile() (map[string]*compiled.Chain, *Report) {
+func (p *pushSimulator) compile() (map[string]*compiled.Chain, *UnsupportedConfigReport) {
 	p.t.Helper()
 	for name, r := range p.resources.Listeners {
 		accepted, problems := p.validator.ValidateUpdate(TypeListener, name, r, Resource{})
@@ -184,7 +184,7 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.UnappliedResources)
 			}
 			if serves != all {
-				if b := report.UnappliedResources; len(b) != 1 || b[0].UsesLastGood || !b[0].NotifyIstiod ||
+				if b := report.UnappliedResources; len(b) != 1 || b[0].ServesLastGoodVersion || !b[0].NotifyIstiod ||
 					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
 					t.Errorf("the report has %+v", b)
 				}
@@ -276,7 +276,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			p.editHCM(helloworldClusterName, x.change)
 			chains, report := p.compile()
 			if len(report.UnappliedResources) != 1 ||
-				report.UnappliedResources[0].UsesLastGood != (x.equivalent != nil) ||
+				report.UnappliedResources[0].ServesLastGoodVersion != (x.equivalent != nil) ||
 				!report.UnappliedResources[0].NotifyIstiod {
 				t.Errorf("the report has %+v", report.UnappliedResources)
 			}
@@ -307,7 +307,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
 			if chains, report := fresh.compile(); chains[helloworldClusterName].ConfigErr == nil ||
 				len(report.UnappliedResources) != 1 ||
-				report.UnappliedResources[0].UsesLastGood {
+				report.UnappliedResources[0].ServesLastGoodVersion {
 				t.Errorf("a new replica serves it: %+v", report.UnappliedResources)
 			}
 			p.resources = loadSampleResources(t)
@@ -336,7 +336,7 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 		})
 	})
 	if _, report := p.compile(); slices.ContainsFunc(report.UnappliedResources,
-		func(b UnappliedResource) bool { return b.UsesLastGood }) {
+		func(b UnappliedResource) bool { return b.ServesLastGoodVersion }) {
 		t.Errorf("it is still there: %+v", report.UnappliedResources)
 	}
 	p.resources.Listeners["main_internal"] = broken

@@ -30,7 +30,7 @@ import (
 // load_balancing_policy extension list, which takes precedence. The choice of
 // endpoint does not affect security, so an unsupported policy is replaced by
 // LEAST_REQUEST, istiod's default, and reported in notes.
-func (d *anyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig, notes []string) {
+func (d *protoAnyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig, notes []string) {
 	lb = compiled.LBConfig{
 		ChoiceCount:     2,     // Envoy's default (P2C)
 		PanicThreshold:  50,    // Envoy's default; istiod sends 0
@@ -61,7 +61,7 @@ func (d *anyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig
 	case clusterv3.Cluster_CLUSTER_PROVIDED:
 		lb.Policy = compiled.ClusterProvided
 	default:
-		notes = append(notes, lbFallbackNote("lb_policy", c.GetLbPolicy()))
+		notes = append(notes, unsupportedLBPolicyWarning("lb_policy", c.GetLbPolicy()))
 	}
 	lb.ChoiceCount = xdsvalue.ValueOr(c.GetLeastRequestLbConfig().GetChoiceCount(), lb.ChoiceCount)
 	lb.MinRingSize = xdsvalue.ValueOr(c.GetRingHashLbConfig().GetMinimumRingSize(), lb.MinRingSize)
@@ -69,21 +69,21 @@ func (d *anyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig
 	return lb, notes
 }
 
-func lbFallbackNote(field string, policy any) string {
+func unsupportedLBPolicyWarning(field string, policy any) string {
 	return fmt.Sprintf("%s: %v is not supported; using LEAST_REQUEST", field, policy)
 }
 
 // compileLBPolicyList applies the first supported policy in p to lb, as Envoy
 // does. A skipped policy is reported in notes, because Envoy might support it.
 // nested is true if p is the endpoint picking policy of a wrr_locality policy.
-func (d *anyDecoder) compileLBPolicyList(
+func (d *protoAnyDecoder) compileLBPolicyList(
 	lb *compiled.LBConfig, p *clusterv3.LoadBalancingPolicy, nested bool,
 ) (notes []string) {
 	found, unknown := false, ""
 	for _, one := range p.GetPolicies() {
 		a := one.GetTypedExtensionConfig().GetTypedConfig()
 		if found {
-			d.excludeFromFieldUsage(a)
+			d.excludeFromXDSFieldCounts(a)
 			continue
 		}
 		more, ok := d.compileLBExtension(lb, a, nested)
@@ -93,11 +93,11 @@ func (d *anyDecoder) compileLBPolicyList(
 				e, _ := d.unpack(a) //nolint:errcheck // the policy is unsupported either way
 				unknown = e.TypeName
 			}
-			d.excludeFromFieldUsage(a)
+			d.excludeFromXDSFieldCounts(a)
 		}
 	}
 	if !found {
-		notes = append(notes, lbFallbackNote("load_balancing_policy", cmp.Or(unknown, "an empty list")))
+		notes = append(notes, unsupportedLBPolicyWarning("load_balancing_policy", cmp.Or(unknown, "an empty list")))
 	} else if unknown != "" {
 		notes = append(notes,
 			fmt.Sprintf("load_balancing_policy: %s is not supported; using the next policy in the list", unknown))
@@ -107,7 +107,7 @@ func (d *anyDecoder) compileLBPolicyList(
 
 // compileLBExtension applies the load balancing extension a to lb, and reports
 // whether it is supported.
-func (d *anyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nested bool) (notes []string, known bool) {
+func (d *protoAnyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nested bool) (notes []string, known bool) {
 	e, err := d.unpack(a)
 	if err != nil {
 		return nil, false

@@ -26,7 +26,7 @@ const (
 	typeRawBuffer     = "envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer"
 )
 
-func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *listenerv3.ListenerFilter) error {
+func (d *protoAnyDecoder) compileListenerFilter(out *compiled.InternalListener, f *listenerv3.ListenerFilter) error {
 	if f.GetConfigDiscovery() != nil {
 		return fmt.Errorf("config_discovery is not supported for listener filters")
 	}
@@ -34,7 +34,7 @@ func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *li
 	if err != nil {
 		return err
 	}
-	off, err := disabledPorts(f.GetFilterDisabled())
+	off, err := portsWithListenerFilterDisabled(f.GetFilterDisabled())
 	if err != nil {
 		return fmt.Errorf("filter_disabled: %w", err)
 	}
@@ -61,7 +61,7 @@ const numPorts = 1 << 16
 // disabled, which are those that match its filter_disabled predicate p. The
 // predicate's result can change only at the boundary of a port range, so it is
 // evaluated only there.
-func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out compiled.PortSet, err error) {
+func portsWithListenerFilterDisabled(p *listenerv3.ListenerFilterChainMatchPredicate) (out compiled.PortSet, err error) {
 	if p == nil {
 		return nil, nil
 	}

@@ -37,14 +37,14 @@ var (
 // empty placeholder instead.
 type lazyLoadAssignment struct {
 	*endpointv3.ClusterLoadAssignment
-	endpoints []serializedEndpoint
+	endpoints []serializedLbEndpoint
 }
 
 // A serializedEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
-type serializedEndpoint struct {
-	protoBytes    []byte
-	localityIndex int
-	digest        contentDigest // covers the endpoint and its locality
+type serializedLbEndpoint struct {
+	protoBytes              []byte
+	localityIndex           int
+	endpointAndLocalityHash contentDigest // covers the endpoint and its locality
 }
 
 func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
@@ -56,7 +56,7 @@ func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
 	rest, err := extractProtoFields(raw, localitiesFieldNumber, func(_, value []byte) {
 		first := len(a.endpoints)
 		rest, err := extractProtoFields(value, lbEndpointsFieldNumber, func(_, ep []byte) {
-			a.endpoints = append(a.endpoints, serializedEndpoint{protoBytes: ep, localityIndex: len(localities)})
+			a.endpoints = append(a.endpoints, serializedLbEndpoint{protoBytes: ep, localityIndex: len(localities)})
 		})
 		loc := &endpointv3.LocalityLbEndpoints{}
 		inner = cmp.Or(inner, err, proto.Unmarshal(rest, loc))
@@ -67,11 +67,11 @@ func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
 		for i := range a.endpoints[first:] {
 			ep := &a.endpoints[first+i]
 			// Only metadata contains maps.
-			metadata, others, err := splitter.split(ep.protoBytes, metadataFieldNumber)
+			metadata, others, err := splitter.extractFieldsByNumber(ep.protoBytes, metadataFieldNumber)
 			inner = cmp.Or(inner, err)
 			digestInput = appendProtoWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata,
 				lbEndpointDescriptor)
-			ep.digest = computeDigest(digestInput)
+			ep.endpointAndLocalityHash = computeDigest(digestInput)
 		}
 	})
 	a.ClusterLoadAssignment = &endpointv3.ClusterLoadAssignment{}
@@ -136,7 +136,7 @@ func sortByteRanges(b []byte, parts [][2]int) {
 // endpoints split off but not yet decoded. The first call reuses the result
 // that a [ResourceValidator] stored during validation, if any. Later calls
 // split the resource again.
-func (r Resource) takeLazyLoadAssignment() (*lazyLoadAssignment, error) {
+func (r Resource) splitLoadAssignment() (*lazyLoadAssignment, error) {
 	if r.lazyLoadAssignment != nil && r.lazyLoadAssignment.endpoints != nil {
 		a := *r.lazyLoadAssignment
 		*r.lazyLoadAssignment = lazyLoadAssignment{}
@@ -148,21 +148,21 @@ func (r Resource) takeLazyLoadAssignment() (*lazyLoadAssignment, error) {
 // checkAssignment validates the serialized ClusterLoadAssignment raw and adds
 // errors to v. If the assignment is large and valid, checkAssignment returns it
 // with its endpoints split off but not decoded, for the compiler to reuse.
-func (c *ResourceValidator) checkAssignment(v *validator, name string, raw []byte) (*lazyLoadAssignment, error) {
+func (c *ResourceValidator) checkAssignment(v *validationErrorCollector, name string, raw []byte) (*lazyLoadAssignment, error) {
 	if len(raw) >= largeLoadAssignmentThresholdBytes {
-		if a, err := splitLoadAssignment(raw); err == nil && c.isValidAssignment(name, a) {
+		if a, err := splitLoadAssignment(raw); err == nil && c.isValidLoadAssignment(name, a) {
 			return a, nil
 		}
 	}
 	// Validate the whole message to get precise error messages.
-	return nil, c.checkMessage(v, TypeEndpoint, name, raw)
+	return nil, c.decodeAndValidate(v, TypeEndpoint, name, raw)
 }
 
-func (c *ResourceValidator) isValidAssignment(name string, a *lazyLoadAssignment) bool {
-	v := &validator{typeCanContainAnyOrRegex: c.typeCanContainAnyOrRegex}
+func (c *ResourceValidator) isValidLoadAssignment(name string, a *lazyLoadAssignment) bool {
+	v := &validationErrorCollector{needsDeepValidationByType: c.needsDeepValidationByType}
 	v.checkResource(name, a.ClusterLoadAssignment)
 	for _, s := range a.endpoints {
-		h := c.hash(validationCacheKindEndpoint, s.digest[:])
+		h := c.validationCacheKey(validationCacheKindEndpoint, s.endpointAndLocalityHash[:])
 		if c.isKnownValid(h) {
 			continue
 		}
@@ -183,8 +183,8 @@ func (c *ResourceValidator) isValidAssignment(name string, a *lazyLoadAssignment
 // A compiledEndpoint is the cached result of compiling one endpoint of a large
 // assignment.
 type compiledEndpoint struct {
-	endpoint   *compiled.Endpoint // nil if an earlier endpoint has the same address
-	fieldUsage *xdsFieldUsage
+	endpoint      *compiled.Endpoint // nil if an earlier endpoint has the same address
+	xdsFieldStats *xdsFieldSupportStats
 }
 
 // compileLargeAssignment fills the cluster out with the endpoints of a large
@@ -192,24 +192,24 @@ type compiledEndpoint struct {
 // one. It reuses the endpoints of the previous assignment if the cluster and
 // the internal listeners they refer to are unchanged. It returns the xDS field
 // usage of the whole assignment.
-func (g *resourceGraph) compileLargeAssignment(
+func (g *configCompilation) compileLargeAssignment(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
-) (*xdsFieldUsage, error) {
+) (*xdsFieldSupportStats, error) {
 	before := c.endpointCache
 	if !g.referencedListenersUnchanged(&c.dependencies) {
 		before = nil
 	}
 	c.endpointCache = make(map[contentDigest]compiledEndpoint, len(a.endpoints))
-	usages := make([]*xdsFieldUsage, 0, len(a.endpoints)+1)
+	usages := make([]*xdsFieldSupportStats, 0, len(a.endpoints)+1)
 	usages = append(usages, g.fieldCounter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
 	list := endpointBuilder{
-		clusterSettings: c.settings, cluster: out, dependencies: from,
+		clusterSettings: c.settingsWithoutEndpoints, cluster: out, dependencyRecorder: from,
 		seenEndpointKeys:  make(map[string]bool, len(a.endpoints)),
 		hasSingleEndpoint: len(a.endpoints) == 1,
 	}
 	out.Endpoints = make([]*compiled.Endpoint, 0, len(a.endpoints))
 	for _, s := range a.endpoints {
-		entry := before[s.digest]
+		entry := before[s.endpointAndLocalityHash]
 		if entry.endpoint != nil {
 			list.addCachedEndpoint(entry.endpoint)
 		} else {
@@ -221,13 +221,13 @@ func (g *resourceGraph) compileLargeAssignment(
 				list.add(a.Endpoints[s.localityIndex], lb), g.fieldCounter.countFields(newAnyDecoder(), lb),
 			}
 		}
-		c.endpointCache[s.digest], usages = entry, append(usages, entry.fieldUsage)
+		c.endpointCache[s.endpointAndLocalityHash], usages = entry, append(usages, entry.xdsFieldStats)
 	}
 	if before != nil {
-		for _, t := range c.dependencies.listenerLookups {
+		for _, t := range c.dependencies.internalListenersUsed {
 			from.lookupListener(t.listenerName)
 		}
 	}
 	list.sortByPriority()
-	return sumFieldUsage(usages), nil
+	return mergeXDSFieldStats(usages), nil
 }

@@ -98,7 +98,7 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 			t.Fatal(push.name, problems)
 		}
 		res.Endpoints[helloworldClusterName] = r
-		now, report := c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloworldClusterName}}), c.Report()
+		now, report := c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}}), c.Report()
 
 		old := map[*compiled.Endpoint]bool{}
 		for _, ep := range before.Clusters[helloworldClusterName].Endpoints {
@@ -121,11 +121,11 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 			t.Errorf("%s: it is not what the resources say:\n%s", push.name,
 				firstDifference(dumpConfig(want), dumpConfig(now)))
 		}
-		if report.FieldCountsByClass != wantReport.FieldCountsByClass ||
+		if report.FieldCountBySupportLevel != wantReport.FieldCountBySupportLevel ||
 			fmt.Sprint(report.FailClosedResources) != fmt.Sprint(wantReport.FailClosedResources) {
-			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.FieldCountsByClass,
+			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.FieldCountBySupportLevel,
 				report.FailClosedResources,
-				wantReport.FieldCountsByClass, wantReport.FailClosedResources)
+				wantReport.FieldCountBySupportLevel, wantReport.FailClosedResources)
 		}
 	}
 }
@@ -139,7 +139,7 @@ func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	c.Compile(res)
 	delete(res.Listeners, "connect_originate")
 	res.Endpoints[helloworldClusterName] = marshalResource(t, newLargeAssignment(t, 998))
-	p := c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloworldClusterName}, TypeListener: {"connect_originate"}})
+	p := c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}, TypeListener: {"connect_originate"}})
 	for _, ep := range p.Clusters[helloworldClusterName].Endpoints {
 		if ep.ConfigErr == nil {
 			t.Fatal("an endpoint still has its way")
@@ -161,7 +161,7 @@ func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 	}
 	check := NewResourceValidator()
 	for range 2 { // the second run hits the cache
-		problems := check.checkSerializedResource(TypeEndpoint, helloworldClusterName, marshalResource(t, cla).Serialized)
+		problems := check.allValidationErrors(TypeEndpoint, helloworldClusterName, marshalResource(t, cla).Serialized)
 		if len(problems) != 1 ||
 			!strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
 			t.Errorf("%v", problems)
@@ -193,7 +193,7 @@ func BenchmarkLargeAssignmentUpdate(b *testing.B) {
 					b.Fatal(problems)
 				}
 				res.Endpoints[helloworldClusterName] = r
-				c.CompileChanged(res, ResourceChanges{TypeEndpoint: {helloworldClusterName}})
+				c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}})
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func compileFiltersAndReturnError(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustAny(t, &routerv3.Router{})}}),
 	}
 	opt := fakeOptions()
-	opt.FilterRegistry = builtin.Registry(builtin.Dependencies{Stats: &metrics.Stats{}, MeshMetrics: &metrics.Mesh{},
+	opt.FilterRegistry = builtin.NewFilterRegistry(builtin.Dependencies{Stats: &metrics.Stats{}, MeshMetrics: &metrics.Mesh{},
 		LookupPeer: func(netip.Addr) *telemetry.Peer { return nil }})
 	ch := New(opt).newResourceGraph(&Resources{}).compileChain(&listenerv3.FilterChain{Name: "c",
 		Filters: []*listenerv3.Filter{
@@ -64,7 +64,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	types := []string{"example.com.unknown.Filter"}
-	for name, r := range xdsfields.Load().ExtensionTypeRules {
+	for name, r := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
 		if r.Class == xdsfields.FailClosed && strings.HasPrefix(name, "envoy.extensions.filters.http.") {
 			types = append(types, name)
 		}
@@ -88,8 +88,8 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 // TestBuiltInFiltersAreNotListedAsUnsupported verifies that no built-in filter
 // is listed in fields.txt as an entirely unsupported type.
 func TestBuiltInFiltersAreNotListedAsUnsupported(t *testing.T) {
-	r := builtin.Registry(builtin.Dependencies{})
-	for name, line := range xdsfields.Load().ExtensionTypeRules {
+	r := builtin.NewFilterRegistry(builtin.Dependencies{})
+	for name, line := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
 		_, http := r.HTTP[name]
 		_, network := r.Network[name]
 		if (http || network) && line.Class == xdsfields.FailClosed {

@@ -5,20 +5,20 @@ import (
 	"testing"
 )
 
-func TestPrevVersionIndexFindsReorderedElements(t *testing.T) {
+func TestPreviousListenerLookupSurvivesReordering(t *testing.T) {
 	const before = "abcdefghijkl"
 	for now, wantMap := range map[string]bool{
 		// Unchanged, added, removed.
 		"abcdefghijkl": false, "abcXdefghijklY": false, "bcdfghijk": false,
 		"lkjihgfedcba": true, "UVWXYZabc": true,
 	} {
-		e := prevVersionIndex[string]{keyOf: func(s *string) string { return *s }}
+		e := previousListenerIndex[string]{keyOf: func(s *string) string { return *s }}
 		for _, c := range before {
 			part := string(c)
 			e.elements = append(e.elements, &part)
 		}
 		for _, c := range now {
-			if got := e.find([]byte{byte(c)}); (got != nil) != strings.ContainsRune(before, c) ||
+			if got := e.findByKey([]byte{byte(c)}); (got != nil) != strings.ContainsRune(before, c) ||
 				got != nil && *got != string(c) {
 				t.Errorf("%s: %c is found as %v", now, c, got)
 			}

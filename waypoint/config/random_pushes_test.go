@@ -23,12 +23,12 @@ import (
 // SerializedFields that share unchanged memory. Earlier Configs must not be
 // modified, because they stay in use for a while.
 func TestRandomPushesMatchFreshCompile(t *testing.T) {
-	for seed := range uint64(randomCaseCount(60)) {
+	for seed := range uint64(randomTestIterations(60)) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		all := generateMeshResources(t, 9)
 		in := Resources{}
 		check, c := NewResourceValidator(), New(fakeOptions())
-		c.disableLastGoodFallback = true
+		c.neverKeepLastGoodConfig = true
 		var trail []string
 		shared := map[string][]byte{}
 		older := map[*compiled.Config]string{}
@@ -36,7 +36,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 			if push > 0 {
 				trail = append(trail, applyRandomChange(t, all, r))
 			}
-			changes := ResourceChanges{}
+			changes := ChangedResourceNames{}
 			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
 				want, set := all.ByType(typeURL, true), in.ByType(typeURL, true)
 				for _, name := range slices.Sorted(maps.Keys(want)) {
@@ -67,7 +67,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 					}
 				}
 			}
-			p, rep := c.CompileChanged(in, changes), c.Report()
+			p, rep := c.CompileIncrementally(in, changes), c.Report()
 			checkProblemReportIsComplete(t, c)
 			fresh := Resources{}
 			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {

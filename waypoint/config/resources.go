@@ -29,7 +29,7 @@ type Resource struct {
 	// recognized without being read. The memory must not be modified once a
 	// ResourceValidator or Compiler has seen it. Compiled Configs do not refer
 	// to it.
-	SerializedFields [][]byte
+	SerializedTopLevelFields [][]byte
 
 	lazyListener       *lazyDecodedListener // set by a ResourceValidator for a listener
 	lazyLoadAssignment *lazyLoadAssignment  // set by a ResourceValidator for a large assignment
@@ -37,9 +37,9 @@ type Resource struct {
 
 // serializedParts returns the serialized message as one or more slices, each of
 // which contains whole fields.
-func (r Resource) serializedParts() [][]byte {
-	if r.SerializedFields != nil {
-		return r.SerializedFields
+func (r Resource) serializedChunks() [][]byte {
+	if r.SerializedTopLevelFields != nil {
+		return r.SerializedTopLevelFields
 	}
 	return [][]byte{r.Serialized}
 }
@@ -95,11 +95,11 @@ func equalBytes(a, b []byte) bool {
 }
 
 // sameMemory reports whether a and b are the same non-empty region of memory.
-func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[0] == &b[0] }
+func isSameByteSlice(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[0] == &b[0] }
 
 // equalByteChunks reports whether two serialized messages are split into chunks
 // in the same way and all chunks are equal.
-func equalByteChunks(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
+func equalByteSliceLists(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
 
 // decodeResource unmarshals r into the given message, and returns that message.
 func decodeResource[T proto.Message](r Resource, into T) (T, error) {
@@ -111,7 +111,7 @@ func decodeResource[T proto.Message](r Resource, into T) (T, error) {
 
 // NewMessage returns an empty message of the given type, or nil if the compiler
 // does not handle that type.
-func NewMessage(typeURL string) proto.Message {
+func NewProtoForTypeURL(typeURL string) proto.Message {
 	if new(Resources).ByType(typeURL, true) == nil {
 		return nil
 	}

@@ -16,8 +16,8 @@ var filterChainsFieldNumber = protoFieldNumbers(&listenerv3.Listener{}, "filter_
 // A serializedFilterChain is one serialized filter chain within a serialized
 // listener.
 type serializedFilterChain struct {
-	bytesWithTag     []byte // includes the tag and length
-	tagAndLengthSize int    // size of the tag and length
+	bytesWithProtobufTag []byte // includes the tag and length
+	tagAndLengthSize     int    // size of the tag and length
 	// nameHash and valid are set by a ResourceValidator. nameHash is the hash
 	// of the chain's name.
 	nameHash         uint64
@@ -27,7 +27,9 @@ type serializedFilterChain struct {
 	validationErr error
 }
 
-func (c *serializedFilterChain) messageBytes() []byte { return c.bytesWithTag[c.tagAndLengthSize:] }
+func (c *serializedFilterChain) messageBytes() []byte {
+	return c.bytesWithProtobufTag[c.tagAndLengthSize:]
+}
 
 // decodeListenerExceptChains decodes a serialized listener except for its
 // filter chains, which it returns in serialized form without copying them. With
@@ -47,7 +49,7 @@ func decodeListenerExceptChains(
 		// Chains usually keep their order. Look a few ahead, in case some were
 		// removed.
 		k := slices.IndexFunc(old[:min(8, len(old))], func(c serializedFilterChain) bool {
-			return sameMemory(c.bytesWithTag, part)
+			return isSameByteSlice(c.bytesWithProtobufTag, part)
 		})
 		if k >= 0 {
 			chains, old = append(chains, old[k]), old[k+1:]
@@ -55,7 +57,7 @@ func decodeListenerExceptChains(
 		}
 		rest, err := extractProtoFields(part, filterChainsFieldNumber, func(field, chain []byte) {
 			chains = append(chains,
-				serializedFilterChain{bytesWithTag: field, tagAndLengthSize: len(field) - len(chain)})
+				serializedFilterChain{bytesWithProtobufTag: field, tagAndLengthSize: len(field) - len(chain)})
 		})
 		if err == nil {
 			err = proto.UnmarshalOptions{Merge: true}.Unmarshal(rest, l)
@@ -93,8 +95,8 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 // serialized filter chains. A [ResourceValidator] produces it during
 // validation. The compiler and the validation of the next version reuse it.
 type lazyDecodedListener struct {
-	listener *listenerv3.Listener // without chains; nil once compiled
-	chains   []serializedFilterChain
+	listener              *listenerv3.Listener // without chains; nil once compiled
+	undecodedFilterChains []serializedFilterChain
 }
 
 // takeListenerAndChains returns the listener in r, decoded except for its
@@ -102,13 +104,13 @@ type lazyDecodedListener struct {
 // already decoded the listener, the first call returns that result and removes
 // it from r, so that its memory is freed after the compilation. Later calls
 // decode the resource again.
-func (r Resource) takeListenerAndChains() (*listenerv3.Listener, []serializedFilterChain, error) {
+func (r Resource) decodeListenerExceptChains() (*listenerv3.Listener, []serializedFilterChain, error) {
 	if r.lazyListener != nil && r.lazyListener.listener != nil {
 		l := r.lazyListener.listener
 		r.lazyListener.listener = nil
-		return l, r.lazyListener.chains, nil
+		return l, r.lazyListener.undecodedFilterChains, nil
 	}
-	l, chains, err := decodeListenerExceptChains(r.serializedParts(), nil)
+	l, chains, err := decodeListenerExceptChains(r.serializedChunks(), nil)
 	if err != nil {
 		err = fmt.Errorf("not a valid Listener: %w", err)
 	}

@@ -10,10 +10,10 @@ import (
 
 // A Report lists the settings in a set of xDS resources that are unsupported or
 // were not applied. It is immutable.
-type Report struct {
+type UnsupportedConfigReport struct {
 	// FieldCountsByClass is the number of fields that are set, by support
 	// class.
-	FieldCountsByClass fieldSupportCounts
+	FieldCountBySupportLevel fieldCountBySupportLevel
 	// UnsupportedFields lists the fields that are set but not supported. They
 	// are sorted by class, most severe first, and then by path.
 	UnsupportedFields []UnsupportedField
@@ -23,14 +23,14 @@ type Report struct {
 	// active, including those that fail closed.
 	UnappliedResources []UnappliedResource
 	// Notes lists harmless omissions and substitutions, by resource.
-	Notes []Note
+	Notes []IgnoredSettingWarning
 }
 
 // An UnsupportedField describes an xDS field that is set in the configuration
 // but not supported.
 type UnsupportedField struct {
 	Path   string                 `json:"path"` // message and field, as in fields.txt
-	Class  xdsfields.SupportClass `json:"class"`
+	Class  xdsfields.SupportLevel `json:"class"`
 	Reason string                 `json:"why"`
 	Count  int                    `json:"count"`
 	// Resource names one resource that sets the field, such as "Listener
@@ -43,8 +43,8 @@ type UnsupportedField struct {
 // A FailClosedResource is a listener, filter chain, cluster or endpoint that
 // fails closed.
 type FailClosedResource struct {
-	Resource string `json:"resource"`
-	Reason   string `json:"reason"`
+	KindAndName string `json:"resource"`
+	Reason      string `json:"reason"`
 }
 
 // An UnappliedResource is a resource, or a part of one, whose newest version
@@ -54,7 +54,7 @@ type UnappliedResource struct {
 	Reason   string
 	// UsesLastGood is true if the last good version serves instead. Otherwise
 	// the part fails closed.
-	UsesLastGood bool
+	ServesLastGoodVersion bool
 	// NotifyIstiod is true if the failure should be reported to istiod, because
 	// Envoy would also reject the part or because an earlier version of it
 	// worked.
@@ -65,15 +65,15 @@ type UnappliedResource struct {
 
 // A Note is an informational entry in a [Report]. It describes a setting of a
 // resource that the proxy ignores or replaces with a similar one, without harm.
-type Note struct {
-	Resource string `json:"resource"`
-	Text     string `json:"text"`
+type IgnoredSettingWarning struct {
+	ResourceKindAndName string `json:"resource"`
+	Text                string `json:"text"`
 }
 
 // A UnsupportedFieldFinding is one use of an unsupported xDS field, together
 // with the resource and filter chain that set it. [Report.UnsupportedFields]
 // aggregates these by field.
-type UnsupportedFieldFinding struct {
+type UnsupportedFieldInResource struct {
 	UnsupportedField
 	// TypeURL and Name identify the xDS resource. Part names the filter chain
 	// that contains the field, if any.
@@ -82,26 +82,26 @@ type UnsupportedFieldFinding struct {
 
 // A subresourceStatus holds the errors, notes and xDS field usage to report
 // about one listener, filter chain, cluster or endpoint.
-type subresourceStatus struct {
+type configCompileStatus struct {
 	resourceKind, resourceName       string // resource kind, such as "Cluster", and name
 	subresourceKind, subresourceName string // set for a "filter chain" or an "endpoint"
 
-	fieldUsage             []*xdsFieldUsage
-	reportNotes            []string
-	configErr              error // the whole part fails closed
-	routeErr               error // some of its routes fail closed
-	lastGoodFallbackReason error // why the last good version is in use
-	notifyIstiod           bool  // report the failure to istiod
+	xdsFieldStats    []*xdsFieldSupportStats
+	reportNotes      []string
+	configErr        error // the whole part fails closed
+	invalidRoutesErr error // some of its routes fail closed
+	newestVersionErr error // why the last good version is in use
+	shouldNACK       bool  // report the failure to istiod
 }
 
-func (s subresourceStatus) String() string {
+func (s configCompileStatus) String() string {
 	if s.subresourceKind == "" {
 		return s.resourceKind + " " + s.resourceName
 	}
 	return s.resourceKind + " " + s.resourceName + ", " + s.subresourceKind + " " + s.subresourceName
 }
 
-func (s subresourceStatus) typeURL() string {
+func (s configCompileStatus) typeURL() string {
 	if s.resourceKind == "Listener" {
 		return TypeListener
 	}
@@ -110,10 +110,10 @@ func (s subresourceStatus) typeURL() string {
 
 // hasProblems reports whether the listener, filter chain, cluster or endpoint
 // is not active, or is not applied exactly as configured.
-func (s subresourceStatus) hasProblems() bool {
-	return s.configErr != nil || s.routeErr != nil || s.lastGoodFallbackReason != nil || len(s.reportNotes) > 0 ||
-		slices.ContainsFunc(s.fieldUsage, func(t *xdsFieldUsage) bool {
-			return slices.ContainsFunc(t.unsupportedFields, func(f unsupportedFieldUse) bool {
+func (s configCompileStatus) hasErrorsOrWarnings() bool {
+	return s.configErr != nil || s.invalidRoutesErr != nil || s.newestVersionErr != nil || len(s.reportNotes) > 0 ||
+		slices.ContainsFunc(s.xdsFieldStats, func(t *xdsFieldSupportStats) bool {
+			return slices.ContainsFunc(t.unsupportedFields, func(f unsupportedFieldOccurrences) bool {
 				return f.Class == xdsfields.IgnoredAndReported || f.Class == xdsfields.FailClosed
 			})
 		})
@@ -123,17 +123,17 @@ func (s subresourceStatus) hasProblems() bool {
 // of each listener, filter chain, cluster and endpoint of the last compilation,
 // in a deterministic order. If onlyFaulty is true, it skips the clusters and
 // chains that were applied exactly as configured, without examining them.
-func (c *Compiler) visitSubresourceStatuses(onlyFaulty bool, visit func(subresourceStatus)) {
-	for _, name := range slices.Sorted(maps.Keys(c.routingCycles.failClosedClusters)) {
-		visit(subresourceStatus{
-			resourceKind: "Cluster", resourceName: name, configErr: c.routingCycles.failClosedClusters[name].ConfigErr,
+func (c *Compiler) forEachCompileStatus(onlyFaulty bool, visit func(configCompileStatus)) {
+	for _, name := range slices.Sorted(maps.Keys(c.internalListenerLoops.loopingClusterReplacements)) {
+		visit(configCompileStatus{
+			resourceKind: "Cluster", resourceName: name, configErr: c.internalListenerLoops.loopingClusterReplacements[name].ConfigErr,
 		})
 	}
 	// The endpoints of a forwarder's cluster need not be usable by themselves.
 	forwarded := map[string]bool{}
-	for _, t := range c.prevResolvedListeners {
-		if t.forwarder != nil {
-			forwarded[t.forwarder.destinationCluster.name] = true
+	for _, t := range c.previousInternalListeners {
+		if t.tunnelingListener != nil {
+			forwarded[t.tunnelingListener.destinationCluster.name] = true
 		}
 	}
 	clusters := maps.Keys(c.clusters)
@@ -141,37 +141,37 @@ func (c *Compiler) visitSubresourceStatuses(onlyFaulty bool, visit func(subresou
 		clusters = maps.Keys(c.clustersWithProblems)
 	}
 	for _, name := range slices.Sorted(clusters) {
-		c.clusters[name].visitSubresourceStatuses(name, forwarded[name], visit)
+		c.clusters[name].forEachCompileStatus(name, forwarded[name], visit)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
-		c.listeners[name].visitSubresourceStatuses(name, onlyFaulty, visit)
+		c.listeners[name].forEachCompileStatus(name, onlyFaulty, visit)
 	}
 }
 
 func (c *compiledCluster) hasProblems() (found bool) {
-	c.visitSubresourceStatuses("", false, func(s subresourceStatus) { found = found || s.hasProblems() })
+	c.forEachCompileStatus("", false, func(s configCompileStatus) { found = found || s.hasErrorsOrWarnings() })
 	return found
 }
 
-func (c *compiledCluster) visitSubresourceStatuses(name string, forwarded bool, visit func(subresourceStatus)) {
-	s := subresourceStatus{
-		resourceKind: "Cluster", resourceName: name, fieldUsage: c.settings.fieldUsage,
-		reportNotes: c.settings.reportNotes,
+func (c *compiledCluster) forEachCompileStatus(name string, forwarded bool, visit func(configCompileStatus)) {
+	s := configCompileStatus{
+		resourceKind: "Cluster", resourceName: name, xdsFieldStats: c.settingsWithoutEndpoints.xdsFieldStats,
+		reportNotes: c.settingsWithoutEndpoints.reportNotes,
 		configErr:   c.clusterWithEndpoints.ConfigErr,
 	}
-	if c.settings.lastGoodVersionState != nil {
-		s.lastGoodFallbackReason = c.settings.lastGoodVersionState.fallbackReason
+	if c.settingsWithoutEndpoints.lastGoodFallback != nil {
+		s.newestVersionErr = c.settingsWithoutEndpoints.lastGoodFallback.newestVersionErr
 	}
 	visit(s)
-	if c.endpointFieldUsage != nil {
-		visit(subresourceStatus{
-			resourceKind: "ClusterLoadAssignment", resourceName: c.settings.edsName,
-			fieldUsage: []*xdsFieldUsage{c.endpointFieldUsage},
+	if c.endpointXDSFieldStats != nil {
+		visit(configCompileStatus{
+			resourceKind: "ClusterLoadAssignment", resourceName: c.settingsWithoutEndpoints.edsName,
+			xdsFieldStats: []*xdsFieldSupportStats{c.endpointXDSFieldStats},
 		})
 	}
 	for _, ep := range c.clusterWithEndpoints.Endpoints {
 		if ep.ConfigErr != nil && !forwarded {
-			visit(subresourceStatus{
+			visit(configCompileStatus{
 				resourceKind: "Cluster", resourceName: name, subresourceKind: "endpoint",
 				subresourceName: ep.DisplayName,
 				configErr:       ep.ConfigErr,
@@ -180,14 +180,14 @@ func (c *compiledCluster) visitSubresourceStatuses(name string, forwarded bool, 
 	}
 }
 
-func (l *compiledListener) visitSubresourceStatuses(name string, onlyFaulty bool, visit func(subresourceStatus)) {
-	s := subresourceStatus{
-		resourceKind: "Listener", resourceName: name, fieldUsage: l.fieldUsage, reportNotes: l.reportNotes,
-		configErr:    l.configErr(),
-		notifyIstiod: l.hadValidVersion,
+func (l *compiledListener) forEachCompileStatus(name string, onlyFaulty bool, visit func(configCompileStatus)) {
+	s := configCompileStatus{
+		resourceKind: "Listener", resourceName: name, xdsFieldStats: l.xdsFieldStats, reportNotes: l.reportNotes,
+		configErr:  l.configErr(),
+		shouldNACK: l.wasPreviouslyValid,
 	}
-	if l.tunnelForwarder != nil {
-		s.configErr = l.tunnelForwarder.err
+	if l.tunnelingListener != nil {
+		s.configErr = l.tunnelingListener.err
 	}
 	visit(s)
 	chains := l.chains
@@ -199,15 +199,15 @@ func (l *compiledListener) visitSubresourceStatuses(name string, onlyFaulty bool
 	}
 }
 
-func (ch *compiledChain) status(listener string) subresourceStatus {
-	s := subresourceStatus{
+func (ch *compiledFilterChain) status(listener string) configCompileStatus {
+	s := configCompileStatus{
 		resourceKind: "Listener", resourceName: listener, subresourceKind: "filter chain", subresourceName: ch.name,
-		fieldUsage: ch.fieldUsage, reportNotes: ch.reportNotes,
-		configErr: ch.runtimeChain.ConfigErr, routeErr: ch.routeErr,
-		notifyIstiod: ch.failedValidation || ch.hadValidVersion && len(ch.pendingResources) == 0,
+		xdsFieldStats: ch.xdsFieldStats, reportNotes: ch.reportNotes,
+		configErr: ch.runtimeChain.ConfigErr, invalidRoutesErr: ch.routeErr,
+		shouldNACK: ch.failedValidation || ch.wasPreviouslyValid && len(ch.pendingResources) == 0,
 	}
 	if ch.lastGoodRoutes != nil {
-		s.lastGoodFallbackReason = ch.lastGoodRoutes.fallbackReason
+		s.newestVersionErr = ch.lastGoodRoutes.newestRoutesErr
 	}
 	// Waiting is not a fault until it times out.
 	if ch.warmingState != nil {
@@ -219,7 +219,7 @@ func (ch *compiledChain) status(listener string) subresourceStatus {
 // Report returns the report of unsupported and unapplied settings for the last
 // compilation. The first call after a compilation examines the whole
 // configuration, and the result is cached.
-func (c *Compiler) Report() *Report {
+func (c *Compiler) Report() *UnsupportedConfigReport {
 	if c.fullReport == nil {
 		c.fullReport = c.buildReport(false)
 	}
@@ -231,10 +231,10 @@ func (c *Compiler) Report() *Report {
 // unsupported fields that have no effect. Its cost is proportional to the
 // number of problems rather than the size of the configuration, so it can be
 // called after every push.
-func (c *Compiler) ProblemsOnlyReport() *Report {
+func (c *Compiler) ReportConfigProblems() *UnsupportedConfigReport {
 	if c.problemsOnlyReport == nil {
 		c.problemsOnlyReport = c.buildReport(true)
-		c.problemsOnlyReport.FieldCountsByClass = fieldSupportCounts{}
+		c.problemsOnlyReport.FieldCountBySupportLevel = fieldCountBySupportLevel{}
 		c.problemsOnlyReport.UnsupportedFields = slices.DeleteFunc(c.problemsOnlyReport.UnsupportedFields,
 			func(e UnsupportedField) bool {
 				return e.Class == xdsfields.IgnoredWithoutEffect
@@ -243,22 +243,22 @@ func (c *Compiler) ProblemsOnlyReport() *Report {
 	return c.problemsOnlyReport
 }
 
-func (c *Compiler) buildReport(onlyFaulty bool) *Report {
-	r := &Report{}
-	entries := map[*xdsfields.Rule]*UnsupportedField{}
-	c.visitSubresourceStatuses(onlyFaulty, func(s subresourceStatus) {
-		for _, t := range s.fieldUsage {
-			for class, n := range t.countsBySupportClass {
-				r.FieldCountsByClass[class] += n
+func (c *Compiler) buildReport(onlyFaulty bool) *UnsupportedConfigReport {
+	r := &UnsupportedConfigReport{}
+	entries := map[*xdsfields.FieldSupportRule]*UnsupportedField{}
+	c.forEachCompileStatus(onlyFaulty, func(s configCompileStatus) {
+		for _, t := range s.xdsFieldStats {
+			for class, n := range t.fieldCountBySupportLevel {
+				r.FieldCountBySupportLevel[class] += n
 			}
 			for _, f := range t.unsupportedFields {
-				e := entries[f.Rule]
+				e := entries[f.FieldSupportRule]
 				if e == nil {
 					e = &UnsupportedField{
 						Path: f.Path, Class: f.Class, Reason: f.Reason, Resource: s.String(),
 						ExampleValue: f.exampleValue,
 					}
-					entries[f.Rule] = e
+					entries[f.FieldSupportRule] = e
 				}
 				e.Count += f.count
 			}
@@ -266,16 +266,16 @@ func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 		if s.configErr != nil {
 			r.FailClosedResources = append(r.FailClosedResources, FailClosedResource{s.String(), s.configErr.Error()})
 		}
-		for i, reason := range [...]error{s.configErr, s.routeErr, s.lastGoodFallbackReason} {
+		for i, reason := range [...]error{s.configErr, s.invalidRoutesErr, s.newestVersionErr} {
 			if reason != nil {
 				r.UnappliedResources = append(r.UnappliedResources, UnappliedResource{
-					Resource: s.String(), Reason: reason.Error(), UsesLastGood: i == 2, NotifyIstiod: s.notifyIstiod,
+					Resource: s.String(), Reason: reason.Error(), ServesLastGoodVersion: i == 2, NotifyIstiod: s.shouldNACK,
 					TypeURL: s.typeURL(), Name: s.resourceName,
 				})
 			}
 		}
 		for _, n := range s.reportNotes {
-			r.Notes = append(r.Notes, Note{s.String(), n})
+			r.Notes = append(r.Notes, IgnoredSettingWarning{s.String(), n})
 		}
 	})
 	for _, e := range entries {
@@ -289,10 +289,10 @@ func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 
 // UnsupportedFieldFindings returns the unsupported xDS fields of the last
 // compilation, separately for each resource and filter chain.
-func (c *Compiler) UnsupportedFieldFindings() (out []UnsupportedFieldFinding) {
-	c.visitSubresourceStatuses(false, func(s subresourceStatus) {
-		for _, f := range sumFieldUsage(s.fieldUsage).unsupportedFields {
-			out = append(out, UnsupportedFieldFinding{
+func (c *Compiler) UnsupportedFieldFindings() (out []UnsupportedFieldInResource) {
+	c.forEachCompileStatus(false, func(s configCompileStatus) {
+		for _, f := range mergeXDSFieldStats(s.xdsFieldStats).unsupportedFields {
+			out = append(out, UnsupportedFieldInResource{
 				UnsupportedField: UnsupportedField{
 					Path: f.Path, Class: f.Class, Reason: f.Reason, Count: f.count, Resource: s.String(),
 					ExampleValue: f.exampleValue,

@@ -23,7 +23,7 @@ import (
 type transportSocket struct {
 	// connectionLayers lists the socket's layers in wire order. A PROXY header
 	// is sent in plaintext before TLS starts.
-	connectionLayers []compiled.Hop
+	tlsAndProxyProtocolLayers []compiled.Hop
 	// passthroughMetadataNamespaces lists the endpoint metadata namespaces that
 	// are passed to an internal listener.
 	passthroughMetadataNamespaces []string
@@ -35,21 +35,21 @@ type transportSocket struct {
 // passesThroughMetadata reports whether this transport socket passes the
 // endpoint metadata in the given namespace to the internal listener that it
 // connects to (passthrough_metadata).
-func (t *transportSocket) passesThroughMetadata(namespace string) bool {
+func (t *transportSocket) forwardsMetadataNamespace(namespace string) bool {
 	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
 }
 
 // sendsProxyProtocolHeader reports whether the socket sends a PROXY protocol
 // header.
 func (t *transportSocket) sendsProxyProtocolHeader() bool {
-	return slices.ContainsFunc(t.connectionLayers, func(h compiled.Hop) bool {
+	return slices.ContainsFunc(t.tlsAndProxyProtocolLayers, func(h compiled.Hop) bool {
 		return h.ProxyProtocol != compiled.NoProxyProtocol
 	})
 }
 
 // compileTransportSocket compiles the upstream transport socket ts. A nil ts
 // means plaintext.
-func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transportSocket {
+func (d *protoAnyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transportSocket {
 	t := &transportSocket{}
 	if ts == nil {
 		return t
@@ -71,7 +71,7 @@ func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transpo
 	switch m := e.Message.(type) {
 	case *rawv3.RawBuffer:
 	case *tlsv3.UpstreamTlsContext:
-		t.connectionLayers = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: protoContentKey(m), Context: m}}}
+		t.tlsAndProxyProtocolLayers = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: protoContentKey(m), Context: m}}}
 		t.secrets = referencedSecrets(m.GetCommonTlsContext())
 	case *internalv3.InternalUpstreamTransport:
 		return d.compileInternalUpstream(m)
@@ -81,7 +81,7 @@ func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transpo
 		if m.GetConfig().GetVersion() == corev3.ProxyProtocolConfig_V2 {
 			v = compiled.ProxyV2
 		}
-		inner.connectionLayers = append([]compiled.Hop{{ProxyProtocol: v}}, inner.connectionLayers...)
+		inner.tlsAndProxyProtocolLayers = append([]compiled.Hop{{ProxyProtocol: v}}, inner.tlsAndProxyProtocolLayers...)
 		return inner
 	default:
 		t.configErr = fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.TypeName)
@@ -92,7 +92,7 @@ func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transpo
 // compileDownstreamTLS compiles a filter chain's transport socket, and returns
 // its TLS context and the secrets that it needs. The context is nil for
 // plaintext.
-func (d *anyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []SecretRef, error) {
+func (d *protoAnyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []SecretRef, error) {
 	if ts == nil {
 		return nil, nil, nil
 	}
@@ -109,7 +109,7 @@ func (d *anyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled
 	return nil, nil, fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.TypeName)
 }
 
-func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTransport) *transportSocket {
+func (d *protoAnyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTransport) *transportSocket {
 	t := d.compileTransportSocket(m.GetTransportSocket())
 	for _, p := range m.GetPassthroughMetadata() {
 		switch p.GetKind().GetKind().(type) {
@@ -143,7 +143,7 @@ type SecretRef struct {
 	Name string
 	// ADS is true if istiod serves the secret (kubernetes://, configmap://).
 	// Otherwise the secret belongs to the workload (default, ROOTCA, file-*).
-	ADS bool
+	ServedByIstiod bool
 }
 
 // referencedSecrets returns the SDS secrets that the TLS context c refers to.
@@ -172,7 +172,7 @@ const socketMatchNamespace = "envoy.transport_socket_match"
 
 // socketForEndpoint returns the first transport socket whose criteria all match
 // the metadata of ep, or the cluster's default socket if none does.
-func (b *clusterSettings) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
+func (b *compiledClusterSettings) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
 	have := ep.GetMetadata().GetFilterMetadata()[socketMatchNamespace].GetFields()
 next:
 	for _, m := range b.transportSocketMatches {

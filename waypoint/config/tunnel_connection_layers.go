@@ -26,47 +26,47 @@ const (
 // connect_originate and the two listeners of double HBONE. It is compiled once,
 // and then computes the connection layers (TCP, TLS, CONNECT) for each endpoint
 // that refers to it.
-type tunnelForwarder struct {
+type tunnelingListener struct {
 	listenerName string
 	// err, if non-nil, is the reason why the forwarder cannot be used.
 	err error
 
-	restoresOriginalDst bool // has the original_dst listener filter
-	filterStateEntries  []filterStateEntry
-	connectAuthority    formatString
-	connectHeaders      []connectHeader
-	usePost             bool
+	hasOriginalDstFilter    bool // has the original_dst listener filter
+	filterStateEntries      []filterStateEntry
+	connectAuthority        substitutionFormatString
+	connectHeaders          []connectHeader
+	usePOSTInsteadOfCONNECT bool
 	// readsPeerMetadata is propagate_response_headers. Only the headers that
 	// identify the peer are used.
-	readsPeerMetadata bool
+	readsPeerHeadersFromResponse bool
 
-	destinationCluster tunnelDestinationCluster
+	destinationCluster connectTunnelCluster
 }
 
 // A filterStateEntry is one entry of a set_filter_state filter.
 type filterStateEntry struct {
-	key                            string
-	value                          formatString
-	skipIfEmpty                    bool
-	shareUpstream                  bool
-	sharedWithUpstreamTransitively bool
+	key                       string
+	value                     substitutionFormatString
+	skipIfEmpty               bool
+	shareUpstream             bool
+	sharedWithAllUpstreamHops bool
 }
 
 type connectHeader struct {
 	name  string
-	value formatString
+	value substitutionFormatString
 }
 
 // A tunnelDestinationCluster is the destination cluster of a tunnel forwarder.
 // It connects to the original destination unless nextTunnelForwarder or
 // dialAddr is set.
-type tunnelDestinationCluster struct {
-	name                     string
-	settings                 *clusterSettings
-	transportSocket          *transportSocket
-	nextTunnelForwarder      *tunnelForwarder // set for an internal endpoint
-	internalEndpointMetadata *corev3.Metadata // metadata of the internal endpoint
-	dialAddr                 string           // set for a socket endpoint
+type connectTunnelCluster struct {
+	name                         string
+	clusterSettings              *compiledClusterSettings
+	transportSocket              *transportSocket
+	nextTunnelingListener        *tunnelingListener // set for an internal endpoint
+	nextListenerEndpointMetadata *corev3.Metadata   // metadata of the internal endpoint
+	endpointSocketAddr           string             // set for a socket endpoint
 
 	serializedLoadAssignment []byte // the EDS resource with the endpoint
 }
@@ -74,12 +74,12 @@ type tunnelDestinationCluster struct {
 // computeConnectionLayers returns the connection layers (TCP, TLS, CONNECT),
 // outermost first, that the tunneling listener p uses to reach an endpoint. e
 // holds the endpoint's address, metadata and filter state.
-func (p *tunnelForwarder) computeConnectionLayers(e internalListenerConnInfo) ([]compiled.Hop, error) {
+func (p *tunnelingListener) computeConnectionLayers(e internalConnectionAttributes) ([]compiled.Hop, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
 	e.localAddr = netip.AddrPort{}
-	if p.restoresOriginalDst {
+	if p.hasOriginalDstFilter {
 		// Like Envoy, try metadata first and then filter state.
 		s, ok := e.lookupMetadata(originalDstNamespace, originalDstAddressMetadataKey)
 		if !ok {
@@ -101,7 +101,7 @@ func (p *tunnelForwarder) computeConnectionLayers(e internalListenerConnInfo) ([
 	}
 	shared := map[string]filterStateValue{}
 	for k, v := range e.filterState {
-		if v.sharedWithUpstreamTransitively {
+		if v.sharedWithAllUpstreamHops {
 			shared[k] = v
 		}
 	}
@@ -114,7 +114,7 @@ func (p *tunnelForwarder) computeConnectionLayers(e internalListenerConnInfo) ([
 			// Envoy's object factory creates nothing from a missing value.
 			v = ""
 		}
-		e.filterState[s.key] = filterStateValue{v, s.sharedWithUpstreamTransitively}
+		e.filterState[s.key] = filterStateValue{v, s.sharedWithAllUpstreamHops}
 		if s.shareUpstream {
 			shared[s.key] = e.filterState[s.key]
 		}
@@ -123,14 +123,14 @@ func (p *tunnelForwarder) computeConnectionLayers(e internalListenerConnInfo) ([
 	if err != nil {
 		return nil, err
 	}
-	hops = append(hops, p.destinationCluster.transportSocket.connectionLayers...)
+	hops = append(hops, p.destinationCluster.transportSocket.tlsAndProxyProtocolLayers...)
 	authority, ok := p.connectAuthority.eval(&e)
 	if !ok || authority == "" {
 		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its "+
 			"metadata has no destination", p.listenerName)
 	}
 	c := &compiled.ConnectRequest{
-		Authority: authority, UsePost: p.usePost, WantsPeerInfo: p.readsPeerMetadata,
+		Authority: authority, UsePost: p.usePOSTInsteadOfCONNECT, WantsPeerInfo: p.readsPeerHeadersFromResponse,
 		Cluster: p.destinationCluster.name,
 	}
 	for _, h := range p.connectHeaders {
@@ -138,9 +138,9 @@ func (p *tunnelForwarder) computeConnectionLayers(e internalListenerConnInfo) ([
 		if !ok { // omit it; Envoy would send "-"
 			continue
 		}
-		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, ID: header.Lookup(h.name)})
+		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, WellKnownID: header.Lookup(h.name)})
 	}
-	to := &p.destinationCluster.settings.clusterTemplate
+	to := &p.destinationCluster.clusterSettings.clusterTemplate
 	return append(hops, compiled.Hop{
 		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests,
 	}), nil
@@ -149,22 +149,22 @@ func (p *tunnelForwarder) computeConnectionLayers(e internalListenerConnInfo) ([
 // connectionLayersToCluster returns the connection layers (TCP, TLS, CONNECT)
 // of the connection on which the tunneling listener p sends its CONNECT
 // request. The argument shared is the filter state that is passed upstream.
-func (p *tunnelForwarder) connectionLayersToCluster(
-	e internalListenerConnInfo, shared map[string]filterStateValue,
+func (p *tunnelingListener) connectionLayersToCluster(
+	e internalConnectionAttributes, shared map[string]filterStateValue,
 ) ([]compiled.Hop, error) {
 	c := &p.destinationCluster
 	switch {
-	case c.nextTunnelForwarder != nil:
-		return c.nextTunnelForwarder.computeConnectionLayers(internalListenerConnInfo{
-			endpointMetadata: c.internalEndpointMetadata, transportSocket: c.transportSocket, filterState: shared,
+	case c.nextTunnelingListener != nil:
+		return c.nextTunnelingListener.computeConnectionLayers(internalConnectionAttributes{
+			endpointMetadata: c.nextListenerEndpointMetadata, internalUpstreamTransport: c.transportSocket, filterState: shared,
 		})
-	case c.dialAddr != "":
-		return []compiled.Hop{{Dial: c.dialAddr}}, nil
+	case c.endpointSocketAddr != "":
+		return []compiled.Hop{{Dial: c.endpointSocketAddr}}, nil
 	}
 	// Envoy's precedence for ORIGINAL_DST is filter state, then metadata, then
 	// the restored local address.
 	dst := e.localAddr
-	if s, ok := originalDstFromMetadata(&e, c.settings.originalDstConfig); ok {
+	if s, ok := originalDstFromMetadata(&e, c.clusterSettings.originalDstConfig); ok {
 		a, err := netip.ParseAddrPort(s)
 		if err != nil {
 			return nil, fmt.Errorf("original destination %q is not ip:port", s)
@@ -181,13 +181,13 @@ func (p *tunnelForwarder) connectionLayersToCluster(
 	if !dst.IsValid() {
 		return nil, fmt.Errorf("cluster %q: the connection has no original destination", c.name)
 	}
-	if o := c.settings.originalDstConfig.GetUpstreamPortOverride(); o != nil {
+	if o := c.clusterSettings.originalDstConfig.GetUpstreamPortOverride(); o != nil {
 		dst = netip.AddrPortFrom(dst.Addr(), uint16(o.GetValue()))
 	}
 	return plainTCPConnectionLayers(dst), nil
 }
 
-func originalDstFromMetadata(e *internalListenerConnInfo, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
+func originalDstFromMetadata(e *internalConnectionAttributes, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
 	k := c.GetMetadataKey()
 	if k == nil {
 		return "", false

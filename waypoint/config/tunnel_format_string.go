@@ -16,7 +16,7 @@ import (
 // authority and headers of a CONNECT request that an internal listener sends.
 // It supports only the few operators whose values can be derived from the
 // upstream endpoint.
-type formatString []formatStringSegment
+type substitutionFormatString []formatStringSegment
 
 type formatStringSegment struct {
 	literal  string
@@ -26,8 +26,8 @@ type formatStringSegment struct {
 
 // parseFormatString parses s. It returns an error for operators whose values
 // are known only at run time.
-func parseFormatString(s string) (formatString, error) {
-	var out formatString
+func parseFormatString(s string) (substitutionFormatString, error) {
+	var out substitutionFormatString
 	for s != "" {
 		i := strings.IndexByte(s, '%')
 		if i < 0 {
@@ -63,7 +63,7 @@ func parseFormatString(s string) (formatString, error) {
 
 // eval returns the value of f in the context e. ok is false if an operator has
 // no value; as in Envoy, that operator is rendered as "-".
-func (f formatString) eval(e *internalListenerConnInfo) (value string, ok bool) {
+func (f substitutionFormatString) eval(e *internalConnectionAttributes) (value string, ok bool) {
 	var b strings.Builder
 	ok = true
 	for _, p := range f {
@@ -89,7 +89,7 @@ func (f formatString) eval(e *internalListenerConnInfo) (value string, ok bool) 
 // value for each connection in Envoy. That is the case if it reads filter state
 // that the tunneling listener does not set itself. gowaypoint cannot reproduce
 // such values, because it evaluates the format string only once per endpoint.
-func (f formatString) variesPerConnection() bool {
+func (f substitutionFormatString) variesPerConnection() bool {
 	for _, p := range f {
 		if p.operator == "FILTER_STATE" && !knownFilterStateKeys[p.args[0]] {
 			return true
@@ -106,25 +106,25 @@ var knownFilterStateKeys = map[string]bool{
 
 // An internalListenerConnInfo holds the data that Envoy would attach to a
 // connection to an internal listener.
-type internalListenerConnInfo struct {
+type internalConnectionAttributes struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata
 	// transportSocket determines which namespaces of endpointMetadata are
 	// passed to the listener.
-	transportSocket *transportSocket
-	filterState     map[string]filterStateValue
+	internalUpstreamTransport *transportSocket
+	filterState               map[string]filterStateValue
 }
 
 type filterStateValue struct {
-	value                          string
-	sharedWithUpstreamTransitively bool
+	value                     string
+	sharedWithAllUpstreamHops bool
 }
 
 // lookupMetadata returns the string at path in the endpoint's metadata. It
 // returns false if there is none or the transport socket does not pass
 // namespace through.
-func (e *internalListenerConnInfo) lookupMetadata(namespace string, path ...string) (string, bool) {
-	if e.transportSocket == nil || !e.transportSocket.passesThroughMetadata(namespace) {
+func (e *internalConnectionAttributes) lookupMetadata(namespace string, path ...string) (string, bool) {
+	if e.internalUpstreamTransport == nil || !e.internalUpstreamTransport.forwardsMetadataNamespace(namespace) {
 		return "", false
 	}
 	return metadataString(e.endpointMetadata, namespace, path...)

@@ -19,7 +19,7 @@ import (
 
 // isTunnelForwarder reports whether l, whose only chain is c, is an internal
 // listener that forwards every connection as a CONNECT request.
-func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *anyDecoder) bool {
+func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *protoAnyDecoder) bool {
 	if l.GetInternalListener() == nil || l.GetFilterChainMatcher() != nil || l.GetDefaultFilterChain() != nil {
 		return false
 	}
@@ -35,10 +35,10 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *any
 // compileTunnelForwarder compiles a listener for which [isTunnelForwarder] is
 // true. [resourceGraph.resolveTunnelForwarder] resolves its destination cluster
 // later. baggage describes this proxy, for filters that send it upstream.
-func (d *anyDecoder) compileTunnelForwarder(
+func (d *protoAnyDecoder) compileTunnelForwarder(
 	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
-) *tunnelForwarder {
-	p := &tunnelForwarder{listenerName: l.GetName()}
+) *tunnelingListener {
+	p := &tunnelingListener{listenerName: l.GetName()}
 	var errs []error
 	for _, f := range l.GetListenerFilters() {
 		e, err := d.unpack(f.GetTypedConfig())
@@ -46,7 +46,7 @@ func (d *anyDecoder) compileTunnelForwarder(
 		case err != nil:
 			errs = append(errs, fmt.Errorf("listener_filters %q: %w", f.GetName(), err))
 		case e.TypeName == typeOriginalDst && f.GetFilterDisabled() == nil:
-			p.restoresOriginalDst = true
+			p.hasOriginalDstFilter = true
 		case e.TypeName == typeHTTPInspector: // its result is unused here
 		default:
 			errs = append(errs,
@@ -65,7 +65,7 @@ func (d *anyDecoder) compileTunnelForwarder(
 			p.addBaggage(e, baggage)
 			continue
 		}
-		if canSkipFilter(e.TypeName) {
+		if canSkipUnimplementedFilter(e.TypeName) {
 			continue
 		}
 		switch m := e.Message.(type) {
@@ -76,7 +76,7 @@ func (d *anyDecoder) compileTunnelForwarder(
 				errs = append(errs, fmt.Errorf("filters[%d]: tcp_proxy must be the last filter", i))
 				continue
 			}
-			errs = append(errs, p.compileTunneling(m))
+			errs = append(errs, p.compileTunnelingTCPProxy(m))
 		default:
 			errs = append(errs, fmt.Errorf(
 				"filters[%d] %q: %s is not supported on a listener that forwards to a tunnel", i,
@@ -93,19 +93,19 @@ func (d *anyDecoder) compileTunnelForwarder(
 // proxy's baggage in filter state, for use in a CONNECT header.
 const peerMetadataFilterType = "envoy.extensions.network_filters.peer_metadata.Config"
 
-func (p *tunnelForwarder) addBaggage(e decodedAny, baggage string) {
+func (p *tunnelingListener) addBaggage(e decodedAny, baggage string) {
 	c, _ := e.Message.(*structpb.Struct)
 	for _, name := range []string{"baggage_key", "baggageKey"} {
 		if key := c.GetFields()[name].GetStringValue(); key != "" && baggage != "" {
 			p.filterStateEntries = append(p.filterStateEntries,
-				filterStateEntry{key: key, value: formatString{{literal: baggage}}})
+				filterStateEntry{key: key, value: substitutionFormatString{{literal: baggage}}})
 		}
 	}
 }
 
 // addFilterState adds the entries of a set_filter_state filter to the
 // forwarder.
-func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
+func (p *tunnelingListener) addFilterState(m *setstatev3.Config) error {
 	for _, v := range append(m.GetOnNewConnection(), m.GetOnDownstreamTlsHandshake()...) {
 		f, err := parseFormatString(v.GetFormatString().GetTextFormatSource().GetInlineString())
 		if err != nil {
@@ -114,7 +114,7 @@ func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
 		share := v.GetSharedWithUpstream().Number()
 		p.filterStateEntries = append(p.filterStateEntries, filterStateEntry{
 			key: v.GetObjectKey(), value: f, skipIfEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0,
-			sharedWithUpstreamTransitively: share == 2,
+			sharedWithAllUpstreamHops: share == 2,
 		})
 	}
 	return nil
@@ -122,13 +122,13 @@ func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
 
 // compileTunneling compiles the forwarder's terminal tcp_proxy filter and its
 // tunneling_config.
-func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
+func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error {
 	if tcp.GetCluster() == "" {
 		return errors.New("tcp_proxy: an internal listener can only forward to a single cluster")
 	}
 	p.destinationCluster.name = tcp.GetCluster()
 	t := tcp.GetTunnelingConfig()
-	p.usePost, p.readsPeerMetadata = t.GetUsePost(), t.GetPropagateResponseHeaders()
+	p.usePOSTInsteadOfCONNECT, p.readsPeerHeadersFromResponse = t.GetUsePost(), t.GetPropagateResponseHeaders()
 	var err error
 	if p.connectAuthority, err = parseFormatString(t.GetHostname()); err != nil {
 		return fmt.Errorf("tunneling_config.hostname: %w", err)
@@ -147,13 +147,13 @@ func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
 // resolveInternalListeners determines for each internal listener whether it
 // selects a filter chain or sends connections into a CONNECT tunnel. It stores
 // the results in g.resolvedInternalListeners.
-func (g *resourceGraph) resolveInternalListeners() {
+func (g *configCompilation) resolveInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {
 		case ls.internalListener != nil:
-			g.resolvedInternalListeners[name] = resolvedInternalListener{compiledInternalListener: ls.internalListener}
-		case ls.unresolvedForwarder != nil:
-			g.resolvedInternalListeners[name] = resolvedInternalListener{forwarder: g.resolveTunnelForwarder(name, nil)}
+			g.internalListenersByName[name] = resolvedInternalListener{chainSelectingListener: ls.internalListener}
+		case ls.tunnelingBeforeClusterLookup != nil:
+			g.internalListenersByName[name] = resolvedInternalListener{tunnelingListener: g.resolveTunnelingListener(name, nil)}
 		}
 	}
 }
@@ -162,48 +162,48 @@ func (g *resourceGraph) resolveInternalListeners() {
 // destination cluster and any forwarders behind that cluster. It returns the
 // same pointer as in the previous compilation if nothing has changed. The
 // argument visiting lists the listeners already traversed, to detect loops.
-func (g *resourceGraph) resolveTunnelForwarder(name string, visiting []string) *tunnelForwarder {
+func (g *configCompilation) resolveTunnelingListener(name string, visiting []string) *tunnelingListener {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)
-		return &tunnelForwarder{
+		return &tunnelingListener{
 			listenerName: name,
 			err:          fmt.Errorf("internal listeners form a routing loop: %s", strings.Join(cycle, " → ")),
 		}
 	}
 	ls := g.listeners[name]
-	if ls == nil || ls.unresolvedForwarder == nil {
-		return &tunnelForwarder{
+	if ls == nil || ls.tunnelingBeforeClusterLookup == nil {
+		return &tunnelingListener{
 			listenerName: name,
 			err:          fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name),
 		}
 	}
-	if t, ok := g.resolvedInternalListeners[name]; ok {
-		return t.forwarder
+	if t, ok := g.internalListenersByName[name]; ok {
+		return t.tunnelingListener
 	}
-	p := *ls.unresolvedForwarder
+	p := *ls.tunnelingBeforeClusterLookup
 	if p.err == nil {
-		p.err = g.resolveForwarderCluster(&p, append(visiting, name))
+		p.err = g.resolveConnectTunnelCluster(&p, append(visiting, name))
 	}
-	if last := ls.tunnelForwarder; last == nil || last.destinationCluster.settings != p.destinationCluster.settings ||
-		last.destinationCluster.nextTunnelForwarder != p.destinationCluster.nextTunnelForwarder ||
+	if last := ls.tunnelingListener; last == nil || last.destinationCluster.clusterSettings != p.destinationCluster.clusterSettings ||
+		last.destinationCluster.nextTunnelingListener != p.destinationCluster.nextTunnelingListener ||
 		!equalBytes(last.destinationCluster.serializedLoadAssignment, p.destinationCluster.serializedLoadAssignment) ||
 		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
-		ls.tunnelForwarder = &p
+		ls.tunnelingListener = &p
 	}
-	return ls.tunnelForwarder
+	return ls.tunnelingListener
 }
 
 // resolveForwarderCluster looks up the cluster to which the tunneling listener
 // p sends its CONNECT requests. It resolves that cluster's endpoint to an
 // address or to another tunneling listener.
-func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []string) error {
+func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, visiting []string) error {
 	to := &p.destinationCluster
 	res, ok := g.resources.Clusters[to.name]
 	if !ok {
 		return fmt.Errorf("listener %q: cluster %q does not exist", p.listenerName, to.name)
 	}
-	b := g.updateCachedClusterSettings(to.name, res).settings
-	to.settings = b
+	b := g.updateCachedClusterSettings(to.name, res).settingsWithoutEndpoints
+	to.clusterSettings = b
 	cla := b.inlineAssignment
 	if b.edsName != "" {
 		e, ok := g.resources.Endpoints[b.edsName]
@@ -230,12 +230,12 @@ func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []s
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_EnvoyInternalAddress:
 		next := a.EnvoyInternalAddress.GetServerListenerName()
-		to.nextTunnelForwarder, to.internalEndpointMetadata = g.resolveTunnelForwarder(next, visiting), lb.GetMetadata()
+		to.nextTunnelingListener, to.nextListenerEndpointMetadata = g.resolveTunnelingListener(next, visiting), lb.GetMetadata()
 	case *corev3.Address_SocketAddress:
 		if err := checkSocketAddress(a.SocketAddress, false); err != nil {
 			return fmt.Errorf("cluster %q: %w", to.name, err)
 		}
-		to.dialAddr = socketHostPort(a.SocketAddress)
+		to.endpointSocketAddr = socketHostPort(a.SocketAddress)
 	default:
 		return fmt.Errorf("cluster %q: endpoint has no reachable address", to.name)
 	}

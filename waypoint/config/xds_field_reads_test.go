@@ -33,10 +33,10 @@ const modulePath = "github.com/gowaypoint/gowaypoint/"
 // the getter, selecting the field, or referring to its oneof type. The packages
 // are type-checked, so a getter of the same name on another message does not
 // count.
-func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
+func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 	l := getPackageIndex(t)
-	for _, path := range slices.Sorted(maps.Keys(xdsfields.Load().Rules)) {
-		r := xdsfields.Load().Rules[path]
+	for _, path := range slices.Sorted(maps.Keys(xdsfields.LoadFieldSupportTable().Rules)) {
+		r := xdsfields.LoadFieldSupportTable().Rules[path]
 		if r.Class != xdsfields.Supported || strings.HasPrefix(path, "struct:") {
 			continue
 		}
@@ -53,7 +53,7 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 		if path == "envoy.config.listener.v3.Listener.filter_chains" {
 			continue // splitListener reads the wire format
 		}
-		dirs, err := l.packagesThatMayReadField(where)
+		dirs, err := l.packagesToSearchForXDSField(where)
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 			continue
@@ -77,7 +77,7 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 // package of that location and the packages of this module that it imports. If
 // the location is in the compiled configuration, package config is used
 // instead.
-func (l *packageIndex) packagesThatMayReadField(where string) ([]string, error) {
+func (l *typeCheckedPackages) packagesToSearchForXDSField(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {
 		kind, _, _ = strings.Cut(where, ".")
@@ -106,13 +106,13 @@ func fieldAccessorNames(path string) ([]string, error) {
 	field := path[i+1:]
 	typ := reflect.TypeOf(mt.Zero().Interface()).Elem()
 	own := typ.PkgPath() + "." + typ.Name() + "."
-	if f, ok := findTaggedField(typ, field); ok {
+	if f, ok := goFieldNameForProtoField(typ, field); ok {
 		return []string{own + f, own + "Get" + f}, nil
 	}
 	if mi, ok := mt.(*protoimpl.MessageInfo); ok {
 		for _, w := range mi.OneofWrappers {
 			wt := reflect.TypeOf(w).Elem()
-			if f, ok := findTaggedField(wt, field); ok {
+			if f, ok := goFieldNameForProtoField(wt, field); ok {
 				return []string{own + "Get" + f, typ.PkgPath() + "." + wt.Name()}, nil
 			}
 		}
@@ -122,7 +122,7 @@ func fieldAccessorNames(path string) ([]string, error) {
 
 // findTaggedField returns the name of the struct field of t that represents the
 // given protobuf field.
-func findTaggedField(t reflect.Type, field string) (string, bool) {
+func goFieldNameForProtoField(t reflect.Type, field string) (string, bool) {
 	for i := range t.NumField() {
 		if slices.Contains(strings.Split(t.Field(i).Tag.Get("protobuf"), ","), "name="+field) {
 			return t.Field(i).Name, true
@@ -132,7 +132,7 @@ func findTaggedField(t reflect.Type, field string) (string, bool) {
 }
 
 // A packageIndex holds the results of type-checking this module's packages.
-type packageIndex struct {
+type typeCheckedPackages struct {
 	imports map[string][]string
 	// usedIdentifiersByPackage maps each package to the identifiers that it
 	// uses, in the forms "import path.Type.Method", "import path.Type.Field"
@@ -145,7 +145,7 @@ type goListPackage struct {
 	GoFiles, Imports        []string
 }
 
-func getPackageIndex(t *testing.T) *packageIndex {
+func getPackageIndex(t *testing.T) *typeCheckedPackages {
 	t.Helper()
 	if cachedPackageIndex == nil {
 		cachedPackageIndex = loadPackages(t)
@@ -154,9 +154,9 @@ func getPackageIndex(t *testing.T) *packageIndex {
 }
 
 // cachedPackageIndex is loaded once for all tests, which run sequentially.
-var cachedPackageIndex *packageIndex
+var cachedPackageIndex *typeCheckedPackages
 
-func loadPackages(t *testing.T) *packageIndex {
+func loadPackages(t *testing.T) *typeCheckedPackages {
 	t.Helper()
 	// Use the same flags as make test, so that most packages are already in the
 	// build cache.
@@ -178,7 +178,7 @@ func loadPackages(t *testing.T) *packageIndex {
 		}
 		all[p.ImportPath] = p
 	}
-	l := &packageIndex{imports: map[string][]string{}, usedIdentifiersByPackage: map[string]map[string]bool{}}
+	l := &typeCheckedPackages{imports: map[string][]string{}, usedIdentifiersByPackage: map[string]map[string]bool{}}
 	fset := token.NewFileSet()
 	imp := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
 		return os.Open(all[path].Export)
@@ -194,7 +194,7 @@ func loadPackages(t *testing.T) *packageIndex {
 
 // transitiveImports returns path and all packages of this module that it
 // imports, directly or indirectly.
-func (l *packageIndex) transitiveImports(path string) ([]string, error) {
+func (l *typeCheckedPackages) transitiveImports(path string) ([]string, error) {
 	if l.usedIdentifiersByPackage[path] == nil {
 		return nil, fmt.Errorf("there is no package %s", path)
 	}

@@ -23,41 +23,41 @@ import (
 // fieldSupportCounts counts xDS fields by how the proxy treats them (see
 // [xdsfields.SupportClass]), for example as supported or as a reason to fail
 // closed.
-type fieldSupportCounts [xdsfields.FailClosed + 1]int
+type fieldCountBySupportLevel [xdsfields.FailClosed + 1]int
 
 // An xdsFieldCounter counts the fields that are set in xDS messages, by whether
 // the proxy supports them. It caches each field's entry from the field support
 // table, fields.txt. It is not safe for concurrent use.
 type xdsFieldCounter struct {
-	fieldSupportTable *xdsfields.Table
+	fieldSupportTable *xdsfields.FieldSupportTable
 	// rulesByField and rulesByPath cache the rules looked up so far, including
 	// the rules generated for fields that fields.txt does not list.
-	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.Rule
-	rulesByPath  map[string]*xdsfields.Rule
+	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule
+	rulesByPath  map[string]*xdsfields.FieldSupportRule
 	// internedFieldUsage interns the results that have no unsupported fields,
 	// by their counts.
-	internedFieldUsage map[fieldSupportCounts]*xdsFieldUsage
+	cachedStatsByFieldCounts map[fieldCountBySupportLevel]*xdsFieldSupportStats
 }
 
 func newFieldCounter() *xdsFieldCounter {
 	return &xdsFieldCounter{
-		fieldSupportTable: xdsfields.Load(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
-		rulesByPath: map[string]*xdsfields.Rule{}, internedFieldUsage: map[fieldSupportCounts]*xdsFieldUsage{},
+		fieldSupportTable: xdsfields.LoadFieldSupportTable(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule{},
+		rulesByPath: map[string]*xdsfields.FieldSupportRule{}, cachedStatsByFieldCounts: map[fieldCountBySupportLevel]*xdsFieldSupportStats{},
 	}
 }
 
 // An xdsFieldUsage summarizes which xDS fields are set in one listener, filter
 // chain, cluster or endpoint, and lists the unsupported ones. It is immutable.
-type xdsFieldUsage struct {
-	countsBySupportClass fieldSupportCounts
+type xdsFieldSupportStats struct {
+	fieldCountBySupportLevel fieldCountBySupportLevel
 	// unsupportedFields lists the fields that are set but not supported.
-	unsupportedFields []unsupportedFieldUse
+	unsupportedFields []unsupportedFieldOccurrences
 }
 
 // An unsupportedFieldUse records how often an unsupported xDS field is set, and
 // one example of its values.
-type unsupportedFieldUse struct {
-	*xdsfields.Rule
+type unsupportedFieldOccurrences struct {
+	*xdsfields.FieldSupportRule
 	count        int
 	exampleValue string
 }
@@ -65,12 +65,12 @@ type unsupportedFieldUse struct {
 // failClosedError returns an error that lists the unsupported xDS fields in ts
 // that cannot safely be ignored, or nil if there are none. It omits fields for
 // which other code, such as the route compiler, already fails closed.
-func failClosedError(ts ...*xdsFieldUsage) error {
+func unsafeUnsupportedFieldsError(ts ...*xdsFieldSupportStats) error {
 	var errs []error
 	for _, t := range ts {
 		first := len(errs)
 		for _, f := range t.unsupportedFields {
-			if f.Class == xdsfields.FailClosed && !f.FailsClosedInCompiler {
+			if f.Class == xdsfields.FailClosed && !f.CompilerHandlesFailClosed {
 				errs = append(errs, fmt.Errorf("field %s: %s", f.Path, f.Reason))
 			}
 		}
@@ -81,19 +81,19 @@ func failClosedError(ts ...*xdsFieldUsage) error {
 
 // sumFieldUsage adds up the xDS field counts in ts and merges their lists of
 // unsupported fields.
-func sumFieldUsage(ts []*xdsFieldUsage) *xdsFieldUsage {
-	out := &xdsFieldUsage{}
-	found := map[*xdsfields.Rule]int{}
+func mergeXDSFieldStats(ts []*xdsFieldSupportStats) *xdsFieldSupportStats {
+	out := &xdsFieldSupportStats{}
+	found := map[*xdsfields.FieldSupportRule]int{}
 	for _, t := range ts {
-		for i, n := range t.countsBySupportClass {
-			out.countsBySupportClass[i] += n
+		for i, n := range t.fieldCountBySupportLevel {
+			out.fieldCountBySupportLevel[i] += n
 		}
 		for _, f := range t.unsupportedFields {
-			if i, ok := found[f.Rule]; ok {
+			if i, ok := found[f.FieldSupportRule]; ok {
 				out.unsupportedFields[i].count += f.count
 				continue
 			}
-			found[f.Rule] = len(out.unsupportedFields)
+			found[f.FieldSupportRule] = len(out.unsupportedFields)
 			out.unsupportedFields = append(out.unsupportedFields, f)
 		}
 	}
@@ -102,20 +102,20 @@ func sumFieldUsage(ts []*xdsFieldUsage) *xdsFieldUsage {
 
 // countFields counts the xDS fields that are set in the messages ms, and lists
 // the unsupported ones. It reuses the Any messages that d has already decoded.
-func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *xdsFieldUsage {
-	w := xdsFieldWalker{xdsFieldCounter: c, decoder: d, unsupportedFields: map[*xdsfields.Rule]*unsupportedFieldUse{}}
+func (c *xdsFieldCounter) countFields(d *protoAnyDecoder, ms ...proto.Message) *xdsFieldSupportStats {
+	w := xdsFieldWalker{xdsFieldCounter: c, decoder: d, unsupportedFields: map[*xdsfields.FieldSupportRule]*unsupportedFieldOccurrences{}}
 	for _, m := range ms {
 		w.walkMessage(m.ProtoReflect())
 	}
-	t := &xdsFieldUsage{countsBySupportClass: w.countsBySupportClass}
+	t := &xdsFieldSupportStats{fieldCountBySupportLevel: w.countsBySupportClass}
 	if len(w.unsupportedFields) == 0 { // similar parts often have equal counts
-		if shared := c.internedFieldUsage[t.countsBySupportClass]; shared != nil {
+		if shared := c.cachedStatsByFieldCounts[t.fieldCountBySupportLevel]; shared != nil {
 			return shared
 		}
-		c.internedFieldUsage[t.countsBySupportClass] = t
+		c.cachedStatsByFieldCounts[t.fieldCountBySupportLevel] = t
 		return t
 	}
-	for _, r := range slices.SortedFunc(maps.Keys(w.unsupportedFields), func(a, b *xdsfields.Rule) int {
+	for _, r := range slices.SortedFunc(maps.Keys(w.unsupportedFields), func(a, b *xdsfields.FieldSupportRule) int {
 		return cmp.Compare(a.Path, b.Path)
 	}) {
 		t.unsupportedFields = append(t.unsupportedFields, *w.unsupportedFields[r])
@@ -128,19 +128,19 @@ func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *xdsFi
 // call.
 type xdsFieldWalker struct {
 	*xdsFieldCounter
-	decoder              *anyDecoder
-	countsBySupportClass fieldSupportCounts
-	unsupportedFields    map[*xdsfields.Rule]*unsupportedFieldUse
+	decoder              *protoAnyDecoder
+	countsBySupportClass fieldCountBySupportLevel
+	unsupportedFields    map[*xdsfields.FieldSupportRule]*unsupportedFieldOccurrences
 }
 
-func (w *xdsFieldWalker) recordField(r *xdsfields.Rule, example func() string) {
+func (w *xdsFieldWalker) recordField(r *xdsfields.FieldSupportRule, example func() string) {
 	w.countsBySupportClass[r.Class]++
 	if r.Class == xdsfields.Supported {
 		return
 	}
 	f := w.unsupportedFields[r]
 	if f == nil {
-		f = &unsupportedFieldUse{Rule: r, exampleValue: example()}
+		f = &unsupportedFieldOccurrences{FieldSupportRule: r, exampleValue: example()}
 		w.unsupportedFields[r] = f
 	}
 	f.count++
@@ -148,7 +148,7 @@ func (w *xdsFieldWalker) recordField(r *xdsfields.Rule, example func() string) {
 
 // ruleForField returns the entry of the field support table, fields.txt, that
 // specifies how the proxy treats the xDS field fd.
-func (c *xdsFieldCounter) ruleForField(fd protoreflect.FieldDescriptor) *xdsfields.Rule {
+func (c *xdsFieldCounter) lookUpFieldSupport(fd protoreflect.FieldDescriptor) *xdsfields.FieldSupportRule {
 	r := c.rulesByField[fd]
 	if r == nil {
 		r = c.fieldSupportTable.RuleForField(fd)
@@ -159,7 +159,7 @@ func (c *xdsFieldCounter) ruleForField(fd protoreflect.FieldDescriptor) *xdsfiel
 
 // ruleForPath returns the fields.txt rule for a path that has no field
 // descriptor, such as a member of a TypedStruct.
-func (c *xdsFieldCounter) ruleForPath(path string, message protoreflect.FullName) *xdsfields.Rule {
+func (c *xdsFieldCounter) ruleForPath(path string, message protoreflect.FullName) *xdsfields.FieldSupportRule {
 	if r := c.fieldSupportTable.Rules[path]; r != nil {
 		return r
 	}
@@ -189,18 +189,18 @@ func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
 		})
 	}
 	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		r := w.ruleForField(fd)
-		if len(r.ValueRules) > 0 {
+		r := w.lookUpFieldSupport(fd)
+		if len(r.OverridesByFieldValue) > 0 {
 			value := formatScalar(fd, v)
 			if fd.IsList() {
 				value = repeatedFieldRuleLabel(m.Interface())
 			}
-			if x := r.ValueRules[value]; x != nil {
+			if x := r.OverridesByFieldValue[value]; x != nil {
 				r = x
 			}
 		}
 		w.recordField(r, func() string { return formatExampleValue(fd, v) })
-		if r.Class == xdsfields.Supported && !r.CoversSubfields {
+		if r.Class == xdsfields.Supported && !r.AppliesToNestedFields {
 			w.walkField(fd, v)
 		}
 		return true
@@ -230,7 +230,7 @@ func (w *xdsFieldWalker) walkField(fd protoreflect.FieldDescriptor, v protorefle
 // walkAny counts the fields of the extension in a. An extension whose type is
 // not linked in is counted once, under its type name.
 func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
-	if w.decoder.excludedFromFieldUsage[a] {
+	if w.decoder.skipWhenCountingFields[a] {
 		return
 	}
 	e, err := w.decoder.unpack(a)
@@ -258,7 +258,7 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 // perConnectionHeaderRuleLabel marks a special rule in the field support table,
 // fields.txt. The rule applies to a list of headers if one of their values
 // differs for each connection.
-const perConnectionHeaderRuleLabel = "(per connection)"
+const perConnectionHeaderValueLabel = "(per connection)"
 
 // repeatedFieldRuleLabel returns the label, such as "(per connection)", that
 // selects a special rule in the field support table (fields.txt) for a repeated
@@ -271,7 +271,7 @@ func repeatedFieldRuleLabel(m proto.Message) string {
 	for _, h := range t.GetHeadersToAdd() {
 		f, err := parseFormatString(h.GetHeader().GetValue())
 		if err == nil && f.variesPerConnection() { // a parse error already fails the listener
-			return perConnectionHeaderRuleLabel
+			return perConnectionHeaderValueLabel
 		}
 	}
 	return ""

@@ -32,7 +32,7 @@ func findMessageDescriptor(t *testing.T, message string) protoreflect.MessageDes
 // TestFieldTableNamesExistingFields verifies that every xDS field and enum
 // value in the field support table, fields.txt, exists in the protobuf API.
 func TestFieldTableNamesExistingFields(t *testing.T) {
-	tab := xdsfields.Load()
+	tab := xdsfields.LoadFieldSupportTable()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		if strings.HasPrefix(path, "struct:") {
 			continue // a TypedStruct has no descriptor
@@ -47,7 +47,7 @@ func TestFieldTableNamesExistingFields(t *testing.T) {
 			t.Errorf("%s: no such field", path)
 			continue
 		}
-		for value := range tab.Rules[path].ValueRules {
+		for value := range tab.Rules[path].OverridesByFieldValue {
 			if fd.Kind() == protoreflect.EnumKind && fd.Enum().Values().ByName(protoreflect.Name(value)) == nil {
 				t.Errorf("%s = %s: no such value", path, value)
 			}
@@ -60,8 +60,8 @@ func TestFieldTableNamesExistingFields(t *testing.T) {
 // field contains. The fields of nested messages are classified individually
 // too.
 func TestFieldTableCoversReachableMessages(t *testing.T) {
-	tab := xdsfields.Load()
-	for message := range tab.ListedMessages {
+	tab := xdsfields.LoadFieldSupportTable()
+	for message := range tab.ListedProtoMessageNames {
 		if strings.HasPrefix(message, "struct:") {
 			continue
 		}
@@ -72,7 +72,7 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 		for i := range d.Fields().Len() {
 			fd := d.Fields().Get(i)
 			r := tab.Rules[message+"."+string(fd.Name())]
-			if r == nil || r.Class != xdsfields.Supported || r.CoversSubfields {
+			if r == nil || r.Class != xdsfields.Supported || r.AppliesToNestedFields {
 				continue
 			}
 			below := fd.Message()
@@ -80,7 +80,7 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 				below = fd.MapValue().Message()
 			}
 			if below == nil || below.ParentFile().Package() == "google.protobuf" ||
-				tab.ListedMessages[string(below.FullName())] {
+				tab.ListedProtoMessageNames[string(below.FullName())] {
 				continue
 			}
 			t.Errorf("%s is honoured, but there is no [%s]", r.Path, below.FullName())
@@ -96,7 +96,7 @@ func TestFieldTableNamesExistingIdentifiers(t *testing.T) {
 		"config": declaredIdentifiers(t, "."), "compiled": declaredIdentifiers(t, "../compiled"),
 		"route": declaredIdentifiers(t, "../route"),
 	}
-	tab := xdsfields.Load()
+	tab := xdsfields.LoadFieldSupportTable()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		r := tab.Rules[path]
 		if r.Class != xdsfields.Supported {
@@ -139,7 +139,7 @@ func declaredIdentifiers(t *testing.T, dir string) map[string]bool {
 			case *ast.GenDecl:
 				for _, s := range x.Specs {
 					if ts, ok := s.(*ast.TypeSpec); ok {
-						addTypeIdentifiers(ts, out)
+						collectTypeAndFieldNames(ts, out)
 					}
 				}
 			}
@@ -148,7 +148,7 @@ func declaredIdentifiers(t *testing.T, dir string) map[string]bool {
 	return out
 }
 
-func addTypeIdentifiers(ts *ast.TypeSpec, out map[string]bool) {
+func collectTypeAndFieldNames(ts *ast.TypeSpec, out map[string]bool) {
 	out[ts.Name.Name] = true
 	st, ok := ts.Type.(*ast.StructType)
 	if !ok {
@@ -163,7 +163,7 @@ func addTypeIdentifiers(ts *ast.TypeSpec, out map[string]bool) {
 
 func TestUnsupportedTunnelHeaderIsReported(t *testing.T) {
 	const path = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy.TunnelingConfig.headers_to_add"
-	for value, want := range map[string]xdsfields.SupportClass{
+	for value, want := range map[string]xdsfields.SupportLevel{
 		"waypoint": xdsfields.Supported,
 		"%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%": xdsfields.Supported,
 		"%FILTER_STATE(io.istio.baggage:PLAIN)%":                        xdsfields.Supported,

@@ -13,7 +13,7 @@ import (
 // IsCommonToProxyAndApps reports whether the given HTTP status is commonly sent
 // both by the proxy and by applications. A client that receives such a status
 // cannot tell which of the two sent it.
-func IsCommonToProxyAndApps(status int) bool {
+func StatusMayBeFromProxyOrApp(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }
 
@@ -36,18 +36,18 @@ func (n appResponseEvent) LogLine() (slog.Level, string, []slog.Attr) {
 
 // LogApplicationResponse logs that the HTTP status of the request in c came
 // from the application and not from the proxy. It does nothing on a nil Log.
-func (l *Log) LogApplicationResponse(c *FailureContext) {
+func (l *Log) LogApplicationResponse(c *FailedRequestInfo) {
 	if l == nil {
 		return
 	}
 	r := c.TelemetryRecord
-	kind := eventlog.EventKey{
-		Cause: "application " + strconv.Itoa(r.ResponseCode), Location: cmp.Or(r.UpstreamCluster, r.FilterChain),
-		FilterChain: r.FilterChain, Route: r.RouteName,
+	kind := eventlog.EventGroupKey{
+		Cause: "application " + strconv.Itoa(r.ResponseCode), ClusterChainOrClient: cmp.Or(r.UpstreamCluster, r.FilterChain),
+		FilterChainName: r.FilterChain, Route: r.RouteName,
 	}
 	if example := l.eventLog.CountEvent(kind); example != nil {
 		c.Cause = failures.EndpointError
-		example.SetSampleEvent(appResponseEvent{newLogEntry(r, c.DiagnoseFailure())})
+		example.SetExampleAndQueueLogLine(appResponseEvent{newLogEntry(r, c.DiagnoseFailure())})
 	}
 }
 
@@ -59,8 +59,8 @@ func (l *Log) ApplicationResponseCounts() []FailureCount {
 	for _, seen := range l.eventLog.Summaries() {
 		if n, ok := seen.LatestSampleEvent.(appResponseEvent); ok {
 			all = append(all, FailureCount{
-				LogEntry: *n.entry, GroupID: strconv.Itoa(n.entry.Status), Count: seen.Count,
-				LastSeen: seen.LastEventAt,
+				LogEntry: *n.entry, FailureGroupID: strconv.Itoa(n.entry.Status), Count: seen.Count,
+				LastFailureAt: seen.LastEventAt,
 			})
 		}
 	}

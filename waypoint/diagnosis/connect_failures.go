@@ -13,7 +13,7 @@ import (
 
 // diagnoseConnectFailure determines why no connection to the endpoint could be
 // established, and stores the more specific cause in f.
-func (c *FailureContext) diagnoseConnectFailure(f *failures.Failure) {
+func (c *FailedRequestInfo) diagnoseConnectFailure(f *failures.Failure) {
 	connectErr, ok := errors.AsType[*cluster.ConnectError](c.Err)
 	if !ok {
 		return
@@ -35,7 +35,7 @@ func (c *FailureContext) diagnoseConnectFailure(f *failures.Failure) {
 		}
 	case errors.Is(c.Err, syscall.ECONNREFUSED) && !throughTunnel:
 		c.diagnoseClosedPort(f)
-	case connectErr.FailedStep == "TLS" && withTLS:
+	case connectErr.FailedDialOrHandshakeStep == "TLS" && withTLS:
 		f.Cause = classifyTLSError(c.Err)
 		if verifyErr, ok := errors.AsType[*identity.VerifyError](c.Err); ok {
 			f.Said = failures.Clean(verifyErr.Err.Error())
@@ -46,7 +46,7 @@ func (c *FailureContext) diagnoseConnectFailure(f *failures.Failure) {
 // endpointUsesTunnelAndTLS reports whether the endpoint is reached through its
 // ztunnel, and whether the proxy also uses TLS to the endpoint itself. Without
 // TLS to the endpoint, any TLS failure must have come from the ztunnel.
-func (c *FailureContext) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
+func (c *FailedRequestInfo) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
 	if c.Host == nil {
 		return false, false
 	}
@@ -63,7 +63,7 @@ func classifyTLSError(err error) failures.Cause {
 	switch v, ok := errors.AsType[*identity.VerifyError](err); {
 	case !ok:
 		return failures.TLSHandshake
-	case v.FailedCheck == identity.FailedCheckSANMatch:
+	case v.FailedCheck == identity.FailureReasonSANMismatch:
 		return failures.TLSName
 	}
 	return failures.TLSCertificate
@@ -76,7 +76,7 @@ const maxEndpointsPerDiagnosis = 100
 // diagnoseClosedPort refines the cause in f when the endpoint's port is closed.
 // If no endpoint of the cluster has ever accepted a connection, the targetPort
 // is probably wrong. Otherwise, the application is down.
-func (c *FailureContext) diagnoseClosedPort(f *failures.Failure) {
+func (c *FailedRequestInfo) diagnoseClosedPort(f *failures.Failure) {
 	f.Cause = failures.PortClosed
 	if c.Host == nil || c.Cluster == nil {
 		return

@@ -21,7 +21,7 @@ import (
 
 // A FailureContext holds the facts known about a failed request or TCP session.
 // It is the input of a diagnosis.
-type FailureContext struct {
+type FailedRequestInfo struct {
 	Cause           failures.Cause
 	TelemetryRecord *telemetry.Record
 	// LocalReplyStatus is the HTTP status of the proxy's local reply, or 0 if
@@ -34,7 +34,7 @@ type FailureContext struct {
 	// Timeout and Setting are the value and name of the timeout that expired.
 	// For a circuit breaker, Setting is [MaxRequests], [MaxPending] or
 	// [MaxConnections].
-	Timeout          time.Duration
+	ExpiredTimeout   time.Duration
 	LimitSettingName string
 
 	// Request holds the request headers, Routes the route configuration that
@@ -67,10 +67,10 @@ type FailureContext struct {
 // DiagnoseFailure determines why the request or TCP session failed and returns
 // a description. It uses the configuration and the state of the endpoints, and
 // may return a more specific cause than c.Cause.
-func (c *FailureContext) DiagnoseFailure() *failures.Failure {
+func (c *FailedRequestInfo) DiagnoseFailure() *failures.Failure {
 	r := c.TelemetryRecord
 	f := &failures.Failure{
-		Cause: c.Cause, Session: r.Protocol == "", Limit: c.Timeout, Setting: c.LimitSettingName,
+		Cause: c.Cause, Session: r.Protocol == "", Limit: c.ExpiredTimeout, Setting: c.LimitSettingName,
 		Status: c.LocalReplyStatus,
 		Said:   failures.Clean(c.DetailMessage),
 	}
@@ -91,7 +91,7 @@ func (c *FailureContext) DiagnoseFailure() *failures.Failure {
 	if c.Cluster != nil {
 		f.Pool, _ = kubeObjectFromMetadata(c.Cluster.Config().Metadata)
 	}
-	c.setFailureService(f)
+	c.setAffectedService(f)
 	c.setFailureEndpoint(f)
 	switch c.Cause {
 	case failures.Unknown:
@@ -137,7 +137,7 @@ func (c *FailureContext) DiagnoseFailure() *failures.Failure {
 
 // diagnoseNoService looks for a service at the tunnel's destination address,
 // and lists its ports in f, since the client may have used the wrong port.
-func (c *FailureContext) diagnoseNoService(f *failures.Failure) {
+func (c *FailedRequestInfo) diagnoseNoService(f *failures.Failure) {
 	f.Service = failures.Service{Port: c.TunnelDst.Port()}
 	if f.Said = c.TunnelDst.String(); !c.TunnelDst.IsValid() {
 		f.Said = ""
@@ -162,7 +162,7 @@ func (c *FailureContext) diagnoseNoService(f *failures.Failure) {
 // concerns. That is normally the Service that the request was routed to. For
 // failure causes that concern the client's original destination, it is the
 // Service that the client addressed.
-func (c *FailureContext) setFailureService(f *failures.Failure) {
+func (c *FailedRequestInfo) setAffectedService(f *failures.Failure) {
 	name, requested := parseClusterName(c.TelemetryRecord.UpstreamCluster),
 		parseClusterName(c.TelemetryRecord.FilterChain)
 	useRequested := c.Cause.OfAskedService() && requested.host != ""
@@ -216,7 +216,7 @@ func parseClusterName(name string) (n parsedClusterName) {
 
 // setFailureEndpoint sets the endpoint in f to the pod or address of the last
 // attempt.
-func (c *FailureContext) setFailureEndpoint(f *failures.Failure) {
+func (c *FailedRequestInfo) setFailureEndpoint(f *failures.Failure) {
 	r := c.TelemetryRecord
 	if r.UpstreamHost == "" || strings.HasPrefix(r.UpstreamHost, "envoy://") && !r.UpstreamAddress.IsValid() {
 		return
@@ -240,7 +240,7 @@ const (
 
 // circuitBreakerLimit returns the cluster's value for the circuit breaker named
 // by c.LimitSettingName, or 0 if it is unknown.
-func (c *FailureContext) circuitBreakerLimit() uint32 {
+func (c *FailedRequestInfo) circuitBreakerLimit() uint32 {
 	if c.Cluster == nil {
 		return 0
 	}
@@ -259,7 +259,7 @@ func (c *FailureContext) circuitBreakerLimit() uint32 {
 // diagnoseNoEndpoints refines the cause in f when the cluster has no usable
 // endpoint. All endpoints may be ejected, the subset may be empty, or a DNS
 // name may not resolve.
-func (c *FailureContext) diagnoseNoEndpoints(f *failures.Failure) {
+func (c *FailedRequestInfo) diagnoseNoEndpoints(f *failures.Failure) {
 	if c.Cluster == nil {
 		return
 	}

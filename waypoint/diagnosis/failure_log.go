@@ -21,7 +21,7 @@ import (
 // Failures are grouped by cause, reason and destination. The methods may be
 // called from any goroutine.
 type Log struct {
-	eventLog      *eventlog.Log
+	eventLog      *eventlog.RateLimitedLog
 	countsByCause [failures.NumCauses]atomic.Uint64
 }
 
@@ -31,17 +31,17 @@ type FailureCount struct {
 	LogEntry
 	// GroupID distinguishes groups that have the same cause and route but
 	// different reasons. It is stable for the life of the process.
-	GroupID  string    `json:"id"`
-	Count    uint64    `json:"count"`
-	LastSeen time.Time `json:"last"`
+	FailureGroupID string    `json:"id"`
+	Count          uint64    `json:"count"`
+	LastFailureAt  time.Time `json:"last"`
 }
 
 // NewLog returns a Log that writes its lines through events.
-func NewLog(events *eventlog.Log) *Log { return &Log{eventLog: events} }
+func NewLog(events *eventlog.RateLimitedLog) *Log { return &Log{eventLog: events} }
 
 // Diagnose determines why the request in c failed, stores the result in
 // c.Record, and counts it. A nil Log stores the result but counts nothing.
-func (l *Log) Diagnose(c *FailureContext) {
+func (l *Log) Diagnose(c *FailedRequestInfo) {
 	c.TelemetryRecord.Failure = c.DiagnoseFailure()
 	if l != nil {
 		l.RecordFailure(c.TelemetryRecord, c.TelemetryRecord.Failure)
@@ -59,12 +59,12 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	if f.ReusedConnection {
 		reason++
 	}
-	k := eventlog.EventKey{
-		Cause: f.Cause.String(), Location: cmp.Or(r.UpstreamCluster, r.FilterChain), FilterChain: r.FilterChain,
+	k := eventlog.EventGroupKey{
+		Cause: f.Cause.String(), ClusterChainOrClient: cmp.Or(r.UpstreamCluster, r.FilterChain), FilterChainName: r.FilterChain,
 		Route: r.RouteName, ReasonHash: reason,
 	}
 	if example := l.eventLog.CountEvent(k); example != nil {
-		example.SetSampleEvent(newLogEntry(r, f))
+		example.SetExampleAndQueueLogLine(newLogEntry(r, f))
 	}
 }
 
@@ -88,8 +88,8 @@ func (l *Log) FailureGroups() []FailureCount {
 	for _, seen := range l.eventLog.Summaries() {
 		if line, ok := seen.LatestSampleEvent.(*LogEntry); ok {
 			all = append(all, FailureCount{
-				LogEntry: *line, GroupID: strconv.FormatUint(seen.Key.ReasonHash, 36), Count: seen.Count,
-				LastSeen: seen.LastEventAt,
+				LogEntry: *line, FailureGroupID: strconv.FormatUint(seen.Key.ReasonHash, 36), Count: seen.Count,
+				LastFailureAt: seen.LastEventAt,
 			})
 		}
 	}

@@ -39,7 +39,7 @@ func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 		all = l.FailureGroups()
 	})
 	if strings.Count(lines, "cause=token_refused") != 2 || len(all) != 2 || all[0].Count+all[1].Count != 3 ||
-		all[0].GroupID == all[1].GroupID {
+		all[0].FailureGroupID == all[1].FailureGroupID {
 		t.Errorf("%s%+v", lines, all)
 	}
 }

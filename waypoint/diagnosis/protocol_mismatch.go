@@ -16,7 +16,7 @@ import (
 // diagnoseProtocolMismatch checks whether the endpoint failed to respond
 // because it uses a different protocol than the name of its Service port
 // declares, and updates f accordingly.
-func (c *FailureContext) diagnoseProtocolMismatch(f *failures.Failure) {
+func (c *FailedRequestInfo) diagnoseProtocolMismatch(f *failures.Failure) {
 	if c.Cause == failures.EndpointReset {
 		// Drop the socket error. It is not shown, and only a reason that is
 		// shown should distinguish failures.

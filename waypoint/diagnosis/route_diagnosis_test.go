@@ -51,7 +51,7 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 		"/pay": "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, " +
 			"headers or query parameters",
 	} {
-		c := FailureContext{
+		c := FailedRequestInfo{
 			Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: all,
 			Request: &message.Head{Method: "GET", Path: path},
 		}
@@ -77,7 +77,7 @@ func TestMissingDestinationIsExplained(t *testing.T) {
 			"request to Service cart.shop port 81, but that service or port does not exist",
 	} {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
-		c := FailureContext{Cause: failures.NoDestination, TelemetryRecord: r, LocalReplyStatus: 500, Route: to}
+		c := FailedRequestInfo{Cause: failures.NoDestination, TelemetryRecord: r, LocalReplyStatus: 500, Route: to}
 		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("%s: %s: %s", cluster, f.Cause, f.Reason())
 		}
@@ -91,7 +91,7 @@ func BenchmarkNoRoute(b *testing.B) {
 	for i := range 50 {
 		rules = append(rules, routeJSON("cart", "", fmt.Sprintf(`{"prefix":"/cart%d/"}`, i)))
 	}
-	c := FailureContext{
+	c := FailedRequestInfo{
 		Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
 		Request: &message.Head{Method: "GET", Path: "/x"},
 	}
@@ -104,7 +104,7 @@ func BenchmarkNoRoute(b *testing.B) {
 func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
 	for _, name := range []string{"canary", "api.v2", "shop.api.reads"} {
 		routes := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", name, `{"prefix":"/cart"}`))
-		c := FailureContext{
+		c := FailedRequestInfo{
 			Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: routes,
 			Request: &message.Head{Method: "GET", Path: "/"},
 		}

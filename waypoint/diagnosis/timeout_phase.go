@@ -21,7 +21,7 @@ const (
 // most of its time. If that was before the endpoint had received the whole
 // request, it stores the slow phase in f.Phase. If the client disconnected, the
 // phase also determines the failure cause.
-func (c *FailureContext) diagnoseSlowestRequestPhase(f *failures.Failure) {
+func (c *FailedRequestInfo) diagnoseSlowestRequestPhase(f *failures.Failure) {
 	r := c.TelemetryRecord
 	if f.Session || f.Begun {
 		return
@@ -48,6 +48,6 @@ func (c *FailureContext) diagnoseSlowestRequestPhase(f *failures.Failure) {
 
 // isKeepAliveRace reports whether the endpoint closed a reused connection right
 // after the request was written to it.
-func (c *FailureContext) isKeepAliveRace(f *failures.Failure) bool {
+func (c *FailedRequestInfo) isKeepAliveRace(f *failures.Failure) bool {
 	return c.ReusedConnection && f.After-c.TelemetryRecord.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
 }

@@ -39,18 +39,18 @@ const (
 // An EventKey identifies a kind of event: events with equal keys are counted
 // together. ReasonHash is the only field that may depend on text that a client
 // chooses.
-type EventKey struct {
-	Cause       string // the failure cause, or the policy
-	Location    string // cluster, filter chain or client identity
-	FilterChain string // the filter chain, which separates Services
-	Route       string
-	ReasonHash  uint64 // from [HashReason]; 0 if unused
+type EventGroupKey struct {
+	Cause                string // the failure cause, or the policy
+	ClusterChainOrClient string // cluster, filter chain or client identity
+	FilterChainName      string // the filter chain, which separates Services
+	Route                string
+	ReasonHash           uint64 // from [HashReason]; 0 if unused
 }
 
 // An Event is one occurrence, such as a failed or denied request, that is kept
 // so that it can be logged later. It must own its strings and not refer to the
 // memory of a request.
-type Event interface {
+type LoggableEvent interface {
 	// LogLine returns the level, message and attributes of the event's log
 	// line.
 	LogLine() (level slog.Level, message string, attrs []slog.Attr)
@@ -58,54 +58,54 @@ type Event interface {
 
 // A Log counts events and writes rate-limited lines about them. Its methods may
 // be called from any goroutine.
-type Log struct {
+type RateLimitedLog struct {
 	log        *slog.Logger
 	wakeWriter chan struct{}
 
-	mu                       sync.Mutex
-	counters                 map[EventKey]*EventCounter
-	causeLoggedAt            map[EventKey]*time.Time // keyed by Cause and ReasonHash only
-	distinctReasonsByCause   map[EventKey]int        // distinct reasons per cause and location
-	countersAwaitingLogLine  []*EventCounter         // counters with a line to write, in order
-	repeatedEventRateLimiter tokenBucket
-	newCauseRateLimiter      tokenBucket
-	lastCleanupTime          time.Time
+	mu                         sync.Mutex
+	counters                   map[EventGroupKey]*EventGroupCounter
+	lastLogTimeByCause         map[EventGroupKey]*time.Time // keyed by Cause and ReasonHash only
+	reasonCountByCause         map[EventGroupKey]int        // distinct reasons per cause and location
+	countersAwaitingLogLine    []*EventGroupCounter         // counters with a line to write, in order
+	repeatedEventRateLimiter   tokenBucket
+	firstOccurrenceLineLimiter tokenBucket
+	lastCleanupTime            time.Time
 }
 
 // An EventCounter counts the events of one [EventKey].
-type EventCounter struct {
-	log               *Log
-	key               EventKey
+type EventGroupCounter struct {
+	log               *RateLimitedLog
+	key               EventGroupKey
 	count             uint64
 	lastEventAt       time.Time
-	latestSampleEvent Event // returned by Log.Summaries
+	latestSampleEvent LoggableEvent // returned by Log.Summaries
 
-	countSinceLastLine   int
-	eventForNextLogLine  Event      // for the next line
-	sampleEventRequested bool       // until the next line is written
-	lastLoggedAt         time.Time  // time of the last line
-	causeLoggedAt        *time.Time // shared by kinds with this cause and reason
+	countSinceLastLine    int
+	eventForNextLogLine   LoggableEvent // for the next line
+	exampleEventRequested bool          // until the next line is written
+	lastLoggedAt          time.Time     // time of the last line
+	sameCauseLastLoggedAt *time.Time    // shared by kinds with this cause and reason
 }
 
 // A Summary describes the events of one [EventKey] that have occurred so far.
-type Summary struct {
-	Key               EventKey
-	LatestSampleEvent Event
+type EventGroupSummary struct {
+	Key               EventGroupKey
+	LatestSampleEvent LoggableEvent
 	Count             uint64 // total number of events
 	LastEventAt       time.Time
 }
 
 // New returns a Log that writes to log. If log is nil, events are only counted.
-func New(log *slog.Logger) *Log {
+func New(log *slog.Logger) *RateLimitedLog {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &Log{
-		log: log, wakeWriter: make(chan struct{}, 1), counters: map[EventKey]*EventCounter{},
-		causeLoggedAt:            map[EventKey]*time.Time{},
-		distinctReasonsByCause:   map[EventKey]int{},
-		repeatedEventRateLimiter: tokenBucket{capacity: repeatedEventLineBurst},
-		newCauseRateLimiter:      tokenBucket{capacity: newCauseLineBurst},
+	return &RateLimitedLog{
+		log: log, wakeWriter: make(chan struct{}, 1), counters: map[EventGroupKey]*EventGroupCounter{},
+		lastLogTimeByCause:         map[EventGroupKey]*time.Time{},
+		reasonCountByCause:         map[EventGroupKey]int{},
+		repeatedEventRateLimiter:   tokenBucket{capacity: repeatedEventLineBurst},
+		firstOccurrenceLineLimiter: tokenBucket{capacity: newCauseLineBurst},
 	}
 }
 
@@ -113,7 +113,7 @@ func New(log *slog.Logger) *Log {
 // log line shows one example occurrence. If the next line for k has no example
 // yet, CountEvent returns the EventCounter for k, and the caller must pass the
 // event to [EventCounter.SetSampleEvent]. Otherwise it returns nil.
-func (l *Log) CountEvent(k EventKey) *EventCounter {
+func (l *RateLimitedLog) CountEvent(k EventGroupKey) *EventGroupCounter {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -121,16 +121,16 @@ func (l *Log) CountEvent(k EventKey) *EventCounter {
 	t.count++
 	t.countSinceLastLine++
 	t.lastEventAt = now
-	if t.sampleEventRequested {
+	if t.exampleEventRequested {
 		return nil
 	}
-	t.sampleEventRequested = true
+	t.exampleEventRequested = true
 	return t
 }
 
 // SetSampleEvent stores e as the example of the events that the EventCounter
 // counts, and queues a log line for writing.
-func (t *EventCounter) SetSampleEvent(e Event) {
+func (t *EventGroupCounter) SetExampleAndQueueLogLine(e LoggableEvent) {
 	l := t.log
 	l.mu.Lock()
 	t.eventForNextLogLine, t.latestSampleEvent = e, e
@@ -146,7 +146,7 @@ func (t *EventCounter) SetSampleEvent(e Event) {
 // necessary. The number of counters is limited. At maxEventKeys, it returns a
 // counter for all events with the same cause. At maxReasonsPerCause, it returns
 // a counter that ignores the reason. The caller must hold l.mu.
-func (l *Log) getOrCreateCounterLocked(k EventKey, now time.Time) *EventCounter {
+func (l *RateLimitedLog) getOrCreateCounterLocked(k EventGroupKey, now time.Time) *EventGroupCounter {
 	if t := l.counters[k]; t != nil {
 		return t
 	}
@@ -157,42 +157,42 @@ func (l *Log) getOrCreateCounterLocked(k EventKey, now time.Time) *EventCounter 
 	location := k
 	location.ReasonHash = 0
 	if len(l.counters) >= maxEventKeys {
-		k = EventKey{Cause: k.Cause}
-	} else if k.ReasonHash != 0 && l.distinctReasonsByCause[location] >= maxReasonsPerCause {
+		k = EventGroupKey{Cause: k.Cause}
+	} else if k.ReasonHash != 0 && l.reasonCountByCause[location] >= maxReasonsPerCause {
 		k = location
 	}
 	if t := l.counters[k]; t != nil {
 		return t
 	}
-	l.distinctReasonsByCause[location]++
-	cause := EventKey{Cause: k.Cause, ReasonHash: k.ReasonHash}
-	if l.causeLoggedAt[cause] == nil {
-		l.causeLoggedAt[cause] = new(time.Time)
+	l.reasonCountByCause[location]++
+	cause := EventGroupKey{Cause: k.Cause, ReasonHash: k.ReasonHash}
+	if l.lastLogTimeByCause[cause] == nil {
+		l.lastLogTimeByCause[cause] = new(time.Time)
 	}
-	t := &EventCounter{log: l, key: k, causeLoggedAt: l.causeLoggedAt[cause]}
+	t := &EventGroupCounter{log: l, key: k, sameCauseLastLoggedAt: l.lastLogTimeByCause[cause]}
 	l.counters[k] = t
 	return t
 }
 
 // removeExpiredCountersLocked removes the counters that have had no event for
 // eventKeyTTL. The caller must hold l.mu.
-func (l *Log) removeExpiredCountersLocked(now time.Time) {
+func (l *RateLimitedLog) removeExpiredCountersLocked(now time.Time) {
 	l.lastCleanupTime = now
-	maps.DeleteFunc(l.counters, func(_ EventKey, t *EventCounter) bool {
-		return !t.sampleEventRequested && now.Sub(t.lastEventAt) > eventKeyTTL
+	maps.DeleteFunc(l.counters, func(_ EventGroupKey, t *EventGroupCounter) bool {
+		return !t.exampleEventRequested && now.Sub(t.lastEventAt) > eventKeyTTL
 	})
-	clear(l.distinctReasonsByCause)
+	clear(l.reasonCountByCause)
 	used := map[*time.Time]bool{}
 	for k, t := range l.counters {
 		k.ReasonHash = 0
-		l.distinctReasonsByCause[k]++
-		used[t.causeLoggedAt] = true
+		l.reasonCountByCause[k]++
+		used[t.sameCauseLastLoggedAt] = true
 	}
-	maps.DeleteFunc(l.causeLoggedAt, func(_ EventKey, at *time.Time) bool { return !used[at] })
+	maps.DeleteFunc(l.lastLogTimeByCause, func(_ EventGroupKey, at *time.Time) bool { return !used[at] })
 }
 
 // Run writes log lines until ctx is canceled.
-func (l *Log) Run(ctx context.Context) error {
+func (l *RateLimitedLog) Run(ctx context.Context) error {
 	timer := time.NewTimer(repeatedEventLogInterval)
 	defer timer.Stop()
 	for {
@@ -215,7 +215,7 @@ func (l *Log) Run(ctx context.Context) error {
 	}
 }
 
-func (l *Log) writeLine(e Event, times int) {
+func (l *RateLimitedLog) writeLine(e LoggableEvent, times int) {
 	level, message, attrs := e.LogLine()
 	if times > 1 {
 		attrs = append(attrs, slog.Int("times", times))
@@ -227,7 +227,7 @@ func (l *Log) writeLine(e Event, times int) {
 // allow now: its counter, the number of events that it represents, and an
 // example event. If no line may be written yet, the counter is nil and wait is
 // the time until the caller should try again.
-func (l *Log) dequeueLogLine(now time.Time) (t *EventCounter, times int, event Event, wait time.Duration) {
+func (l *RateLimitedLog) dequeueLogLine(now time.Time) (t *EventGroupCounter, times int, event LoggableEvent, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wait = time.Hour
@@ -237,7 +237,7 @@ func (l *Log) dequeueLogLine(now time.Time) (t *EventCounter, times int, event E
 		switch {
 		case left > 0:
 			wait = min(wait, left)
-		case now.Sub(*t.causeLoggedAt) > eventKeyTTL && first < 0:
+		case now.Sub(*t.sameCauseLastLoggedAt) > eventKeyTTL && first < 0:
 			first = i
 		case next < 0 || t.lastLoggedAt.IsZero() && !l.countersAwaitingLogLine[next].lastLoggedAt.IsZero():
 			next = i
@@ -245,7 +245,7 @@ func (l *Log) dequeueLogLine(now time.Time) (t *EventCounter, times int, event E
 	}
 	var i int
 	switch {
-	case first >= 0 && l.newCauseRateLimiter.take(now):
+	case first >= 0 && l.firstOccurrenceLineLimiter.take(now):
 		i = first
 	case next >= 0 && l.repeatedEventRateLimiter.take(now):
 		i = next
@@ -257,23 +257,23 @@ func (l *Log) dequeueLogLine(now time.Time) (t *EventCounter, times int, event E
 	t = l.countersAwaitingLogLine[i]
 	l.countersAwaitingLogLine = slices.Delete(l.countersAwaitingLogLine, i, i+1)
 	times, event = t.countSinceLastLine, t.eventForNextLogLine
-	t.eventForNextLogLine, t.countSinceLastLine, t.sampleEventRequested, t.lastLoggedAt, *t.causeLoggedAt = nil,
+	t.eventForNextLogLine, t.countSinceLastLine, t.exampleEventRequested, t.lastLoggedAt, *t.sameCauseLastLoggedAt = nil,
 		0, false, now, now
 	return t, times, event, 0
 }
 
 // Summaries returns a summary of the events for each known [EventKey], most
 // recent first. There are at most 500, plus one per cause.
-func (l *Log) Summaries() []Summary {
+func (l *RateLimitedLog) Summaries() []EventGroupSummary {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all := make([]Summary, 0, len(l.counters))
+	all := make([]EventGroupSummary, 0, len(l.counters))
 	for _, t := range l.counters {
 		if t.latestSampleEvent != nil {
-			all = append(all, Summary{t.key, t.latestSampleEvent, t.count, t.lastEventAt})
+			all = append(all, EventGroupSummary{t.key, t.latestSampleEvent, t.count, t.lastEventAt})
 		}
 	}
-	slices.SortFunc(all, func(a, b Summary) int { return b.LastEventAt.Compare(a.LastEventAt) })
+	slices.SortFunc(all, func(a, b EventGroupSummary) int { return b.LastEventAt.Compare(a.LastEventAt) })
 	return all
 }
 

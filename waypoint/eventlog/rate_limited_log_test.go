@@ -27,7 +27,7 @@ func (b *lineRecorder) Write(p []byte) (int, error) {
 }
 
 // withRunningLog calls f with a running Log inside a synctest bubble.
-func withRunningLog(t *testing.T, f func(l *Log, b *lineRecorder)) {
+func withRunningLog(t *testing.T, f func(l *RateLimitedLog, b *lineRecorder)) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &lineRecorder{}
 		l := New(slog.New(slog.NewTextHandler(b, nil)))
@@ -47,9 +47,9 @@ type testEvent string
 
 func (e testEvent) LogLine() (slog.Level, string, []slog.Attr) { return slog.LevelWarn, string(e), nil }
 
-func recordEvent(l *Log, k EventKey, text string) {
+func recordEvent(l *RateLimitedLog, k EventGroupKey, text string) {
 	if t := l.CountEvent(k); t != nil {
-		t.SetSampleEvent(testEvent(text))
+		t.SetExampleAndQueueLogLine(testEvent(text))
 	}
 }
 
@@ -57,8 +57,8 @@ func recordEvent(l *Log, k EventKey, text string) {
 // logged immediately, and that later events are logged as a count with one
 // example.
 func TestFirstEventLoggedThenAggregated(t *testing.T) {
-	withRunningLog(t, func(l *Log, b *lineRecorder) {
-		a := EventKey{Cause: "no_endpoints", Location: "a"}
+	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
+		a := EventGroupKey{Cause: "no_endpoints", ClusterChainOrClient: "a"}
 		recordEvent(l, a, "first")
 		synctest.Wait()
 		if len(b.lines) != 1 || !strings.Contains(b.lines[0], "msg=first") || strings.Contains(b.lines[0], "times=") {
@@ -83,16 +83,16 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 // with a new reason, is logged immediately while forty services keep failing in
 // the same way.
 func TestNewCausesAreLoggedImmediately(t *testing.T) {
-	withRunningLog(t, func(l *Log, b *lineRecorder) {
+	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
 		for range 600 {
 			for s := range 40 {
-				recordEvent(l, EventKey{Cause: "no_endpoints", Location: fmt.Sprint("service", s)}, "old")
+				recordEvent(l, EventGroupKey{Cause: "no_endpoints", ClusterChainOrClient: fmt.Sprint("service", s)}, "old")
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		for _, kind := range []EventKey{
-			{Cause: "endpoint_reset", Location: "service1"},
-			{Cause: "no_endpoints", Location: "service1", ReasonHash: HashReason("another")},
+		for _, kind := range []EventGroupKey{
+			{Cause: "endpoint_reset", ClusterChainOrClient: "service1"},
+			{Cause: "no_endpoints", ClusterChainOrClient: "service1", ReasonHash: HashReason("another")},
 		} {
 			recordEvent(l, kind, "new")
 			synctest.Wait()
@@ -107,11 +107,11 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 // TestLineRateIsLimited verifies that only a few lines per second are written,
 // regardless of the number of kinds and events.
 func TestLineRateIsLimited(t *testing.T) {
-	withRunningLog(t, func(l *Log, b *lineRecorder) {
+	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
 		for range 60 {
 			for cause := range 50 {
 				for s := range 40 {
-					recordEvent(l, EventKey{Cause: fmt.Sprint("cause", cause), Location: fmt.Sprint("service", s)}, "x")
+					recordEvent(l, EventGroupKey{Cause: fmt.Sprint("cause", cause), ClusterChainOrClient: fmt.Sprint("service", s)}, "x")
 				}
 			}
 			time.Sleep(time.Second)
@@ -128,13 +128,13 @@ func TestLineRateIsLimited(t *testing.T) {
 
 // TestManyReasonsDoNotHideOtherEvents verifies that a client that provokes many
 // different reasons cannot suppress the lines for other causes or services.
-func TestManyReasonsDoNotHideOtherEvents(t *testing.T) {
-	withRunningLog(t, func(l *Log, b *lineRecorder) {
+func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
+	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
 		for i := range 10_000 {
-			recordEvent(l, EventKey{Cause: "token_refused", Location: "a", ReasonHash: uint64(i + 1)},
+			recordEvent(l, EventGroupKey{Cause: "token_refused", ClusterChainOrClient: "a", ReasonHash: uint64(i + 1)},
 				"made up") // i is small
 		}
-		recordEvent(l, EventKey{Cause: "token_refused", Location: "b", ReasonHash: 7}, "other")
+		recordEvent(l, EventGroupKey{Cause: "token_refused", ClusterChainOrClient: "b", ReasonHash: 7}, "other")
 		if n := len(l.counters); n != maxReasonsPerCause+2 {
 			t.Errorf("%d kinds", n)
 		}

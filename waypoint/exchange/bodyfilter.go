@@ -29,9 +29,9 @@ type bodyFilterChain struct {
 	trailer        *header.Fields // after filtering; nil if there are none
 	reservedBytes  int64          // reserved from Env.MemoryBudget
 
-	sizeDelta int64            // net bytes that filters have added
-	readErr   error            // error from reading ahead in a response
-	detached  *filterOwnedBody // nil unless a filter took the body
+	sizeDelta int64               // net bytes that filters have added
+	readErr   error               // error from reading ahead in a response
+	detached  *bodyTakenByFilters // nil unless a filter took the body
 }
 
 // A bodyReader is the source of a body: the peer's stream, or the replacement
@@ -109,7 +109,7 @@ func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
 
 // applyNewFiltersToBuffer passes the buffered bytes through the filters that
 // were added after those bytes were read.
-func (p *bodyFilterChain) applyNewFiltersToBuffer() error {
+func (p *bodyFilterChain) runLateFiltersOnBufferedBody() error {
 	from := p.filtersApplied
 	if p.filtersApplied = len(p.filters); from == p.filtersApplied || len(p.buffered) == 0 && !p.complete {
 		return nil
@@ -157,9 +157,9 @@ var errNoMemory = filter.ErrNoMemory
 // body is complete. After each Read, it passes the byte count and error to the
 // callback in its last argument, before the filters change the data.
 func (p *bodyFilterChain) readAhead(
-	from bodyReader, limit int, budget *h2.Budget, received func(n int, err error),
+	from bodyReader, limit int, budget *h2.MemoryBudget, received func(n int, err error),
 ) error {
-	if err := p.applyNewFiltersToBuffer(); err != nil {
+	if err := p.runLateFiltersOnBufferedBody(); err != nil {
 		return err
 	}
 	for !p.complete {
@@ -185,7 +185,7 @@ func (p *bodyFilterChain) readAhead(
 // bufferChunk passes the result of a Read through the filters and appends their
 // output to the buffer. It returns errNoMemory if the budget does not allow the
 // buffer to grow.
-func (p *bodyFilterChain) bufferChunk(chunk []byte, err error, from bodyReader, budget *h2.Budget) error {
+func (p *bodyFilterChain) bufferChunk(chunk []byte, err error, from bodyReader, budget *h2.MemoryBudget) error {
 	if err != nil && err != io.EOF {
 		return err
 	}
@@ -197,7 +197,7 @@ func (p *bodyFilterChain) bufferChunk(chunk []byte, err error, from bodyReader, 
 		// copies it into a message.
 		size := max(2*cap(p.buffered), initialBodyBufferSize, need)
 		more := 2*int64(size) - p.reservedBytes
-		if !budget.Hold(more) {
+		if !budget.TryReserve(more) {
 			p.complete, p.trailer = false, nil // the buffer lacks this chunk
 			return errNoMemory
 		}
@@ -216,7 +216,7 @@ func (p *bodyFilterChain) peek(limit int) (body []byte, complete bool) {
 
 // release clears p for the next message and returns its reserved memory to the
 // shared budget. It keeps a small buffer for reuse.
-func (p *bodyFilterChain) release(budget *h2.Budget) {
+func (p *bodyFilterChain) release(budget *h2.MemoryBudget) {
 	p.releaseReservedMemory(budget)
 	clear(p.filters)
 	if cap(p.buffered) > maxFilterChunkBytes {
@@ -229,7 +229,7 @@ func (p *bodyFilterChain) release(budget *h2.Budget) {
 }
 
 // releaseReservedMemory returns the memory that p has reserved to budget.
-func (p *bodyFilterChain) releaseReservedMemory(budget *h2.Budget) {
+func (p *bodyFilterChain) releaseReservedMemory(budget *h2.MemoryBudget) {
 	if p.reservedBytes > 0 {
 		budget.Release(p.reservedBytes)
 		p.reservedBytes = 0

@@ -54,15 +54,15 @@ func TestReadAheadBufferAccounting(t *testing.T) {
 
 // TestLaterFilterSeesBufferedBodyOnce verifies that a body filter that is added
 // later receives the buffered body once, in chunks, and can change any of them.
-func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
+func TestBodyFilterAddedAfterBufferingSeesBodyOnce(t *testing.T) {
 	same := strings.Repeat("-", maxFilterChunkBytes)
 	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
 		p := &bodyFilterChain{
 			buffered: []byte(body), complete: true,
-			filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCounter)},
+			filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCountingBodyFilter)},
 		}
 		for range 2 {
-			if err := p.applyNewFiltersToBuffer(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
+			if err := p.runLateFiltersOnBufferedBody(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
 				p.trailer == nil || p.trailer.Len() != 1 {
 				t.Errorf("%s became %s, with%s; %v", abbreviateRepeatedChars(body),
 					abbreviateRepeatedChars(string(p.buffered)),
@@ -98,13 +98,13 @@ func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 		t.Errorf("%d bytes are there, all: %t", n, all)
 	}
 	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil ||
-		!e.body.detached.isFullyRead() {
+		!e.body.detached.isOriginalBodyFullyRead() {
 		t.Errorf("%q, %v", got, err)
 	}
 	if n, all := from.Buffered(); n != 0 || !all {
 		t.Errorf("in the end %d bytes are there, all: %t", n, all)
 	}
-	if n := e.body.detached.close(); n != 3 || e.env.MemoryBudget.HeldBytes() != 0 {
+	if n := e.body.detached.closeFilterReaders(); n != 3 || e.env.MemoryBudget.HeldBytes() != 0 {
 		t.Errorf("%d bytes were read by the filter, and %d are held", n, e.env.MemoryBudget.HeldBytes())
 	}
 	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errBodyReadAfterEnd) {
@@ -124,8 +124,8 @@ func TestClosingBodySourceAbortsSenderOnce(t *testing.T) {
 		"failed": {passage: bodyFilterChain{readErr: io.ErrUnexpectedEOF}},
 	} {
 		aborts := 0
-		body := &filterOwnedBodySource{
-			src: streamBodySource{stubStream{}, func() { aborts++ }}, bodyFilterChain: c.passage,
+		body := &filterBodyReader{
+			unbufferedSource: streamBodySource{resetRecordingStream{}, func() { aborts++ }}, bodyFilterChain: c.passage,
 		}
 		body.Close()
 		if body.Close(); aborts != c.want {

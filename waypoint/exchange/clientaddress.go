@@ -15,8 +15,8 @@ import (
 // not 0 if an extension rejects the request.
 func (e *exchange) detectClientAddress() (client netip.Addr, rejectStatus int) {
 	fields := &e.req.Fields
-	for i := range e.http.AddressDetectors {
-		d := &e.http.AddressDetectors[i]
+	for i := range e.httpConnManager.AddressDetectors {
+		d := &e.httpConnManager.AddressDetectors[i]
 		client, ok := runAddressDetector(d, fields, e.x.Conn.RemoteAddr.Addr().Unmap())
 		if d.AppendPeer {
 			e.appendPeerToXFF()

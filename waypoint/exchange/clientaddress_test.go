@@ -79,7 +79,7 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 		gateway: "1.1.1.1:0", "spiffe://cluster.local/ns/shop/sa/web": "7.7.7.7:1234", "": "7.7.7.7:1234",
 	} {
 		e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
-		e.env.TrustedGateways, e.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
+		e.env.IdentitiesTrustedForXFF, e.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
 		e.req.Fields.Append("x-envoy-external-address", "1.1.1.1")
 		e.resolveClientAddress()
 		trusted := principal == gateway
@@ -103,8 +103,8 @@ func TestConnectIgnoresXFF(t *testing.T) {
 }
 
 func newExchangeWithXFF(h *compiled.HTTPManager, peer, forwarded string) *exchange {
-	e := &exchange{requestState: requestState{http: h}}
-	e.env = &Env{}
+	e := &exchange{requestState: requestState{httpConnManager: h}}
+	e.env = &HTTPProxy{}
 	e.x.Conn = &filter.Conn{RemoteAddr: netip.MustParseAddrPort(peer)}
 	e.rec.DownstreamRemote = e.x.Conn.RemoteAddr
 	for line := range strings.SplitSeq(forwarded, "|") {

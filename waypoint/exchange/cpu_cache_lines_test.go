@@ -16,9 +16,9 @@ const cacheLineSize = 64
 // A cacheLineCounter measures how many CPU cache lines a request uses. It is
 // installed as an access log, and records which cache lines of the request's
 // exchange struct are non-zero when the request is logged.
-type cacheLineCounter struct{ usedCacheLines []int }
+type cpuCacheLineUsageLog struct{ usedCacheLines []int }
 
-func (l *cacheLineCounter) Log(r *telemetry.Record) {
+func (l *cpuCacheLineUsageLog) Log(r *telemetry.Record) {
 	e := (*exchange)(unsafe.Add(unsafe.Pointer(r), -int(unsafe.Offsetof(exchange{}.rec))))
 	all := unsafe.Slice((*byte)(unsafe.Pointer(e)), unsafe.Sizeof(*e))
 	for i := 0; i < len(all); i += cacheLineSize {
@@ -36,12 +36,12 @@ func (l *cacheLineCounter) Log(r *telemetry.Record) {
 // the struct.
 func TestExchangeCacheFootprint(t *testing.T) {
 	const maxLines, maxBytes = 31, 3888
-	l := &cacheLineCounter{}
+	l := &cpuCacheLineUsageLog{}
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
 		w.endpointScript = []string{"200 hello"}
 		w.compileRoute(`"route":{"cluster":"c"}`, "")
-		w.httpManager.AccessLogs = []filter.AccessLog{l}
+		w.httpManager.AccessLogs = []filter.AccessLogger{l}
 		w.sendRequests([]string{"GET /"})
 	})
 	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.usedCacheLines),

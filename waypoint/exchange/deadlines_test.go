@@ -33,8 +33,8 @@ func TestLatePerTryTimerDoesNotCancelRetry(t *testing.T) {
 		d, up := &deadlines{}, &resetCountingStream{}
 		d.attachUpstream(up)
 		d.startTimer(time.Second, endReasonPerTryTimeout)
-		d.detachUpstream()
-		if !d.Wait(2 * time.Second) {
+		d.unregisterUpstreamStream()
+		if !d.SleepUnlessAborted(2 * time.Second) {
 			t.Error("the timer interrupted the backoff before the retry")
 		}
 		if _, expired := d.attachUpstream(&resetCountingStream{}); expired != nil || up.resetCount.Load() != 0 {
@@ -45,16 +45,16 @@ func TestLatePerTryTimerDoesNotCancelRetry(t *testing.T) {
 
 // TestPerTryIdleTimerSparesNextAttempt verifies that the idle timer of one
 // attempt does not reset the stream of the next.
-func TestPerTryIdleTimerSparesNextAttempt(t *testing.T) {
+func TestPerTryIdleTimerDoesNotResetNextRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, next := &deadlines{}, &resetCountingStream{}
 		d.markRequestComplete(1)
 		d.attachUpstream(&resetCountingStream{})
 		d.startIdleTimer(time.Second, endReasonPerTryIdleTimeout)
-		d.detachUpstream()
+		d.unregisterUpstreamStream()
 		d.attachUpstream(next)
 		advanceClock(time.Minute)
-		if expired := d.expiredTimeoutReason(); expired != nil || next.resetCount.Load() != 0 {
+		if expired := d.whichTimeoutExpired(); expired != nil || next.resetCount.Load() != 0 {
 			t.Errorf("expired = %v with %d resets, want neither", expired, next.resetCount.Load())
 		}
 	})
@@ -63,15 +63,15 @@ func TestPerTryIdleTimerSparesNextAttempt(t *testing.T) {
 // TestAttemptEndClearsOnlyPerTryTimeout verifies that the end of an attempt
 // clears a per-try timeout but not the route timeout, even if both have
 // expired.
-func TestAttemptEndClearsOnlyPerTryTimeout(t *testing.T) {
+func TestEndingAttemptClearsPerTryButNotRouteTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
-		order []*endReason
-		want  *endReason
+		order []*requestEndReason
+		want  *requestEndReason
 	}{
-		"per-try":             {[]*endReason{endReasonPerTryTimeout}, nil},
-		"route":               {[]*endReason{endReasonRouteTimeout}, endReasonRouteTimeout},
-		"route, then per-try": {[]*endReason{endReasonRouteTimeout, endReasonPerTryTimeout}, endReasonRouteTimeout},
-		"per-try, then route": {[]*endReason{endReasonPerTryTimeout, endReasonRouteTimeout}, endReasonRouteTimeout},
+		"per-try":             {[]*requestEndReason{endReasonPerTryTimeout}, nil},
+		"route":               {[]*requestEndReason{endReasonRouteTimeout}, endReasonRouteTimeout},
+		"route, then per-try": {[]*requestEndReason{endReasonRouteTimeout, endReasonPerTryTimeout}, endReasonRouteTimeout},
+		"per-try, then route": {[]*requestEndReason{endReasonPerTryTimeout, endReasonRouteTimeout}, endReasonRouteTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -81,7 +81,7 @@ func TestAttemptEndClearsOnlyPerTryTimeout(t *testing.T) {
 					d.startTimer(time.Second, reason)
 					advanceClock(time.Second)
 				}
-				d.detachUpstream()
+				d.unregisterUpstreamStream()
 				if _, got := d.attachUpstream(&resetCountingStream{}); got != c.want {
 					t.Errorf("the next attempt sees %v, want %v", got, c.want)
 				}
@@ -114,7 +114,7 @@ func TestAbortedStreamIsResetBeforeReuse(t *testing.T) {
 				d.OnAbort(func() { <-resume })
 				c.abort(d)
 				advanceClock(time.Second)
-				d.detachUpstream()
+				d.unregisterUpstreamStream()
 				if got := up.resetCount.Load(); got != c.wantResets {
 					t.Errorf("%d resets when the attempt ended, want %d", got, c.wantResets)
 				}
@@ -131,7 +131,7 @@ func TestRouteTimeoutDoesNotStartAfterResponse(t *testing.T) {
 		d.stopRouteTimeout()
 		d.markRequestComplete(1)
 		advanceClock(time.Minute)
-		if expired := d.expiredTimeoutReason(); expired != nil {
+		if expired := d.whichTimeoutExpired(); expired != nil {
 			t.Errorf("expired = %v, want nil", expired)
 		}
 	})

@@ -15,10 +15,10 @@ import (
 
 // A Connection is a downstream connection that carries HTTP requests, usually
 // inside a tunnel.
-type Connection struct {
-	Conn          message.Conn
+type DownstreamConn struct {
+	Conn          message.TransportConn
 	ConnInfo      *filter.Conn
-	ChainResolver ChainResolver
+	ChainResolver FilterChainResolver
 	// AlreadyReadBytes holds the bytes that have already been read from Conn.
 	AlreadyReadBytes []byte
 	// IsHTTP2 is true if the client uses HTTP/2 with prior knowledge.
@@ -30,43 +30,43 @@ type Connection struct {
 
 // A ChainResolver finds the filter chain of a connection in the active
 // configuration.
-type ChainResolver interface {
+type FilterChainResolver interface {
 	// ChainForNewRequest returns the chain for a new request, or nil if the
 	// connection accepts no more requests. It may wait for an authorization
 	// service.
 	ChainForNewRequest() *compiled.Chain
 	// Current returns the chain, or nil if there is none, and the recheck
 	// result for the connection itself. It does not block.
-	Current() (*compiled.Chain, recheck.Result)
+	ChainAndRecheckResult() (*compiled.Chain, recheck.Decision)
 }
 
 // isDraining reports whether the client should open a new connection for its
 // next request. That is the case if the proxy is shutting down, or if a
 // configuration push no longer lets the connection continue, for example
 // because it changed an access control filter.
-func (env *Env) isDraining(c *Connection) bool {
-	_, result := c.ChainResolver.Current()
+func (env *HTTPProxy) isDraining(c *DownstreamConn) bool {
+	_, result := c.ChainResolver.ChainAndRecheckResult()
 	return env.Draining.Load() || result.Action != recheck.Keep
 }
 
 // ErrIdleConnSuspended is returned by [Env.ServeConn] when an idle connection
 // has released its goroutine to save memory. The connection stays open, and is
 // served on a new goroutine when the client sends data.
-var ErrIdleConnSuspended = errors.New("parked")
+var ErrIdleConnReleasedGoroutine = errors.New("parked")
 
 // A suspendableConn is a connection that can release its goroutine while it is
 // idle; see [h2.SuspendableHandler].
-type suspendableConn interface {
-	AwaitDataOrSuspend(h2.SuspendableHandler) (parked bool)
+type goroutineReleasingConn interface {
+	WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) (parked bool)
 	// CloseIdle closes the connection once it has been idle for the given
 	// duration. Zero means never.
-	CloseIdle(after time.Duration)
+	SetIdleTimeout(after time.Duration)
 }
 
 // ServeConn serves HTTP requests on c until the connection ends. If the
 // connection becomes idle and releases its goroutine, ServeConn returns
 // [ErrIdleConnSuspended] early, and the connection stays open.
-func (env *Env) ServeConn(c *Connection) error {
+func (env *HTTPProxy) ServeConn(c *DownstreamConn) error {
 	chain := c.ChainResolver.ChainForNewRequest()
 	if chain == nil || chain.HTTP == nil {
 		c.Conn.Reset(message.ConnectError)
@@ -77,11 +77,11 @@ func (env *Env) ServeConn(c *Connection) error {
 	}
 	var used connLifetimeUsage
 	if age, _ := chain.HTTP.Lifetime.JitteredLimits(); age > 0 {
-		used.expiresAt = time.Now().Add(age)
+		used.maxConnAgeDeadline = time.Now().Add(age)
 	}
-	if p, ok := c.Conn.(suspendableConn); ok && chain.HTTP.IdleTimeout > 0 {
+	if p, ok := c.Conn.(goroutineReleasingConn); ok && chain.HTTP.IdleTimeout > 0 {
 		// As in Envoy, where an idle connection drains before it is closed.
-		p.CloseIdle(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
+		p.SetIdleTimeout(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
 	}
 	o := h1.Options{
 		AlreadyReadBytes: c.AlreadyReadBytes, AcceptHTTP10: chain.HTTP.AcceptHTTP10,
@@ -90,7 +90,7 @@ func (env *Env) ServeConn(c *Connection) error {
 		RejectAbsoluteURL: chain.HTTP.RejectAbsoluteURL,
 	}
 	if ignored := chain.HTTP.IgnoredUpgrades; ignored != nil {
-		o.IgnoredUpgrades = ignored
+		o.UpgradeProtocolsToStrip = ignored
 	}
 	c.AlreadyReadBytes = nil
 	return env.serveHTTP1(c, o, used)
@@ -99,29 +99,29 @@ func (env *Env) ServeConn(c *Connection) error {
 // serveHTTP1 serves requests on an HTTP/1.1 connection. The connection is
 // either new or was idle and had released its goroutine. The last argument
 // holds its request count and expiry time so far.
-func (env *Env) serveHTTP1(c *Connection, o h1.Options, used connLifetimeUsage) error {
+func (env *HTTPProxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connLifetimeUsage) error {
 	l := http1LoopPool.Get().(*http1Loop)
 	l.env, l.c, l.connLifetimeUsage = env, c, used
 	l.codec.Reset(c.Conn, o)
-	l.suspendableConn, _ = c.Conn.(suspendableConn)
+	l.suspendableConn, _ = c.Conn.(goroutineReleasingConn)
 	return l.run()
 }
 
 // An http1Loop serves the requests of an HTTP/1.1 connection in sequence. It is
 // pooled and reused for other connections.
 type http1Loop struct {
-	env             *Env
-	c               *Connection
+	env             *HTTPProxy
+	c               *DownstreamConn
 	codec           h1.ServerConn
-	suspendableConn suspendableConn // nil if parking is unsupported
+	suspendableConn goroutineReleasingConn // nil if parking is unsupported
 	connLifetimeUsage
 }
 
 // connLifetimeUsage tracks a connection's request count and age against their
 // limits.
 type connLifetimeUsage struct {
-	requestCount uint32    // counted only if there is a limit
-	expiresAt    time.Time // zero if there is no age limit
+	requestCount       uint32    // counted only if there is a limit
+	maxConnAgeDeadline time.Time // zero if there is no age limit
 }
 
 var http1LoopPool = sync.Pool{New: func() any { return new(http1Loop) }}
@@ -140,7 +140,7 @@ func (l *http1Loop) release() {
 func (l *http1Loop) run() error {
 	for {
 		if l.suspendableConn != nil && l.awaitNextRequest() {
-			return ErrIdleConnSuspended
+			return ErrIdleConnReleasedGoroutine
 		}
 		if keepAlive, err := l.serveOneRequest(); !keepAlive {
 			l.codec.Close()
@@ -159,10 +159,10 @@ func (l *http1Loop) awaitNextRequest() (parked bool) {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
 			return false
 		}
-		if l.suspendableConn.AwaitDataOrSuspend(l) {
+		if l.suspendableConn.WaitReadableOrReleaseGoroutine(l) {
 			return true
 		}
-		if !l.codec.ReadMoreHeaders() {
+		if !l.codec.ReadMoreHeaderBytes() {
 			return false
 		}
 	}
@@ -196,7 +196,7 @@ func (l *http1Loop) hasHeadersTimeout() bool {
 // serveOneRequest serves one request and reports whether the connection can
 // serve another.
 func (l *http1Loop) serveOneRequest() (bool, error) {
-	s, err := l.codec.Next()
+	s, err := l.codec.WaitForNextRequest()
 	if err != nil {
 		return false, err
 	}
@@ -206,10 +206,10 @@ func (l *http1Loop) serveOneRequest() (bool, error) {
 		return false, errors.New("no filter chain matches the connection after a configuration update")
 	}
 	if l.env.isDraining(l.c) || l.countRequestAndCheckLimits(chain.HTTP.Lifetime.MaxRequests) {
-		l.codec.CloseAfter()
+		l.codec.CloseAfterNextResponse()
 	}
 	l.env.serveRequest(s, l.c.ConnInfo, false, chain, l.c.ChainResolver)
-	return l.codec.Finish(), nil
+	return l.codec.FinishRequest(), nil
 }
 
 // countRequestAndCheckLimits counts a request and reports whether the
@@ -219,10 +219,10 @@ func (l *connLifetimeUsage) countRequestAndCheckLimits(requests uint32) bool {
 	if requests > 0 {
 		l.requestCount++
 	}
-	return requests > 0 && l.requestCount >= requests || !l.expiresAt.IsZero() && !time.Now().Before(l.expiresAt)
+	return requests > 0 && l.requestCount >= requests || !l.maxConnAgeDeadline.IsZero() && !time.Now().Before(l.maxConnAgeDeadline)
 }
 
-func (env *Env) serveHTTP2(c *Connection, http *compiled.HTTPManager) error {
+func (env *HTTPProxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) error {
 	o := http.HTTP2Options(*c.H2Options, compiled.ConnectionLifetime{})
 	o.EnableConnectProtocol = http.HTTP2.AllowConnect
 	var conn *h2.Conn
@@ -252,6 +252,6 @@ func (env *Env) serveHTTP2(c *Connection, http *compiled.HTTPManager) error {
 //
 // The argument info describes the connection. Filters work on a copy of it, so
 // concurrent streams may share it. info.State must not be modified.
-func (env *Env) ServeStream(s message.Stream, info *filter.Conn, chain *compiled.Chain, chains ChainResolver) {
+func (env *HTTPProxy) ServeStream(s message.Stream, info *filter.Conn, chain *compiled.Chain, chains FilterChainResolver) {
 	env.serveRequest(s, info, true, chain, chains)
 }

@@ -101,14 +101,14 @@ func runTestScriptSection(t *testing.T, section string) string {
 // simulated endpoints exchange data through the proxy, one step at a time.
 type testScriptRunner struct {
 	*testEnv
-	env                *Env
+	env                *HTTPProxy
 	startTime          time.Time
 	done               chan struct{}
 	activeChain        atomic.Pointer[compiled.Chain]
 	connInfo           filter.Conn
-	proxyConn          *h2.Conn     // proxy side of the HBONE connection
-	clientTunnel       message.Conn // client side of the tunnel
-	clientConn         *h2.Conn     // used if the client uses HTTP/2
+	proxyConn          *h2.Conn              // proxy side of the HBONE connection
+	clientTunnel       message.TransportConn // client side of the tunnel
+	clientConn         *h2.Conn              // used if the client uses HTTP/2
 	proxyEventRecorder *scriptedPeer
 	tapWatcher         *tap.Watcher
 
@@ -116,24 +116,24 @@ type testScriptRunner struct {
 	peers                  []*scriptedPeer
 	latestPeerByRole       map[string]*scriptedPeer
 	connCounts             map[string]int
-	tunnelBehavior         string
+	connectDelayOrRefusal  string
 	writeOperationToFail   string
 	pipes                  []net.Conn
 	usedExchanges          []*exchange
-	lastTunnelRecheckState *TunnelRecheckState // of the last CONNECT request
+	lastTunnelRecheckState *TunnelAuthzState // of the last CONNECT request
 }
 
 func (d *testScriptRunner) ChainForNewRequest() *compiled.Chain { return d.activeChain.Load() }
 
-func (d *testScriptRunner) Current() (*compiled.Chain, recheck.Result) {
-	return d.ChainForNewRequest(), recheck.Result{}
+func (d *testScriptRunner) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+	return d.ChainForNewRequest(), recheck.Decision{}
 }
 
 var discardLogger = slog.New(slog.DiscardHandler)
 
 // makeReachableOverHBONE makes e reachable through an HBONE tunnel, like a pod
 // in the mesh, and returns e.
-func makeReachableOverHBONE(e *compiled.Endpoint) *compiled.Endpoint {
+func addHBONETunnelToEndpoint(e *compiled.Endpoint) *compiled.Endpoint {
 	e.Hops = []compiled.Hop{
 		{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}},
 	}
@@ -143,7 +143,7 @@ func makeReachableOverHBONE(e *compiled.Endpoint) *compiled.Endpoint {
 func (d *testScriptRunner) pushClusters() {
 	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers,
 		Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
-			makeReachableOverHBONE(&compiled.Endpoint{
+			addHBONETunnelToEndpoint(&compiled.Endpoint{
 				Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
 			}),
 		}}
@@ -154,18 +154,18 @@ func (d *testScriptRunner) pushClusters() {
 func (d *testScriptRunner) startProxy() {
 	d.compileConfiguredRoute()
 	d.proxyEventRecorder = d.addPeer("log", nil, nil)
-	d.httpManager.AccessLogs, d.chain.Name = []filter.AccessLog{d}, "chain"
+	d.httpManager.AccessLogs, d.chain.Name = []filter.AccessLogger{d}, "chain"
 	d.activeChain.Store(&d.chain)
 	d.cluster.AltStatName, d.cluster.Service.Host = "short", "service"
 	for _, e := range d.cluster.Endpoints {
-		makeReachableOverHBONE(e)
+		addHBONETunnelToEndpoint(e)
 	}
 	if d.memoryBudget == nil {
 		d.memoryBudget = h2.NewBudget(1 << 30)
 	}
-	d.env = &Env{
+	d.env = &HTTPProxy{
 		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: discardLogger,
-			ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
+			ClientTLS: func(*compiled.ClientTLS, identity.PerConnectionTLSOptions) (*tls.Config, error) {
 				return nil, errors.New("no certificate")
 			}}),
 		Logger: discardLogger, MemoryBudget: d.memoryBudget, NewRequestID: func() string { return "new" },
@@ -178,7 +178,7 @@ func (d *testScriptRunner) startProxy() {
 		},
 	}
 	if d.memoryExhausted {
-		d.env.MemoryAdmission = newAlwaysOutOfMemoryCheck(&d.env.Stats.Active)
+		d.env.RequestMemoryLimiter = newOutOfMemoryLimiter(&d.env.Stats.Active)
 	}
 	if slices.Contains(d.responseHeadersToPrint, "watchers") {
 		d.enableTelemetryObservers()
@@ -239,15 +239,15 @@ func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 		s.Flush() != nil {
 		return
 	}
-	c := &Connection{
-		Conn: s.Tunnel(), ConnInfo: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2,
+	c := &DownstreamConn{
+		Conn: s.AsTunnelConn(), ConnInfo: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2,
 		H2Options:        &h2.Options{Logger: discardLogger},
 		AlreadyReadBytes: make([]byte, 3),
 	}
 	if _, err := io.ReadFull(c.Conn, c.AlreadyReadBytes); err != nil { // as protocol detection does
 		return
 	}
-	if err := d.env.ServeConn(c); errors.Is(err, ErrIdleConnSuspended) {
+	if err := d.env.ServeConn(c); errors.Is(err, ErrIdleConnReleasedGoroutine) {
 		d.proxyEventRecorder.recordEvent("the connection is parked", false)
 	}
 }
@@ -256,8 +256,8 @@ func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 // tunnels. Only the listener named "echo" accepts tunnels, and it echoes their
 // data.
 func (d *testScriptRunner) newTunnelHandler(
-	x *filter.Exchange, a *TunnelRecheckState, to *compiled.InternalListener,
-) TunnelHandler {
+	x *filter.Exchange, a *TunnelAuthzState, to *compiled.InternalListener,
+) ConnectTunnelHandler {
 	if to.Name != "echo" {
 		return nil
 	}
@@ -271,12 +271,12 @@ func (d *testScriptRunner) newTunnelHandler(
 
 type echoHandler struct{}
 
-func (echoHandler) Serve(t message.Conn) {
+func (echoHandler) Serve(t message.TransportConn) {
 	_, _ = io.Copy(t, t) // the client notices missing data
 	_ = t.Close()
 }
 
-func (d *testScriptRunner) addPeer(name string, tunnel message.Conn, s *h2.Stream) *scriptedPeer {
+func (d *testScriptRunner) addPeer(name string, tunnel message.TransportConn, s *h2.Stream) *scriptedPeer {
 	p := &scriptedPeer{name: name, startTime: d.startTime, tunnel: tunnel, stream: s}
 	role, _, _ := strings.Cut(name, " ")
 	d.mu.Lock()
@@ -300,7 +300,7 @@ func (d *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	}
 	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "copy", "10.0.0.3:80": "spare"}[h.Authority]
 	d.mu.Lock()
-	behavior := d.tunnelBehavior
+	behavior := d.connectDelayOrRefusal
 	d.mu.Unlock()
 	h = message.Head{Status: 200, Fields: parseHeaderFields([]string{"baggage:told"})}
 	if delay, err := time.ParseDuration(behavior); err == nil && role == "endpoint" {
@@ -308,7 +308,7 @@ func (d *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	} else if behavior == "refused" && role == "endpoint" {
 		h.Status = 503
 	}
-	if s.WriteHead(&h, h.Status != 200) != nil || s.Flush() != nil || h.Status != 200 || s.Await() != nil {
+	if s.WriteHead(&h, h.Status != 200) != nil || s.Flush() != nil || h.Status != 200 || s.WaitReadable() != nil {
 		return
 	}
 	if n, _ := s.Buffered(); n == 0 { // the tunnel carried no request
@@ -318,7 +318,7 @@ func (d *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	d.connCounts[role]++
 	name := fmt.Sprint(role, " ", d.connCounts[role])
 	d.mu.Unlock()
-	if tunnel := s.Tunnel(); d.env.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
+	if tunnel := s.AsTunnelConn(); d.env.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
 		_ = h2.NewServer(tunnel, h2.Options{Logger: discardLogger}, func(s *h2.Stream) {
 			d.addPeer(name, tunnel, s).receiveHTTP2()
 			<-d.done
@@ -336,7 +336,7 @@ func (d *testScriptRunner) runStep(word, rest string) {
 	case "tunnels":
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.tunnelBehavior = rest
+		d.connectDelayOrRefusal = rest
 	case "fails":
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -344,7 +344,7 @@ func (d *testScriptRunner) runStep(word, rest string) {
 	case "push":
 		d.pushConfig(rest)
 	case "recheck":
-		go d.recheckRequestsAndTunnel()
+		go d.applyNewConfigToOpenTraffic()
 	case "drain":
 		d.env.Draining.Store(true)
 	case "park":
@@ -395,23 +395,23 @@ func (d *testScriptRunner) pushConfig(spec string) {
 		next.Filters, next.RecheckPlan = nil, nil
 		for name := range strings.SplitSeq(spec, ", ") {
 			if name != "" {
-				addFilter(&next, name)
+				addTestFilterFromSpec(&next, name)
 			}
 		}
 		d.activeChain.Store(&compiled.Chain{Name: "new", HTTP: &next})
 	}
 }
 
-func (d *testScriptRunner) recheckRequestsAndTunnel() {
-	d.env.Recheck()
+func (d *testScriptRunner) applyNewConfigToOpenTraffic() {
+	d.env.RecheckInFlightRequests()
 	d.mu.Lock()
 	a := d.lastTunnelRecheckState
 	d.mu.Unlock()
 	if a == nil {
 		return
 	}
-	if r := a.Recheck(d.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
-		d.proxyEventRecorder.recordEvent("the tunnel is denied: "+r.Denial.TerminationDetails, false)
+	if r := a.CheckAgainstNewConfig(d.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
+		d.proxyEventRecorder.recordEvent("the tunnel is denied: "+r.PolicyDenial.TerminationDetails, false)
 	}
 }
 
@@ -469,14 +469,14 @@ func (d *testScriptRunner) close() {
 // newAlwaysOutOfMemoryCheck returns a memory admission check that rejects every
 // request as if the proxy were out of memory. It does so for as long as the
 // simulated clock does not advance.
-func newAlwaysOutOfMemoryCheck(inFlight *atomic.Int64) *memory.WorkKind {
+func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)
 	m := memory.NewMonitor(memory.Options{LimitBytes: 64 << 10})
 	var other atomic.Int64
-	first := m.AddWorkKind(1, &other)
+	first := m.NewAdmissionLimiter(1, &other)
 	// This call triggers the garbage collection, so that the next call does
 	// not.
-	first.Admit(other.Add(1), netip.AddrPort{})
-	return m.AddWorkKind(1, inFlight)
+	first.AdmitIfMemoryAvailable(other.Add(1), netip.AddrPort{})
+	return m.NewAdmissionLimiter(1, inFlight)
 }

@@ -15,9 +15,9 @@ import (
 // TestReleaseClearsRequestData verifies that a pooled exchange does not leak
 // one client's claims, principal or headers to the next request.
 func TestReleaseClearsRequestData(t *testing.T) {
-	env := &Env{}
+	env := &HTTPProxy{}
 	e := env.exchangePool.get()
-	e.env, e.downstream, e.chain = env, stubStream{}, &compiled.Chain{}
+	e.env, e.downstream, e.chain = env, resetRecordingStream{}, &compiled.Chain{}
 	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))
 	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotSharedWithUpstream)
 	e.req.Fields.AppendByID(header.Authorization, "Bearer somebody")
@@ -58,7 +58,7 @@ func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 		ended := false
 		d.OnAbort(func() { ended = true })
 		d.abortOnTimeout(generation, endReasonMaxStreamDuration)
-		if expired := d.expiredTimeoutReason(); ended || expired != nil {
+		if expired := d.whichTimeoutExpired(); ended || expired != nil {
 			t.Errorf("%s of the last request: ended %v, by %v", name, ended, expired)
 		}
 	}
@@ -66,7 +66,7 @@ func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 
 // TestPoolTracksExchangesWeakly verifies that the pool lists every live
 // exchange, and does not keep any from being garbage collected.
-func TestPoolTracksExchangesWeakly(t *testing.T) {
+func TestExchangePoolDoesNotPreventGarbageCollection(t *testing.T) {
 	var x exchangePool
 	const n = 100
 	held := make([]*exchange, n)

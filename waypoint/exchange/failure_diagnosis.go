@@ -18,7 +18,7 @@ import (
 
 // failureInfo holds the facts about a failure that are known when the request
 // ends. [exchange.diagnoseFailure] derives the remaining details from them.
-type failureInfo struct {
+type requestFailureInfo struct {
 	cause failures.Cause
 	// status is the HTTP status of the local reply before any conversion to
 	// gRPC, or 0 if there is none.
@@ -26,7 +26,7 @@ type failureInfo struct {
 	reason                string
 	err                   error         // the upstream error
 	host                  *cluster.Host // the host that failed to connect or respond
-	expiredTimeout        *endReason
+	timeoutEndReason      *requestEndReason
 	exceededPoolLimitName string // the connection pool limit that was hit
 
 	// See the fields with the same names in [diagnosis.FailureContext].
@@ -40,7 +40,7 @@ type failureInfo struct {
 func (e *exchange) recordReplyFailure(r *filter.Reply) {
 	code, _ := r.GRPCStatus.Code()
 	if r.Status >= http.StatusBadRequest || code > 0 {
-		t := e.ensureRarelyUsedState()
+		t := e.getOrAllocRarelyUsedState()
 		t.cause, t.status, t.reason = r.Cause, r.Status, r.Reason
 	}
 }
@@ -48,7 +48,7 @@ func (e *exchange) recordReplyFailure(r *filter.Reply) {
 // diagnoseFailure determines why the request failed, and adds the result to its
 // telemetry record and to the failure log. A denial by policy is not a failure.
 func (e *exchange) diagnoseFailure() {
-	t, r := &e.ensureRarelyUsedState().failureInfo, &e.rec
+	t, r := &e.getOrAllocRarelyUsedState().requestFailureInfo, &e.rec
 	if t.cause != failures.AuthorizationService && r.Authz.Verdict != nil && !r.Authz.Allowed {
 		return
 	}
@@ -68,10 +68,10 @@ func (e *exchange) diagnoseFailure() {
 			t.cause = failures.EndpointError
 		}
 	}
-	c := diagnosis.FailureContext{
+	c := diagnosis.FailedRequestInfo{
 		Cause: t.cause, TelemetryRecord: r, LocalReplyStatus: t.status, DetailMessage: t.reason, Err: t.err,
 		Request: &e.req,
-		Routes:  e.http.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
+		Routes:  e.httpConnManager.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
 		AwaitingRequestBody: e.isAwaitingRequestBody(), ReusedConnection: t.reusedConnection,
 		IsRedirectLoop:    t.isRedirectLoop,
 		FirstAttemptStart: t.firstAttemptStart,
@@ -80,14 +80,14 @@ func (e *exchange) diagnoseFailure() {
 		c.TunnelDst, _ = netip.ParseAddrPort(e.req.Authority)
 		c.Listener = e.cluster.Config().InternalListener
 	}
-	c.Timeout, c.LimitSettingName = e.expiredTimeoutSetting()
+	c.ExpiredTimeout, c.LimitSettingName = e.exceededLimitValueAndName()
 	e.env.FailureLog.Diagnose(&c)
 }
 
 // isAwaitingRequestBody reports whether the request ended while the proxy was
 // waiting for more of its body, and not for the endpoint to accept the data.
 func (e *exchange) isAwaitingRequestBody() bool {
-	if e.noBody || e.requestDuration() > 0 || e.req.Upgrade != "" ||
+	if e.requestHasNoBody || e.requestDuration() > 0 || e.req.Upgrade != "" ||
 		e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
 		return false
 	}
@@ -99,9 +99,9 @@ func (e *exchange) isAwaitingRequestBody() bool {
 // checkRedirectLoop records a failure if the redirect with the given status
 // leads to an endless series of redirects.
 func (e *exchange) checkRedirectLoop(status int) {
-	if e.http.Routes.RedirectsForever(&route.Request{Head: &e.req, Metadata: e.x.Metadata.Get,
+	if e.httpConnManager.Routes.RedirectsForever(&route.Request{Head: &e.req, Metadata: e.x.Metadata.Get,
 		HasClientCert: e.x.Conn.TLS}) {
-		t := e.ensureRarelyUsedState()
+		t := e.getOrAllocRarelyUsedState()
 		t.cause, t.status, t.isRedirectLoop = failures.ConfiguredAnswer, status, true
 	}
 }
@@ -109,12 +109,12 @@ func (e *exchange) checkRedirectLoop(status int) {
 // expiredTimeoutSetting returns the value and the setting name of the timeout
 // that made the request fail. If a connection pool limit made it fail, it
 // returns only the setting name.
-func (e *exchange) expiredTimeoutSetting() (limit time.Duration, setting string) {
+func (e *exchange) exceededLimitValueAndName() (limit time.Duration, setting string) {
 	var forward route.Forward
 	if e.route != nil && e.route.Forward != nil {
 		forward = *e.route.Forward
 	}
-	k := e.cold.expiredTimeout
+	k := e.rarelyUsed.timeoutEndReason
 	if k != nil {
 		setting = k.failureLogExplanation
 	}
@@ -124,15 +124,15 @@ func (e *exchange) expiredTimeoutSetting() (limit time.Duration, setting string)
 			setting = "grpc-timeout"
 		}
 	case endReasonPerTryTimeout:
-		limit = e.perTryLimit
+		limit = e.perTryTimeout
 	case endReasonPerTryIdleTimeout:
 		limit = e.retry.policy.PerTryIdleTimeout
 	case endReasonStreamIdleTimeout:
-		if limit = e.http.StreamIdleTimeout; forward.IdleTimeout > 0 {
+		if limit = e.httpConnManager.StreamIdleTimeout; forward.IdleTimeout > 0 {
 			limit, setting = forward.IdleTimeout, "idle_timeout"
 		}
 	case endReasonMaxStreamDuration:
-		if limit = e.http.MaxStreamDuration; forward.MaxStreamDuration > 0 {
+		if limit = e.httpConnManager.MaxStreamDuration; forward.MaxStreamDuration > 0 {
 			limit = forward.MaxStreamDuration
 		}
 	case endReasonUpstreamMaxDuration:
@@ -141,12 +141,12 @@ func (e *exchange) expiredTimeoutSetting() (limit time.Duration, setting string)
 		limit = cmp.Or(e.env.DrainTime, recheck.DefaultDrainTime)
 	case endReasonFilterTimeout: // only the filter knows the duration
 	case endReasonRequestTimeout:
-		limit = e.http.RequestTimeout
+		limit = e.httpConnManager.RequestTimeout
 	default:
-		if e.cold.cause == failures.SlowClient {
-			return e.http.RequestHeadersTimeout, "request_headers_timeout"
+		if e.rarelyUsed.cause == failures.SlowClient {
+			return e.httpConnManager.RequestHeadersTimeout, "request_headers_timeout"
 		}
-		return 0, e.cold.exceededPoolLimitName
+		return 0, e.rarelyUsed.exceededPoolLimitName
 	}
 	return limit, setting
 }

@@ -19,12 +19,12 @@ import (
 
 // testFiltersByName holds the test filters that have no argument, under the
 // names by which test scripts refer to them.
-var testFiltersByName = map[string]filter.HTTP{
+var testFiltersByName = map[string]filter.HTTPFilter{
 	"upper":        upperCaseFilter{},           // converts bodies to upper case
 	"refuses bad":  requestBodyRejecter{},       // rejects a request body with "bad"
 	"dislikes bad": failingResponseBodyFilter{}, // fails on a response body with "bad"
 	"fails bad":    failingRequestBodyFilter{},  // fails on a request body with "bad"
-	"counts":       bodySizeFilter{},            // adds the body size as a trailer
+	"counts":       bodySizeTrailerFilter{},     // adds the body size as a trailer
 	"relays":       bodyPassthroughFilter{},     // takes both bodies and returns them
 	"signs":        bodySuffixFilter{},          // appends a suffix to both bodies
 	"replaces":     bodyReplacer{},              // sets both bodies to "other"
@@ -36,125 +36,125 @@ var testFiltersByName = map[string]filter.HTTP{
 
 // testFilterConstructorsByName holds the constructors of the test filters that
 // have an argument, under the names by which test scripts refer to them.
-var testFilterConstructorsByName = map[string]func(string) filter.HTTP{
+var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 	// This filter reads up to v bytes of both bodies and reports them in a
 	// header.
-	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{maxReadBytes: n} },
-	"sets": func(v string) filter.HTTP { // sets the request header NAME:VALUE
+	"reads": func(v string) filter.HTTPFilter { n, _ := strconv.Atoi(v); return bodyReadingFilter{maxReadBytes: n} },
+	"sets": func(v string) filter.HTTPFilter { // sets the request header NAME:VALUE
 		name, value, _ := strings.Cut(v, ":")
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
-			x.Request.Fields.SetByName(name, value)
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+			x.Request.Fields.SetByLowercaseName(name, value)
 			return filter.Continue
 		})
 	},
-	"waits": func(v string) filter.HTTP { // abandons the request if it is aborted
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
-			if !x.Wait(mustParseDuration(v)) {
+	"waits": func(v string) filter.HTTPFilter { // abandons the request if it is aborted
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+			if !x.SleepUnlessAborted(mustParseDuration(v)) {
 				return filter.Abandon
 			}
 			return filter.Continue
 		})
 	},
-	"holds": func(v string) filter.HTTP { // reserves v bytes or replies with 503
+	"holds": func(v string) filter.HTTPFilter { // reserves v bytes or replies with 503
 		n, _ := strconv.Atoi(v)
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
-			if !x.HoldMemory(n) {
-				return x.Reply(filter.Reply{
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+			if !x.TryReserveMemory(n) {
+				return x.SendLocalReply(filter.Reply{
 					Status: http.StatusServiceUnavailable, Body: "no room", ResponseCodeDetails: "no_room",
 				})
 			}
 			return filter.Continue
 		})
 	},
-	"leads": func(v string) filter.HTTP { // reroutes by setting the header "to"
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+	"leads": func(v string) filter.HTTPFilter { // reroutes by setting the header "to"
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 			before, cluster := x.Route()
-			x.Request.Fields.SetByName("to", v)
+			x.Request.Fields.SetByLowercaseName("to", v)
 			x.ClearRoute()
 			after, now := x.Route()
-			x.Request.Fields.SetByName("x-led", fmt.Sprint(before != nil, cluster, after != nil, now))
+			x.Request.Fields.SetByLowercaseName("x-led", fmt.Sprint(before != nil, cluster, after != nil, now))
 			return filter.Continue
 		})
 	},
-	"gives-up": func(string) filter.HTTP {
-		return requestFilterFunc(func(*filter.Exchange) filter.Action { return filter.Abandon })
+	"gives-up": func(string) filter.HTTPFilter {
+		return requestFilterFunc(func(*filter.Exchange) filter.FilterChainAction { return filter.Abandon })
 	},
-	"denies": func(v string) filter.HTTP { // v is the response code details
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
-			return x.Reply(filter.Reply{Status: http.StatusForbidden, ResponseCodeDetails: v})
+	"denies": func(v string) filter.HTTPFilter { // v is the response code details
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+			return x.SendLocalReply(filter.Reply{Status: http.StatusForbidden, ResponseCodeDetails: v})
 		})
 	},
-	"takes-once": func(string) filter.HTTP { // simulates a single-use token
+	"takes-once": func(string) filter.HTTPFilter { // simulates a single-use token
 		var used atomic.Bool
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 			if used.Swap(true) {
-				return x.Reply(filter.Reply{Status: http.StatusUnauthorized, ResponseCodeDetails: "used_up"})
+				return x.SendLocalReply(filter.Reply{Status: http.StatusUnauthorized, ResponseCodeDetails: "used_up"})
 			}
 			return filter.Continue
 		})
 	},
 	// This filter requires the header NAME:VALUE and then overwrites its value.
-	"wants": func(v string) filter.HTTP {
+	"wants": func(v string) filter.HTTPFilter {
 		name, value, _ := strings.Cut(v, ":")
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 			if got, _ := x.Request.Get(name); got != value {
-				return x.Reply(filter.Reply{Status: http.StatusForbidden, ResponseCodeDetails: "not_wanted"})
+				return x.SendLocalReply(filter.Reply{Status: http.StatusForbidden, ResponseCodeDetails: "not_wanted"})
 			}
-			x.Request.Fields.SetByName(name, "seen")
+			x.Request.Fields.SetByLowercaseName(name, "seen")
 			return filter.Continue
 		})
 	},
 	// This filter denies by policy, or because the authorization service is
 	// "down".
-	"forbids": func(v string) filter.HTTP {
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+	"forbids": func(v string) filter.HTTPFilter {
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
-			return x.Reply(filter.Reply{
+			return x.SendLocalReply(filter.Reply{
 				Status: http.StatusForbidden, ResponseCodeDetails: v,
 				Cause: map[string]failures.Cause{"down": failures.AuthorizationService}[v],
 			})
 		})
 	},
-	"allows": func(string) filter.HTTP {
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+	"allows": func(string) filter.HTTPFilter {
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/all", Allowed: true}
 			return filter.Continue
 		})
 	},
-	"reports": func(string) filter.HTTP { return finishCallRecordingFilter{} },
-	"looks": func(string) filter.HTTP { // replies with the route and trailers
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+	"reports": func(string) filter.HTTPFilter { return requestEndMarkerFilter{} },
+	"looks": func(string) filter.HTTPFilter { // replies with the route and trailers
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 			route, cluster := x.Route()
-			return x.Reply(filter.Reply{Status: http.StatusOK,
+			return x.SendLocalReply(filter.Reply{Status: http.StatusOK,
 				ResponseCodeDetails: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
-					route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(formatHeaderFields(x.Trailer())))})
+					route != nil, cluster, x.PerRouteFilterConfig("test"), strings.TrimSpace(formatHeaderFields(x.Trailer())))})
 		})
 	},
-	"stands-by": func(v string) filter.HTTP { return localReplyObserverFilter{replacesReply: v == "and-answers"} },
-	"limits":    func(string) filter.HTTP { return alwaysRateLimitFilter{} },
-	"interrupts": func(v string) filter.HTTP { // calls Interrupt after the duration v
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
-			t := time.AfterFunc(mustParseDuration(v), x.Interrupt)
+	"stands-by": func(v string) filter.HTTPFilter { return localReplyObserverFilter{replacesReply: v == "and-answers"} },
+	"limits":    func(string) filter.HTTPFilter { return alwaysRateLimitFilter{} },
+	"interrupts": func(v string) filter.HTTPFilter { // calls Interrupt after the duration v
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+			t := time.AfterFunc(mustParseDuration(v), x.AbortRequest)
 			x.OnEnd(func() { t.Stop() })
 			return filter.Continue
 		})
 	},
-	"sleeps": func(v string) filter.HTTP { // blocks even if the request is aborted
-		return requestFilterFunc(func(*filter.Exchange) filter.Action {
+	"sleeps": func(v string) filter.HTTPFilter { // blocks even if the request is aborted
+		return requestFilterFunc(func(*filter.Exchange) filter.FilterChainAction {
 			time.Sleep(mustParseDuration(v))
 			return filter.Continue
 		})
 	},
-	"remembers": func(string) filter.HTTP { // stores client data in all filter storage
-		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+	"remembers": func(string) filter.HTTPFilter { // stores client data in all filter storage
+		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 			x.Metadata.SetString("token", "sub", "ann")
 			x.State.Set("user", "ann", filter.NotSharedWithUpstream)
-			x.SetPerFilterValue("test", "ann")
+			x.SetFilterPrivateData("test", "ann")
 			return filter.Continue
 		})
 	},
 	// panics if a body contains v.
-	"panics": func(v string) filter.HTTP { return panickingFilter{panicTriggerText: v} },
+	"panics": func(v string) filter.HTTPFilter { return panickingFilter{panicTriggerText: v} },
 }
 
 // A localReplyObserverFilter is a test filter that acts on local replies to
@@ -162,27 +162,29 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTP{
 // replaces the reply.
 type localReplyObserverFilter struct{ replacesReply bool }
 
-func (localReplyObserverFilter) Name() string                           { return "test" }
-func (localReplyObserverFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (localReplyObserverFilter) Name() string { return "test" }
+func (localReplyObserverFilter) Request(*filter.Exchange) filter.FilterChainAction {
+	return filter.Continue
+}
 func (b localReplyObserverFilter) OnLocalReply(x *filter.Exchange) {
 	if b.replacesReply {
-		x.Reply(filter.Reply{Status: http.StatusTeapot, ResponseCodeDetails: "instead"})
+		x.SendLocalReply(filter.Reply{Status: http.StatusTeapot, ResponseCodeDetails: "instead"})
 		return
 	}
 	x.Response.Fields.Append("x-stood-by", "yes")
 }
 
-type requestFilterFunc func(*filter.Exchange) filter.Action
+type requestFilterFunc func(*filter.Exchange) filter.FilterChainAction
 
-func (requestFilterFunc) Name() string                               { return "test" }
-func (f requestFilterFunc) Request(x *filter.Exchange) filter.Action { return f(x) }
+func (requestFilterFunc) Name() string                                          { return "test" }
+func (f requestFilterFunc) Request(x *filter.Exchange) filter.FilterChainAction { return f(x) }
 
 type panickingFilter struct {
 	testFilterBase
 	panicTriggerText string
 }
 
-func (f panickingFilter) Request(x *filter.Exchange) filter.Action {
+func (f panickingFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	x.AddBodyFilter(f)
 	return filter.Continue
 }
@@ -199,7 +201,7 @@ func (testFilterBase) Name() string { return "test" }
 
 type upperCaseFilter struct{ testFilterBase }
 
-func (f upperCaseFilter) Request(x *filter.Exchange) filter.Action {
+func (f upperCaseFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	x.AddBodyFilter(f)
 	return filter.Continue
 }
@@ -219,7 +221,7 @@ func (f bodyReadingFilter) readBodyAndReportInHeader(x *filter.Exchange, h *head
 	return err == nil
 }
 
-func (f bodyReadingFilter) Request(x *filter.Exchange) filter.Action {
+func (f bodyReadingFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if !f.readBodyAndReportInHeader(x, &x.Request.Fields) {
 		return filter.Abandon
 	}
@@ -231,7 +233,7 @@ func (f bodyReadingFilter) Response(x *filter.Exchange) {
 
 type requestBodyRejecter struct{ testFilterBase }
 
-func (f requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
+func (f requestBodyRejecter) Request(x *filter.Exchange) filter.FilterChainAction {
 	x.AddBodyFilter(f)
 	return filter.Continue
 }
@@ -246,7 +248,7 @@ func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 
 type bodySuffixFilter struct{ testFilterBase }
 
-func (f bodySuffixFilter) Request(x *filter.Exchange) filter.Action {
+func (f bodySuffixFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	x.Request.Fields.Del(header.ContentLength)
 	x.AddBodyFilter(f)
 	return filter.Continue
@@ -264,7 +266,7 @@ func (bodySuffixFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) 
 
 type bodyReplacer struct{ testFilterBase }
 
-func (f bodyReplacer) Request(x *filter.Exchange) filter.Action {
+func (f bodyReplacer) Request(x *filter.Exchange) filter.FilterChainAction {
 	x.Request.Fields.Del(header.ContentLength)
 	x.SetBody([]byte("other"))
 	return filter.Continue
@@ -276,14 +278,14 @@ func (f bodyReplacer) Response(x *filter.Exchange) {
 
 type responseReplacer struct{ testFilterBase }
 
-func (responseReplacer) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (responseReplacer) Request(*filter.Exchange) filter.FilterChainAction { return filter.Continue }
 func (responseReplacer) Response(x *filter.Exchange) {
-	x.Reply(filter.Reply{Status: http.StatusTeapot, Body: "tea", ResponseCodeDetails: "no_coffee"})
+	x.SendLocalReply(filter.Reply{Status: http.StatusTeapot, Body: "tea", ResponseCodeDetails: "no_coffee"})
 }
 
 type bodyDelayingFilter struct{ testFilterBase }
 
-func (f bodyDelayingFilter) Request(x *filter.Exchange) filter.Action {
+func (f bodyDelayingFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	f.delayBody(x, &x.Request.Fields)
 	return filter.Continue
 }
@@ -326,20 +328,22 @@ func (p pipeSource) Close()                { _ = p.PipeReader.Close() }
 // alwaysRateLimitFilter is a filter that rejects every request with a 429.
 type alwaysRateLimitFilter struct{ testFilterBase }
 
-func (alwaysRateLimitFilter) Request(x *filter.Exchange) filter.Action {
-	return x.Reply(filter.Reply{Status: http.StatusTooManyRequests, ResponseCodeDetails: "limited"})
+func (alwaysRateLimitFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	return x.SendLocalReply(filter.Reply{Status: http.StatusTooManyRequests, ResponseCodeDetails: "limited"})
 }
 
 type failingResponseBodyFilter struct{ testFilterBase }
 
-func (failingResponseBodyFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (failingResponseBodyFilter) Request(*filter.Exchange) filter.FilterChainAction {
+	return filter.Continue
+}
 func (failingResponseBodyFilter) Response(x *filter.Exchange) {
 	x.AddBodyFilter(failingRequestBodyFilter{})
 }
 
 type failingRequestBodyFilter struct{ testFilterBase }
 
-func (f failingRequestBodyFilter) Request(x *filter.Exchange) filter.Action {
+func (f failingRequestBodyFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	x.AddBodyFilter(f)
 	return filter.Continue
 }
@@ -350,21 +354,23 @@ func (failingRequestBodyFilter) Data(p []byte, trailers *header.Fields) ([]byte,
 	return p, nil
 }
 
-type bodySizeFilter struct{ testFilterBase }
+type bodySizeTrailerFilter struct{ testFilterBase }
 
-func (bodySizeFilter) Request(x *filter.Exchange) filter.Action {
-	x.AddBodyFilter(new(byteCounter))
+func (bodySizeTrailerFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	x.AddBodyFilter(new(byteCountingBodyFilter))
 	return filter.Continue
 }
-func (bodySizeFilter) Response(x *filter.Exchange) { x.AddBodyFilter(new(byteCounter)) }
+func (bodySizeTrailerFilter) Response(x *filter.Exchange) {
+	x.AddBodyFilter(new(byteCountingBodyFilter))
+}
 
-type byteCounter int
+type byteCountingBodyFilter int
 
-func (c *byteCounter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+func (c *byteCountingBodyFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if len(p) > maxFilterChunkBytes {
 		return nil, errors.New("a piece is longer than filters are promised")
 	}
-	if *c += byteCounter(len(p)); trailers != nil {
+	if *c += byteCountingBodyFilter(len(p)); trailers != nil {
 		trailers.Append("count", strconv.Itoa(int(*c)))
 	}
 	return p, nil
@@ -372,7 +378,7 @@ func (c *byteCounter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 
 type bodyPassthroughFilter struct{ testFilterBase }
 
-func (f bodyPassthroughFilter) Request(x *filter.Exchange) filter.Action {
+func (f bodyPassthroughFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	f.Response(x)
 	return filter.Continue
 }
@@ -384,9 +390,11 @@ func (bodyPassthroughFilter) Response(x *filter.Exchange) {
 
 // finishCallRecordingFilter is a [filter.Finisher] that appends a marker to the
 // response code details.
-type finishCallRecordingFilter struct{ testFilterBase }
+type requestEndMarkerFilter struct{ testFilterBase }
 
-func (finishCallRecordingFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
-func (finishCallRecordingFilter) Finish(x *filter.Exchange) {
+func (requestEndMarkerFilter) Request(*filter.Exchange) filter.FilterChainAction {
+	return filter.Continue
+}
+func (requestEndMarkerFilter) Finish(x *filter.Exchange) {
 	x.Record.ResponseCodeDetails += ",reported"
 }

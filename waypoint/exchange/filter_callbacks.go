@@ -13,7 +13,7 @@ import (
 // documented there.
 var _ filter.Callbacks = (*exchange)(nil)
 
-func (e *exchange) PerRoute(name string) any {
+func (e *exchange) PerRouteFilterConfig(name string) any {
 	r := e.matchRoute()
 	if r == nil {
 		return nil
@@ -35,7 +35,7 @@ func (e *exchange) HasBody() bool {
 	if e.x.Response != nil {
 		return !e.noResponseBody
 	}
-	return !e.noBody
+	return !e.requestHasNoBody
 }
 
 // currentBodyFilterChain returns the body filter chain of the message that the
@@ -77,7 +77,7 @@ func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err e
 		return nil, false, errRequestAborted
 	}
 	defer e.OnAbort(nil)
-	defer e.invalidateCachedElapsed()
+	defer e.markCachedClockStale()
 	err = e.body.readAhead(e.body.source(), limit, e.env.MemoryBudget, func(n int, _ error) {
 		if !e.body.hasReplacementBody() {
 			e.rec.BytesReceived += uint64(n)
@@ -106,10 +106,10 @@ func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
 	if e.responseFilters == nil {
 		e.responseFilters = &bodyFilterChain{}
 	}
-	if e.cold != nil && e.cold.localReplyBody != "" { // a local reply's body is complete
+	if e.rarelyUsed != nil && e.rarelyUsed.pendingLocalReplyBody != "" { // a local reply's body is complete
 		e.responseFilters.buffered, e.responseFilters.complete = append(e.responseFilters.buffered,
-			e.cold.localReplyBody...), true
-		e.cold.localReplyBody = ""
+			e.rarelyUsed.pendingLocalReplyBody...), true
+		e.rarelyUsed.pendingLocalReplyBody = ""
 	}
 	return e.responseFilters
 }
@@ -119,13 +119,13 @@ func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
 func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err error) {
 	p := e.responseBodyFilterChain()
 	if p.readErr == nil {
-		from := p.replacementBodyOr(e.lease.Stream)
+		from := p.replacedOrOriginalBody(e.lease.Stream)
 		p.readErr = p.readAhead(from, limit, e.env.MemoryBudget, func(n int, err error) {
 			if !p.hasReplacementBody() {
 				e.rec.UpstreamWireBytesReceived += uint64(n)
 			}
 			e.markStreamActivity()
-			e.invalidateCachedElapsed()
+			e.markCachedClockStale()
 			if err == io.EOF {
 				e.recordResponseEnd(from.Trailer())
 			}
@@ -146,20 +146,20 @@ func (e *exchange) Trailer() *header.Fields {
 }
 
 func (e *exchange) OnEnd(f func()) {
-	r := e.ensureRarelyUsedState()
+	r := e.getOrAllocRarelyUsedState()
 	r.endCallbacks = append(r.endCallbacks, f)
 }
 
-func (e *exchange) HoldMemory(n int) bool {
-	if !e.env.MemoryBudget.Hold(int64(n)) {
+func (e *exchange) TryReserveMemory(n int) bool {
+	if !e.env.MemoryBudget.TryReserve(int64(n)) {
 		return false
 	}
-	e.ensureRarelyUsedState().reservedBytes += int64(n)
+	e.getOrAllocRarelyUsedState().bytesReservedByFilters += int64(n)
 	return true
 }
 
-func (e *exchange) NewReservation() *filter.Reservation {
-	r := filter.NewReservation(e.env.MemoryBudget)
+func (e *exchange) NewReservation() *filter.MemoryReservation {
+	r := filter.NewMemoryReservation(e.env.MemoryBudget)
 	e.OnEnd(r.Close)
 	return r
 }

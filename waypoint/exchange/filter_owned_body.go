@@ -16,27 +16,27 @@ import (
 // A filterOwnedBody tracks a body that filters have detached from its message
 // with [filter.Callbacks.TakeBody]. If several filters take the body, each
 // reads the output of the previous one.
-type filterOwnedBody struct {
-	sourcesGivenToFilters []*filterOwnedBodySource
+type bodyTakenByFilters struct {
+	filterBodyReaders []*filterBodyReader
 	// replacementBody is the body to send instead. It is nil until a filter
 	// calls SetBodySource.
-	replacementBody filter.BodySource
+	bodyToSendInstead filter.BodySource
 }
 
 // A filterOwnedBodySource is the [filter.BodySource] that TakeBody returns to a
 // filter. Reading it yields the message body as processed by the body filters
 // that were added earlier. The filter may read it on any goroutine. Once Close
 // has returned, it no longer accesses the request's state.
-type filterOwnedBodySource struct {
-	src          filter.BodySource // nil if the whole body is buffered
-	onRead       func()            // called after each read from src
-	memoryBudget *h2.Budget
-	closed       atomic.Bool
-	srcFailed    atomic.Bool // src failed before Close was called
+type filterBodyReader struct {
+	unbufferedSource filter.BodySource // nil if the whole body is buffered
+	afterEachRead    func()            // called after each read from src
+	memoryBudget     *h2.MemoryBudget
+	closed           atomic.Bool
+	sourceReadFailed atomic.Bool // src failed before Close was called
 
 	mu sync.Mutex // held during Read
 	bodyFilterChain
-	bytesRead uint64 // bytes read from src
+	bytesReadFromSource uint64 // bytes read from src
 }
 
 // errBodyReadAfterEnd is returned when a filter reads a body after its message
@@ -46,9 +46,9 @@ var errBodyReadAfterEnd = errors.New("message has already ended")
 // takeBody moves the buffered part of the body and its body filters from p to a
 // new filterOwnedBodySource. The first argument is the client's or upstream's
 // stream, which supplies the rest of the body.
-func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget *h2.Budget) *filterOwnedBodySource {
-	t := &filterOwnedBodySource{src: from, onRead: onRead, memoryBudget: budget}
-	p.readErr = p.applyNewFiltersToBuffer()
+func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func(), budget *h2.MemoryBudget) *filterBodyReader {
+	t := &filterBodyReader{unbufferedSource: src, afterEachRead: onRead, memoryBudget: budget}
+	p.readErr = p.runLateFiltersOnBufferedBody()
 	t.bodyFilterChain = *p
 	t.detached = nil
 	if p.trailer != nil { // the trailers may point into p
@@ -56,16 +56,16 @@ func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget
 	}
 	*p = bodyFilterChain{detached: p.detached}
 	if p.detached == nil {
-		p.detached = &filterOwnedBody{}
-	} else if p.detached.replacementBody != nil {
-		t.src, t.onRead = p.detached.replacementBody, func() {}
+		p.detached = &bodyTakenByFilters{}
+	} else if p.detached.bodyToSendInstead != nil {
+		t.unbufferedSource, t.afterEachRead = p.detached.bodyToSendInstead, func() {}
 	}
-	p.detached.sourcesGivenToFilters = append(p.detached.sourcesGivenToFilters, t)
+	p.detached.filterBodyReaders = append(p.detached.filterBodyReaders, t)
 	return t
 }
 
 // Read implements [filter.BodySource].
-func (t *filterOwnedBodySource) Read(p []byte) (_ int, readErr error) {
+func (t *filterBodyReader) Read(p []byte) (_ int, readErr error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer func() {
@@ -90,16 +90,16 @@ func (t *filterOwnedBodySource) Read(p []byte) (_ int, readErr error) {
 		case t.complete:
 			return 0, io.EOF
 		}
-		n, err := t.src.Read(p)
-		t.bytesRead += uint64(n) // n is never negative
-		t.onRead()
+		n, err := t.unbufferedSource.Read(p)
+		t.bytesReadFromSource += uint64(n) // n is never negative
+		t.afterEachRead()
 		if err != nil && err != io.EOF {
 			t.readErr = err
-			t.srcFailed.Store(!t.closed.Load())
+			t.sourceReadFailed.Store(!t.closed.Load())
 			continue
 		}
 		var out []byte
-		out, t.readErr = t.filterChunk(p[:n], err == io.EOF, t.src)
+		out, t.readErr = t.filterChunk(p[:n], err == io.EOF, t.unbufferedSource)
 		if n = copy(p, out); n < len(out) { // the rest is in a filter's buffer
 			t.buffered = append([]byte(nil), out[n:]...)
 		}
@@ -110,17 +110,17 @@ func (t *filterOwnedBodySource) Read(p []byte) (_ int, readErr error) {
 }
 
 // Buffered implements [filter.BodySource].
-func (t *filterOwnedBodySource) Buffered() (n int, complete bool) {
+func (t *filterBodyReader) Buffered() (n int, complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.buffered) > 0 || t.complete || len(t.filters) > 0 {
 		return len(t.buffered), t.complete
 	}
-	return t.src.Buffered()
+	return t.unbufferedSource.Buffered()
 }
 
 // Trailer implements [filter.BodySource].
-func (t *filterOwnedBodySource) Trailer() *header.Fields {
+func (t *filterBodyReader) Trailer() *header.Fields {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.trailer
@@ -128,15 +128,15 @@ func (t *filterOwnedBodySource) Trailer() *header.Fields {
 
 // Close implements [filter.BodySource]. It waits for a concurrent Read to
 // return, and abandons the part of the body that has not arrived.
-func (t *filterOwnedBodySource) Close() {
+func (t *filterBodyReader) Close() {
 	if t.closed.Swap(true) {
 		return
 	}
 	if !t.mu.TryLock() {
-		t.src.Close()
+		t.unbufferedSource.Close()
 		t.mu.Lock()
-	} else if !t.complete && t.readErr == nil && t.src != nil {
-		t.src.Close()
+	} else if !t.complete && t.readErr == nil && t.unbufferedSource != nil {
+		t.unbufferedSource.Close()
 	}
 	defer t.mu.Unlock()
 	t.releaseReservedMemory(t.memoryBudget)
@@ -146,29 +146,29 @@ func (t *filterOwnedBodySource) Close() {
 // returns the number of body bytes that were read from the client or upstream.
 // It must be called before the request's state is reused, because filters may
 // still be reading on other goroutines. d may be nil.
-func (d *filterOwnedBody) close() (read uint64) {
+func (d *bodyTakenByFilters) closeFilterReaders() (read uint64) {
 	if d == nil {
 		return 0
 	}
-	for _, t := range d.sourcesGivenToFilters {
+	for _, t := range d.filterBodyReaders {
 		t.Close()
 	}
-	if d.replacementBody != nil {
-		d.replacementBody.Close()
+	if d.bodyToSendInstead != nil {
+		d.bodyToSendInstead.Close()
 	}
-	if len(d.sourcesGivenToFilters) > 0 {
-		read = d.sourcesGivenToFilters[0].bytesRead
+	if len(d.filterBodyReaders) > 0 {
+		read = d.filterBodyReaders[0].bytesReadFromSource
 	}
-	d.sourcesGivenToFilters = nil
+	d.filterBodyReaders = nil
 	return read
 }
 
 // isFullyRead reports whether the peer's whole body has been read.
-func (d *filterOwnedBody) isFullyRead() bool {
-	if len(d.sourcesGivenToFilters) == 0 {
+func (d *bodyTakenByFilters) isOriginalBodyFullyRead() bool {
+	if len(d.filterBodyReaders) == 0 {
 		return true
 	}
-	t := d.sourcesGivenToFilters[0]
+	t := d.filterBodyReaders[0]
 	if !t.mu.TryLock() { // a Read is waiting for more
 		return false
 	}
@@ -179,14 +179,14 @@ func (d *filterOwnedBody) isFullyRead() bool {
 // hasReplacementBody reports whether a filter supplies the body through
 // SetBodySource.
 func (p *bodyFilterChain) hasReplacementBody() bool {
-	return p.detached != nil && p.detached.replacementBody != nil
+	return p.detached != nil && p.detached.bodyToSendInstead != nil
 }
 
 // replacementBodyOr returns the replacement body that a filter has supplied, or
 // peer if there is none.
-func (p *bodyFilterChain) replacementBodyOr(peer message.Stream) bodyReader {
+func (p *bodyFilterChain) replacedOrOriginalBody(peer message.Stream) bodyReader {
 	if p.hasReplacementBody() {
-		return p.detached.replacementBody
+		return p.detached.bodyToSendInstead
 	}
 	return peer
 }
@@ -200,17 +200,17 @@ func (p *bodyFilterChain) isFilterOrMemoryError(err error) bool {
 	}
 	d := p.detached
 	return p.filterFailed || errors.Is(err, errNoMemory) ||
-		d != nil && len(d.sourcesGivenToFilters) > 0 && !d.sourcesGivenToFilters[0].srcFailed.Load()
+		d != nil && len(d.filterBodyReaders) > 0 && !d.filterBodyReaders[0].sourceReadFailed.Load()
 }
 
 // A streamBodySource adapts a [message.Stream] to [filter.BodySource].
 type streamBodySource struct {
 	message.Stream
-	abort func()
+	onClose func()
 }
 
 // Close implements [filter.BodySource].
-func (p streamBodySource) Close() { p.abort() }
+func (p streamBodySource) Close() { p.onClose() }
 
 // TakeBody implements [filter.Callbacks.TakeBody].
 func (e *exchange) TakeBody() filter.BodySource {
@@ -236,14 +236,14 @@ func (e *exchange) TakeBody() filter.BodySource {
 
 // SetBodySource implements [filter.Callbacks.SetBodySource].
 func (e *exchange) SetBodySource(s filter.BodySource) {
-	e.currentBodyFilterChain().detached.replacementBody = s
+	e.currentBodyFilterChain().detached.bodyToSendInstead = s
 }
 
 // SetBody implements [filter.Callbacks.SetBody].
 func (e *exchange) SetBody(b []byte) {
 	if e.x.Response == nil {
-		if e.noBody {
-			e.noBody, e.body.none, e.body.complete = false, false, true
+		if e.requestHasNoBody {
+			e.requestHasNoBody, e.body.none, e.body.complete = false, false, true
 		}
 		e.body.recordReadError(e.body.replaceBody(b))
 		return
@@ -264,7 +264,7 @@ func (p *bodyFilterChain) replaceBody(b []byte) error {
 		p.filters = append(p.filters, &bodyReplacingFilter{body: b})
 		return nil
 	}
-	err := p.applyNewFiltersToBuffer()
+	err := p.runLateFiltersOnBufferedBody()
 	p.buffered, p.filtersApplied = b, len(p.filters)
 	return err
 }

@@ -20,9 +20,9 @@ import (
 
 // forwardRequest routes the request and carries out the route's action. It
 // returns a handler if the request opened a tunnel.
-func (e *exchange) forwardRequest() TunnelHandler {
+func (e *exchange) forwardRequest() ConnectTunnelHandler {
 	r := e.matchRoute()
-	e.passedFilters = true
+	e.acceptedByAllFilters = true
 	switch {
 	case e.sendRouteLocalReply(r):
 	case r.Forward.TerminatesConnect && e.req.Method == http.MethodConnect:
@@ -49,7 +49,7 @@ func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 		e.sendRedirectOrDirectResponse(endReasonDirectResponse, r.Direct.Status, r.Direct.Body,
 			r.Direct.Location(&e.req))
 	case e.routeForbidsUpgrade(r.Forward):
-		e.sendLocalReply(endReasonUpgradeRejected.localReplyWithExplanation(e.req.Upgrade))
+		e.sendLocalReply(endReasonUpgradeRejected.localReplyWithLogReason(e.req.Upgrade))
 	default:
 		return false
 	}
@@ -57,7 +57,7 @@ func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 }
 
 // sendRedirectOrDirectResponse sends a route's redirect or direct response.
-func (e *exchange) sendRedirectOrDirectResponse(k *endReason, status int, body, location string) {
+func (e *exchange) sendRedirectOrDirectResponse(k *requestEndReason, status int, body, location string) {
 	a := k.localReply()
 	a.Status, a.Body = status, body
 	if location != "" {
@@ -71,12 +71,12 @@ func (e *exchange) sendRedirectOrDirectResponse(k *endReason, status int, body, 
 func (e *exchange) matchRoute() *route.Route {
 	if !e.routed {
 		e.routed = true
-		if e.http.Routes == nil {
+		if e.httpConnManager.Routes == nil {
 			return nil
 		}
 		e.rec.Routings++
 		// TLS listeners accept only clients with a verified certificate.
-		e.route = e.http.Routes.Match(&route.Request{
+		e.route = e.httpConnManager.Routes.Match(&route.Request{
 			Head: &e.req, Metadata: e.x.Metadata.Get, HasClientCert: e.x.Conn.TLS,
 		})
 		if r := e.route; r != nil {
@@ -142,7 +142,7 @@ func (e *exchange) resolveCluster(r *route.Route) bool {
 // terminateConnect opens a tunnel to an internal listener (upgrade_configs
 // CONNECT with connect_config). The response is sent before any upstream is
 // dialed, so later failures appear inside the tunnel.
-func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
+func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 	if !e.resolveCluster(r) {
 		return nil
 	}
@@ -150,10 +150,10 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 		e.failClosed(errors.New("CONNECT is not supported over this protocol"))
 		return nil
 	}
-	var handler TunnelHandler
+	var handler ConnectTunnelHandler
 	noDestination := endReasonNoService.localReply()
 	if to := e.cluster.Config().InternalListener; to != nil {
-		if handler = e.env.NewTunnelHandler(&e.x, e.newTunnelRecheckState(), to); to.ConfigErr != nil {
+		if handler = e.env.NewTunnelHandler(&e.x, e.saveTunnelAuthzState(), to); to.ConfigErr != nil {
 			noDestination.Cause, noDestination.Reason = failures.RefusedConfig, to.ConfigErr.Error()
 		}
 	}
@@ -165,7 +165,7 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 	e.resp.Status = http.StatusOK
 	e.rec.ResponseCodeDetails = "via_upstream"
 	e.rec.Attempts, e.rec.UpstreamHost, e.rec.Link = 1,
-		internalHostPrefix+e.cluster.Config().InternalListener.Name+"/", internalListenerUpstreamConn
+		internalHostPrefix+e.cluster.Config().InternalListener.Name+"/", internalUpstreamConnTelemetry
 	// Send only :status and the headers that filters add, as Envoy does.
 	// ztunnel fails if the response has content-length.
 	if !e.runResponseFilters(&e.resp, true) {
@@ -184,16 +184,16 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 // a CONNECT request in logs. They match how Envoy logs an internal listener.
 const internalHostPrefix = "envoy://"
 
-var internalListenerUpstreamConn = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
+var internalUpstreamConnTelemetry = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
 
 // A tunnelCapableStream is a stream that can be converted to a tunnel.
-type tunnelCapableStream interface{ Tunnel() message.Conn }
+type tunnelCapableStream interface{ AsTunnelConn() message.TransportConn }
 
 // proxyWithRetries sends the request upstream and forwards the response,
 // retrying as the retry policy allows.
 func (e *exchange) proxyWithRetries(r *route.Route) {
 	f := r.Forward
-	if !e.resolveCluster(r) || len(e.http.StrictHeaders) > 0 && e.rejectInvalidEnvoyHeader() ||
+	if !e.resolveCluster(r) || len(e.httpConnManager.StrictHeaders) > 0 && e.rejectInvalidEnvoyHeader() ||
 		e.cluster.Config().DropFraction > 0 && e.dropForOverload() {
 		return
 	}
@@ -210,15 +210,15 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 	}
 	if total > 0 {
 		e.routeLimit = total
-		if e.noBody {
+		if e.requestHasNoBody {
 			e.markRequestComplete(e.elapsed())
 		}
 		defer e.stopRouteTimeout()
 	}
 	e.applyRouteTimeouts(f)
 	pick := e.newLoadBalancerContext(f)
-	e.binding = e.cluster.ReuseConstraintForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
-	for e.perTryLimit = perTry; ; e.attemptIndex++ {
+	e.connReuseConstraint = e.cluster.SNIAndClientPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+	for e.perTryTimeout = perTry; ; e.attemptIndex++ {
 		isRetry := e.retry.holdsRetrySlot
 		e.retry.holdsRetrySlot = false
 		failed := e.runUpstreamAttempt(&pick)
@@ -237,10 +237,10 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 		}
 		if e.attemptIndex == 0 {
 			// The retry overwrites it.
-			e.ensureRarelyUsedState().firstAttemptStart = e.rec.Timing.PoolWait
+			e.getOrAllocRarelyUsedState().firstAttemptStart = e.rec.Timing.PoolWait
 		}
 		if r.VirtualHost != nil && r.VirtualHost.SendTimeoutRetryHeader {
-			e.req.Fields.SetByName("x-envoy-is-timeout-retry", strconv.FormatBool(failed.hasProperty(reasonIsTimeout)))
+			e.req.Fields.SetByLowercaseName("x-envoy-is-timeout-retry", strconv.FormatBool(failed.hasFlag(reasonIsTimeout)))
 		}
 	}
 	// The retry was allowed, but the client disconnected before it started.
@@ -257,7 +257,7 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 // stream from the connection pool, sends the request and waits for the response
 // headers. It returns nil if it has forwarded a response to the client, even if
 // only in part.
-func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure {
+func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemptFailure {
 	host, f := e.pickHost(pick)
 	if f != nil {
 		return f
@@ -274,23 +274,23 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure
 		e.lease.Release()
 	}()
 	clientAborted, expired := e.attachUpstream(up)
-	defer e.detachUpstream()
+	defer e.unregisterUpstreamStream()
 	if clientAborted {
 		expired = endReasonDownstreamAborted
 	}
 	if expired == nil && e.chainResolver != nil {
 		// This must follow attachUpstream, after which Env.Recheck sees the
 		// request.
-		if chain, tunnel := e.chainResolver.Current(); chain != e.chain || tunnel.Action != recheck.Keep {
-			expired = e.recheckConfigBeforeAttempt(chain, tunnel)
+		if chain, tunnel := e.chainResolver.ChainAndRecheckResult(); chain != e.chain || tunnel.Action != recheck.Keep {
+			expired = e.checkStillAllowedBeforeSending(chain, tunnel)
 		}
 	}
 	if expired != nil {
 		up.Reset(message.Cancel)
-		return &attemptFailure{endReason: expired}
+		return &upstreamAttemptFailure{requestEndReason: expired}
 	}
-	if e.perTryLimit > 0 {
-		e.perTryTimer = e.startTimer(e.perTryLimit, endReasonPerTryTimeout)
+	if e.perTryTimeout > 0 {
+		e.perTryTimer = e.startTimer(e.perTryTimeout, endReasonPerTryTimeout)
 		defer e.perTryTimer.Stop()
 	}
 	if idle := e.retry.policy.PerTryIdleTimeout; idle > 0 {
@@ -307,12 +307,12 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure
 		// The client has disconnected.
 		if e.writeHead(&e.resp, false) != nil || e.downstream.Flush() != nil {
 			up.Reset(message.Cancel)
-			return &attemptFailure{endReason: endReasonDownstreamAborted}
+			return &upstreamAttemptFailure{requestEndReason: endReasonDownstreamAborted}
 		}
 		// The client has received a 1xx response from this attempt and may act
 		// on it, for example by sending its body. As in Envoy, that rules out
 		// retries.
-		e.retry.retryOn, e.retry.maxRetries, e.retry.automaticResendUsed = 0, 0, true
+		e.retry.retryOn, e.retry.maxRetries, e.retry.resentOutsideRetryPolicy = 0, 0, true
 	}
 	if f != nil {
 		return f
@@ -324,7 +324,7 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *attemptFailure
 		if !end {
 			up.Reset(message.Cancel)
 		}
-		return &attemptFailure{endReason: endReasonRetriableResponse}
+		return &upstreamAttemptFailure{requestEndReason: endReasonRetriableResponse}
 	}
 	e.forwardResponse(up, end)
 	return nil
@@ -340,7 +340,7 @@ func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext 
 	if len(f.HashPolicies) > 0 {
 		p.Hash, p.HasHash = f.Hash(&e.req, e.rec.DownstreamRemote.Addr(), func(h *route.HashPolicy) string {
 			v := route.CookieValue(e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
-			e.ensureRarelyUsedState().hashCookies = append(e.ensureRarelyUsedState().hashCookies, h.SetCookie(v))
+			e.getOrAllocRarelyUsedState().hashCookies = append(e.getOrAllocRarelyUsedState().hashCookies, h.SetCookie(v))
 			return v
 		})
 	}
@@ -352,12 +352,12 @@ func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext 
 // client's x-envoy-* headers have already been removed, so only a filter can
 // have set such a header.
 func (e *exchange) rejectInvalidEnvoyHeader() bool {
-	for _, name := range e.http.StrictHeaders {
+	for _, name := range e.httpConnManager.StrictHeaders {
 		v, ok := e.req.Fields.Get(name)
 		if !ok || isValidEnvoyHeader(name, v) {
 			continue
 		}
-		r := endReasonStrictHeaderCheck.localReplyWithExplanation("a filter set header " + name + " to an invalid value")
+		r := endReasonStrictHeaderCheck.localReplyWithLogReason("a filter set header " + name + " to an invalid value")
 		r.Body, r.ResponseCodeDetails = fmt.Sprintf("invalid header '%s' with value '%s'", name, v),
 			r.ResponseCodeDetails+"{"+name+"}"
 		e.sendLocalReply(r)
@@ -393,7 +393,7 @@ func (e *exchange) dropForOverload() bool {
 	if drop >= 1 {
 		r, header = endReasonUnconditionalDrop.localReply(), "x-envoy-unconditional-drop-overload"
 	}
-	if !e.http.SuppressEnvoyHeaders {
+	if !e.httpConnManager.SuppressEnvoyHeaders {
 		r.Headers = []string{header, "true"}
 	}
 	e.sendLocalReply(r)
@@ -404,10 +404,10 @@ func (e *exchange) dropForOverload() bool {
 // the expected timeout and the tracing headers.
 func (e *exchange) rewriteRequest(r *route.Route, expected time.Duration) {
 	r.ApplyRequest(&e.req, e.weightedCluster, &e.rec)
-	if expected > 0 && !e.http.SuppressEnvoyHeaders {
+	if expected > 0 && !e.httpConnManager.SuppressEnvoyHeaders {
 		e.req.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(expected.Milliseconds(), 10))
 	}
-	if e.http.Tracer != nil {
+	if e.httpConnManager.Tracer != nil {
 		e.span.Inject((*traceCarrier)(&e.req))
 	}
 }

@@ -30,13 +30,13 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	}
 	e.recordResponseHeaders(h, since, end)
 	e.rec.ResponseCodeDetails = cmp.Or(e.rec.ResponseCodeDetails, "via_upstream")
-	if e.cold != nil {
-		for _, c := range e.cold.hashCookies {
+	if e.rarelyUsed != nil {
+		for _, c := range e.rarelyUsed.hashCookies {
 			h.Fields.Append("set-cookie", c)
 		}
 	}
 	e.recordGRPCStatus(&h.Fields)
-	if !e.http.SuppressEnvoyHeaders {
+	if !e.httpConnManager.SuppressEnvoyHeaders {
 		var serviceTime time.Duration
 		if sent := e.requestDuration(); sent > 0 {
 			serviceTime = max(since-sent, 0)
@@ -50,14 +50,14 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	}
 	proceed := e.runResponseFilters(h, end)
 	if e.responseFilters != nil && e.responseFilters.detached != nil {
-		defer func() { e.rec.UpstreamWireBytesReceived += e.responseFilters.detached.close() }()
+		defer func() { e.rec.UpstreamWireBytesReceived += e.responseFilters.detached.closeFilterReaders() }()
 	}
 	if !proceed {
 		up.Reset(message.Cancel)
 		// The end of the drain time interrupted the filter.
-		if e.expiredTimeoutReason() == endReasonConfigChanged {
-			e.x.TakeReply()
-			e.abortForConfigChange()
+		if e.whichTimeoutExpired() == endReasonConfigChanged {
+			e.x.TakePendingLocalReply()
+			e.denyOrResetAfterConfigChange()
 			return
 		}
 		e.sendReplacementReply()
@@ -68,7 +68,7 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 		return
 	}
 	if e.responseFilters != nil && e.responseFilters.hasReplacementBody() {
-		replacement := e.responseFilters.detached.replacementBody
+		replacement := e.responseFilters.detached.bodyToSendInstead
 		// Once the upstream has finished, nothing else would interrupt a read
 		// from the filter.
 		e.OnAbort(replacement.Close)
@@ -110,12 +110,12 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 		if !e.sendBufferedResponse(up) {
 			return
 		}
-		from, maxSize = e.responseFilters.replacementBodyOr(up), e.responseFilters.maxChunkSize()
+		from, maxSize = e.responseFilters.replacedOrOriginalBody(up), e.responseFilters.maxChunkSize()
 	}
-	blocks, _ := from.(message.BlockReader)
+	blocks, _ := from.(message.ZeroCopyReader)
 	for {
 		if long && blocks != nil {
-			e.invalidateCachedElapsed()
+			e.markCachedClockStale()
 			if p, ok := message.ReadChunkZeroCopy(blocks, maxSize); ok {
 				if !e.forwardChunk(p, up) {
 					return
@@ -128,7 +128,7 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 		if !complete || !whole {
 			// The request blocks for more data, or has blocked while writing to
 			// the client.
-			e.invalidateCachedElapsed()
+			e.markCachedClockStale()
 		}
 		whole = complete
 		// Flush the headers now, because the body may be slow to start, as with
@@ -201,7 +201,7 @@ func (e *exchange) forwardChunk(p message.Chunk, up message.Stream) bool {
 // read ahead. It returns false if that was the whole body or if sending failed.
 func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
 	p := e.responseFilters
-	if err := p.applyNewFiltersToBuffer(); err != nil {
+	if err := p.runLateFiltersOnBufferedBody(); err != nil {
 		e.abortResponse(err)
 		return false
 	}
@@ -225,7 +225,7 @@ func (e *exchange) filterResponseChunk(p []byte) ([]byte, error) {
 	if e.rec.Timing.UpstreamFirstBody == 0 {
 		e.rec.Timing.UpstreamFirstBody = telemetry.At(e.elapsed())
 		if e.resp.Status == http.StatusBadRequest && diagnosis.IsTLSRequiredResponse(p) {
-			t := e.ensureRarelyUsedState()
+			t := e.getOrAllocRarelyUsedState()
 			t.cause, t.status, t.reason = failures.WrongProtocol, e.resp.Status, "TLS"
 		}
 	}
@@ -297,7 +297,7 @@ func (e *exchange) switchProtocols(up message.Stream) {
 		// short.
 		if up.Version() != message.HTTP2 {
 			e.recordFlagAndDetails(endReasonConnTerminated.responseFlag,
-				endReasonConnTerminated.midResponseResetDetails())
+				endReasonConnTerminated.detailsForResetDuringResponse())
 		}
 		// The endpoint may still be reading, because a WebSocket server closes
 		// its side first (RFC 6455, 7.1.1).
@@ -343,25 +343,25 @@ func (e *exchange) addStandardHeaders(h *message.Head) {
 		}
 		h.Fields.AppendByID(header.Date, e.env.dateHeaderCache.get(now))
 	}
-	if r := e.route; r != nil && e.http.Tracer != nil && e.operation == "" && r.Operation != "" &&
+	if r := e.route; r != nil && e.httpConnManager.Tracer != nil && e.spanNameFromGateway == "" && r.Operation != "" &&
 		r.PropagateOperation {
 		h.Fields.Set(header.XEnvoyDecoratorOperation, r.Operation)
 	}
-	if e.http.ReturnRequestID && e.req.Fields.Has(header.XRequestID) {
+	if e.httpConnManager.ReturnRequestID && e.req.Fields.Has(header.XRequestID) {
 		h.Fields.Set(header.XRequestID, e.req.Fields.Value(header.XRequestID))
 	}
 }
 
 // setServerHeader applies server_header_transformation to h.
 func (e *exchange) setServerHeader(h *message.Head) {
-	switch e.http.ServerHeader {
+	switch e.httpConnManager.ServerHeader {
 	case hcmv3.HttpConnectionManager_PASS_THROUGH:
 	case hcmv3.HttpConnectionManager_APPEND_IF_ABSENT:
 		if !h.Fields.Has(header.Server) {
-			h.Fields.AppendByID(header.Server, e.http.ServerName)
+			h.Fields.AppendByID(header.Server, e.httpConnManager.ServerName)
 		}
 	default:
-		h.Fields.Set(header.Server, e.http.ServerName)
+		h.Fields.Set(header.Server, e.httpConnManager.ServerName)
 	}
 }
 

@@ -94,7 +94,7 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 			const each = 30 * time.Millisecond
 			e := &exchange{
 				requestState: requestState{
-					http: &compiled.HTTPManager{}, downstream: &slowClientStream{writeDelay: each},
+					httpConnManager: &compiled.HTTPManager{}, downstream: &slowClientStream{writeDelay: each},
 				},
 			}
 			e.start = time.Now()
@@ -111,7 +111,7 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 // Unlike a tunnel, it never reports buffered bytes and never hands over a
 // pooled buffer, so the proxy must call Read.
 type socketResponseStream struct {
-	stubStream
+	resetRecordingStream
 	remainingBytes, readCount int
 }
 
@@ -134,7 +134,7 @@ func (s *socketResponseStream) Read(p []byte) (int, error) {
 // a socket is a system call.
 func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	const size = 1 << 20
-	e, up := &exchange{requestState: requestState{http: &compiled.HTTPManager{}, downstream: &slowClientStream{}}},
+	e, up := &exchange{requestState: requestState{httpConnManager: &compiled.HTTPManager{}, downstream: &slowClientStream{}}},
 		&socketResponseStream{remainingBytes: size}
 	e.copyResponseBody(up)
 	if e.phase != phaseComplete || e.rec.BytesSent != size || up.readCount > size/maxFilterChunkBytes+1 {

@@ -21,7 +21,7 @@ type headerUnderscoreFilter struct{ rejectsRequest bool }
 // underscore in their name, and adds a body filter that does the same for the
 // trailers. It returns false if it has rejected the request.
 func (e *exchange) checkHeaderNameUnderscores() bool {
-	u := headerUnderscoreFilter{rejectsRequest: e.http.RejectUnderscores}
+	u := headerUnderscoreFilter{rejectsRequest: e.httpConnManager.RejectUnderscores}
 	if u.apply(&e.req.Fields) {
 		e.AddBodyFilter(u)
 		return true
@@ -33,7 +33,7 @@ func (e *exchange) checkHeaderNameUnderscores() bool {
 		return false
 	}
 	if c, ok := e.downstream.(http1Stream); ok {
-		c.CloseAfter()
+		c.CloseAfterResponse()
 	}
 	e.sendLocalReply(e.malformedRequestReply(&message.MalformedError{
 		Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name",

@@ -153,7 +153,7 @@ func (w *testEnv) applyConfigLine(word, rest string) bool {
 	case "shows":
 		w.responseHeadersToPrint = strings.Fields(rest)
 	case "filter":
-		addFilter(w.httpManager, rest)
+		addTestFilterFromSpec(w.httpManager, rest)
 	default:
 		return false
 	}
@@ -181,7 +181,7 @@ type testEnv struct {
 	httpManager            *compiled.HTTPManager
 	cluster                *compiled.Cluster
 	responseHeadersToPrint []string // response headers to print
-	memoryBudget           *h2.Budget
+	memoryBudget           *h2.MemoryBudget
 	chain                  compiled.Chain // wraps http
 	clientUsesHTTP2        bool           // the client uses HTTP/2
 	onHBONEPort            bool           // the client does not use a tunnel
@@ -202,8 +202,8 @@ func newTestEnv(t *testing.T) *testEnv {
 	w := &testEnv{t: t}
 	w.cluster = &compiled.Cluster{Name: "c",
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: veryHighCircuitBreakerLimit, MaxPending: veryHighCircuitBreakerLimit,
-			MaxRequests: veryHighCircuitBreakerLimit, MaxRetries: veryHighCircuitBreakerLimit,
+			MaxConnections: unreachableCircuitBreakerLimit, MaxPending: unreachableCircuitBreakerLimit,
+			MaxRequests: unreachableCircuitBreakerLimit, MaxRetries: unreachableCircuitBreakerLimit,
 		},
 		Endpoints: []*compiled.Endpoint{{
 			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
@@ -212,14 +212,14 @@ func newTestEnv(t *testing.T) *testEnv {
 	}
 	w.httpManager = &compiled.HTTPManager{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10,
 		ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
-		AccessLogs: []filter.AccessLog{w}}
+		AccessLogs: []filter.AccessLogger{w}}
 	w.chain.HTTP = w.httpManager
 	return w
 }
 
 // veryHighCircuitBreakerLimit is a circuit breaker limit that tests never
 // reach.
-const veryHighCircuitBreakerLimit = 1 << 30
+const unreachableCircuitBreakerLimit = 1 << 30
 
 // compileRoute compiles a virtual host with one route. action and host are JSON
 // fields of the route and the virtual host.
@@ -241,7 +241,9 @@ func (w *testEnv) compileRoute(action, host string) {
 
 func (w *testEnv) ChainForNewRequest() *compiled.Chain { return &w.chain }
 
-func (w *testEnv) Current() (*compiled.Chain, recheck.Result) { return &w.chain, recheck.Result{} }
+func (w *testEnv) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+	return &w.chain, recheck.Decision{}
+}
 
 func (w *testEnv) Log(r *telemetry.Record) {
 	w.mu.Lock()
@@ -383,14 +385,14 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 			Hops: []compiled.Hop{{Dial: mirrorAddress}},
 		}}}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": mirrorCluster}})
-	env := &Env{
+	env := &HTTPProxy{
 		Clusters: m, Logger: logger, MemoryBudget: w.memoryBudget,
 		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 	client, server := net.Pipe()
 	served := make(chan struct{})
 	go func() {
-		_ = env.ServeConn(&Connection{Conn: readStoppingConn{hbone.FromNetConn(server), server}, ConnInfo: &filter.Conn{
+		_ = env.ServeConn(&DownstreamConn{Conn: readStoppingConn{hbone.FromNetConn(server), server}, ConnInfo: &filter.Conn{
 			LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
 		}, ChainResolver: w, IsHTTP2: w.clientUsesHTTP2, H2Options: &h2.Options{}}) // Fails when the client closes.
 		close(served)
@@ -415,7 +417,7 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 // A readStoppingConn is a connection that can stop reading while it continues
 // to write, like an HBONE tunnel.
 type readStoppingConn struct {
-	message.Conn
+	message.TransportConn
 	c net.Conn
 }
 

@@ -24,9 +24,9 @@ import (
 // request against a new configuration. It is allocated separately to keep the
 // exchange's frequently used fields in few cache lines.
 type recheckState struct {
-	chainResolver    ChainResolver // nil if the request is never rechecked
-	sharedConn       *filter.Conn  // the original of exchange.connCopy
-	requestSnapshots recheck.RequestSnapshots
+	chainResolver          FilterChainResolver // nil if the request is never rechecked
+	originalDownstreamConn *filter.Conn        // the original of exchange.connCopy
+	requestSnapshots       recheck.SavedRequestAttributes
 	// responseStarted is set just before the headers of a response with a body
 	// are sent to the client.
 	responseStarted atomic.Bool
@@ -34,7 +34,7 @@ type recheckState struct {
 	// The following fields are guarded by deadlines.mu.
 
 	checkedChain *compiled.Chain // the chain that result applies to
-	result       recheck.Result
+	result       recheck.Decision
 	denial       *filter.Denial // the latest denial, for the response and the log
 	drainTimer   recheck.DrainTimer
 }
@@ -43,10 +43,10 @@ type recheckState struct {
 // the active configuration, and resets or drains those that it no longer
 // allows. Other requests perform this check themselves before their next
 // attempt. Recheck does not wait for the network.
-func (env *Env) Recheck() {
+func (env *HTTPProxy) RecheckInFlightRequests() {
 	for _, e := range env.exchangePool.liveExchanges() {
-		if generation, chains := e.generationAndChainResolver(); chains != nil {
-			chain, tunnel := chains.Current()
+		if generation, chains := e.reuseCountAndChainResolver(); chains != nil {
+			chain, tunnel := chains.ChainAndRecheckResult()
 			e.recheckAgainstNewConfig(generation, chain, tunnel, true)
 		}
 	}
@@ -57,7 +57,7 @@ func (env *Env) Recheck() {
 // changes whenever the pooled e is reused for another request. The resolver
 // finds the request's current filter chain. The resolver is nil unless e holds
 // a request with an upstream stream.
-func (e *exchange) generationAndChainResolver() (generation uint64, chains ChainResolver) {
+func (e *exchange) reuseCountAndChainResolver() (generation uint64, chains FilterChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -74,10 +74,10 @@ func (e *exchange) generationAndChainResolver() (generation uint64, chains Chain
 // arrived while the request had no upstream stream, for example between
 // retries. It returns nil if the request may proceed, and the reason for ending
 // it otherwise.
-func (e *exchange) recheckConfigBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
-	generation, _ := e.generationAndChainResolver()
+func (e *exchange) checkStillAllowedBeforeSending(chain *compiled.Chain, tunnel recheck.Decision) *requestEndReason {
+	generation, _ := e.reuseCountAndChainResolver()
 	e.recheckAgainstNewConfig(generation, chain, tunnel, e.wasSentUpstream())
-	return e.expiredTimeoutReason()
+	return e.whichTimeoutExpired()
 }
 
 // wasSentUpstream reports whether an attempt has sent the request upstream.
@@ -89,30 +89,30 @@ func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent >
 // one. The argument tunnel is the result of the same check for the tunnel that
 // carries the request. The argument sent is true if the upstream may have
 // received the request.
-func (e *exchange) recheckAgainstNewConfig(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
+func (e *exchange) recheckAgainstNewConfig(generation uint64, chain *compiled.Chain, tunnel recheck.Decision, sent bool) {
 	d := &e.deadlines
 	d.mu.Lock()
 	if d.upstream == nil || d.generation != generation {
 		d.mu.Unlock()
 		return
 	}
-	result := tunnel.MoreSevere(e.recheckResultLocked(chain))
+	result := tunnel.StricterOf(e.checkAgainstNewChainLocked(chain))
 	resetNow := result.Action == recheck.Deny && (!sent || e.requestSnapshots.IsUpgrade() || e.responseStarted.Load())
-	if !e.lease.ConnSettingsVersion().AllowsLongLivedStreams() {
+	if !e.lease.ConnSettingsVersion().MeetsCurrentTLSRequirements() {
 		// The upstream now requires stricter TLS than this connection has.
-		result = result.MoreSevere(recheck.Result{Action: recheck.Drain})
+		result = result.StricterOf(recheck.Decision{Action: recheck.Drain})
 		resetNow = resetNow || e.requestSnapshots.IsUpgrade()
 	}
-	e.denial = result.Denial
+	e.denial = result.PolicyDenial
 	switch {
 	case resetNow:
 		d.expired = endReasonConfigChanged
-		d.abortAndUnlock() // It unlocks d.mu.
+		d.abortRequestAndUnlock() // It unlocks d.mu.
 		return
 	case result.Action == recheck.Keep:
 		e.drainTimer.Stop()
 	default:
-		e.drainTimer.Start(e.env.DrainTime, func() { d.abortOnTimeout(generation, endReasonConfigChanged) })
+		e.drainTimer.StartIfNotRunning(e.env.DrainTime, func() { d.abortOnTimeout(generation, endReasonConfigChanged) })
 	}
 	d.mu.Unlock()
 }
@@ -120,14 +120,14 @@ func (e *exchange) recheckAgainstNewConfig(generation uint64, chain *compiled.Ch
 // recheckResultLocked decides whether an in-flight request may continue under a
 // new filter chain, must be drained or must be reset. It compares the new chain
 // with the chain that the request originally passed.
-func (e *exchange) recheckResultLocked(chain *compiled.Chain) recheck.Result {
+func (e *exchange) checkAgainstNewChainLocked(chain *compiled.Chain) recheck.Decision {
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
-		return recheck.Result{Action: recheck.Drain}
+		return recheck.Decision{Action: recheck.Drain}
 	}
 	if chain != e.checkedChain {
 		e.checkedChain = chain
-		e.result = recheck.CheckRequest(e.http.RecheckPlan, chain.HTTP.RecheckPlan, &e.requestSnapshots,
-			recheck.ImmutableRequestAttributes{
+		e.result = recheck.CheckRequest(e.httpConnManager.RecheckPlan, chain.HTTP.RecheckPlan, &e.requestSnapshots,
+			recheck.AttributesUnchangedByFilters{
 				Conn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
 				UntrustedClientAddr: e.x.UntrustedClientAddr, IgnorePathParameters: e.x.IgnorePathParameters,
 			})
@@ -144,19 +144,19 @@ func (e *exchange) recordEndedByConfigChange() *filter.Denial {
 	e.deadlines.mu.Unlock()
 	if denial == nil {
 		e.recordFlagAndDetails(endReasonConfigChanged.responseFlag, endReasonConfigChanged.responseCodeDetails)
-		t := e.ensureRarelyUsedState()
-		t.cause, t.expiredTimeout = endReasonConfigChanged.cause, endReasonConfigChanged
+		t := e.getOrAllocRarelyUsedState()
+		t.cause, t.timeoutEndReason = endReasonConfigChanged.cause, endReasonConfigChanged
 		return nil
 	}
 	e.recordFlagAndDetails(denial.ResponseFlag, denial.TerminationDetails)
-	e.rec.Authz = denial.Authz
+	e.rec.Authz = denial.AuthzDecision
 	return denial
 }
 
 // abortForConfigChange ends a request that a push stopped before its response
 // began. A denied request that was never sent upstream gets a 403, and any
 // other request is reset.
-func (e *exchange) abortForConfigChange() {
+func (e *exchange) denyOrResetAfterConfigChange() {
 	if denial := e.recordEndedByConfigChange(); denial != nil && !e.wasSentUpstream() {
 		e.sendLocalReply(filter.Reply{
 			Status: http.StatusForbidden, Body: "RBAC: access denied", ResponseCodeDetails: denial.TerminationDetails,
@@ -169,29 +169,29 @@ func (e *exchange) abortForConfigChange() {
 // A TunnelRecheckState holds the state that a tunnel needs to check the CONNECT
 // request that opened it against a new configuration. It is not safe for
 // concurrent use.
-type TunnelRecheckState struct {
+type TunnelAuthzState struct {
 	// ChainResolver finds the chain that would serve the CONNECT request now.
-	ChainResolver ChainResolver
+	ConnectChainResolver FilterChainResolver
 	// Conn is the HBONE connection. Other tunnels may share it.
 	Conn *filter.Conn
 	// NetworkFilterPlan describes the network filters that Conn has passed.
-	NetworkFilterPlan *recheck.AccessFilters
+	PassedNetworkFilters *recheck.AccessControlFilters
 
-	httpFilterPlan   *recheck.AccessFilters
-	requestSnapshots *recheck.RequestSnapshots // read-only, and possibly shared with other tunnels
+	passedHTTPFilters *recheck.AccessControlFilters
+	requestSnapshots  *recheck.SavedRequestAttributes // read-only, and possibly shared with other tunnels
 }
 
 // newTunnelRecheckState returns the state needed to check the current CONNECT
 // request against later configurations. The result stays valid after e is
 // reused.
-func (e *exchange) newTunnelRecheckState() *TunnelRecheckState {
-	a := &TunnelRecheckState{
-		ChainResolver: e.chainResolver, Conn: e.x.Conn, NetworkFilterPlan: e.chain.NetworkPlan,
-		httpFilterPlan:   e.http.RecheckPlan,
-		requestSnapshots: e.env.connectSnapshotCache.Clone(e.x.Conn.ID, &e.requestSnapshots),
+func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
+	a := &TunnelAuthzState{
+		ConnectChainResolver: e.chainResolver, Conn: e.x.Conn, PassedNetworkFilters: e.chain.NetworkPlan,
+		passedHTTPFilters: e.httpConnManager.RecheckPlan,
+		requestSnapshots:  e.env.connectAttributesCache.CloneOrReuseEqual(e.x.Conn.ID, &e.requestSnapshots),
 	}
 	if a.Conn == &e.connCopy {
-		a.Conn = e.sharedConn
+		a.Conn = e.originalDownstreamConn
 	}
 	return a
 }
@@ -200,7 +200,7 @@ func (e *exchange) newTunnelRecheckState() *TunnelRecheckState {
 // change, must be drained or must be reset. It compares the HTTP filters of the
 // new connection manager h with the filters that the tunnel's CONNECT request
 // originally passed.
-func (a *TunnelRecheckState) Recheck(h *compiled.HTTPManager) recheck.Result {
-	return recheck.CheckRequest(a.httpFilterPlan, h.RecheckPlan, a.requestSnapshots,
-		recheck.ImmutableRequestAttributes{Conn: a.Conn})
+func (a *TunnelAuthzState) CheckAgainstNewConfig(h *compiled.HTTPManager) recheck.Decision {
+	return recheck.CheckRequest(a.passedHTTPFilters, h.RecheckPlan, a.requestSnapshots,
+		recheck.AttributesUnchangedByFilters{Conn: a.Conn})
 }

@@ -21,15 +21,15 @@ import (
 // decides how a configuration change affects in-flight requests. There, the
 // filters "limits" and "sleeps" have no effect, and all others count as access
 // control filters.
-func addFilter(h *compiled.HTTPManager, spec string) {
+func addTestFilterFromSpec(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
-		h.RecheckPlan = new(recheck.AccessFilters)
+		h.RecheckPlan = new(recheck.AccessControlFilters)
 	}
 	sum := sha256.Sum256([]byte(spec))
-	key := recheck.FilterConfigKey(sum[:])
+	key := recheck.FilterConfigHash(sum[:])
 	switch name, value, _ := strings.Cut(spec, " "); name {
 	case "policy":
-		h.RecheckPlan.AddPolicy(key, headerDenyPolicy(value))
+		h.RecheckPlan.AddRBACFilter(key, headerDenyPolicy(value))
 		h.Filters = append(h.Filters, compiled.NewFilter(headerDenyPolicy(value)))
 	case "limits", "sleeps":
 		h.Filters = append(h.Filters, testFilterByName(spec))
@@ -47,9 +47,9 @@ type headerDenyPolicy string
 func (headerDenyPolicy) Name() string                { return "policy" }
 func (headerDenyPolicy) WritesRequestMetadata() bool { return false }
 
-func (p headerDenyPolicy) Request(x *filter.Exchange) filter.Action {
+func (p headerDenyPolicy) Request(x *filter.Exchange) filter.FilterChainAction {
 	if denial, _ := p.Reevaluate(x, false); denial != nil {
-		return x.Reply(filter.Reply{Status: 403, ResponseCodeDetails: denial.TerminationDetails})
+		return x.SendLocalReply(filter.Reply{Status: 403, ResponseCodeDetails: denial.TerminationDetails})
 	}
 	return filter.Continue
 }
@@ -60,26 +60,26 @@ func (p headerDenyPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.De
 		return nil, !stale
 	}
 	return &filter.Denial{
-		TerminationDetails: "new_policy", Authz: telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}},
+		TerminationDetails: "new_policy", AuthzDecision: telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}},
 	}, true
 }
 
 // A stubStream is a stream without data that records how it is reset.
-type stubStream struct {
+type resetRecordingStream struct {
 	message.Stream
 	version            message.Version
 	recordedResetCodes *[]message.ResetCode
 }
 
-func (s stubStream) Version() message.Version          { return s.version }
-func (stubStream) Trailer() *header.Fields             { return nil }
-func (stubStream) WriteHead(*message.Head, bool) error { return nil }
-func (stubStream) Flush() error                        { return nil }
-func (stubStream) Read([]byte) (int, error)            { return 0, io.EOF }
-func (stubStream) Buffered() (int, bool)               { return 0, true }
-func (stubStream) OnReset(func(*message.ResetError))   {}
+func (s resetRecordingStream) Version() message.Version          { return s.version }
+func (resetRecordingStream) Trailer() *header.Fields             { return nil }
+func (resetRecordingStream) WriteHead(*message.Head, bool) error { return nil }
+func (resetRecordingStream) Flush() error                        { return nil }
+func (resetRecordingStream) Read([]byte) (int, error)            { return 0, io.EOF }
+func (resetRecordingStream) Buffered() (int, bool)               { return 0, true }
+func (resetRecordingStream) OnReset(func(*message.ResetError))   {}
 
-func (s stubStream) Reset(code message.ResetCode) {
+func (s resetRecordingStream) Reset(code message.ResetCode) {
 	if s.recordedResetCodes != nil {
 		*s.recordedResetCodes = append(*s.recordedResetCodes, code)
 	}
@@ -103,25 +103,25 @@ func TestPolicyRecheckIgnoresReusedExchange(t *testing.T) {
 		var resets []message.ResetCode
 		e := newExchange()
 		if e.generation = c.generation; c.hasUpstream {
-			e.upstream = stubStream{recordedResetCodes: &resets}
+			e.upstream = resetRecordingStream{recordedResetCodes: &resets}
 		}
-		e.recheckAgainstNewConfig(1, nil, recheck.Result{Action: recheck.Deny, Denial: &filter.Denial{}}, false)
-		if (e.expiredTimeoutReason() == endReasonConfigChanged) != c.wantReset ||
+		e.recheckAgainstNewConfig(1, nil, recheck.Decision{Action: recheck.Deny, PolicyDenial: &filter.Denial{}}, false)
+		if (e.whichTimeoutExpired() == endReasonConfigChanged) != c.wantReset ||
 			slices.Contains(resets, message.Cancel) != c.wantReset {
-			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.expiredTimeoutReason(),
+			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.whichTimeoutExpired(),
 				resets, c.wantReset)
 		}
 	}
 }
 
-func TestPolicyRecheckRequiresUpstreamStream(t *testing.T) {
+func TestConfigPushRechecksOnlyRequestsWithUpstreamStream(t *testing.T) {
 	e := newExchange()
 	e.chainResolver, e.generation = newTestEnv(t), 5
-	if _, chains := e.generationAndChainResolver(); chains != nil || e.hasTimers {
+	if _, chains := e.reuseCountAndChainResolver(); chains != nil || e.hasTimers {
 		t.Error("a request without an upstream stream was pinned")
 	}
-	e.upstream = stubStream{}
-	if generation, chains := e.generationAndChainResolver(); generation != 5 || chains == nil {
+	e.upstream = resetRecordingStream{}
+	if generation, chains := e.reuseCountAndChainResolver(); generation != 5 || chains == nil {
 		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
 	}
 	if e.deadlines.release(); e.generation == 5 {

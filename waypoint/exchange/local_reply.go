@@ -39,7 +39,7 @@ func (e *exchange) sendLocalReply(r filter.Reply) {
 // sendReplacementReply sends the local reply with which a response filter has
 // replaced the response. No filter sees this reply.
 func (e *exchange) sendReplacementReply() {
-	r := e.x.TakeReply()
+	r := e.x.TakePendingLocalReply()
 	e.recordLocalReplyTelemetry(&r)
 	h, body := e.buildLocalReply(&r)
 	e.writeLocalReply(h, []byte(body), nil)
@@ -60,7 +60,7 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 	h.Status = r.Status
 	// As in Envoy, a route's header rules are applied last to the route's own
 	// reply, but before the headers of a filter's reply.
-	fromRoute := e.passedFilters && e.route != nil && e.route.Forward == nil
+	fromRoute := e.acceptedByAllFilters && e.route != nil && e.route.Forward == nil
 	if !fromRoute {
 		e.addRouteResponseHeaders(h)
 	}
@@ -107,13 +107,13 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 // applyLocalReplyConfig rewrites a local reply according to local_reply_config,
 // and returns its new body.
 func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) string {
-	if e.http.LocalReplies == nil {
+	if e.httpConnManager.LocalReplies == nil {
 		return r.Body
 	}
-	if !e.passedFilters && e.isRoutable() {
+	if !e.acceptedByAllFilters && e.isRoutable() {
 		e.recordDestination(e.matchRoute()) // a format may use the route and cluster
 	}
-	body := e.http.LocalReplies.Rewrite(h, r.Body, &e.rec)
+	body := e.httpConnManager.LocalReplies.Rewrite(h, r.Body, &e.rec)
 	if h.Status != r.Status {
 		r.Status, r.GRPCStatus = h.Status, 0
 	}
@@ -126,7 +126,7 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 	e.env.Stats.LocalReplies.Add(1)
 	e.addStandardHeaders(h)
 	if c, ok := e.downstream.(http1Stream); ok && e.body.isPartiallyRead() {
-		c.CloseAfter()
+		c.CloseAfterResponse()
 	}
 	end := len(text) == 0 && trailers == nil
 	if e.writeHead(h, end) != nil || end {
@@ -145,8 +145,8 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 // routed, addRouteResponseHeaders first looks up the route.
 func (e *exchange) addRouteResponseHeaders(h *message.Head) {
 	r := e.route
-	if !e.passedFilters {
-		if !e.isRoutable() || e.http.Routes == nil || !e.http.Routes.ChangesResponses {
+	if !e.acceptedByAllFilters {
+		if !e.isRoutable() || e.httpConnManager.Routes == nil || !e.httpConnManager.Routes.ChangesResponses {
 			return
 		}
 		// The rules of a redirect or direct response do not apply to a filter's
@@ -166,21 +166,21 @@ func (e *exchange) addRouteResponseHeaders(h *message.Head) {
 // body.
 func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, trailers *header.Fields, ok bool) {
 	if body != "" {
-		e.ensureRarelyUsedState().localReplyBody = body
+		e.getOrAllocRarelyUsedState().pendingLocalReplyBody = body
 	}
 	if !e.runResponseFilters(h, body == "") || e.noResponseBody {
 		return nil, nil, true
 	}
 	p := e.responseFilters
 	// No filter has accessed the body.
-	if p == nil || e.ensureRarelyUsedState().localReplyBody != "" {
+	if p == nil || e.getOrAllocRarelyUsedState().pendingLocalReplyBody != "" {
 		return []byte(body), nil, true
 	}
 	if p.readErr == nil {
-		p.readErr = p.applyNewFiltersToBuffer()
+		p.readErr = p.runLateFiltersOnBufferedBody()
 	}
 	if p.readErr == nil && p.hasReplacementBody() {
-		p.readErr = p.readAhead(p.detached.replacementBody, math.MaxInt32, e.env.MemoryBudget, func(int, error) {})
+		p.readErr = p.readAhead(p.detached.bodyToSendInstead, math.MaxInt32, e.env.MemoryBudget, func(int, error) {})
 	}
 	return p.buffered, p.trailer, p.readErr == nil
 }
@@ -194,7 +194,7 @@ func statusForbidsBody(status int) bool {
 // An http1Stream is a stream whose connection carries one request at a time and
 // can be closed after the response; see [h1.ServerStream].
 type http1Stream interface {
-	CloseAfter()
+	CloseAfterResponse()
 	HalfCloseAfterResponse()
 }
 
@@ -202,5 +202,5 @@ type http1Stream interface {
 // unsupported and cannot safely be ignored. err describes the configuration.
 func (e *exchange) failClosed(err error) {
 	e.env.Stats.Refused.Add(1)
-	e.sendLocalReply(endReasonUnsupportedConfig.localReplyWithExplanation(err.Error()))
+	e.sendLocalReply(endReasonUnsupportedConfig.localReplyWithLogReason(err.Error()))
 }

@@ -20,9 +20,9 @@ import (
 )
 
 // logFunc adapts a function to [filter.AccessLog].
-type logFunc func(*telemetry.Record)
+type accessLogFunc func(*telemetry.Record)
 
-func (f logFunc) Log(r *telemetry.Record) { f(r) }
+func (f accessLogFunc) Log(r *telemetry.Record) { f(r) }
 
 // newTestMetadata returns metadata in which the key "from" of the namespace
 // "mine" is set to origin.
@@ -38,7 +38,7 @@ func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 // TestAccessLogCanReadMetadataAndHeaders verifies that an access log can read
 // the metadata of the request, route, virtual host, cluster and endpoint, and
 // can list all headers with the pseudo-headers first.
-func TestAccessLogCanReadMetadataAndHeaders(t *testing.T) {
+func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
 		w.compileRoute(`"metadata":{"filter_metadata":{"mine":{"from":"route"}}},"route":{"cluster":"c"}`,
@@ -46,14 +46,14 @@ func TestAccessLogCanReadMetadataAndHeaders(t *testing.T) {
 		w.cluster.Metadata = newTestMetadata(t, "cluster")
 		w.cluster.Endpoints[0].Metadata = newTestMetadata(t, "endpoint")
 		w.httpManager.Filters = []compiled.Filter{
-			compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 				x.Metadata.SetString("mine", "from", "filter")
 				x.State.Set("who", "me", filter.NotSharedWithUpstream)
 				return filter.Continue
 			})),
 		}
 		seen := 0
-		w.httpManager.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
+		w.httpManager.AccessLogs = []filter.AccessLogger{accessLogFunc(func(r *telemetry.Record) {
 			seen++
 			for source, want := range map[telemetry.MetadataSource]string{
 				telemetry.MetadataRequest: "filter", telemetry.MetadataRoute: "route",
@@ -105,7 +105,7 @@ func TestAccessLogCanReadMetadataAndHeaders(t *testing.T) {
 		// endpoint metadata.
 		w = newTestEnv(t)
 		w.compileRoute(`"route":{"cluster":"c"}`, "")
-		w.httpManager.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
+		w.httpManager.AccessLogs = []filter.AccessLogger{accessLogFunc(func(r *telemetry.Record) {
 			for _, source := range []telemetry.MetadataSource{
 				telemetry.MetadataRoute, telemetry.MetadataVirtualHost, telemetry.MetadataCluster,
 				telemetry.MetadataUpstreamHost,
@@ -136,8 +136,8 @@ func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
 			w := newTestEnv(t)
 			w.compileRoute(`"route":{"cluster":"c"}`, "")
 			w.endpointScript, w.clientUsesHTTP2 = []string{"200"}, true
-			w.httpManager.AccessLogs = []filter.AccessLog{
-				logFunc(func(r *telemetry.Record) { details = r.ResponseCodeDetails }),
+			w.httpManager.AccessLogs = []filter.AccessLogger{
+				accessLogFunc(func(r *telemetry.Record) { details = r.ResponseCodeDetails }),
 			}
 			w.withClientConn(func(client net.Conn) {
 				status = sendHTTP2Request(t, client, c.method, c.authority, c.path)

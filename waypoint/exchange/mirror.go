@@ -47,7 +47,7 @@ func (e *exchange) startMirrors(f *route.Forward) {
 		}
 		e.env.Stats.Mirrors.Add(1)
 		// Uses the authority without "-shadow".
-		bound := c.ReuseConstraintForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+		bound := c.SNIAndClientPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 		go sendMirror(c,
 			cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.req.Authority}, bound, head,
 			e.body.newMirrorBody(), e.body.none, e.downstream.Version())
@@ -55,7 +55,7 @@ func (e *exchange) startMirrors(f *route.Forward) {
 }
 
 func sendMirror(
-	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.ConnReuseConstraint, head *message.Head,
+	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.SNIAndClientPoolKey, head *message.Head,
 	body *mirrorBody,
 	noBody bool, v message.Version,
 ) {
@@ -94,7 +94,7 @@ func sendMirror(
 	if discardResponse(up, head) != nil {
 		up.Reset(message.Cancel)
 	} else {
-		host.MarkAlive()
+		host.RecordResponseForLivenessCheck()
 		host.Stats.RequestsSuccess.Add(1)
 	}
 	if !body.isComplete() {
@@ -130,7 +130,7 @@ const maxMirrorBacklogBytes = 1 << 20
 // but have not yet been sent to a mirror. Adding bytes never blocks the
 // original request.
 type mirrorBody struct {
-	memoryBudget *h2.Budget         // charged for pending
+	memoryBudget *h2.MemoryBudget   // charged for pending
 	ctx          context.Context    //nolint:containedctx // done when the mirrored request ends
 	cancel       context.CancelFunc // aborts the mirrored request
 
@@ -181,7 +181,7 @@ func (c *mirrorBody) enqueue(p []byte) {
 	defer c.mu.Unlock()
 	switch {
 	case c.ctx.Err() != nil || len(p) == 0:
-	case len(c.pendingBytes)+len(p) > maxMirrorBacklogBytes || !c.memoryBudget.Hold(int64(len(p))):
+	case len(c.pendingBytes)+len(p) > maxMirrorBacklogBytes || !c.memoryBudget.TryReserve(int64(len(p))):
 		c.cancel()
 	default:
 		c.pendingBytes = append(c.pendingBytes, p...)

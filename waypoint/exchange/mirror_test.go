@@ -10,7 +10,7 @@ import (
 // backlog is canceled and releases its memory.
 func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
-	e.env, e.downstream = &Env{MemoryBudget: h2.NewBudget(1 << 30)},
+	e.env, e.downstream = &HTTPProxy{MemoryBudget: h2.NewBudget(1 << 30)},
 		&chunkedResponseStream{chunks: []string{"more", "to come"}}
 	c := e.body.newMirrorBody()
 	c.enqueue(make([]byte, maxMirrorBacklogBytes-1))

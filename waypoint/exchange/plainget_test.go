@@ -29,7 +29,7 @@ func TestPlainGet(t *testing.T) {
 // TestPlainGetTouchesFewFiles limits the number of files that a reader must
 // open to follow a GET through this package. It counts the files that
 // TestPlainGet covers, excluding package initialization.
-func TestPlainGetTouchesFewFiles(t *testing.T) {
+func TestSimpleGETRunsCodeInFewSourceFiles(t *testing.T) {
 	const maxFiles = 10
 	coveredBlocks := func(test string) map[string]bool { // keys are "file:line.column,line.column"
 		profile := filepath.Join(t.TempDir(), "profile")

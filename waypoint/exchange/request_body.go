@@ -18,7 +18,7 @@ import (
 // buffered for a retry, and is sent without a separate goroutine if it has
 // already arrived. Larger bodies are buffered only if reserveForRetry allows
 // it.
-const alwaysBufferedBodyBytes = 64 << 10
+const smallRequestBodyMaxBytes = 64 << 10
 
 // delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
 // a request after the response is complete, before its connection is closed. It
@@ -109,7 +109,7 @@ func (b *requestBody) send(upstream message.Stream) error {
 		// The previous attempt was reset, which ends the pump's last write.
 		<-b.pumpDone
 	}
-	if !b.complete && !b.bufferIfFullyReceived() || len(b.buffered) > alwaysBufferedBodyBytes {
+	if !b.complete && !b.bufferIfFullyReceived() || len(b.buffered) > smallRequestBodyMaxBytes {
 		// Flush the headers first, because the pump is the stream's only writer
 		// from now on.
 		err := upstream.Flush()
@@ -121,7 +121,7 @@ func (b *requestBody) send(upstream message.Stream) error {
 			return err
 		}
 	}
-	e.invalidateCachedElapsed() // Write may have blocked
+	e.markCachedClockStale() // Write may have blocked
 	e.markRequestComplete(e.elapsed())
 	return upstream.CloseWrite(b.trailer)
 }
@@ -133,7 +133,7 @@ func (b *requestBody) bufferIfFullyReceived() bool {
 	if b.none || b.complete {
 		return true
 	}
-	if n, all := b.source().Buffered(); !all || n > alwaysBufferedBodyBytes {
+	if n, all := b.source().Buffered(); !all || n > smallRequestBodyMaxBytes {
 		return false
 	}
 	return b.readAll() == nil
@@ -141,7 +141,7 @@ func (b *requestBody) bufferIfFullyReceived() bool {
 
 // source returns the reader of the body: the downstream stream, or the
 // replacement that a filter has supplied.
-func (b *requestBody) source() bodyReader { return b.replacementBodyOr(b.e.downstream) }
+func (b *requestBody) source() bodyReader { return b.replacedOrOriginalBody(b.e.downstream) }
 
 // readAll reads a body that has fully arrived into the buffer.
 func (b *requestBody) readAll() error {
@@ -197,7 +197,7 @@ func (b *requestBody) sendBuffered() (all bool) {
 	if b.complete {
 		b.e.markRequestComplete(time.Since(b.e.rec.Start))
 	}
-	keep := len(b.buffered) <= b.retryBufferLimit() && b.reserveForRetry(len(b.buffered))
+	keep := len(b.buffered) <= b.retryBufferLimit() && b.tryGrowRetryBuffer(len(b.buffered))
 	b.fullyBuffered.Store(keep && b.complete)
 	b.write(message.Chunk{Bytes: b.buffered}, b.complete)
 	if !keep {
@@ -222,11 +222,11 @@ func (b *requestBody) copyToUpstream() {
 			e.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
 				string(debug.Stack()))
 			e.downstream.Reset(message.InternalError)
-			b.resetUpstream(message.InternalError)
+			b.resetUpstreamStream(message.InternalError)
 		}
 	}()
 	if b.errorReply.Load() != nil { // the part read earlier was invalid
-		b.resetUpstream(message.Cancel)
+		b.resetUpstreamStream(message.Cancel)
 		return
 	}
 	if b.sendBuffered() {
@@ -243,7 +243,7 @@ func (b *requestBody) copyToUpstream() {
 		if n := len(out); n > 0 {
 			size := len(b.buffered) + n
 			if keep = keep && size <= b.retryBufferLimit() && !b.responseStarted.Load() &&
-				b.reserveForRetry(size); keep {
+				b.tryGrowRetryBuffer(size); keep {
 				b.buffered = append(b.buffered, out...)
 			} else {
 				b.discardBuffer()
@@ -267,7 +267,7 @@ func (b *requestBody) copyToUpstream() {
 				e.downstream.Reset(message.Cancel)
 			}
 			b.recordReadError(err)
-			b.resetUpstream(message.Cancel)
+			b.resetUpstreamStream(message.Cancel)
 			return
 		}
 		b.write(p, false)
@@ -276,7 +276,7 @@ func (b *requestBody) copyToUpstream() {
 
 // resetUpstream resets the upstream stream to which the request body is being
 // copied, if there still is one.
-func (b *requestBody) resetUpstream(code message.ResetCode) {
+func (b *requestBody) resetUpstreamStream(code message.ResetCode) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.upstream != nil {
@@ -298,9 +298,9 @@ func (b *requestBody) mayFitRetryBuffer() bool {
 // downstream stream can hand over its own buffers.
 func (b *requestBody) readChunk() (message.Chunk, error) {
 	if b.hasReplacementBody() {
-		return message.ReadChunk(b.detached.replacementBody.Read, maxFilterChunkBytes)
+		return message.ReadChunk(b.detached.bodyToSendInstead.Read, maxFilterChunkBytes)
 	}
-	blocks, _ := b.e.downstream.(message.BlockReader)
+	blocks, _ := b.e.downstream.(message.ZeroCopyReader)
 	if p, ok := message.ReadChunkZeroCopy(blocks, b.maxChunkSize()); ok {
 		return p, nil
 	}
@@ -359,10 +359,10 @@ func (b *requestBody) recordReadError(err error) {
 	} else if r, ok := errors.AsType[*filter.Reply](err); ok {
 		b.errorReply.Store(r)
 	} else if b.filterFailed {
-		b.errorReply.Store(new(endReasonFilterError.localReplyWithExplanation(err.Error())))
+		b.errorReply.Store(new(endReasonFilterError.localReplyWithLogReason(err.Error())))
 	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.ResetByPeer || r.ConnLost) &&
 		// A timeout also interrupts the read, but is not a client reset.
-		b.e.expiredTimeoutReason() == nil {
+		b.e.whichTimeoutExpired() == nil {
 		// The reader may see the reset before the connection's OnReset callback
 		// runs.
 		b.e.onDownstreamReset(r)
@@ -377,7 +377,7 @@ func (b *requestBody) isPartiallyRead() bool {
 	case b.none:
 		return false
 	case b.detached != nil:
-		return !b.detached.isFullyRead()
+		return !b.detached.isOriginalBodyFullyRead()
 	case b.filterFailed:
 		return true
 	case b.pumpStarted:
@@ -427,7 +427,9 @@ func (b *requestBody) stopBackgroundCopy() {
 // closeFilterOwnedBodies closes the body sources that filters obtained from
 // TakeBody, so that the filters' goroutines no longer use the downstream stream
 // or the telemetry record.
-func (b *requestBody) closeFilterOwnedBodies() { b.e.rec.BytesReceived += b.detached.close() }
+func (b *requestBody) closeFilterOwnedBodies() {
+	b.e.rec.BytesReceived += b.detached.closeFilterReaders()
+}
 
 // waitForUploadEnd waits up to delayedCloseTimeout for the client to finish
 // sending after the response, and reports whether it did. The wait does not

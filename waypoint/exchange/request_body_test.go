@@ -16,7 +16,7 @@ import (
 
 // A completeBodyStream is a downstream stream whose body has fully arrived.
 type completeBodyStream struct {
-	stubStream
+	resetRecordingStream
 	body *strings.Reader
 }
 
@@ -25,28 +25,31 @@ func (s completeBodyStream) Buffered() (n int, complete bool) { return s.body.Le
 
 // A recordingStream is an upstream stream that records body bytes as they are,
 // and other calls in parentheses.
-type recordingStream struct {
-	stubStream
+type writeRecordingUpstream struct {
+	resetRecordingStream
 	strings.Builder
 	writeErr error // returned by Write
 }
 
-func (s *recordingStream) Write(p []byte) (int, error) {
+func (s *writeRecordingUpstream) Write(p []byte) (int, error) {
 	if s.writeErr != nil {
 		return 0, s.writeErr
 	}
 	return s.Builder.Write(p)
 }
-func (s *recordingStream) WriteHead(*message.Head, bool) error { s.WriteString("(head)"); return nil }
-func (s *recordingStream) Flush() error                        { s.WriteString("(flush)"); return nil }
-func (s *recordingStream) CloseWrite(*header.Fields) error     { s.WriteString("(end)"); return nil }
-func (s *recordingStream) Reset(message.ResetCode)             { s.WriteString("(reset)") }
+func (s *writeRecordingUpstream) WriteHead(*message.Head, bool) error {
+	s.WriteString("(head)")
+	return nil
+}
+func (s *writeRecordingUpstream) Flush() error                    { s.WriteString("(flush)"); return nil }
+func (s *writeRecordingUpstream) CloseWrite(*header.Fields) error { s.WriteString("(end)"); return nil }
+func (s *writeRecordingUpstream) Reset(message.ResetCode)         { s.WriteString("(reset)") }
 
 // newExchangeWithBody returns an exchange whose request body has arrived but
 // has not been read.
 func newExchangeWithBody(body string) *exchange {
 	e := newExchange()
-	e.env, e.downstream = &Env{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
+	e.env, e.downstream = &HTTPProxy{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
 		completeBodyStream{body: strings.NewReader(body)}
 	return e
 }
@@ -56,7 +59,7 @@ func newExchangeWithBody(body string) *exchange {
 // goroutine was started to copy the body.
 func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	t.Helper()
-	up := &recordingStream{}
+	up := &writeRecordingUpstream{}
 	if err := e.body.send(up); err != nil {
 		t.Fatal(err)
 	}
@@ -73,8 +76,8 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 func TestOnlyLargeBodyIsSentByGoroutine(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{
-			0: "(end)", 1: "x(end)", alwaysBufferedBodyBytes: "x*65536(end)",
-			alwaysBufferedBodyBytes + 1: "(flush)x*65537",
+			0: "(end)", 1: "x(end)", smallRequestBodyMaxBytes: "x*65536(end)",
+			smallRequestBodyMaxBytes + 1: "(flush)x*65537",
 		} {
 			e := newExchangeWithBody(strings.Repeat("x", size))
 			if readAhead {
@@ -83,7 +86,7 @@ func TestOnlyLargeBodyIsSentByGoroutine(t *testing.T) {
 				}
 			}
 			got, pumped := sendBody(t, e)
-			long := size > alwaysBufferedBodyBytes
+			long := size > smallRequestBodyMaxBytes
 			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
 				e.body.canReplay() == long {
 				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got,
@@ -99,7 +102,7 @@ func TestOnlyLargeBodyIsSentByGoroutine(t *testing.T) {
 // TestReadAheadBytesAreSentFirst verifies that the bytes that a filter has read
 // from a large body are sent first, even if there is only one.
 func TestReadAheadBytesAreSentFirst(t *testing.T) {
-	e := newExchangeWithBody("a" + strings.Repeat("x", alwaysBufferedBodyBytes+1))
+	e := newExchangeWithBody("a" + strings.Repeat("x", smallRequestBodyMaxBytes+1))
 	if _, all, err := e.ReadBody(1); all || err != nil {
 		t.Fatal(all, err)
 	}
@@ -111,7 +114,7 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 // TestNoEndOfStreamAfterBodyWriteError verifies that the end of the body is not
 // sent after a failed write.
 func TestNoEndOfStreamAfterBodyWriteError(t *testing.T) {
-	up := &recordingStream{writeErr: io.ErrClosedPipe}
+	up := &writeRecordingUpstream{writeErr: io.ErrClosedPipe}
 	if err := newExchangeWithBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
 		t.Errorf("error %v after %q", err, up.String())
 	}

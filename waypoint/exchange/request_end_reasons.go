@@ -24,24 +24,24 @@ import (
 // An endReason describes one way in which a request or an attempt can end
 // without a complete upstream response. Filters supply their own replies when
 // they deny a request. A nil *endReason means that nothing has failed.
-type endReason struct {
-	status              int
+type requestEndReason struct {
+	localReplyStatus    int
 	responseFlag        telemetry.Flag
 	responseCodeDetails string
 	replyBody           string         // body of the local reply
 	cause               failures.Cause // for the failure log
 	// failureLogExplanation is added to the failure log. For a timeout, it is
 	// the name of the setting.
-	failureLogExplanation string
-	properties            endReasonProperties
-	retryOn               route.RetryOn // retry conditions that match this reason
+	failureLogExplanation   string
+	flags                   requestEndReasonFlags
+	matchingRetryConditions route.RetryOn // retry conditions that match this reason
 }
 
 // endReasonProperties is a bit set of the properties of an [endReason].
-type endReasonProperties uint8
+type requestEndReasonFlags uint8
 
 const (
-	reasonIsTimeout endReasonProperties = 1 << iota // a timer ended the request or attempt
+	reasonIsTimeout requestEndReasonFlags = 1 << iota // a timer ended the request or attempt
 	// A per-try timeout; a retry may follow.
 	reasonIsPerTryTimeout
 	reasonIsStreamTimeout // a timeout of the whole stream
@@ -167,38 +167,38 @@ var (
 )
 
 // allEndReasons lists every end reason that newEndReason has created.
-var allEndReasons []*endReason
+var allEndReasons []*requestEndReason
 
 // newEndReason creates an end reason and adds it to allEndReasons. flag is the
 // short name of a response flag, such as "UT".
 func newEndReason(
-	status int, flag, details, text string, cause failures.Cause, explanation string, kind endReasonProperties,
+	status int, flag, details, text string, cause failures.Cause, explanation string, kind requestEndReasonFlags,
 	retry route.RetryOn,
-) *endReason {
+) *requestEndReason {
 	f, err := telemetry.ParseFlag(flag)
 	if err != nil && flag != "" {
 		panic(err)
 	}
-	k := &endReason{status, f, details, text, cause, explanation, kind, retry}
+	k := &requestEndReason{status, f, details, text, cause, explanation, kind, retry}
 	allEndReasons = append(allEndReasons, k)
 	return k
 }
 
-func (k *endReason) hasProperty(class endReasonProperties) bool {
-	return k != nil && k.properties&class != 0
+func (k *requestEndReason) hasFlag(class requestEndReasonFlags) bool {
+	return k != nil && k.flags&class != 0
 }
 
 // localReply returns the local reply that the client receives when its request
 // ends for the reason k.
-func (k *endReason) localReply() filter.Reply {
+func (k *requestEndReason) localReply() filter.Reply {
 	if k.responseCodeDetails == "{}" {
 		return k.localReplyForUpstreamReset("", false)
 	}
 	a := filter.Reply{
-		Status: k.status, ResponseFlag: k.responseFlag, ResponseCodeDetails: k.responseCodeDetails,
+		Status: k.localReplyStatus, ResponseFlag: k.responseFlag, ResponseCodeDetails: k.responseCodeDetails,
 		Body: k.replyBody, Cause: k.cause,
 	}
-	if !k.hasProperty(reasonIsTimeout) {
+	if !k.hasFlag(reasonIsTimeout) {
 		a.Reason = k.failureLogExplanation
 	}
 	return a
@@ -207,7 +207,7 @@ func (k *endReason) localReply() filter.Reply {
 // localReplyWithExplanation returns the local reply for a request that ends for
 // the reason k. The argument reason replaces the default explanation in the
 // failure log.
-func (k *endReason) localReplyWithExplanation(reason string) filter.Reply {
+func (k *requestEndReason) localReplyWithLogReason(reason string) filter.Reply {
 	r := k.localReply()
 	r.Reason = reason
 	return r
@@ -216,7 +216,7 @@ func (k *endReason) localReplyWithExplanation(reason string) filter.Reply {
 // localReplyForUpstreamReset returns the local reply for an attempt that was
 // reset. transport is the connection's error, or "". retried is true if there
 // were earlier attempts.
-func (k *endReason) localReplyForUpstreamReset(transport string, retried bool) filter.Reply {
+func (k *requestEndReason) localReplyForUpstreamReset(transport string, retried bool) filter.Reply {
 	reported, details := "reset reason: ", k.replyBody
 	if retried {
 		reported = "retried and the latest reset reason: "
@@ -225,22 +225,22 @@ func (k *endReason) localReplyForUpstreamReset(transport string, retried bool) f
 		details += "|" + transport
 	}
 	return filter.Reply{
-		Status: k.status, ResponseFlag: k.responseFlag, Cause: k.cause,
-		ResponseCodeDetails: formatUpstreamResetDetails("before", details),
+		Status: k.localReplyStatus, ResponseFlag: k.responseFlag, Cause: k.cause,
+		ResponseCodeDetails: upstreamResetResponseCodeDetails("before", details),
 		Body:                "upstream connect error or disconnect/reset before headers. " + reported + k.replyBody,
 	}
 }
 
 // midResponseResetDetails returns the response code details for an attempt that
 // was reset after its response had started.
-func (k *endReason) midResponseResetDetails() string {
+func (k *requestEndReason) detailsForResetDuringResponse() string {
 	if k.responseCodeDetails != "{}" {
 		return k.responseCodeDetails
 	}
-	return formatUpstreamResetDetails("after", k.replyBody)
+	return upstreamResetResponseCodeDetails("after", k.replyBody)
 }
 
-func formatUpstreamResetDetails(when, reason string) string {
+func upstreamResetResponseCodeDetails(when, reason string) string {
 	return "upstream_reset_" + when + "_response_started{" + strings.ReplaceAll(reason, " ", "_") + "}"
 }
 
@@ -266,10 +266,10 @@ func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply
 }
 
 // timeoutReply records the expired timeout k and returns its local reply.
-func (e *exchange) timeoutReply(k *endReason) filter.Reply {
-	e.ensureRarelyUsedState().expiredTimeout = k
+func (e *exchange) recordTimeoutAndBuildReply(k *requestEndReason) filter.Reply {
+	e.getOrAllocRarelyUsedState().timeoutEndReason = k
 	r := k.localReply()
-	if k.hasProperty(reasonIsStreamTimeout) && k != endReasonRequestTimeout && e.requestDuration() > 0 {
+	if k.hasFlag(reasonIsStreamTimeout) && k != endReasonRequestTimeout && e.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
 	}
 	return r
@@ -277,8 +277,8 @@ func (e *exchange) timeoutReply(k *endReason) filter.Reply {
 
 // An attemptFailure describes an attempt that produced no response for the
 // client.
-type attemptFailure struct {
-	*endReason
+type upstreamAttemptFailure struct {
+	*requestEndReason
 	transportFailureReason string // the connection's error, for logs
 
 	// reusedConnWasClosed is true if a reused connection closed before any byte
@@ -306,26 +306,26 @@ type attemptFailure struct {
 //   - The connection stopped accepting requests before the headers were sent.
 //     This applies to all methods. It cannot happen in Envoy, which picks a
 //     connection and writes to it in one step.
-func (e *exchange) waitForRetry(f *attemptFailure) bool {
+func (e *exchange) waitForRetry(f *upstreamAttemptFailure) bool {
 	s := &e.retry
 	switch {
-	case f.endReason == endReasonRetriableResponse: // decided when the response arrived
+	case f.requestEndReason == endReasonRetriableResponse: // decided when the response arrived
 	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
 		return false
 	case (f.requestNotSent || f.reusedConnWasClosed && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
-		!s.automaticResendUsed:
-		s.automaticResendUsed = true
+		!s.resentOutsideRetryPolicy:
+		s.resentOutsideRetryPolicy = true
 		e.env.Stats.Retries.Add(1)
 		return true
-	case s.retryOn&f.retryOn == 0 || !e.acquireRetrySlot():
+	case s.retryOn&f.matchingRetryConditions == 0 || !e.acquireRetrySlot():
 		return false
 	}
 	e.env.Stats.Retries.Add(1)
-	e.Wait(s.nextBackoff(e.attemptIndex))
-	e.invalidateCachedElapsed()
+	e.SleepUnlessAborted(s.nextBackoff(e.attemptIndex))
+	e.markCachedClockStale()
 	// The timeout becomes the cause of the failure.
-	if expired := e.expiredTimeoutReason(); expired != nil {
-		f.endReason = expired
+	if expired := e.whichTimeoutExpired(); expired != nil {
+		f.requestEndReason = expired
 		return false
 	}
 	return !e.hasClientAborted()
@@ -403,7 +403,7 @@ func isIdempotent(method string) bool {
 
 // replyWithFailure sends the local reply for f, the failure of the last
 // attempt.
-func (e *exchange) replyWithFailure(f *attemptFailure) {
+func (e *exchange) replyWithFailure(f *upstreamAttemptFailure) {
 	if e.hasClientAborted() {
 		return // recorded by finish
 	}
@@ -411,23 +411,23 @@ func (e *exchange) replyWithFailure(f *attemptFailure) {
 		e.sendLocalReply(*r)
 		return
 	}
-	t := e.ensureRarelyUsedState()
+	t := e.getOrAllocRarelyUsedState()
 	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.exceededPoolLimitName
 	// Two in a row are not a race.
-	t.reusedConnection = f.reusedConnWasClosed && !e.retry.automaticResendUsed
+	t.reusedConnection = f.reusedConnWasClosed && !e.retry.resentOutsideRetryPolicy
 	var r filter.Reply
 	switch {
-	case f.endReason == endReasonConfigChanged:
-		e.abortForConfigChange()
+	case f.requestEndReason == endReasonConfigChanged:
+		e.denyOrResetAfterConfigChange()
 		return
-	case f.hasProperty(reasonIsTimeout):
-		r = e.timeoutReply(f.endReason)
+	case f.hasFlag(reasonIsTimeout):
+		r = e.recordTimeoutAndBuildReply(f.requestEndReason)
 	case f.responseCodeDetails == "{}":
 		r = f.localReplyForUpstreamReset(f.transportFailureReason, e.attemptIndex > 0)
 	default:
 		r = f.localReply()
 	}
-	if f.endReason == endReasonConnPoolOverflow {
+	if f.requestEndReason == endReasonConnPoolOverflow {
 		r.Headers = []string{"x-envoy-overloaded", "true"}
 	}
 	e.rec.UpstreamTransportFailureReason = f.transportFailureReason
@@ -447,22 +447,22 @@ func (e *exchange) abortResponse(err error) {
 		}
 		return
 	}
-	switch reason := e.classifyStreamError(err).endReason; {
+	switch reason := e.classifyStreamError(err).requestEndReason; {
 	case reason == endReasonConfigChanged:
 		e.recordEndedByConfigChange()
-	case !reason.hasProperty(reasonIsTimeout) && reason != endReasonDownstreamAborted &&
+	case !reason.hasFlag(reasonIsTimeout) && reason != endReasonDownstreamAborted &&
 		e.responseFilters.isFilterOrMemoryError(err):
 		e.recordBodyFilterError(err)
 	default:
-		t := e.ensureRarelyUsedState()
+		t := e.getOrAllocRarelyUsedState()
 		t.cause = failures.CutOff
-		if reason.hasProperty(reasonIsTimeout) {
-			t.cause, t.expiredTimeout = reason.cause, reason
+		if reason.hasFlag(reasonIsTimeout) {
+			t.cause, t.timeoutEndReason = reason.cause, reason
 		}
 		if reason == endReasonConnTerminated && e.lease.Stream.Version() != message.HTTP2 {
 			reason = endReasonProtocolError // the HTTP/1.1 body ended prematurely
 		}
-		e.recordFlagAndDetails(reason.responseFlag, reason.midResponseResetDetails())
+		e.recordFlagAndDetails(reason.responseFlag, reason.detailsForResetDuringResponse())
 	}
 	e.lease.Stream.Reset(message.Cancel)
 	e.downstream.Reset(message.InternalError)
@@ -471,7 +471,7 @@ func (e *exchange) abortResponse(err error) {
 // recordBodyFilterError records why the response body could not be passed
 // through the filters.
 func (e *exchange) recordBodyFilterError(err error) {
-	r := endReasonFilterError.localReplyWithExplanation("a filter failed to process the response body: " + err.Error())
+	r := endReasonFilterError.localReplyWithLogReason("a filter failed to process the response body: " + err.Error())
 	if errors.Is(err, errNoMemory) {
 		r = endReasonOverloaded.localReply()
 	} else if reported, ok := errors.AsType[*filter.Reply](err); ok {
@@ -482,7 +482,7 @@ func (e *exchange) recordBodyFilterError(err error) {
 		}
 	}
 	e.recordFlagAndDetails(r.ResponseFlag, r.ResponseCodeDetails)
-	t := e.ensureRarelyUsedState()
+	t := e.getOrAllocRarelyUsedState()
 	t.cause, t.reason = r.Cause, r.Reason
 }
 

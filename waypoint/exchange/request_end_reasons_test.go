@@ -17,7 +17,7 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 		if r == endReasonRetriableResponse { // the upstream response is forwarded
 			continue
 		}
-		if r.responseCodeDetails == "" || r.status >= 400 && r.cause == failures.Unknown && r != endReasonFilterError ||
+		if r.responseCodeDetails == "" || r.localReplyStatus >= 400 && r.cause == failures.Unknown && r != endReasonFilterError ||
 			r.responseCodeDetails == "{}" && r.replyBody == "" {
 			t.Errorf("ending %d: %+v", k, r)
 		}
@@ -35,11 +35,11 @@ func TestResetRepliesMatchEnvoy(t *testing.T) {
 			"remote connection failure" {
 		t.Errorf("%+v", r)
 	}
-	if got := endReasonConnTerminated.midResponseResetDetails(); got !=
+	if got := endReasonConnTerminated.detailsForResetDuringResponse(); got !=
 		"upstream_reset_after_response_started{connection_termination}" {
 		t.Error(got)
 	}
-	if got := endReasonStreamIdleTimeout.midResponseResetDetails(); got != "stream_idle_timeout" {
+	if got := endReasonStreamIdleTimeout.detailsForResetDuringResponse(); got != "stream_idle_timeout" {
 		t.Error(got)
 	}
 	if got := endReasonConnPoolOverflow.localReply().Body; got !=

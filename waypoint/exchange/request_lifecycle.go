@@ -39,32 +39,32 @@ type exchange struct {
 // cleanup. A single assignment clears them, so a new field cannot leak into the
 // next request.
 type requestState struct {
-	downstream message.Stream
-	chain      *compiled.Chain
-	http       *compiled.HTTPManager
+	downstream      message.Stream
+	chain           *compiled.Chain
+	httpConnManager *compiled.HTTPManager
 
 	phase requestPhase
 	// passedFilters is true once all filters have accepted the request. The
 	// route's response rules then also apply to local replies.
-	passedFilters bool
-	routed        bool // route is set, possibly to nil
+	acceptedByAllFilters bool
+	routed               bool // route is set, possibly to nil
 
-	noBody         bool // the request has no body
-	isHEAD         bool // the response must have no body
-	isGRPC         bool // local replies use gRPC
-	noResponseBody bool // the response ends with its headers
+	requestHasNoBody bool // the request has no body
+	isHEAD           bool // the response must have no body
+	isGRPC           bool // local replies use gRPC
+	noResponseBody   bool // the response ends with its headers
 	// hasLoadReport is true if the response headers had the endpoint's load
 	// report, so the trailers are not checked for one.
-	hasLoadReport bool
-	filtersRun    int // filters that have seen the request
+	hasLoadReport   bool
+	filtersRunCount int // filters that have seen the request
 
 	weightedCluster *route.WeightedCluster
-	cold            *rarelyUsedState // nil until it is needed
+	rarelyUsed      *rarelyUsedRequestState // nil until it is needed
 
 	span tracing.Span
 	// operation is the span name that a downstream gateway assigned to the
 	// request. It takes precedence over the route's operation name.
-	operation string
+	spanNameFromGateway string
 	// responseDuration is the time until the response was complete. It is set
 	// only if the proxy then waited for the client to finish sending.
 	responseDuration time.Duration
@@ -86,31 +86,31 @@ const (
 
 // rarelyUsedState holds the state that few requests need. It is allocated on
 // demand.
-type rarelyUsedState struct {
-	failureInfo             // set if the request fails
-	hashCookies    []string // Set-Cookie values from hash policies
-	localReplyBody string   // held here until a filter accesses it
-	reservedBytes  int64    // reserved by filters from Env.MemoryBudget
-	endCallbacks   []func() // registered by filters with OnEnd
+type rarelyUsedRequestState struct {
+	requestFailureInfo              // set if the request fails
+	hashCookies            []string // Set-Cookie values from hash policies
+	pendingLocalReplyBody  string   // held here until a filter accesses it
+	bytesReservedByFilters int64    // reserved by filters from Env.MemoryBudget
+	endCallbacks           []func() // registered by filters with OnEnd
 }
 
 // ensureRarelyUsedState returns the state that few requests need, and allocates
 // it on first use.
-func (e *exchange) ensureRarelyUsedState() *rarelyUsedState {
-	if e.cold == nil {
-		e.cold = new(rarelyUsedState)
+func (e *exchange) getOrAllocRarelyUsedState() *rarelyUsedRequestState {
+	if e.rarelyUsed == nil {
+		e.rarelyUsed = new(rarelyUsedRequestState)
 	}
-	return e.cold
+	return e.rarelyUsed
 }
 
 // releaseFilterResources calls the filters' OnEnd callbacks and releases the
 // memory that they reserved.
 func (e *exchange) releaseFilterResources() {
-	if e.cold != nil {
-		for _, f := range e.cold.endCallbacks {
+	if e.rarelyUsed != nil {
+		for _, f := range e.rarelyUsed.endCallbacks {
 			f()
 		}
-		e.env.MemoryBudget.Release(e.cold.reservedBytes)
+		e.env.MemoryBudget.Release(e.rarelyUsed.bytesReservedByFilters)
 	}
 }
 
@@ -126,27 +126,27 @@ func newExchange() *exchange {
 // other streams use conn concurrently, the argument shared must be true, so
 // that filters get a copy of conn. The ChainResolver is the one that returned
 // the filter chain, and may be nil.
-func (env *Env) serveRequest(
-	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains ChainResolver,
+func (env *HTTPProxy) serveRequest(
+	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains FilterChainResolver,
 ) {
 	e := env.exchangePool.get()
 	if e.x.Conn = conn; shared {
-		e.connCopy, e.sharedConn = *conn, conn
+		e.connCopy, e.originalDownstreamConn = *conn, conn
 		e.x.Conn = &e.connCopy
 	}
-	e.env, e.downstream, e.chain, e.http, e.chainResolver = env, down, chain, chain.HTTP, chains
+	e.env, e.downstream, e.chain, e.httpConnManager, e.chainResolver = env, down, chain, chain.HTTP, chains
 	handler := e.run()
 	// A tunnel may stay open for hours, and must not hold on to its exchange.
 	e.release()
 	if handler != nil {
-		handler.Serve(down.(tunnelCapableStream).Tunnel())
+		handler.Serve(down.(tunnelCapableStream).AsTunnelConn())
 	}
 }
 
 // run processes the request, from reading its headers to logging its telemetry
 // record. If the request opened a tunnel, run returns the tunnel's handler.
-func (e *exchange) run() (handler TunnelHandler) {
-	end, err := readHeadWithTimeout(e.downstream, &e.req, e.http.RequestHeadersTimeout)
+func (e *exchange) run() (handler ConnectTunnelHandler) {
+	end, err := readHeadWithTimeout(e.downstream, &e.req, e.httpConnManager.RequestHeadersTimeout)
 	if err != nil && !errors.Is(err, errHeadersTimeout) && message.AsMalformed(err) == nil {
 		return nil // the client sent no request
 	}
@@ -155,13 +155,13 @@ func (e *exchange) run() (handler TunnelHandler) {
 	e.initRequest(end)
 	defer e.env.Stats.Active.Add(-1)
 	e.downstream.OnReset(e.onReset)
-	e.startStreamTimers(e.http, end)
+	e.startStreamTimers(e.httpConnManager, end)
 	defer e.deadlines.stopStreamTimers()
 	if errors.Is(err, errHeadersTimeout) {
 		e.sendLocalReply(endReasonRequestHeadersTimeout.localReply())
 	} else if err != nil {
 		e.sendLocalReply(e.malformedRequestReply(message.AsMalformed(err)))
-	} else if !e.env.MemoryAdmission.Admit(active, e.x.Conn.RemoteAddr) {
+	} else if !e.env.RequestMemoryLimiter.AdmitIfMemoryAvailable(active, e.x.Conn.RemoteAddr) {
 		e.rejectForLowMemory()
 	} else if e.prepareRequest() && e.runRequestFilters() {
 		handler = e.forwardRequest()
@@ -173,14 +173,14 @@ func (e *exchange) run() (handler TunnelHandler) {
 // initRequest initializes e from the request headers. end is true if the
 // request has no body.
 func (e *exchange) initRequest(end bool) {
-	e.noBody = end
+	e.requestHasNoBody = end
 	e.isGRPC = message.IsGRPC(e.req.Fields.Value(header.ContentType))
 	e.isHEAD = e.req.Method == http.MethodHead
 
 	e.start = time.Now()
 	e.initTelemetryRecord()
-	if e.http.Routes != nil {
-		e.x.IgnorePathParameters = e.http.Routes.IgnorePathParameters
+	if e.httpConnManager.Routes != nil {
+		e.x.IgnorePathParameters = e.httpConnManager.Routes.IgnorePathParameters
 	}
 	e.x.Request, e.x.Response, e.x.Record = &e.req, nil, &e.rec
 	e.body.none = end
@@ -194,14 +194,14 @@ func (e *exchange) runRequestFilters() bool {
 		return false
 	}
 	// Filters may block, and the clock is not read until they have all run.
-	e.invalidateCachedElapsed()
+	e.markCachedClockStale()
 	e.requestSnapshots.Save(&e.x)
-	for i := range e.http.Filters {
-		f := &e.http.Filters[i]
-		e.filtersRun = i + 1
+	for i := range e.httpConnManager.Filters {
+		f := &e.httpConnManager.Filters[i]
+		e.filtersRunCount = i + 1
 		switch f.Request(&e.x) {
 		case filter.Stop:
-			e.sendLocalReply(e.x.TakeReply())
+			e.sendLocalReply(e.x.TakePendingLocalReply())
 			return false
 		case filter.Abandon:
 			e.abandonRequest()
@@ -214,7 +214,7 @@ func (e *exchange) runRequestFilters() bool {
 	if !e.body.none {
 		// A body filter failed, either now or when a later filter read or
 		// replaced the body.
-		if e.body.recordReadError(e.body.applyNewFiltersToBuffer()); e.body.errorReply.Load() != nil {
+		if e.body.recordReadError(e.body.runLateFiltersOnBufferedBody()); e.body.errorReply.Load() != nil {
 			e.abandonRequest()
 			return false
 		}
@@ -236,9 +236,9 @@ func (e *exchange) abandonRequest() {
 		e.sendLocalReply(*r)
 		return
 	}
-	switch expired := e.expiredTimeoutReason(); {
-	case expired.hasProperty(reasonIsStreamTimeout):
-		e.sendLocalReply(e.timeoutReply(expired))
+	switch expired := e.whichTimeoutExpired(); {
+	case expired.hasFlag(reasonIsStreamTimeout):
+		e.sendLocalReply(e.recordTimeoutAndBuildReply(expired))
 	case e.body.outOfMemory:
 		e.sendLocalReply(endReasonOverloaded.localReply())
 	default: // the client is about to disconnect
@@ -261,11 +261,11 @@ func (e *exchange) rejectForLowMemory() {
 // local reply, which is then sent to the client instead.
 func (e *exchange) runResponseFilters(head *message.Head, end bool) bool {
 	e.x.Response, e.noResponseBody = head, end
-	if !e.passedFilters && !e.runLocalReplyObservers() {
+	if !e.acceptedByAllFilters && !e.runLocalReplyObservers() {
 		return false
 	}
-	for i := e.filtersRun - 1; i >= 0; i-- {
-		if r := e.http.Filters[i].Responder; r != nil {
+	for i := e.filtersRunCount - 1; i >= 0; i-- {
+		if r := e.httpConnManager.Filters[i].Responder; r != nil {
 			if r.Response(&e.x); e.x.HasReply() {
 				return false
 			}
@@ -281,8 +281,8 @@ func (e *exchange) runLocalReplyObservers() bool {
 	if !e.isRoutable() {
 		return true
 	}
-	for i := len(e.http.Filters) - 1; i >= e.filtersRun; i-- {
-		if b, ok := e.http.Filters[i].HTTP.(filter.LocalReplyObserver); ok {
+	for i := len(e.httpConnManager.Filters) - 1; i >= e.filtersRunCount; i-- {
+		if b, ok := e.httpConnManager.Filters[i].HTTPFilter.(filter.LocalReplyObserver); ok {
 			if b.OnLocalReply(&e.x); e.x.HasReply() {
 				return false
 			}
@@ -293,7 +293,7 @@ func (e *exchange) runLocalReplyObservers() bool {
 
 // isRoutable reports whether the request headers have been normalized and
 // sanitized, so that they may be matched against routes.
-func (e *exchange) isRoutable() bool { return e.filtersRun > 0 || e.routed }
+func (e *exchange) isRoutable() bool { return e.filtersRunCount > 0 || e.routed }
 
 // release resets e and returns it to the pool. By then no other goroutine may
 // refer to e: the timers have been stopped, the goroutine that copies the
@@ -309,7 +309,7 @@ func (e *exchange) release() {
 		e.responseFilters.release(env.MemoryBudget)
 	}
 	if e.x.Conn == &e.connCopy {
-		e.connCopy, e.sharedConn = filter.Conn{}, nil
+		e.connCopy, e.originalDownstreamConn = filter.Conn{}, nil
 	}
 	e.x.Reset()
 	e.requestState = requestState{}
@@ -325,7 +325,7 @@ func (s *recheckState) reset() {
 		s.responseStarted.Store(false)
 	}
 	s.drainTimer.Stop()
-	s.chainResolver, s.checkedChain, s.result, s.denial = nil, nil, recheck.Result{}, nil
+	s.chainResolver, s.checkedChain, s.result, s.denial = nil, nil, recheck.Decision{}, nil
 }
 
 // An exchangePool reuses exchanges across requests. It holds a weak pointer to

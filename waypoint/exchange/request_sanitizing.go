@@ -21,7 +21,7 @@ import (
 // filters and routes see them. It returns false if it has rejected the request.
 func (e *exchange) prepareRequest() bool {
 	if !e.checkAuthorityAndPath() ||
-		(e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkHeaderNameUnderscores() ||
+		(e.httpConnManager.RejectUnderscores || e.httpConnManager.DropUnderscores) && !e.checkHeaderNameUnderscores() ||
 		!e.normalizePath() {
 		return false
 	}
@@ -32,7 +32,7 @@ func (e *exchange) prepareRequest() bool {
 		return false
 	}
 	// istiod sets this, which leaves the 100 response to the backend.
-	if !e.http.Proxy100Continue {
+	if !e.httpConnManager.Proxy100Continue {
 		e.send100Continue()
 	}
 	e.assignRequestID()
@@ -58,17 +58,17 @@ func (e *exchange) send100Continue() {
 // because its port is part of the destination.
 func (e *exchange) normalizeHost() {
 	h := &e.req
-	if !e.http.StripAnyPort && !e.http.StripMatchingPort && !e.http.StripHostDot || h.Method == http.MethodConnect {
+	if !e.httpConnManager.StripAnyPort && !e.httpConnManager.StripMatchingPort && !e.httpConnManager.StripHostDot || h.Method == http.MethodConnect {
 		return
 	}
 	host, port := h.Authority, ""
 	if i := strings.LastIndexByte(host, ':'); i > strings.LastIndexByte(host, ']') {
 		host, port = host[:i], host[i:]
 	}
-	if e.http.StripHostDot {
+	if e.httpConnManager.StripHostDot {
 		host = strings.TrimSuffix(host, ".")
 	}
-	if e.http.StripAnyPort || e.http.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.LocalAddr.Port())) {
+	if e.httpConnManager.StripAnyPort || e.httpConnManager.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.LocalAddr.Port())) {
 		port = ""
 	}
 	if len(host)+len(port) < len(h.Authority) {
@@ -109,7 +109,7 @@ func (e *exchange) checkUpgrade() bool {
 	if token == "" {
 		return true
 	}
-	for _, allowed := range e.http.Upgrades {
+	for _, allowed := range e.httpConnManager.Upgrades {
 		if strings.EqualFold(allowed, token) {
 			return true
 		}
@@ -117,7 +117,7 @@ func (e *exchange) checkUpgrade() bool {
 	if r := e.matchRoute(); r != nil && r.Forward != nil && r.Forward.Upgrades[strings.ToLower(token)] {
 		return true // the route allows it
 	}
-	e.sendLocalReply(endReasonUpgradeRejected.localReplyWithExplanation(token))
+	e.sendLocalReply(endReasonUpgradeRejected.localReplyWithLogReason(token))
 	return false
 }
 
@@ -140,16 +140,16 @@ func (e *exchange) normalizePath() bool {
 		return true
 	}
 	path, unescaped, ok := pathnorm.Normalize(pathnorm.StripFragment(h.Path), pathnorm.Options{
-		Normalize:    e.http.NormalizePath,
-		MergeSlashes: e.http.MergeSlashes,
-		UnescapeSlashes: e.http.EscapedSlashes != hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT &&
-			e.http.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
+		Normalize:    e.httpConnManager.NormalizePath,
+		MergeSlashes: e.httpConnManager.MergeSlashes,
+		UnescapeSlashes: e.httpConnManager.EscapedSlashes != hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT &&
+			e.httpConnManager.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
 	})
 	switch {
-	case !ok, unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
+	case !ok, unescaped && e.httpConnManager.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
 		e.sendLocalReply(endReasonBadPath.localReply())
 		return false
-	case unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
+	case unescaped && e.httpConnManager.EscapedSlashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
 		r := endReasonEscapedSlashRedirect.localReply()
 		r.Headers = []string{"location", path}
 		e.sendLocalReply(r)
@@ -197,17 +197,17 @@ var downstreamServiceHeaderNames = [...]string{"x-envoy-downstream-service-clust
 // x-forwarded-proto, x-forwarded-port and the scheme.
 func (e *exchange) sanitizeHeaders() {
 	h := &e.req
-	if e.http.Tracer != nil && h.Fields.Has(header.XEnvoyDecoratorOperation) {
-		e.operation = h.Fields.Value(header.XEnvoyDecoratorOperation)
+	if e.httpConnManager.Tracer != nil && h.Fields.Has(header.XEnvoyDecoratorOperation) {
+		e.spanNameFromGateway = h.Fields.Value(header.XEnvoyDecoratorOperation)
 	}
 	h.Fields.DelFunc(func(f *header.Field) bool {
-		if f.ID == header.Other {
+		if f.WellKnownID == header.Other {
 			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) ||
-				e.http.UseRemoteAddress && slices.Contains(downstreamServiceHeaderNames[:], f.Name)
+				e.httpConnManager.UseRemoteAddress && slices.Contains(downstreamServiceHeaderNames[:], f.Name)
 		}
-		return internalHeaders.Has(f.ID) || f.ID == header.XForwardedClientCert && !e.forwardsClientCertHeader()
+		return internalHeaders.Has(f.WellKnownID) || f.WellKnownID == header.XForwardedClientCert && !e.forwardsClientCertHeader()
 	})
-	if routes := e.http.Routes; routes != nil {
+	if routes := e.httpConnManager.Routes; routes != nil {
 		for _, name := range routes.InternalOnlyHeaders {
 			h.Fields.DelByName(name)
 		}
@@ -217,7 +217,7 @@ func (e *exchange) sanitizeHeaders() {
 		scheme = "https"
 	}
 	// No downstream proxy is trusted.
-	atEdge := e.http.UseRemoteAddress && e.http.XFFTrustedHops == 0
+	atEdge := e.httpConnManager.UseRemoteAddress && e.httpConnManager.XFFTrustedHops == 0
 	if !h.Fields.Has(header.XForwardedProto) || atEdge {
 		h.Fields.Set(header.XForwardedProto, scheme)
 	} else if h.Scheme == "" {
@@ -231,7 +231,7 @@ func (e *exchange) sanitizeHeaders() {
 		}
 	}
 	h.Scheme = cmp.Or(h.Scheme, scheme)
-	if local := e.x.Conn.LocalAddr; e.http.AppendXForwardedPort && local.IsValid() &&
+	if local := e.x.Conn.LocalAddr; e.httpConnManager.AppendXForwardedPort && local.IsValid() &&
 		(atEdge || !h.Fields.Has(header.XForwardedPort)) {
 		h.Fields.Set(header.XForwardedPort, strconv.Itoa(int(local.Port())))
 	}
@@ -246,7 +246,7 @@ func (e *exchange) sanitizeHeaders() {
 // have no effect, because that port serves only CONNECT requests, which are not
 // forwarded.
 func (e *exchange) forwardsClientCertHeader() bool {
-	mode := e.http.ClientCert
+	mode := e.httpConnManager.ClientCert
 	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY ||
 		mode == hcmv3.HttpConnectionManager_FORWARD_ONLY && e.x.Conn.TLS
 }
@@ -255,16 +255,16 @@ func (e *exchange) forwardsClientCertHeader() bool {
 // record, and starts the request's span.
 func (e *exchange) assignRequestID() {
 	h := &e.req
-	if h.Method == http.MethodConnect && h.Upgrade == "" && e.http.Tracer == nil {
+	if h.Method == http.MethodConnect && h.Upgrade == "" && e.httpConnManager.Tracer == nil {
 		// The CONNECT request is not forwarded, so an ID would be unused.
 		return
 	}
 	// The client is outside the mesh.
-	replace := e.http.UseRemoteAddress && !e.http.PreserveRequestID
-	if e.http.GenerateRequestID && (replace || h.Fields.Value(header.XRequestID) == "") {
+	replace := e.httpConnManager.UseRemoteAddress && !e.httpConnManager.PreserveRequestID
+	if e.httpConnManager.GenerateRequestID && (replace || h.Fields.Value(header.XRequestID) == "") {
 		h.Fields.Set(header.XRequestID, e.env.NewRequestID())
 	}
-	if e.http.Tracer != nil {
+	if e.httpConnManager.Tracer != nil {
 		e.startSpan()
 	}
 	e.rec.RequestID = h.Fields.Value(header.XRequestID)
@@ -288,16 +288,16 @@ func (e *exchange) resolveClientAddress() bool {
 	if e.req.Method == http.MethodConnect {
 		return true
 	}
-	r, fields, hops := &e.rec, &e.req.Fields, int(e.http.XFFTrustedHops)
-	trusted := e.env.TrustedGateways.Matches(r.PeerPrincipal)
+	r, fields, hops := &e.rec, &e.req.Fields, int(e.httpConnManager.XFFTrustedHops)
+	trusted := e.env.IdentitiesTrustedForXFF.Matches(r.PeerPrincipal)
 	if !trusted {
 		fields.Del(header.XEnvoyExternalAddress)
 	}
-	if e.http.UseRemoteAddress {
+	if e.httpConnManager.UseRemoteAddress {
 		hops-- // the peer counts as the last hop
 	}
 	client, ok := addressFromXFF(fields, hops)
-	if len(e.http.AddressDetectors) > 0 {
+	if len(e.httpConnManager.AddressDetectors) > 0 {
 		var status int
 		if client, status = e.detectClientAddress(); status != 0 {
 			rejection := endReasonNoClientIP.localReply()
@@ -312,7 +312,7 @@ func (e *exchange) resolveClientAddress() bool {
 	} else if ok {
 		e.x.UntrustedClientAddr = client
 	}
-	if e.http.UseRemoteAddress {
+	if e.httpConnManager.UseRemoteAddress {
 		e.setForwardedHeaders()
 	}
 	return true
@@ -322,7 +322,7 @@ func (e *exchange) resolveClientAddress() bool {
 // x-forwarded-for and x-envoy-external-address, as an edge proxy does.
 func (e *exchange) setForwardedHeaders() {
 	fields := &e.req.Fields
-	if !e.http.SkipXFFAppend {
+	if !e.httpConnManager.SkipXFFAppend {
 		e.appendPeerToXFF()
 	}
 	client := e.rec.DownstreamRemote.Addr()

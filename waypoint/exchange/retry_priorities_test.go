@@ -5,7 +5,7 @@ import "testing"
 // TestPrioritiesUpdateEverySecondAttempt verifies that with update_frequency 2,
 // which istiod sends for retryRemoteLocalities, the excluded priorities are
 // updated after every second attempt.
-func TestPrioritiesUpdateEverySecondAttempt(t *testing.T) {
+func TestRetryExcludesTriedPrioritiesEverySecondAttempt(t *testing.T) {
 	p := retryPriorityTracker{updateFrequency: 2}
 	for i, step := range []struct {
 		skip     uint16 // priorities that the attempt excludes
@@ -26,7 +26,7 @@ func TestPrioritiesUpdateEverySecondAttempt(t *testing.T) {
 // TestPrioritiesUpdateEveryAttempt verifies that with update_frequency 1, each
 // attempt excludes all priorities tried before. Priorities of 15 and above
 // count as one.
-func TestPrioritiesUpdateEveryAttempt(t *testing.T) {
+func TestRetryExcludesAllPreviouslyTriedPriorities(t *testing.T) {
 	p := retryPriorityTracker{updateFrequency: 1}
 	for _, step := range []struct {
 		priority uint32

@@ -17,19 +17,19 @@ import (
 const istiodDefaultRetryOn = "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes"
 
 func TestRetryOnMatchesResets(t *testing.T) {
-	any := []*endReason{
+	any := []*requestEndReason{
 		endReasonConnectFailure, endReasonConnectTimeout, endReasonRefusedStream, endReasonRemoteReset,
 		endReasonLocalReset, endReasonConnTerminated, endReasonProtocolError,
 		endReasonPerTryTimeout, endReasonPerTryIdleTimeout,
 	}
-	for on, want := range map[string][]*endReason{
+	for on, want := range map[string][]*requestEndReason{
 		istiodDefaultRetryOn: {endReasonConnectFailure, endReasonConnectTimeout, endReasonRefusedStream}, "5xx": any,
 		"gateway-error": any,
 		"reset":         any, "retriable-4xx": nil, "": nil,
 	} {
 		s := &retryState{retryOn: route.ParseRetryOn(on), maxRetries: 2}
 		for _, k := range allEndReasons {
-			if got := s.retryOn&k.retryOn != 0; got != slices.Contains(want, k) {
+			if got := s.retryOn&k.matchingRetryConditions != 0; got != slices.Contains(want, k) {
 				t.Errorf("%q: %s %s: %v", on, k.responseCodeDetails, k.replyBody, got)
 			}
 		}
@@ -42,22 +42,22 @@ func TestRetryOnMatchesResets(t *testing.T) {
 func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 	for _, c := range []struct {
 		name, method string
-		f            attemptFailure
+		f            upstreamAttemptFailure
 		want         bool
 	}{
-		{"not sent", "POST", attemptFailure{endReason: endReasonRefusedStream, requestNotSent: true}, true},
-		{"refused", "GET", attemptFailure{endReason: endReasonRefusedStream}, false},
+		{"not sent", "POST", upstreamAttemptFailure{requestEndReason: endReasonRefusedStream, requestNotSent: true}, true},
+		{"refused", "GET", upstreamAttemptFailure{requestEndReason: endReasonRefusedStream}, false},
 		{
 			"a kept connection ended", "GET",
-			attemptFailure{endReason: endReasonConnTerminated, reusedConnWasClosed: true}, true,
+			upstreamAttemptFailure{requestEndReason: endReasonConnTerminated, reusedConnWasClosed: true}, true,
 		},
 		{
 			"a kept connection ended", "POST",
-			attemptFailure{endReason: endReasonConnTerminated, reusedConnWasClosed: true}, false,
+			upstreamAttemptFailure{requestEndReason: endReasonConnTerminated, reusedConnWasClosed: true}, false,
 		},
 	} {
 		e := &exchange{}
-		e.env, e.body.none, e.req.Method = &Env{}, true, c.method
+		e.env, e.body.none, e.req.Method = &HTTPProxy{}, true, c.method
 		if got := e.waitForRetry(&c.f); got != c.want {
 			t.Errorf("%s %s: %v", c.method, c.name, got)
 		}
@@ -299,7 +299,7 @@ func TestRetryCountFromHeaders(t *testing.T) {
 func TestClassifySendError(t *testing.T) {
 	for _, c := range []struct {
 		err           error
-		expired       *endReason
+		expired       *requestEndReason
 		clientAborted bool
 		want          string
 	}{
@@ -314,7 +314,7 @@ func TestClassifySendError(t *testing.T) {
 		{err: io.ErrClosedPipe, clientAborted: true},
 	} {
 		a := &attempt{}
-		if a.lease.Stream, a.expired = (stubStream{}), c.expired; c.clientAborted {
+		if a.lease.Stream, a.expired = (resetRecordingStream{}), c.expired; c.clientAborted {
 			a.downstreamReset.Store(&message.ResetError{})
 		}
 		got := ""

@@ -7,7 +7,7 @@ package exchange
 // closed.
 func (b *requestBody) retryBufferLimit() int {
 	if !b.hasRetryPolicy {
-		return alwaysBufferedBodyBytes
+		return smallRequestBodyMaxBytes
 	}
 	return b.e.x.BodyLimit()
 }
@@ -16,15 +16,15 @@ func (b *requestBody) retryBufferLimit() int {
 // body. It returns false if the shared memory budget does not allow that. Retry
 // buffers leave half of the budget to filters, because a retry is optional,
 // whereas a filter that gets no memory fails its request.
-func (b *requestBody) reserveForRetry(size int) bool {
-	if size <= alwaysBufferedBodyBytes || size <= cap(b.buffered) && b.reservedBytes > 0 {
+func (b *requestBody) tryGrowRetryBuffer(size int) bool {
+	if size <= smallRequestBodyMaxBytes || size <= cap(b.buffered) && b.reservedBytes > 0 {
 		return true
 	}
 	budget := b.e.env.MemoryBudget
 	capacity := min(max(2*cap(b.buffered), size), b.retryBufferLimit())
 	more := int64(capacity) - b.reservedBytes
 	if more > 0 {
-		if budget != nil && budget.HeldBytes()+more > budget.MaxReservableBytes()/2 || !budget.Hold(more) {
+		if budget != nil && budget.HeldBytes()+more > budget.MaxReservableBytes()/2 || !budget.TryReserve(more) {
 			return false
 		}
 		b.reservedBytes += more
@@ -36,7 +36,7 @@ func (b *requestBody) reserveForRetry(size int) bool {
 // discardBuffer drops the buffered part of the body, which rules out a retry.
 func (b *requestBody) discardBuffer() {
 	b.discarded, b.buffered = true, b.buffered[:0]
-	if cap(b.buffered) > alwaysBufferedBodyBytes {
+	if cap(b.buffered) > smallRequestBodyMaxBytes {
 		b.buffered = nil
 	}
 	b.releaseReservedMemory(b.e.env.MemoryBudget)

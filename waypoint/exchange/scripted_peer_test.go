@@ -20,19 +20,19 @@ import (
 // the data that the script specifies, and records the data that it receives.
 type scriptedPeer struct {
 	name      string
-	startTime time.Time    // start of the dialogue
-	tunnel    message.Conn // carries HTTP/1.1 or the HTTP/2 connection
-	stream    *h2.Stream   // nil for HTTP/1.1
+	startTime time.Time             // start of the dialogue
+	tunnel    message.TransportConn // carries HTTP/1.1 or the HTTP/2 connection
+	stream    *h2.Stream            // nil for HTTP/1.1
 
 	sendsChunkedBody bool // the outgoing body is chunked
 
 	mu             sync.Mutex
-	receivedEvents []peerEvent
-	resetEvent     *peerEvent
+	receivedEvents []receivedStreamEvent
+	resetEvent     *receivedStreamEvent
 }
 
 // A peerEvent is data, headers or a reset that a scriptedPeer has received.
-type peerEvent struct {
+type receivedStreamEvent struct {
 	sinceStart time.Duration
 	text       string
 	isData     bool
@@ -53,13 +53,13 @@ func (p *scriptedPeer) recordEvent(text string, bytes bool) {
 		p.receivedEvents[n-1].text += text // chunk boundaries are nondeterministic
 		return
 	}
-	p.receivedEvents = append(p.receivedEvents, peerEvent{at, text, bytes})
+	p.receivedEvents = append(p.receivedEvents, receivedStreamEvent{at, text, bytes})
 }
 
 func (p *scriptedPeer) recordReset(resetErr *message.ResetError) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.resetEvent = &peerEvent{
+	p.resetEvent = &receivedStreamEvent{
 		sinceStart: elapsedTruncatedTo100ms(p.startTime), text: "reset " + http2.ErrCode(resetErr.Code).String(),
 	}
 	if resetErr.ConnLost {
@@ -73,7 +73,7 @@ var commonHeadersPattern = regexp.MustCompile(
 	`date: [^\r]*\r\n|x-forwarded-proto: http\r\n| date:\w+, [^G]*GMT| x-forwarded-proto:http\b`)
 
 // takeEvents returns the events that p has recorded since the last call.
-func (p *scriptedPeer) takeEvents() (events []peerEvent) {
+func (p *scriptedPeer) takeEvents() (events []receivedStreamEvent) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.receivedEvents {

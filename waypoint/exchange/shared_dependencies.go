@@ -22,7 +22,7 @@ import (
 
 // Env holds the dependencies and state that all HTTP requests of the process
 // share. Its fields must be set before the first request.
-type Env struct {
+type HTTPProxy struct {
 	Clusters *cluster.Manager
 	// LookupPeer returns the workload of ep, or nil if it is unknown. info is
 	// the metadata that the endpoint's proxy sent in its CONNECT response, and
@@ -32,12 +32,12 @@ type Env struct {
 	NewRequestID func() string
 	// TrustedGateways lists the identities whose x-forwarded-for header is
 	// trusted. If it is nil, all clients are trusted.
-	TrustedGateways compiled.IdentityPatterns
+	IdentitiesTrustedForXFF compiled.IdentityPatterns
 	// NewTunnelHandler returns the handler for a CONNECT request that was
 	// routed to an internal listener, or nil if the tunnel has no destination.
 	// It is called before the response is sent. The handler may retain a but no
 	// part of x.
-	NewTunnelHandler func(x *filter.Exchange, a *TunnelRecheckState, to *compiled.InternalListener) TunnelHandler
+	NewTunnelHandler func(x *filter.Exchange, a *TunnelAuthzState, to *compiled.InternalListener) ConnectTunnelHandler
 	// If Draining is true, HTTP/1.1 responses include "Connection: close", and
 	// an HTTP/2 connection receives a GOAWAY with its next request.
 	Draining atomic.Bool
@@ -48,10 +48,10 @@ type Env struct {
 	Stats     Stats
 	// MemoryBudget limits the total memory of large headers, of bodies buffered
 	// for filters and of unread received data. If it is nil, there is no limit.
-	MemoryBudget *h2.Budget
+	MemoryBudget *h2.MemoryBudget
 	// MemoryAdmission decides whether there is enough memory for another
 	// request. If it is nil, all requests are admitted.
-	MemoryAdmission *memory.WorkKind
+	RequestMemoryLimiter *memory.AdmissionLimiter
 	// RouteMetrics counts requests by route while the counts are being watched.
 	// It may be nil.
 	RouteMetrics *metrics.Routes
@@ -62,16 +62,16 @@ type Env struct {
 	// Tap streams finished requests to live watchers. It may be nil.
 	Tap *tap.Tap
 
-	dateHeaderCache      dateHeaderCache
-	exchangePool         exchangePool
-	connectSnapshotCache recheck.SnapshotCache
+	dateHeaderCache        dateHeaderCache
+	exchangePool           exchangePool
+	connectAttributesCache recheck.ConnectAttributesCache
 }
 
 // A TunnelHandler serves the traffic inside a CONNECT tunnel.
-type TunnelHandler interface {
+type ConnectTunnelHandler interface {
 	// Serve takes over the tunnel after the response to CONNECT has been sent.
 	// It returns when the tunnel is closed or has been parked.
-	Serve(t message.Conn)
+	Serve(t message.TransportConn)
 }
 
 // Stats holds request counters, summed over all filter chains.

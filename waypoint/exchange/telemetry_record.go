@@ -29,12 +29,12 @@ func (e *exchange) initTelemetryRecord() {
 	r.RequestHeaders = (*telemetryHeaderView)(&e.req)
 	conn.FillTelemetryRecord(r)
 	r.FilterChain = e.chain.Name
-	r.Wanted = e.http.LogDetails
+	r.Wanted = e.httpConnManager.LogDetails
 	conn.RecordTunnelStart(r)
 	r.Metadata = (*accessLogMetadata)(e)
 	r.FilterState = (*accessLogFilterState)(e)
 	r.WireBytesReceived, r.HeaderBytesReceived = receivedHeaderSize(&e.req, e.downstream.Version())
-	if e.noBody {
+	if e.requestHasNoBody {
 		r.Timing.DownstreamLastRx = telemetry.At(0)
 	}
 }
@@ -98,7 +98,7 @@ func (e *exchange) emitTelemetry() {
 	if e.hasClientAborted() && e.phase != phaseComplete {
 		e.recordDownstreamReset()
 	}
-	if !e.passedFilters && (r.ResponseCode != 0 || e.hasClientAborted()) && e.chain.ConfigErr == nil {
+	if !e.acceptedByAllFilters && (r.ResponseCode != 0 || e.hasClientAborted()) && e.chain.ConfigErr == nil {
 		// A filter replied, or the client disconnected before the filters
 		// finished. Envoy has routed the request by then, so its records of
 		// denied requests include the route, cluster and service.
@@ -127,19 +127,19 @@ func (e *exchange) emitTelemetry() {
 	r.WireBytesSent += r.BytesSent
 	if e.hasFailed() {
 		e.diagnoseFailure()
-	} else if diagnosis.IsCommonToProxyAndApps(r.ResponseCode) && r.FromApplication() {
-		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailureContext{
+	} else if diagnosis.StatusMayBeFromProxyOrApp(r.ResponseCode) && r.FromApplication() {
+		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailedRequestInfo{
 			TelemetryRecord: r, Route: e.route, Cluster: e.cluster,
 		})
 	}
 	// Call every Finisher, because a filter such as istio.stats also counts
 	// requests that an earlier filter has ended.
-	for i := range e.http.Filters {
-		if f := e.http.Filters[i].Finisher; f != nil {
+	for i := range e.httpConnManager.Filters {
+		if f := e.httpConnManager.Filters[i].Finisher; f != nil {
 			f.Finish(&e.x)
 		}
 	}
-	for _, l := range e.http.AccessLogs {
+	for _, l := range e.httpConnManager.AccessLogs {
 		l.Log(r)
 	}
 	if r.Method != http.MethodConnect {
@@ -150,7 +150,7 @@ func (e *exchange) emitTelemetry() {
 		e.env.Tap.Observe(r)
 	}
 	if e.span.Sampled() {
-		operation := e.operation
+		operation := e.spanNameFromGateway
 		if operation == "" && e.route != nil {
 			operation = e.route.Operation
 		}
@@ -224,7 +224,7 @@ func headerNamesAndValuesSize(f *header.Fields) uint64 {
 // hasFailed reports whether the request ended with an error that must be
 // diagnosed.
 func (e *exchange) hasFailed() bool {
-	return e.cold != nil && e.cold.status != 0 || e.phase != phaseComplete ||
+	return e.rarelyUsed != nil && e.rarelyUsed.status != 0 || e.phase != phaseComplete ||
 		e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
 }
 
@@ -329,7 +329,7 @@ var tracingHeaderSet = header.NewIDSet(header.XEnvoyForceTrace, header.XClientTr
 // startSpan makes the sampling decision, encodes it in the request ID, and
 // starts the span.
 func (e *exchange) startSpan() {
-	t := e.http.Tracer
+	t := e.httpConnManager.Tracer
 	id := e.req.Fields.Value(header.XRequestID)
 	// This stays nil if the request has no tracing headers, which saves ten
 	// separate lookups.

@@ -119,12 +119,12 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 			var callout message.Head
 			var e *exchange
 			w.httpManager.Filters = []compiled.Filter{
-				compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
+				compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
 					x.InjectTrace(&callout)
 					return filter.Continue
 				})),
 			}
-			w.httpManager.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
+			w.httpManager.AccessLogs = []filter.AccessLogger{accessLogFunc(func(r *telemetry.Record) {
 				e = (*exchange)(r.Metadata.(*accessLogMetadata))
 				if r.TraceID != "000000000000000a" || r.SpanID != "000000000000000b" || r.RequestID != marked ||
 					r.Sampled != (c.span != "") || (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {

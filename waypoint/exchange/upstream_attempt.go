@@ -34,17 +34,17 @@ type attempt struct {
 // attemptState holds the per-request fields of an upstream attempt that need no
 // cleanup, so that a single assignment clears them.
 type attemptState struct {
-	env     *Env
+	env     *HTTPProxy
 	route   *route.Route
 	cluster *cluster.Cluster
 	// binding restricts which upstream connections may carry the request.
-	binding      *cluster.ConnReuseConstraint
-	attemptIndex uint32 // number of earlier attempts
+	connReuseConstraint *cluster.SNIAndClientPoolKey
+	attemptIndex        uint32 // number of earlier attempts
 	// perTryLimit is the time allowed for the response headers, or 0 for no
 	// limit.
-	perTryLimit time.Duration
-	perTryTimer *time.Timer         // enforces perTryLimit
-	lease       cluster.StreamLease // the upstream connection in use
+	perTryTimeout time.Duration
+	perTryTimer   *time.Timer                    // enforces perTryLimit
+	lease         cluster.ReservedUpstreamStream // the upstream connection in use
 }
 
 // release prepares a for the next request. It keeps the buffers.
@@ -63,21 +63,21 @@ func (a *attempt) release() {
 
 // pickHost selects the endpoint for the next attempt, stores it in the
 // telemetry record and counts the request against the circuit breaker.
-func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *attemptFailure) {
+func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamAttemptFailure) {
 	a.rec.Attempts = int(a.attemptIndex) + 1
 	pick.PreviouslyTriedHosts, pick.ExcludedPriorityMask = a.retry.triedHosts,
-		a.retry.priorities.nextExcludedPriorities()
+		a.retry.triedEndpointPriorities.nextExcludedPriorities()
 	host, err := a.cluster.PickHost(pick)
 	switch n, unknown := errors.AsType[*cluster.DNSNameError](err); {
 	case unknown && n.IsDNSCacheOverflow:
-		return nil, &attemptFailure{endReason: endReasonDNSCacheOverflow, err: n}
+		return nil, &upstreamAttemptFailure{requestEndReason: endReasonDNSCacheOverflow, err: n}
 	case unknown:
-		return nil, &attemptFailure{endReason: endReasonDNSFailure, transportFailureReason: n.Error(), err: n}
+		return nil, &upstreamAttemptFailure{requestEndReason: endReasonDNSFailure, transportFailureReason: n.Error(), err: n}
 	case err != nil:
-		return nil, &attemptFailure{endReason: endReasonNoHealthyUpstream}
+		return nil, &upstreamAttemptFailure{requestEndReason: endReasonNoHealthyUpstream}
 	}
 	endpoint := host.Endpoint()
-	a.retry.priorities.recordAttempt(endpoint.Priority)
+	a.retry.triedEndpointPriorities.recordAttempt(endpoint.Priority)
 	if a.retry.policy.SkipPreviousHosts {
 		a.retry.triedHosts = append(a.retry.triedHosts, host)
 	}
@@ -86,8 +86,8 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *attemptFa
 		a.req.Authority = endpoint.Hostname
 	}
 	if !host.TryBeginRequest() {
-		return nil, &attemptFailure{
-			endReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxRequestsSetting,
+		return nil, &upstreamAttemptFailure{
+			requestEndReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxRequestsSetting,
 		}
 	}
 	return host, nil
@@ -110,12 +110,12 @@ func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
 // connect reserves a stream to the given host on a pooled or new connection,
 // and returns nil on success. version is the downstream HTTP version, for
 // clusters that use the downstream protocol.
-func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptFailure {
+func (a *attempt) connect(host *cluster.Host, version message.Version) *upstreamAttemptFailure {
 	timing := &a.rec.Timing
 	timing.PoolWait = telemetry.At(a.elapsed())
 	timing.PoolReady = timing.PoolWait
 	var ok bool
-	if a.lease, ok = host.TryAcquireStream(version, a.binding); !ok {
+	if a.lease, ok = host.TryAcquireStream(version, a.connReuseConstraint); !ok {
 		var err error
 		if a.lease, err = a.dial(host, version); err != nil {
 			return a.classifyDialError(host, err)
@@ -128,7 +128,7 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptF
 			}
 		}
 	}
-	host.ReportOutcome(cluster.OutcomeConnected)
+	host.ReportToOutlierDetection(cluster.OutcomeConnected)
 	if peerInfo := a.lease.PeerInfo(); peerInfo != nil {
 		a.rec.Destination = a.env.LookupPeer(host.Endpoint(), peerInfo)
 	}
@@ -139,44 +139,44 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *attemptF
 
 // dial waits for a connection to host. A client reset or a timeout cancels the
 // wait.
-func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.StreamLease, error) {
-	defer a.invalidateCachedElapsed()
+func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.ReservedUpstreamStream, error) {
+	defer a.markCachedClockStale()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if !a.OnAbort(cancel) {
-		return cluster.StreamLease{}, &cluster.ConnectError{FailedStep: "dial", Err: context.Canceled}
+		return cluster.ReservedUpstreamStream{}, &cluster.ConnectError{FailedDialOrHandshakeStep: "dial", Err: context.Canceled}
 	}
 	defer a.OnAbort(nil)
-	return host.AcquireStream(ctx, version, a.binding)
+	return host.AcquireStream(ctx, version, a.connReuseConstraint)
 }
 
 // classifyDialError converts a connection error to a failure. It reports the
 // error to outlier detection if host is at fault.
-func (a *attempt) classifyDialError(host *cluster.Host, err error) *attemptFailure {
-	f := &attemptFailure{
-		endReason: endReasonConnectFailure, transportFailureReason: cluster.TransportFailureReason(err),
+func (a *attempt) classifyDialError(host *cluster.Host, err error) *upstreamAttemptFailure {
+	f := &upstreamAttemptFailure{
+		requestEndReason: endReasonConnectFailure, transportFailureReason: cluster.TransportFailureReason(err),
 		host: host, err: err,
 	}
 	if ce, ok := errors.AsType[*cluster.ConnectError](err); ok && ce.TimedOut {
-		f.endReason = endReasonConnectTimeout
+		f.requestEndReason = endReasonConnectTimeout
 	}
-	switch expired := a.expiredTimeoutReason(); {
+	switch expired := a.whichTimeoutExpired(); {
 	case expired != nil:
-		return &attemptFailure{endReason: expired}
+		return &upstreamAttemptFailure{requestEndReason: expired}
 	case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
-		return &attemptFailure{endReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxPendingSetting}
+		return &upstreamAttemptFailure{requestEndReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxPendingSetting}
 	case a.hasClientAborted():
 	case errors.Is(err, cluster.ErrHostUnreachable):
 		f.endpointUnresponsive = true
 	default:
-		host.ReportOutcome(cluster.OutcomeConnectFailed)
+		host.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
 	}
 	return f
 }
 
 // sendRequest writes the request headers and the part of the body that has
 // arrived to the upstream. A separate goroutine forwards the rest of the body.
-func (a *attempt) sendRequest() *attemptFailure {
+func (a *attempt) sendRequest() *upstreamAttemptFailure {
 	up, none := a.lease.Stream, a.body.none
 	wire, head := sentHeaderSize(&a.req, up.Version())
 	a.rec.Timing.UpstreamFirstTx = a.rec.Timing.PoolReady
@@ -211,28 +211,28 @@ func (a *attempt) sendRequest() *attemptFailure {
 // It returns nil for a transport error. The endpoint may have responded and
 // closed its side before reading the whole request, so the caller must still
 // try to read a response.
-func (a *attempt) classifySendError(err error) *attemptFailure {
+func (a *attempt) classifySendError(err error) *upstreamAttemptFailure {
 	switch r, reset := errors.AsType[*message.ResetError](err); {
-	case a.expiredTimeoutReason() != nil || a.hasClientAborted():
+	case a.whichTimeoutExpired() != nil || a.hasClientAborted():
 		return nil
 	case reset && r.IsRefusedStream():
 		// A GOAWAY arrived after the connection was picked and before the
 		// headers were sent.
-		return &attemptFailure{endReason: endReasonRefusedStream, requestNotSent: r.ConnLost}
+		return &upstreamAttemptFailure{requestEndReason: endReasonRefusedStream, requestNotSent: r.ConnLost}
 	case reset:
 		return nil
 	}
 	a.lease.Stream.Reset(message.Cancel)
-	return &attemptFailure{endReason: endReasonUnsendableRequest, transportFailureReason: err.Error(), err: err}
+	return &upstreamAttemptFailure{requestEndReason: endReasonUnsendableRequest, transportFailureReason: err.Error(), err: err}
 }
 
 // receiveHeaders waits for the next response headers and stores them in a.resp.
 // Informational responses (100, 103) arrive first. end is true if the response
 // has no body.
-func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
+func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
 	up, h := a.lease.Stream, a.lease.Host
 	end, err := up.ReadHead(&a.resp)
-	a.invalidateCachedElapsed()
+	a.markCachedClockStale()
 	if err == nil {
 		return end, nil
 	}
@@ -243,19 +243,19 @@ func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
 	}
 	f.host = h
 	switch {
-	case f.hasProperty(reasonIsStreamTimeout) && a.requestDuration() == 0:
+	case f.hasFlag(reasonIsStreamTimeout) && a.requestDuration() == 0:
 		// The request timed out waiting for the client, which must not get the
 		// endpoint ejected.
-	case f.hasProperty(reasonIsTimeout):
-		h.ReportOutcome(cluster.OutcomeTimedOut)
+	case f.hasFlag(reasonIsTimeout):
+		h.ReportToOutlierDetection(cluster.OutcomeTimedOut)
 		h.Stats.RequestsTimeout.Add(1)
-		if f.endReason == endReasonRouteTimeout {
+		if f.requestEndReason == endReasonRouteTimeout {
 			h.Cluster().Stats.Timeouts.Add(1)
 		}
-	case f.hasProperty(reasonIsCausedByEndpoint):
+	case f.hasFlag(reasonIsCausedByEndpoint):
 		// This excludes client disconnects, which are not the endpoint's fault.
-		h.MarkAlive()
-		h.ReportOutcome(cluster.OutcomeConnectFailed)
+		h.RecordResponseForLivenessCheck()
+		h.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
 		h.Stats.RequestsError.Add(1)
 	}
 	return false, f
@@ -264,7 +264,7 @@ func (a *attempt) receiveHeaders() (end bool, _ *attemptFailure) {
 // recordResponse stops the per-try timer and reports the response status to
 // outlier detection and the endpoint's statistics.
 func (a *attempt) recordResponse() {
-	if a.perTryLimit > 0 {
+	if a.perTryTimeout > 0 {
 		a.perTryTimer.Stop()
 	}
 	h := a.lease.Host
@@ -277,30 +277,30 @@ func (a *attempt) recordResponse() {
 }
 
 // classifyStreamError converts an error from the upstream stream to a failure.
-func (a *attempt) classifyStreamError(err error) *attemptFailure {
-	if expired := a.expiredTimeoutReason(); expired != nil {
-		return &attemptFailure{endReason: expired}
+func (a *attempt) classifyStreamError(err error) *upstreamAttemptFailure {
+	if expired := a.whichTimeoutExpired(); expired != nil {
+		return &upstreamAttemptFailure{requestEndReason: expired}
 	}
 	if a.hasClientAborted() || a.body.errorReply.Load() != nil {
-		return &attemptFailure{endReason: endReasonDownstreamAborted}
+		return &upstreamAttemptFailure{requestEndReason: endReasonDownstreamAborted}
 	}
 	switch r, reset := errors.AsType[*message.ResetError](err); {
 	case message.AsMalformed(err) != nil:
-		return &attemptFailure{endReason: endReasonProtocolError, err: message.AsMalformed(err)}
+		return &upstreamAttemptFailure{requestEndReason: endReasonProtocolError, err: message.AsMalformed(err)}
 	case reset && r.IsRefusedStream():
-		return &attemptFailure{endReason: endReasonRefusedStream}
+		return &upstreamAttemptFailure{requestEndReason: endReasonRefusedStream}
 	case reset && r.ResetByPeer && a.lease.Stream.Version() != message.HTTP2:
 		// HTTP/1.1 has no stream resets, so this is a reset of the enclosing
 		// tunnel, which ends the connection. The endpoint did this
 		// deliberately, so it is not a stale keep-alive connection.
-		return &attemptFailure{endReason: endReasonConnTerminated}
+		return &upstreamAttemptFailure{requestEndReason: endReasonConnTerminated}
 	case reset && r.ResetByPeer:
-		return &attemptFailure{endReason: endReasonRemoteReset}
+		return &upstreamAttemptFailure{requestEndReason: endReasonRemoteReset}
 	case reset && !r.ConnLost:
-		return &attemptFailure{endReason: endReasonLocalReset}
+		return &upstreamAttemptFailure{requestEndReason: endReasonLocalReset}
 	}
-	return &attemptFailure{
-		endReason:           endReasonConnTerminated,
+	return &upstreamAttemptFailure{
+		requestEndReason:    endReasonConnTerminated,
 		reusedConnWasClosed: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF),
 	}
 }

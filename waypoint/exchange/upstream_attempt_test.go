@@ -20,7 +20,7 @@ import (
 func TestTelemetryListsEarlierAttempts(t *testing.T) {
 	a := &attempt{
 		attemptState: attemptState{
-			env: &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }},
+			env: &HTTPProxy{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }},
 		},
 	}
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "first"})
@@ -45,7 +45,7 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 // response.
 func TestHeadersAreFlushedImmediately(t *testing.T) {
 	for _, upgrade := range []string{"", "websocket"} {
-		up := &recordingStream{}
+		up := &writeRecordingUpstream{}
 		a := &attempt{attemptState: attemptState{route: &route.Route{}}}
 		a.lease.Stream, a.body.none, a.req.Upgrade = up, upgrade == "", upgrade
 		if f := a.sendRequest(); f != nil || up.String() != "(head)(flush)" || a.requestDuration() == 0 {
@@ -57,9 +57,9 @@ func TestHeadersAreFlushedImmediately(t *testing.T) {
 // TestUnsendableRequestIsReset verifies that the upstream stream is reset if
 // its codec rejects the request.
 func TestUnsendableRequestIsReset(t *testing.T) {
-	a, up := &attempt{}, &recordingStream{}
+	a, up := &attempt{}, &writeRecordingUpstream{}
 	a.lease.Stream = up
-	if f := a.classifySendError(errors.New("no such head")); f == nil || f.endReason != endReasonUnsendableRequest ||
+	if f := a.classifySendError(errors.New("no such head")); f == nil || f.requestEndReason != endReasonUnsendableRequest ||
 		up.String() != "(reset)" {
 		t.Errorf("%s, %+v", up.String(), f)
 	}
@@ -67,7 +67,7 @@ func TestUnsendableRequestIsReset(t *testing.T) {
 
 // A noResponseStream is an upstream stream that ends before any response
 // headers.
-type noResponseStream struct{ recordingStream }
+type noResponseStream struct{ writeRecordingUpstream }
 
 func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, io.EOF }
 
@@ -89,8 +89,8 @@ func TestClassifyStreamError(t *testing.T) {
 	for _, c := range []struct {
 		err                  error
 		fresh, clientAborted bool
-		expired              *endReason
-		want                 *endReason
+		expired              *requestEndReason
+		want                 *requestEndReason
 		stale                bool
 	}{
 		{err: &message.ResetError{Code: message.RefusedStream, ResetByPeer: true}, want: endReasonRefusedStream},
@@ -104,11 +104,11 @@ func TestClassifyStreamError(t *testing.T) {
 		{err: io.EOF, clientAborted: true, expired: endReasonRouteTimeout, want: endReasonRouteTimeout},
 	} {
 		a := &attempt{}
-		if a.lease.Stream, a.lease.IsNewConn, a.expired = (stubStream{version: message.HTTP2}), c.fresh,
+		if a.lease.Stream, a.lease.IsNewConn, a.expired = (resetRecordingStream{version: message.HTTP2}), c.fresh,
 			c.expired; c.clientAborted {
 			a.onDownstreamReset(&message.ResetError{})
 		}
-		if f := a.classifyStreamError(c.err); f.endReason != c.want || f.reusedConnWasClosed != c.stale {
+		if f := a.classifyStreamError(c.err); f.requestEndReason != c.want || f.reusedConnWasClosed != c.stale {
 			t.Errorf("%+v: %+v", c, f)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 
 // A Reserve keeps some of the process's file descriptors free by rejecting new
 // connections when few descriptors are left.
-type Reserve struct {
+type ConnLimiter struct {
 	RejectedConns atomic.Uint64 // number of rejected connections
 
 	// fdLimit is the process's file descriptor limit, and maxConnFD is the part
@@ -40,8 +40,8 @@ var errOutOfFDs = errors.New(
 
 // NewReserve returns a Reserve based on the process's current file descriptor
 // limit.
-func NewReserve(log *slog.Logger) *Reserve {
-	r := &Reserve{fdLimit: openFileLimit(), log: log}
+func NewReserve(log *slog.Logger) *ConnLimiter {
+	r := &ConnLimiter{fdLimit: openFileLimit(), log: log}
 	if r.fdLimit > 0 {
 		r.maxConnFD = r.fdLimit - min(reservedFDs, r.fdLimit/4)
 	}
@@ -51,7 +51,7 @@ func NewReserve(log *slog.Logger) *Reserve {
 // checkSocketFDNotReserved returns an error if the socket c uses one of the
 // file descriptors that are kept free for health probes and other non-proxy
 // uses. It logs the condition at most once a minute.
-func (r *Reserve) checkSocketFDNotReserved(c syscall.RawConn) error {
+func (r *ConnLimiter) failIfUsesReservedFD(c syscall.RawConn) error {
 	if r.maxConnFD == 0 {
 		return nil
 	}
@@ -72,20 +72,20 @@ func (r *Reserve) checkSocketFDNotReserved(c syscall.RawConn) error {
 // Dialer returns a dialer for upstream connections that fails instead of using
 // a reserved file descriptor. It uses Go's default TCP keep-alive. HTTP/2 PINGs
 // detect the tunnels of a dead pod sooner.
-func (r *Reserve) Dialer() *net.Dialer {
+func (r *ConnLimiter) NewLimitedDialer() *net.Dialer {
 	return &net.Dialer{
 		KeepAlive: 15 * time.Second,
-		Control:   func(_, _ string, c syscall.RawConn) error { return r.checkSocketFDNotReserved(c) },
+		Control:   func(_, _ string, c syscall.RawConn) error { return r.failIfUsesReservedFD(c) },
 	}
 }
 
 // Listener wraps l so that it closes accepted connections that would use a
 // reserved file descriptor.
-func (r *Reserve) Listener(l net.Listener) net.Listener { return fdLimitedListener{l, r} }
+func (r *ConnLimiter) WrapListener(l net.Listener) net.Listener { return fdLimitedListener{l, r} }
 
 type fdLimitedListener struct {
 	net.Listener
-	reserve *Reserve
+	limiter *ConnLimiter
 }
 
 // Accept implements net.Listener.
@@ -96,7 +96,7 @@ func (l fdLimitedListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		if s, ok := c.(syscall.Conn); ok {
-			if raw, err := s.SyscallConn(); err == nil && l.reserve.checkSocketFDNotReserved(raw) != nil {
+			if raw, err := s.SyscallConn(); err == nil && l.limiter.failIfUsesReservedFD(raw) != nil {
 				_ = c.Close() // the client retries, maybe on another pod
 				continue
 			}

@@ -8,7 +8,7 @@ import (
 
 // ConfigAs converts a filter's configuration to the message type M. It returns
 // an error if config has another type or fails its Validate method.
-func ConfigAs[M proto.Message](config proto.Message) (M, error) {
+func CastAndValidateConfig[M proto.Message](config proto.Message) (M, error) {
 	c, ok := config.(M)
 	if !ok {
 		return c, fmt.Errorf("the filter configuration has type %T instead of %s", config,
@@ -22,13 +22,13 @@ func ConfigAs[M proto.Message](config proto.Message) (M, error) {
 
 // NewCompiler returns a [Compiler] that converts a filter's configuration to M,
 // validates it and passes it to compile.
-func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error)) Compiler[F] {
-	return Compiler[F]{New: func(name string, config proto.Message) (f F, _ error) {
-		c, err := ConfigAs[M](config)
+func NewCompiler[M proto.Message, F any](compile func(name InstanceName, c M) (F, error)) ConfigCompiler[F] {
+	return ConfigCompiler[F]{New: func(name string, config proto.Message) (f F, _ error) {
+		c, err := CastAndValidateConfig[M](config)
 		if err != nil {
 			return f, err
 		}
-		return compile(Named(name), c)
+		return compile(InstanceName(name), c)
 	}}
 }
 
@@ -38,20 +38,20 @@ func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error
 // function also receives the prefix of the counter names, for example
 // "http.inbound.".
 func NewCompilerWithStatPrefix[M proto.Message](
-	compile func(stats string, name Named, c M) (HTTP, error),
-) Compiler[HTTP] {
-	in := func(prefix, name string, config proto.Message) (HTTP, error) {
-		c, err := ConfigAs[M](config)
+	compile func(stats string, name InstanceName, c M) (HTTPFilter, error),
+) ConfigCompiler[HTTPFilter] {
+	in := func(prefix, name string, config proto.Message) (HTTPFilter, error) {
+		c, err := CastAndValidateConfig[M](config)
 		if err != nil {
 			return nil, err
 		}
 		if prefix != "" {
 			prefix += "."
 		}
-		return compile("http."+prefix, Named(name), c)
+		return compile("http."+prefix, InstanceName(name), c)
 	}
-	return Compiler[HTTP]{
-		New:               func(name string, config proto.Message) (HTTP, error) { return in("", name, config) },
+	return ConfigCompiler[HTTPFilter]{
+		New:               func(name string, config proto.Message) (HTTPFilter, error) { return in("", name, config) },
 		NewWithStatPrefix: in,
 	}
 }
@@ -59,9 +59,9 @@ func NewCompilerWithStatPrefix[M proto.Message](
 // WithPerRouteConfig returns a copy of the compiler k that also supports
 // per-route configuration. The function compile builds a value from each
 // route's configuration, and [Callbacks.PerRoute] returns that value.
-func WithPerRouteConfig[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
+func WithPerRouteConfig[M proto.Message, R any](k ConfigCompiler[HTTPFilter], compile func(c M) (R, error)) ConfigCompiler[HTTPFilter] {
 	k.NewPerRouteConfig = func(config proto.Message) (any, error) {
-		c, err := ConfigAs[M](config)
+		c, err := CastAndValidateConfig[M](config)
 		if err != nil {
 			return nil, err
 		}
@@ -73,8 +73,8 @@ func WithPerRouteConfig[M proto.Message, R any](k Compiler[HTTP], compile func(c
 // PerRouteConfigOr returns the named filter's per-route configuration for the
 // request x. If the request's route has no configuration of type T for that
 // filter, it returns the given fallback value.
-func PerRouteConfigOr[T any](x *Exchange, name string, fallback T) T {
-	if perRoute, ok := x.PerRoute(name).(T); ok {
+func PerRouteConfigOrDefault[T any](x *Exchange, name string, fallback T) T {
+	if perRoute, ok := x.PerRouteFilterConfig(name).(T); ok {
 		return perRoute
 	}
 	return fallback

@@ -66,17 +66,17 @@ import (
 )
 
 // HTTP is an HTTP filter instance at one position in a filter chain.
-type HTTP interface {
+type HTTPFilter interface {
 	// Name returns HttpFilter.name, the key of the filter's per-route
 	// configuration.
 	Name() string
 	// Request processes the request headers.
-	Request(x *Exchange) Action
+	Request(x *Exchange) FilterChainAction
 }
 
 // A Responder is an HTTP filter that also processes response headers, both of
 // upstream responses and of local replies.
-type Responder interface {
+type ResponseHeaderFilter interface {
 	Response(x *Exchange)
 }
 
@@ -90,17 +90,17 @@ type LocalReplyObserver interface {
 
 // A Finisher is an HTTP filter that is called when a request has ended, just
 // before the request's telemetry record is logged.
-type Finisher interface {
+type RequestEndObserver interface {
 	Finish(x *Exchange)
 }
 
 // An Action is the result of an HTTP filter's Request method. It determines
 // whether the request continues.
-type Action uint8
+type FilterChainAction uint8
 
 const (
 	// Continue passes the request to the next filter.
-	Continue Action = iota
+	Continue FilterChainAction = iota
 	// Stop ends the request with the local reply that was passed to
 	// [Exchange.Reply].
 	Stop
@@ -154,7 +154,7 @@ type BodySource interface {
 type Callbacks interface {
 	// PerRoute returns the per-route configuration of the named filter, or nil
 	// if there is none. It routes the request if it has not been routed yet.
-	PerRoute(name string) any
+	PerRouteFilterConfig(name string) any
 	// Route returns the request's route and the name of its cluster, or nil and
 	// "" if no route matches. It routes the request if it has not been routed
 	// yet. r is a *route.Route; it has type any because package route imports
@@ -198,14 +198,14 @@ type Callbacks interface {
 	// HoldMemory reserves memory that the filter retains until the request
 	// ends. It returns false and reserves nothing if the memory budget is
 	// exhausted.
-	HoldMemory(bytes int) bool
+	TryReserveMemory(bytes int) bool
 	// NewReservation returns a new, empty reservation for a buffer whose size
 	// changes. It is released when the request ends.
-	NewReservation() *Reservation
+	NewReservation() *MemoryReservation
 
 	// Wait sleeps for d. It returns false if the client disconnects or a
 	// timeout expires first.
-	Wait(d time.Duration) bool
+	SleepUnlessAborted(d time.Duration) bool
 	// OnAbort registers f to be called, from another goroutine, when the client
 	// disconnects or a timeout expires. A filter uses it while it blocks on
 	// anything other than Wait. OnAbort returns false and never calls f if the
@@ -217,7 +217,7 @@ type Callbacks interface {
 	// Interrupt aborts the request as a timeout does. The client receives a
 	// 504, or a reset if the response has already started. Interrupt may be
 	// called from any goroutine until the filter's OnEnd callback returns.
-	Interrupt()
+	AbortRequest()
 	// OnEnd registers f to be called when the request ends. A filter uses it to
 	// release per-request resources.
 	OnEnd(f func())

@@ -71,35 +71,35 @@ type Conn struct {
 
 	// State is the connection's filter state: named strings that filters store
 	// for later filters and for the tunneled connection.
-	State State
+	FilterState FilterStateMap
 
 	// Metadata is the dynamic metadata that network filters store for later
 	// filters. It is cleared each time the network filters run.
-	Metadata Metadata
+	Metadata DynamicMetadata
 	// PendingExternalChecks are the checks that network filters have deferred.
 	// PassedExternalCheckKeys holds the keys of the checks that have allowed
 	// the connection. See [DeferredExternalCheck].
-	PendingExternalChecks   []DeferredExternalCheck
-	PassedExternalCheckKeys []string
+	PendingExtAuthzChecks   []DeferredExtAuthzCheck
+	PassedExtAuthzCheckKeys []string
 
 	// Peer is the client's workload, or nil while it is unknown. It is looked
 	// up by address, once per connection.
-	Peer *telemetry.Peer
+	ClientWorkload *telemetry.Peer
 
 	// PassedNetworkFilters is true once the connection has passed all network
 	// filters.
-	PassedNetworkFilters bool
+	AllowedByNetworkFilters bool
 	// countedByFilters lists the filters that have called MarkCountedByFilter.
-	countedByFilters []Network
+	filtersThatCountedConn []NetworkFilter
 }
 
 // Clone returns a copy that network filters can modify without affecting c. The
 // copy has no dynamic metadata.
 func (c *Conn) Clone() *Conn {
 	clone := *c
-	clone.State, clone.Metadata = c.State.Clone(), Metadata{}
-	clone.PassedExternalCheckKeys, clone.countedByFilters = slices.Clip(c.PassedExternalCheckKeys),
-		slices.Clip(c.countedByFilters)
+	clone.FilterState, clone.Metadata = c.FilterState.Clone(), DynamicMetadata{}
+	clone.PassedExtAuthzCheckKeys, clone.filtersThatCountedConn = slices.Clip(c.PassedExtAuthzCheckKeys),
+		slices.Clip(c.filtersThatCountedConn)
 	return &clone
 }
 
@@ -108,40 +108,40 @@ func (c *Conn) Clone() *Conn {
 // for an open connection, so MarkCountedByFilter returns true at most once for
 // each filter. It never returns true after the connection has passed all
 // network filters.
-func (c *Conn) MarkCountedByFilter(f Network) bool {
-	if c.PassedNetworkFilters || slices.Contains(c.countedByFilters, f) {
+func (c *Conn) CountOncePerFilter(f NetworkFilter) bool {
+	if c.AllowedByNetworkFilters || slices.Contains(c.filtersThatCountedConn, f) {
 		return false
 	}
-	c.countedByFilters = append(c.countedByFilters, f)
+	c.filtersThatCountedConn = append(c.filtersThatCountedConn, f)
 	return true
 }
 
 // A DeferredExternalCheck is a call to an external service that must allow the
 // connection. [Network.Connect] must not block, so a network filter appends the
 // call to Conn.PendingExternalChecks instead of making it.
-type DeferredExternalCheck struct {
+type DeferredExtAuthzCheck struct {
 	// Key identifies the service and the policy. A check whose key is in
 	// Conn.PassedExternalCheckKeys is not repeated.
-	Key string
+	ServiceAndPolicyKey string
 	// Run calls the service and returns its denial, or nil if the connection is
 	// allowed. ctx is canceled when the client disconnects. Run must not retain
 	// any part of the [Conn].
-	Run func(ctx context.Context) *Denial
+	CallService func(ctx context.Context) *Denial
 }
 
 // RunDeferredExternalChecks makes the calls to external services that network
 // filters have deferred, in order. It returns the first denial, or nil if all
 // services allow the connection. It cancels the calls if the peer of c resets
 // the connection.
-func RunDeferredExternalChecks(c interface {
+func RunDeferredExtAuthzChecks(c interface {
 	OnReset(f func(*message.ResetError))
-}, checks []DeferredExternalCheck) *Denial {
+}, checks []DeferredExtAuthzCheck) *Denial {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	c.OnReset(func(*message.ResetError) { cancel() })
 	defer c.OnReset(nil)
 	for _, q := range checks {
-		if d := q.Run(ctx); d != nil {
+		if d := q.CallService(ctx); d != nil {
 			return d
 		}
 	}
@@ -153,13 +153,13 @@ func RunDeferredExternalChecks(c interface {
 func (c *Conn) FillTelemetryRecord(r *telemetry.Record) {
 	r.DownstreamRemote, r.DownstreamLocal = c.RemoteAddr, c.LocalAddr
 	r.ConnectionID, r.RequestedServerName, r.Listener = c.ID, c.RequestedServerName, c.ListenerName
-	r.Source, r.TLS, r.FilterState = c.Peer, c.TLSHandshakeInfo, &c.State
+	r.Source, r.TLS, r.FilterState = c.ClientWorkload, c.TLSHandshakeInfo, &c.FilterState
 	if c.TLS {
 		r.PeerPrincipal, r.LocalPrincipal = c.PeerURISAN, c.LocalURISAN
 		return
 	}
-	r.PeerPrincipal, _ = c.State.Get(PeerPrincipalKey)
-	r.LocalPrincipal, _ = c.State.Get(LocalPrincipalKey)
+	r.PeerPrincipal, _ = c.FilterState.Get(PeerPrincipalKey)
+	r.LocalPrincipal, _ = c.FilterState.Get(LocalPrincipalKey)
 }
 
 // RecordTunnelStart stores the tunnel's start time in the telemetry record r,
@@ -186,7 +186,7 @@ const (
 )
 
 // State is a small ordered map of filter state. The zero value is empty.
-type State struct {
+type FilterStateMap struct {
 	entries []filterStateEntry
 }
 
@@ -208,7 +208,7 @@ const (
 )
 
 // Get returns the value of key and reports whether it is present.
-func (s *State) Get(key string) (string, bool) {
+func (s *FilterStateMap) Get(key string) (string, bool) {
 	for i := range s.entries {
 		if s.entries[i].key == key {
 			return s.entries[i].value, true
@@ -220,7 +220,7 @@ func (s *State) Get(key string) (string, bool) {
 // Set stores value under key. It writes nothing if the entry is unchanged, so
 // that running a network filter again on an open connection does not race with
 // readers of the state.
-func (s *State) Set(key, value string, share UpstreamSharingMode) {
+func (s *FilterStateMap) Set(key, value string, share UpstreamSharingMode) {
 	for i := range s.entries {
 		if e := &s.entries[i]; e.key == key {
 			if e.value != value || e.upstreamSharingMode != share {
@@ -233,8 +233,8 @@ func (s *State) Set(key, value string, share UpstreamSharingMode) {
 }
 
 // Delete removes key from s.
-func (s *State) Delete(key string) {
-	if s.has(key) { // otherwise avoid writing, as in Set
+func (s *FilterStateMap) Delete(key string) {
+	if s.hasKey(key) { // otherwise avoid writing, as in Set
 		s.entries = slices.DeleteFunc(s.entries, func(e filterStateEntry) bool { return e.key == key })
 	}
 }
@@ -244,16 +244,16 @@ func (s *State) Delete(key string) {
 // are marked as shared with the upstream. An entry in overlay hides the entry
 // with the same key in s, even if it is not shared itself. overlay may be nil.
 // dst must be different from s and overlay.
-func (s *State) CopySharedWithUpstream(overlay, dst *State) {
+func (s *FilterStateMap) CopySharedWithUpstream(overlay, dst *FilterStateMap) {
 	if overlay == nil {
-		overlay = &State{}
+		overlay = &FilterStateMap{}
 	}
 	dst.entries = dst.entries[:0]
 	if n := len(s.entries) + len(overlay.entries); cap(dst.entries) < n {
 		dst.entries = make([]filterStateEntry, 0, n)
 	}
 	for i := range s.entries {
-		if e := &s.entries[i]; !overlay.has(e.key) {
+		if e := &s.entries[i]; !overlay.hasKey(e.key) {
 			dst.copyEntryIfShared(e)
 		}
 	}
@@ -262,12 +262,12 @@ func (s *State) CopySharedWithUpstream(overlay, dst *State) {
 	}
 }
 
-func (s *State) has(key string) bool {
+func (s *FilterStateMap) hasKey(key string) bool {
 	_, ok := s.Get(key)
 	return ok
 }
 
-func (s *State) copyEntryIfShared(e *filterStateEntry) {
+func (s *FilterStateMap) copyEntryIfShared(e *filterStateEntry) {
 	switch e.upstreamSharingMode {
 	case SharedWithUpstreamOnce:
 		s.entries = append(s.entries, filterStateEntry{e.key, e.value, NotSharedWithUpstream})
@@ -277,23 +277,29 @@ func (s *State) copyEntryIfShared(e *filterStateEntry) {
 }
 
 // Clone returns a copy that shares no memory with s.
-func (s *State) Clone() State { return State{entries: append([]filterStateEntry(nil), s.entries...)} }
+func (s *FilterStateMap) Clone() FilterStateMap {
+	return FilterStateMap{entries: append([]filterStateEntry(nil), s.entries...)}
+}
 
 // CopyFrom replaces the contents of s with those of src.
-func (s *State) CopyFrom(src *State) { s.entries = append(s.entries[:0], src.entries...) }
+func (s *FilterStateMap) CopyFrom(src *FilterStateMap) {
+	s.entries = append(s.entries[:0], src.entries...)
+}
 
 // Equal reports whether s and other have the same entries in the same order.
-func (s *State) Equal(other *State) bool { return slices.Equal(s.entries, other.entries) }
+func (s *FilterStateMap) Equal(other *FilterStateMap) bool {
+	return slices.Equal(s.entries, other.entries)
+}
 
 // Reset clears s and keeps its memory for reuse.
-func (s *State) Reset() {
+func (s *FilterStateMap) Reset() {
 	clear(s.entries)
 	s.entries = s.entries[:0]
 }
 
 // Plain implements [telemetry.FilterState].
-func (s *State) Plain(key string) (string, bool) { return s.Get(key) }
+func (s *FilterStateMap) Plain(key string) (string, bool) { return s.Get(key) }
 
 // Field implements [telemetry.FilterState]. It always returns false, because
 // the values are strings and have no fields.
-func (s *State) Field(string, string) (string, bool) { return "", false }
+func (s *FilterStateMap) Field(string, string) (string, bool) { return "", false }

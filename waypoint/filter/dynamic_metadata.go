@@ -14,9 +14,9 @@ import (
 //
 // Almost all requests have two or three values that are never read. The values
 // are therefore stored in a flat list, and structs are built on demand.
-type Metadata struct {
-	values      []metadataEntry
-	structCache []cachedNamespaceStruct // built from values on demand
+type DynamicMetadata struct {
+	entries     []metadataEntry
+	structCache []cachedMetadataStruct // built from values on demand
 }
 
 type metadataEntry struct {
@@ -24,7 +24,7 @@ type metadataEntry struct {
 	value          *structpb.Value
 }
 
-type cachedNamespaceStruct struct {
+type cachedMetadataStruct struct {
 	namespace string
 	contents  *structpb.Struct
 }
@@ -34,45 +34,45 @@ type cachedNamespaceStruct struct {
 const maxRetainedMetadataValues = 16
 
 // Reset clears m and keeps its memory for the next request.
-func (m *Metadata) Reset() {
-	if len(m.values) == 0 {
+func (m *DynamicMetadata) Reset() {
+	if len(m.entries) == 0 {
 		return
 	}
-	if cap(m.values) > maxRetainedMetadataValues {
-		m.values = nil
+	if cap(m.entries) > maxRetainedMetadataValues {
+		m.entries = nil
 	}
-	clear(m.values)
-	m.values, m.structCache = m.values[:0], nil
+	clear(m.entries)
+	m.entries, m.structCache = m.entries[:0], nil
 }
 
 // IsEmpty reports whether m has no values.
-func (m *Metadata) IsEmpty() bool { return len(m.values) == 0 }
+func (m *DynamicMetadata) IsEmpty() bool { return len(m.entries) == 0 }
 
 // CopyFrom replaces the contents of m with those of src. The values are shared.
-func (m *Metadata) CopyFrom(src *Metadata) {
-	m.values, m.structCache = append(m.values[:0], src.values...), nil
+func (m *DynamicMetadata) CopyFrom(src *DynamicMetadata) {
+	m.entries, m.structCache = append(m.entries[:0], src.entries...), nil
 }
 
 // Set stores v under key in namespace. v is not copied and may be shared by
 // many requests, so it must not be modified.
-func (m *Metadata) Set(namespace, key string, v *structpb.Value) {
+func (m *DynamicMetadata) Set(namespace, key string, v *structpb.Value) {
 	m.structCache = nil
-	for i := range m.values {
-		if e := &m.values[i]; e.key == key && e.namespace == namespace {
+	for i := range m.entries {
+		if e := &m.entries[i]; e.key == key && e.namespace == namespace {
 			e.value = v
 			return
 		}
 	}
-	m.values = append(m.values, metadataEntry{namespace, key, v})
+	m.entries = append(m.entries, metadataEntry{namespace, key, v})
 }
 
 // SetString stores a string value under key in namespace.
-func (m *Metadata) SetString(namespace, key, value string) {
+func (m *DynamicMetadata) SetString(namespace, key, value string) {
 	m.Set(namespace, key, structpb.NewStringValue(value))
 }
 
 // Merge stores all fields of s in namespace.
-func (m *Metadata) Merge(namespace string, s *structpb.Struct) {
+func (m *DynamicMetadata) Merge(namespace string, s *structpb.Struct) {
 	for k, v := range s.GetFields() {
 		m.Set(namespace, k, v)
 	}
@@ -80,15 +80,15 @@ func (m *Metadata) Merge(namespace string, s *structpb.Struct) {
 
 // Struct returns the values in namespace, or nil if there are none. The result
 // must not be modified, and does not reflect later changes to m.
-func (m *Metadata) Struct(namespace string) *structpb.Struct {
+func (m *DynamicMetadata) NamespaceAsStruct(namespace string) *structpb.Struct {
 	for i := range m.structCache {
 		if m.structCache[i].namespace == namespace {
 			return m.structCache[i].contents
 		}
 	}
 	var s *structpb.Struct
-	for i := range m.values {
-		e := &m.values[i]
+	for i := range m.entries {
+		e := &m.entries[i]
 		if e.namespace != namespace {
 			continue
 		}
@@ -98,22 +98,22 @@ func (m *Metadata) Struct(namespace string) *structpb.Struct {
 		s.Fields[e.key] = e.value
 	}
 	if s != nil {
-		m.structCache = append(m.structCache, cachedNamespaceStruct{namespace, s})
+		m.structCache = append(m.structCache, cachedMetadataStruct{namespace, s})
 	}
 	return s
 }
 
 // Get returns the value at path in namespace, or nil if there is none. If path
 // is empty, it returns the whole namespace as a struct.
-func (m *Metadata) Get(namespace string, path ...string) *structpb.Value {
+func (m *DynamicMetadata) Get(namespace string, path ...string) *structpb.Value {
 	if len(path) == 0 {
-		if s := m.Struct(namespace); s != nil {
+		if s := m.NamespaceAsStruct(namespace); s != nil {
 			return structpb.NewStructValue(s)
 		}
 		return nil
 	}
-	for i := range m.values {
-		if e := &m.values[i]; e.key == path[0] && e.namespace == namespace {
+	for i := range m.entries {
+		if e := &m.entries[i]; e.key == path[0] && e.namespace == namespace {
 			return nestedValue(e.value, path[1:])
 		}
 	}
@@ -122,7 +122,7 @@ func (m *Metadata) Get(namespace string, path ...string) *structpb.Value {
 
 // Lookup implements [telemetry.Metadata]. It returns nil for any source other
 // than the request.
-func (m *Metadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
+func (m *DynamicMetadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
 	if source != telemetry.MetadataRequest {
 		return nil
 	}
@@ -130,13 +130,13 @@ func (m *Metadata) Lookup(source telemetry.MetadataSource, namespace string, pat
 }
 
 // Namespaces implements [telemetry.MetadataNamespaces].
-func (m *Metadata) Namespaces(yield func(namespace string, s *structpb.Struct) bool) {
-	for i := range m.values {
-		name := m.values[i].namespace
-		if first := slices.IndexFunc(m.values, func(e metadataEntry) bool { return e.namespace == name }); first < i {
+func (m *DynamicMetadata) Namespaces(yield func(namespace string, s *structpb.Struct) bool) {
+	for i := range m.entries {
+		name := m.entries[i].namespace
+		if first := slices.IndexFunc(m.entries, func(e metadataEntry) bool { return e.namespace == name }); first < i {
 			continue
 		}
-		if !yield(name, m.Struct(name)) {
+		if !yield(name, m.NamespaceAsStruct(name)) {
 			return
 		}
 	}

@@ -12,12 +12,12 @@ import (
 
 // A PolicyEnforcer is a filter that enforces AuthorizationPolicies. Policies
 // returns their names as namespace/name, for display to operators.
-type PolicyEnforcer interface {
-	Policies() []string
+type AuthzPolicyNameLister interface {
+	AuthzPolicyNames() []string
 }
 
 // Network is a network filter instance at one position in a filter chain.
-type Network interface {
+type NetworkFilter interface {
 	Name() string
 	// Connect processes a connection before the terminal filter does. It
 	// returns nil to allow the connection, and must not block.
@@ -36,39 +36,39 @@ type Network interface {
 // run, and a connection with an unparsable ClientHello is rejected. Otherwise
 // the session starts without waiting for the client, and the name is recorded
 // for logs when the ClientHello passes through.
-type ServerNameReader interface {
+type SNIReader interface {
 	ReadsServerName() bool
 }
 
 // A SessionReporter is a network filter that receives reports about a TCP
 // session, periodically and when the session ends.
-type SessionReporter interface {
+type TCPSessionObserver interface {
 	// Report is called when the session has connected upstream, at each
 	// interval, and when the session ends. For a session that was denied or
 	// failed to connect, it is called only at the end. r may be a different
 	// Record in each call, but its Start and ConnectionID fields identify the
 	// session.
-	Report(r *telemetry.Record, phase SessionPhase)
+	ReportTCPSession(r *telemetry.Record, phase TCPSessionPhase)
 	// Interval returns how often the filter needs reports about an open
 	// session. The filter may receive reports earlier, and ignores those.
-	Interval() time.Duration
+	ReportInterval() time.Duration
 }
 
 // A TCPOnlyFilter is a network filter that is supported only in front of
 // tcp_proxy, because it must be notified of the end of every connection.
 type TCPOnlyFilter interface {
-	SessionReporter
+	TCPSessionObserver
 	TCPOnly()
 }
 
 // A SessionPhase specifies when a [SessionReporter] is being called: at the
 // start of a TCP session, periodically during it, or at its end.
-type SessionPhase uint8
+type TCPSessionPhase uint8
 
 // The phases of a TCP session. In every phase, the counters in the Record are
 // totals since the session started.
 const (
-	SessionOpened SessionPhase = iota
+	SessionOpened TCPSessionPhase = iota
 	SessionOngoing
 	SessionClosed
 )
@@ -89,7 +89,7 @@ type Denial struct {
 	// Authz identifies the policy that denied the connection, and its reason. A
 	// [DeferredExternalCheck] returns it here, while [Network.Connect] stores
 	// it in Conn.LastAuthzDecision.
-	Authz telemetry.Authz
+	AuthzDecision telemetry.Authz
 	// CloseDelay is how long the connection stays open, unread, before it is
 	// closed. It slows down clients that reconnect immediately. It applies only
 	// to new connections; an established connection that is denied is closed
@@ -118,14 +118,14 @@ func (d *Denial) WaitCloseDelay(c interface {
 
 // An AccessLog receives the records of finished requests and connections. Log
 // never blocks.
-type AccessLog interface {
+type AccessLogger interface {
 	Log(r *telemetry.Record)
 }
 
 // DetailsNeededByAccessLogs returns the set of optional request details that
 // the proxy must collect because at least one of the given access logs prints
 // them.
-func DetailsNeededByAccessLogs(logs []AccessLog) telemetry.Details {
+func OptionalFieldsUsedByAccessLogs(logs []AccessLogger) telemetry.Details {
 	var all telemetry.Details
 	for _, l := range logs {
 		if w, ok := l.(interface{ Wanted() telemetry.Details }); ok {
@@ -136,7 +136,7 @@ func DetailsNeededByAccessLogs(logs []AccessLog) telemetry.Details {
 }
 
 // A Compiler builds the filters of one type from their xDS configuration.
-type Compiler[F any] struct {
+type ConfigCompiler[F any] struct {
 	// New compiles a filter. An error makes the filter chain fail closed, and
 	// must name the field that caused it.
 	New func(name string, config proto.Message) (F, error)
@@ -159,32 +159,32 @@ type Compiler[F any] struct {
 // ignored setting, naming its field, and the configuration compiler reports
 // these notes. A setting must be an error instead of a note if ignoring it
 // could allow a request that Envoy would deny.
-type NoteReporter interface {
-	Notes() []string
+type ConfigWarningReporter interface {
+	ConfigWarnings() []string
 }
 
 // Named is the name of a filter. A filter embeds it to get a Name method.
-type Named string
+type InstanceName string
 
 // Name implements [HTTP] and [Network].
-func (n Named) Name() string { return string(n) }
+func (n InstanceName) Name() string { return string(n) }
 
 // A NoteList holds warning messages about ignored configuration settings. A
 // filter or a per-route configuration embeds it to implement [NoteReporter].
-type NoteList []string
+type ConfigWarningList []string
 
 // Notes implements [NoteReporter].
-func (n NoteList) Notes() []string { return n }
+func (n ConfigWarningList) ConfigWarnings() []string { return n }
 
 // Noop is a placeholder for a configured filter that has no effect in this
 // proxy. The warnings in its NoteList explain why.
 type Noop struct {
-	Named
-	NoteList
+	InstanceName
+	ConfigWarningList
 }
 
 // Request implements [HTTP].
-func (*Noop) Request(*Exchange) Action { return Continue }
+func (*Noop) Request(*Exchange) FilterChainAction { return Continue }
 
 // Connect implements [Network].
 func (*Noop) Connect(*Conn) *Denial { return nil }
@@ -193,7 +193,7 @@ func (*Noop) Connect(*Conn) *Denial { return nil }
 // "type.googleapis.com/", to the filter's compiler. A TypedStruct is looked up
 // by the type that it contains, and is passed to the compiler as a
 // *structpb.Struct.
-type Registry struct {
-	HTTP    map[string]Compiler[HTTP]
-	Network map[string]Compiler[Network]
+type CompilerRegistry struct {
+	HTTP    map[string]ConfigCompiler[HTTPFilter]
+	Network map[string]ConfigCompiler[NetworkFilter]
 }

@@ -4,9 +4,9 @@ import "sync"
 
 // A Budget limits the memory that all requests together hold. Its methods are
 // safe for concurrent use.
-type Budget interface {
+type MemoryBudget interface {
 	// Hold reserves n bytes and reports whether they were available.
-	Hold(n int64) bool
+	TryReserve(n int64) bool
 	// Release returns bytes that Hold has reserved.
 	Release(n int64)
 }
@@ -16,14 +16,14 @@ type Budget interface {
 // one read of a streamed body, so streaming filters keep working when buffering
 // filters have used up the limit. The total exempt memory is bounded because
 // load shedding limits the number of requests.
-const bytesExemptFromMemoryBudget = 32 << 10
+const unmeteredBytesPerReservation = 32 << 10
 
 // A Reservation accounts for the memory of one buffer that grows and shrinks
 // during a request. Its size counts against the [Budget], the memory limit that
 // all requests share. It is safe for concurrent use, so the goroutines that
 // forward bodies can use it.
-type Reservation struct {
-	budget Budget
+type MemoryReservation struct {
+	budget MemoryBudget
 
 	mu        sync.Mutex
 	sizeBytes int
@@ -32,28 +32,28 @@ type Reservation struct {
 
 // NewReservation returns an empty reservation of memory from the budget b. The
 // caller must close it. Filters use [Callbacks.NewReservation] instead.
-func NewReservation(b Budget) *Reservation { return &Reservation{budget: b} }
+func NewMemoryReservation(b MemoryBudget) *MemoryReservation { return &MemoryReservation{budget: b} }
 
 // Resize sets the size of the reservation to n bytes. It returns false and
 // keeps the previous size if the budget is exhausted.
-func (r *Reservation) Resize(n int) bool {
+func (r *MemoryReservation) Resize(n int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.resize(n)
+	return r.trySetReservedBytes(n)
 }
 
 // Grow is like Resize, but adds n bytes to the current size. n may be negative.
-func (r *Reservation) Grow(n int) bool {
+func (r *MemoryReservation) Grow(n int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.resize(r.sizeBytes + n)
+	return r.trySetReservedBytes(r.sizeBytes + n)
 }
 
-func (r *Reservation) resize(n int) bool {
-	switch more := int64(max(n, bytesExemptFromMemoryBudget) - max(r.sizeBytes, bytesExemptFromMemoryBudget)); {
+func (r *MemoryReservation) trySetReservedBytes(n int) bool {
+	switch more := int64(max(n, unmeteredBytesPerReservation) - max(r.sizeBytes, unmeteredBytesPerReservation)); {
 	case more < 0:
 		r.budget.Release(-more)
-	case more > 0 && (r.closed || !r.budget.Hold(more)):
+	case more > 0 && (r.closed || !r.budget.TryReserve(more)):
 		return false
 	}
 	r.sizeBytes = n
@@ -62,9 +62,9 @@ func (r *Reservation) resize(n int) bool {
 
 // Close releases the reservation. A closed reservation cannot reserve more of
 // the budget.
-func (r *Reservation) Close() {
+func (r *MemoryReservation) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.resize(0)
+	r.trySetReservedBytes(0)
 	r.closed = true
 }

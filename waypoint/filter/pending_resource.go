@@ -7,15 +7,15 @@ package filter
 // To signal that it is waiting, a filter implements the method Pending()
 // *PendingResource. If the filter cannot be created yet, the error from its
 // compiler implements that method instead.
-type PendingResource struct {
+type AwaitedResource struct {
 	// Description names the resource, in words that complete the phrase "waits
 	// for".
-	Description string
+	DisplayName string
 	// IsDone reports whether the resource has arrived or is known to be
 	// unavailable for now. It may be called from any goroutine.
-	IsDone func() bool
+	IsLoadedOrFailed func() bool
 	// BlocksConfigPush is true if a push that needs the filter also waits for
 	// the resource, for a limited time. Otherwise a substitute serves traffic
 	// in the meantime.
-	BlocksConfigPush bool
+	DelaysConfigActivation bool
 }

@@ -3,7 +3,7 @@ package filter
 // A Policy is an HTTP or network filter whose decision is a pure function of a
 // request's attributes. After a configuration push, it is the only kind of
 // filter that is evaluated again for in-flight requests and open connections.
-type Policy interface {
+type ReevaluablePolicy interface {
 	// Reevaluate returns the denial for x, or nil if the policy allows it. For
 	// a connection, only x.Conn is set. Reevaluate does not block, modify x or
 	// change a counter.
@@ -24,4 +24,4 @@ type Policy interface {
 // the same type do control access. When the configuration of a wrapped filter
 // changes, in-flight requests are not drained. The wrapped filter sees only
 // request headers.
-type NonAccessControlFilter struct{ HTTP }
+type NeverDeniesAccess struct{ HTTPFilter }

@@ -26,7 +26,7 @@ type Exchange struct {
 	// Response holds the response headers. It is nil until there is a response.
 	Response *message.Head
 	// Metadata is the request's dynamic metadata.
-	Metadata Metadata
+	Metadata DynamicMetadata
 	// Record is the telemetry record that will be logged. Filters may add to
 	// it. Record.DownstreamRemote is the client's address, which may differ
 	// from the connection's peer address.
@@ -36,13 +36,13 @@ type Exchange struct {
 	UntrustedClientAddr netip.Addr
 	// State is the request's filter state. [Exchange.FilterState] falls back to
 	// Conn.State for keys that it lacks.
-	State State
+	State FilterStateMap
 
 	// GRPCMessages counts the gRPC messages of the request. It is nil if no
 	// filter counts them. The filter that sets it must clear it in Finish.
 	GRPCMessages *GRPCMessageCounts
 
-	perFilterValues []perFilterValue
+	perFilterValues []filterPrivateData
 	pendingReply    Reply
 	bodyLimit       int // set by SetBodyLimit; 0 if it was not called
 }
@@ -64,7 +64,7 @@ func (x *Exchange) BodyLimit() int {
 // SetBodyLimit replaces BodyLimit for the rest of the request and for its
 // response, as Envoy's buffer filter does. It must be called on the request's
 // goroutine.
-func (x *Exchange) SetBodyLimit(bytes int) { x.bodyLimit = bytes }
+func (x *Exchange) SetBodyBufferLimit(bytes int) { x.bodyLimit = bytes }
 
 // GRPCMessageCounts holds the number of gRPC messages of one request so far.
 // Request and response messages are counted on different goroutines.
@@ -73,16 +73,16 @@ type GRPCMessageCounts struct {
 	// ReuseGeneration changes before the counters are reused for another
 	// request. A reader on another goroutine must check it after reading the
 	// counters.
-	ReuseGeneration atomic.Uint64
+	PoolReuseCount atomic.Uint64
 }
 
 // A perFilterValue is the per-request state of one filter.
-type perFilterValue struct{ owner, value any }
+type filterPrivateData struct{ owner, value any }
 
 // PerFilterValue returns the private value that a filter has stored for this
 // request with [Exchange.SetPerFilterValue], or nil if there is none. The
 // argument owner is the key, which is usually the filter itself.
-func (x *Exchange) PerFilterValue(owner any) any {
+func (x *Exchange) FilterPrivateData(owner any) any {
 	for i := range x.perFilterValues {
 		if x.perFilterValues[i].owner == owner {
 			return x.perFilterValues[i].value
@@ -93,7 +93,7 @@ func (x *Exchange) PerFilterValue(owner any) any {
 
 // ResetPerFilterValues clears the values stored with SetPerFilterValue and the
 // limit set with SetBodyLimit. It is called when the request has ended.
-func (x *Exchange) ResetPerFilterValues() {
+func (x *Exchange) ClearFilterPrivateData() {
 	clear(x.perFilterValues)
 	x.perFilterValues, x.bodyLimit = x.perFilterValues[:0], 0
 }
@@ -101,7 +101,7 @@ func (x *Exchange) ResetPerFilterValues() {
 // Reset clears everything that a request has stored in x, and keeps the
 // allocated memory. It does not change Callbacks, Request or Record.
 func (x *Exchange) Reset() {
-	x.ResetPerFilterValues()
+	x.ClearFilterPrivateData()
 	x.Metadata.Reset()
 	x.State.Reset()
 	x.Conn, x.Response, x.UntrustedClientAddr, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
@@ -111,7 +111,7 @@ func (x *Exchange) Reset() {
 // argument owner identifies the filter. A nil value removes the entry.
 // SetPerFilterValue may be called only from Request, Response and Finish,
 // because the request body is processed on another goroutine.
-func (x *Exchange) SetPerFilterValue(owner, value any) {
+func (x *Exchange) SetFilterPrivateData(owner, value any) {
 	for i := range x.perFilterValues {
 		if x.perFilterValues[i].owner != owner {
 			continue
@@ -119,7 +119,7 @@ func (x *Exchange) SetPerFilterValue(owner, value any) {
 		if value == nil {
 			last := len(x.perFilterValues) - 1
 			x.perFilterValues[i] = x.perFilterValues[last]
-			x.perFilterValues[last] = perFilterValue{}
+			x.perFilterValues[last] = filterPrivateData{}
 			x.perFilterValues = x.perFilterValues[:last]
 			return
 		}
@@ -127,7 +127,7 @@ func (x *Exchange) SetPerFilterValue(owner, value any) {
 		return
 	}
 	if value != nil {
-		x.perFilterValues = append(x.perFilterValues, perFilterValue{owner, value})
+		x.perFilterValues = append(x.perFilterValues, filterPrivateData{owner, value})
 	}
 }
 
@@ -157,7 +157,7 @@ func (r *Reply) Error() string { return r.ResponseCodeDetails }
 
 // Reply ends the request with the local reply r. It returns [Stop], which the
 // filter must return from Request.
-func (x *Exchange) Reply(r Reply) Action {
+func (x *Exchange) SendLocalReply(r Reply) FilterChainAction {
 	x.pendingReply = r
 	return Stop
 }
@@ -168,7 +168,7 @@ func (x *Exchange) HasReply() bool { return x.pendingReply.Status != 0 }
 
 // TakeReply returns the local reply that a filter has set, and clears it. It is
 // intended for package exchange.
-func (x *Exchange) TakeReply() Reply {
+func (x *Exchange) TakePendingLocalReply() Reply {
 	r := x.pendingReply
 	x.pendingReply = Reply{}
 	return r
@@ -180,5 +180,5 @@ func (x *Exchange) FilterState(key string) (string, bool) {
 	if v, ok := x.State.Get(key); ok {
 		return v, true
 	}
-	return x.Conn.State.Get(key)
+	return x.Conn.FilterState.Get(key)
 }

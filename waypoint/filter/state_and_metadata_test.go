@@ -13,7 +13,7 @@ import (
 )
 
 func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
-	var outer, inner, next State
+	var outer, inner, next FilterStateMap
 	outer.Set("none", "1", NotSharedWithUpstream)
 	outer.Set("once", "2", NotSharedWithUpstream)
 	outer.Set("once", "3", SharedWithUpstreamOnce)
@@ -24,7 +24,7 @@ func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
 	outer.CopySharedWithUpstream(nil, &inner)
 	inner.CopySharedWithUpstream(nil, &next)
 	for _, c := range []struct {
-		s         *State
+		s         *FilterStateMap
 		key, want string
 	}{
 		{&outer, "none", "1"}, {&outer, "gone", "-"},
@@ -46,7 +46,7 @@ func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
 // the connection's entry with the same key, even if the request's entry is not
 // shared.
 func TestRequestStateHidesConnState(t *testing.T) {
-	var conn, request, inner State
+	var conn, request, inner FilterStateMap
 	conn.Set("of the connection", "1", SharedWithUpstreamOnce)
 	conn.Set("both", "2", SharedWithUpstreamOnce)
 	conn.Set("hidden", "3", SharedWithUpstreamTransitively)
@@ -69,7 +69,7 @@ func TestRequestStateHidesConnState(t *testing.T) {
 
 func TestFilterStatePrefersRequestValue(t *testing.T) {
 	x := Exchange{Conn: &Conn{}}
-	x.Conn.State.Set("k", "connection", NotSharedWithUpstream)
+	x.Conn.FilterState.Set("k", "connection", NotSharedWithUpstream)
 	if v, _ := x.FilterState("k"); v != "connection" {
 		t.Errorf("%q", v)
 	}
@@ -80,38 +80,38 @@ func TestFilterStatePrefersRequestValue(t *testing.T) {
 }
 
 func TestMetadataIsEmptyAfterReset(t *testing.T) {
-	var m Metadata
+	var m DynamicMetadata
 	m.Set("a", "k", structpb.NewStringValue("v"))
 	m.Merge("a", &structpb.Struct{Fields: map[string]*structpb.Value{"s": structpb.NewStructValue(&structpb.Struct{
 		Fields: map[string]*structpb.Value{"deep": structpb.NewNumberValue(1)}})}})
 	if m.Get("a", "k").GetStringValue() != "v" || m.Get("a", "s", "deep").GetNumberValue() != 1 ||
 		m.Get("a", "k", "no") != nil {
-		t.Errorf("%v", m.Struct("a"))
+		t.Errorf("%v", m.NamespaceAsStruct("a"))
 	}
-	if m.Get("a").GetStructValue() != m.Struct("a") || m.Struct("b") != nil {
+	if m.Get("a").GetStructValue() != m.NamespaceAsStruct("a") || m.NamespaceAsStruct("b") != nil {
 		t.Error("an empty path asks for the whole struct")
 	}
 	m.Reset()
-	if m.Get("a", "k") != nil || m.Get("a") != nil || m.Struct("a") != nil {
-		t.Errorf("after Reset: %v", m.Struct("a"))
+	if m.Get("a", "k") != nil || m.Get("a") != nil || m.NamespaceAsStruct("a") != nil {
+		t.Errorf("after Reset: %v", m.NamespaceAsStruct("a"))
 	}
 	for i := range 2 * maxRetainedMetadataValues {
 		m.SetString(strconv.Itoa(i), "k", "v")
 	}
 	m.Reset()
-	if cap(m.values) > maxRetainedMetadataValues {
-		t.Errorf("memory for %d values is kept", cap(m.values))
+	if cap(m.entries) > maxRetainedMetadataValues {
+		t.Errorf("memory for %d values is kept", cap(m.entries))
 	}
 }
 
 func TestMetadataStructReflectsUpdates(t *testing.T) {
-	var m Metadata
+	var m DynamicMetadata
 	m.SetString("a", "k", "1")
-	before := m.Struct("a")
+	before := m.NamespaceAsStruct("a")
 	m.SetString("b", "k", "2")
 	m.SetString("a", "k", "3")
 	m.SetString("a", "other", "4")
-	if got := m.Struct("a").AsMap(); !maps.Equal(got, map[string]any{"k": "3", "other": "4"}) {
+	if got := m.NamespaceAsStruct("a").AsMap(); !maps.Equal(got, map[string]any{"k": "3", "other": "4"}) {
 		t.Errorf("%v", got)
 	}
 	if got := before.AsMap(); !maps.Equal(got, map[string]any{"k": "1"}) {
@@ -131,18 +131,18 @@ func TestPerFilterValuesAreIndependent(t *testing.T) {
 	type owner struct{ name string }
 	a, b := &owner{"a"}, &owner{"b"}
 	var x Exchange
-	x.SetPerFilterValue(a, 1)
-	x.SetPerFilterValue(b, 2)
-	x.SetPerFilterValue(a, 3)
-	if x.PerFilterValue(a) != 3 || x.PerFilterValue(b) != 2 {
-		t.Errorf("%v, %v", x.PerFilterValue(a), x.PerFilterValue(b))
+	x.SetFilterPrivateData(a, 1)
+	x.SetFilterPrivateData(b, 2)
+	x.SetFilterPrivateData(a, 3)
+	if x.FilterPrivateData(a) != 3 || x.FilterPrivateData(b) != 2 {
+		t.Errorf("%v, %v", x.FilterPrivateData(a), x.FilterPrivateData(b))
 	}
-	x.SetPerFilterValue(a, nil)
-	x.SetPerFilterValue(a, nil)
-	if x.PerFilterValue(a) != nil || x.PerFilterValue(b) != 2 {
-		t.Errorf("%v, %v", x.PerFilterValue(a), x.PerFilterValue(b))
+	x.SetFilterPrivateData(a, nil)
+	x.SetFilterPrivateData(a, nil)
+	if x.FilterPrivateData(a) != nil || x.FilterPrivateData(b) != 2 {
+		t.Errorf("%v, %v", x.FilterPrivateData(a), x.FilterPrivateData(b))
 	}
-	x.SetPerFilterValue(b, nil)
+	x.SetFilterPrivateData(b, nil)
 	if len(x.perFilterValues) != 0 {
 		t.Error("something is left")
 	}
@@ -184,7 +184,7 @@ func (r resetCallbackChan) OnReset(f func(*message.ResetError)) { r <- f }
 
 func TestTakeReplyClearsLocalReply(t *testing.T) {
 	var x Exchange
-	if x.Reply(Reply{Status: 403}) != Stop || x.TakeReply().Status != 403 || x.TakeReply().Status != 0 {
+	if x.SendLocalReply(Reply{Status: 403}) != Stop || x.TakePendingLocalReply().Status != 403 || x.TakePendingLocalReply().Status != 0 {
 		t.Error("a reply must end the request, once")
 	}
 }

@@ -10,14 +10,14 @@ import (
 // long as its value is referenced elsewhere. A filter that is compiled for a
 // push can thus reuse the state of the previous configuration. The zero value
 // is an empty cache.
-type WeakCache[K comparable, V any] struct {
+type WeakValueCache[K comparable, V any] struct {
 	mu      sync.Mutex
 	entries map[K]weak.Pointer[V]
 }
 
 // GetOrCreate returns the value for key. If there is none, it calls create and
 // caches the result.
-func (s *WeakCache[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, error) {
+func (s *WeakValueCache[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if v := s.entries[key].Value(); v != nil {
@@ -31,18 +31,18 @@ func (s *WeakCache[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, err
 		s.entries = map[K]weak.Pointer[V]{}
 	}
 	s.entries[key] = weak.Make(v)
-	runtime.AddCleanup(v, s.deleteIfCollected, key)
+	runtime.AddCleanup(v, s.deleteIfGarbageCollected, key)
 	return v, nil
 }
 
 // Find returns the value for key, or nil if there is none.
-func (s *WeakCache[K, V]) Find(key K) *V {
+func (s *WeakValueCache[K, V]) GetOrNil(key K) *V {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.entries[key].Value()
 }
 
-func (s *WeakCache[K, V]) deleteIfCollected(key K) {
+func (s *WeakValueCache[K, V]) deleteIfGarbageCollected(key K) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.entries[key].Value() == nil { // otherwise it has been created again
@@ -52,7 +52,7 @@ func (s *WeakCache[K, V]) deleteIfCollected(key K) {
 
 // All yields the values that are still in use, in no particular order. yield
 // must not call methods of s.
-func (s *WeakCache[K, V]) All(yield func(K, *V) bool) {
+func (s *WeakValueCache[K, V]) All(yield func(K, *V) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, p := range s.entries {
@@ -64,7 +64,7 @@ func (s *WeakCache[K, V]) All(yield func(K, *V) bool) {
 
 // Len returns the number of entries, including any whose value has been
 // released but not yet removed.
-func (s *WeakCache[K, V]) Len() int {
+func (s *WeakValueCache[K, V]) Len() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.entries)

@@ -27,8 +27,8 @@ const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf
 type proxyBenchmark struct {
 	server         *ServerConn
 	client         *ClientConn
-	downstreamConn *pollableConn
-	upstreamConn   *pollableConn
+	downstreamConn *benchmarkConn
+	upstreamConn   *benchmarkConn
 	requestBytes   []byte
 	responseBytes  []byte
 	requestHead    message.Head
@@ -36,15 +36,15 @@ type proxyBenchmark struct {
 	body           [200]byte
 }
 
-type pollableConn struct{ memConn }
+type benchmarkConn struct{ memConn }
 
-func (p *pollableConn) Readable() bool { return len(p.unreadInput) > 0 }
+func (p *benchmarkConn) CanReadWithoutBlocking() bool { return len(p.unreadInput) > 0 }
 
 // Write discards b, because the recorded output would grow without limit.
-func (p *pollableConn) Write(b []byte) (int, error) { p.writeCount++; return len(b), nil }
+func (p *benchmarkConn) Write(b []byte) (int, error) { p.writeCount++; return len(b), nil }
 
 func newProxyBenchmark() *proxyBenchmark {
-	l := &proxyBenchmark{downstreamConn: &pollableConn{}, upstreamConn: &pollableConn{}}
+	l := &proxyBenchmark{downstreamConn: &benchmarkConn{}, upstreamConn: &benchmarkConn{}}
 	l.server, l.client = newServerConn(l.downstreamConn, Options{}), NewClientConn(l.upstreamConn, Options{})
 	l.requestBytes = []byte(sampleRequest)
 	l.responseBytes = append([]byte(sampleResponse), make([]byte, 100)...)
@@ -58,7 +58,7 @@ func (l *proxyBenchmark) runExchange(t testing.TB) {
 		}
 	}
 	l.downstreamConn.unreadInput = l.requestBytes
-	s, err := l.server.Next()
+	s, err := l.server.WaitForNextRequest()
 	fail(err)
 	end, err := s.ReadHead(&l.requestHead)
 	fail(err)
@@ -79,7 +79,7 @@ func (l *proxyBenchmark) runExchange(t testing.TB) {
 		fail(err)
 	}
 	fail(s.CloseWrite(nil))
-	if !l.server.Finish() || !l.client.Reusable() {
+	if !l.server.FinishRequest() || !l.client.Reusable() {
 		t.Fatal("not kept")
 	}
 }
@@ -137,7 +137,7 @@ func BenchmarkChunkedBody(b *testing.B) {
 	b.SetBytes(int64(len(body)))
 	for b.Loop() {
 		sc := newServerConn(&memConn{unreadInput: body}, Options{})
-		s, _ := sc.Next()
+		s, _ := sc.WaitForNextRequest()
 		if _, err := s.ReadHead(&message.Head{}); err != nil {
 			b.Fatal(err)
 		}

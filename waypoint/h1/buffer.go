@@ -19,7 +19,7 @@ const maxPooledBufferSize = 16 << 10
 
 // A buffer holds bytes between the connection and the parser or writer.
 // data[readPos:] is the unread part.
-type buffer struct {
+type connBuffer struct {
 	data        []byte
 	readPos     int
 	headerLines []headerLine // of the header block being parsed
@@ -27,11 +27,11 @@ type buffer struct {
 
 // bufferPool is shared by all connections, so that an idle connection does not
 // tie up a buffer.
-var bufferPool = sync.Pool{New: func() any { return &buffer{data: make([]byte, 0, bufferSize)} }}
+var bufferPool = sync.Pool{New: func() any { return &connBuffer{data: make([]byte, 0, bufferSize)} }}
 
-func getBuffer() *buffer { return bufferPool.Get().(*buffer) }
+func getBuffer() *connBuffer { return bufferPool.Get().(*connBuffer) }
 
-func putBuffer(b *buffer) {
+func putBuffer(b *connBuffer) {
 	if b == nil || cap(b.data) > maxPooledBufferSize {
 		return
 	}
@@ -40,12 +40,12 @@ func putBuffer(b *buffer) {
 }
 
 // unread returns the bytes that have been received but not yet consumed.
-func (b *buffer) unread() []byte { return b.data[b.readPos:] }
+func (b *connBuffer) unread() []byte { return b.data[b.readPos:] }
 
 // growthBytesForNextRead returns the number of additional bytes that the next
 // call of [buffer.fill] will allocate. It returns 0 if the buffer has free
 // space before or after the unread bytes.
-func (b *buffer) growthBytesForNextRead() int64 {
+func (b *connBuffer) bytesNextReadWillAllocate() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
 		return 0
 	}
@@ -53,7 +53,7 @@ func (b *buffer) growthBytesForNextRead() int64 {
 }
 
 // ensureSpace makes space for at least one more byte after the unread bytes.
-func (b *buffer) ensureSpace() {
+func (b *connBuffer) ensureOneFreeByte() {
 	switch {
 	case len(b.data) < cap(b.data):
 	case b.readPos > 0:
@@ -64,8 +64,8 @@ func (b *buffer) ensureSpace() {
 }
 
 // fill blocks until it has read more bytes from c into the buffer.
-func (b *buffer) fill(c message.Conn) error {
-	b.ensureSpace()
+func (b *connBuffer) fill(c message.TransportConn) error {
+	b.ensureOneFreeByte()
 	n, err := readSome(c, b.data[len(b.data):cap(b.data)])
 	b.data = b.data[:len(b.data)+n]
 	return err
@@ -74,7 +74,7 @@ func (b *buffer) fill(c message.Conn) error {
 // readSome reads at least one byte or returns an error. It drops an error that
 // is returned together with data, because the next Read returns that error
 // again.
-func readSome(c message.Conn, p []byte) (int, error) {
+func readSome(c message.TransportConn, p []byte) (int, error) {
 	for range 100 {
 		n, err := c.Read(p)
 		if n > 0 {
@@ -113,7 +113,7 @@ func findHeaderSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 
 // arenaSize is the size of one allocation for header strings. It fits about a
 // dozen header blocks.
-const arenaSize = 4 << 10
+const headerStringArenaBytes = 4 << 10
 
 // A stringArena allocates strings from one shared buffer, so that several HTTP
 // messages need only one allocation. Each message's header block is stored as
@@ -129,14 +129,14 @@ var arenaPool = sync.Pool{New: func() any { return new(stringArena) }}
 
 // copyToArenaString returns a copy of p as a string. Small strings are
 // allocated from a pooled arena.
-func copyToArenaString(p []byte) string {
-	if len(p) > arenaSize/4 {
+func copyToPooledString(p []byte) string {
+	if len(p) > headerStringArenaBytes/4 {
 		return string(p)
 	}
 	t := arenaPool.Get().(*stringArena)
 	if t.b.Cap()-t.b.Len() < len(p) {
 		t.b.Reset()
-		t.b.Grow(arenaSize)
+		t.b.Grow(headerStringArenaBytes)
 	}
 	at := t.b.Len()
 	t.b.Write(p)

@@ -14,14 +14,14 @@ import (
 // unsolicited bytes could be mistaken for the response to the next request,
 // which would leak one client's data to another.
 type ReadPoller interface {
-	Readable() bool
+	CanReadWithoutBlocking() bool
 }
 
 // A ReadWaiter is a connection that can wait until Read would not block, so
 // that the caller needs no buffer while it waits. Await returns nil if data is
 // available, or else the error that Read would return.
-type ReadWaiter interface {
-	Await() error
+type ReadableWaiter interface {
+	WaitReadable() error
 }
 
 // A ClientConn is an upstream HTTP/1.1 connection. It is also the
@@ -35,7 +35,7 @@ type ClientConn struct {
 }
 
 // NewClientConn returns a ClientConn that takes ownership of c.
-func NewClientConn(c message.Conn, o Options) *ClientConn {
+func NewClientConn(c message.TransportConn, o Options) *ClientConn {
 	s := &ClientConn{}
 	s.init(c, &o, defaultMaxResponseHeaderBytes)
 	return s
@@ -63,7 +63,7 @@ func (s *ClientConn) Reusable() bool {
 	if !ok {
 		return !s.hasStartedExchange
 	}
-	return !p.Readable()
+	return !p.CanReadWithoutBlocking()
 }
 
 // EndExchange releases the memory reserved for the finished exchange. Its
@@ -92,7 +92,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	w := &s.writer
 	switch {
 	case w.err != nil:
-		return s.preferResetError(w.err)
+		return s.resetCauseOrError(w.err)
 	case w.headersWritten:
 		return errHeadersAlreadySent
 	}
@@ -141,7 +141,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	}
 	w.remainingBodyBytes = n
 	w.messageComplete.Store(end)
-	return s.preferResetError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
+	return s.resetCauseOrError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
 }
 
 // isBodilessMethod reports whether a request with this method and no body may
@@ -183,7 +183,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	}
 	if err != nil {
 		switch {
-		case s.interimResponseCount == 0 && looksLikeTLS(s.reader.unread()):
+		case s.interimResponseCount == 0 && looksLikeTLS(s.reader.bufferedBytes()):
 			err = asBadGateway(badRequest(UnexpectedTLSRecordReason))
 		case err == io.EOF && s.interimResponseCount > 0:
 			err = truncatedError(err)
@@ -193,7 +193,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 			err = asBadGateway(err)
 		}
 		s.reader.err = err
-		return false, s.preferResetError(err)
+		return false, s.resetCauseOrError(err)
 	}
 	s.reader.skip(len(b))
 	s.version = fr.version

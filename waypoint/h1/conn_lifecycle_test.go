@@ -18,13 +18,13 @@ import (
 // startServer serves c in the background, calling handle for each request. The
 // returned channel receives the error that ended the connection, or nil if the
 // server closed it.
-func startServer(c message.Conn, o Options, handle func(message.Stream, *message.Head, bool)) <-chan error {
+func startServer(c message.TransportConn, o Options, handle func(message.Stream, *message.Head, bool)) <-chan error {
 	ended := make(chan error, 1)
 	go func() {
 		sc := newServerConn(c, o)
 		defer sc.Close()
 		for {
-			s, err := sc.Next()
+			s, err := sc.WaitForNextRequest()
 			if err != nil {
 				ended <- err
 				return
@@ -39,7 +39,7 @@ func startServer(c message.Conn, o Options, handle func(message.Stream, *message
 			} else {
 				handle(s, h, end)
 			}
-			if !sc.Finish() {
+			if !sc.FinishRequest() {
 				ended <- nil
 				return
 			}
@@ -174,7 +174,7 @@ func TestCloseAfterClosesConnection(t *testing.T) {
 	local, peer := newTCPPair(t)
 	sc := newServerConn(local, Options{})
 	_, _ = io.WriteString(peer, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-	s, err := sc.Next()
+	s, err := sc.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,9 +182,9 @@ func TestCloseAfterClosesConnection(t *testing.T) {
 	if _, err = s.ReadHead(h); err != nil {
 		t.Fatal(err)
 	}
-	sc.CloseAfter()
+	sc.CloseAfterNextResponse()
 	respondOK(s, h, true)
-	if sc.Finish() {
+	if sc.FinishRequest() {
 		t.Error("kept")
 	}
 	if resp := readResponseFrom(t, bufio.NewReader(peer), "GET"); !resp.Close {
@@ -208,7 +208,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 			length = 10 << 20
 		}
 		_, _ = fmt.Fprintf(peer, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\nhello", length)
-		s, err := sc.Next()
+		s, err := sc.WaitForNextRequest()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -216,7 +216,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 		if _, err = s.ReadHead(h); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(newBufferedCheckingStream(s), make([]byte, c.read)); err != nil {
+		if _, err := io.ReadFull(newReaderVerifyingBufferedCount(s), make([]byte, c.read)); err != nil {
 			t.Fatal(err)
 		}
 		respondOK(s, h, true)
@@ -224,21 +224,21 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 			t.Errorf("%d bytes of %d read: close is %v", c.read, length, resp.Close)
 		}
 		_ = peer.Close()
-		sc.Finish()
+		sc.FinishRequest()
 	}
 }
 
 func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
 	wire := &memConn{unreadInput: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")}
 	sc, s, h := startExchange(t, wire, Options{})
-	if _, err := io.Copy(io.Discard, newBufferedCheckingStream(s)); err != nil {
+	if _, err := io.Copy(io.Discard, newReaderVerifyingBufferedCount(s)); err != nil {
 		t.Fatal(err)
 	}
 	if sc.currentStream.reader.buf != nil {
 		t.Error("a read buffer while the answer is awaited")
 	}
 	respondOK(s, h, true)
-	if !sc.Finish() || sc.currentStream.reader.buf != nil || sc.currentStream.writer.buf != nil {
+	if !sc.FinishRequest() || sc.currentStream.reader.buf != nil || sc.currentStream.writer.buf != nil {
 		t.Error("a buffer while idle")
 	}
 }
@@ -318,7 +318,7 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	local, peer := newTCPPair(t)
 	sc := newServerConn(local, Options{})
 	_, _ = io.WriteString(peer, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\n")
-	s, err := sc.Next()
+	s, err := sc.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -343,7 +343,7 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	if _, err = s.Read(make([]byte, 1)); !errors.Is(err, resetErr) {
 		t.Error("Read:", err)
 	}
-	if sc.Finish() {
+	if sc.FinishRequest() {
 		t.Error("kept")
 	}
 
@@ -379,7 +379,7 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 		if c.Reusable() {
 			t.Error("usable before the body was read")
 		}
-		if b, err := io.ReadAll(newBufferedCheckingStream(s)); string(b) != "ok" || err != nil {
+		if b, err := io.ReadAll(newReaderVerifyingBufferedCount(s)); string(b) != "ok" || err != nil {
 			t.Fatal(b, err)
 		}
 	}
@@ -403,7 +403,7 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 		spoil(peer)
 		testutil.WaitFor(t, name+": the connection to become unusable", func() bool { return !c.Reusable() })
 	}
-	c := NewClientConn(struct{ message.Conn }{&memConn{unreadInput: []byte("HTTP/1.1 204 No Content\r\n\r\n")}},
+	c := NewClientConn(struct{ message.TransportConn }{&memConn{unreadInput: []byte("HTTP/1.1 204 No Content\r\n\r\n")}},
 		Options{})
 	s := c.NewStream()
 	if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
@@ -443,16 +443,16 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 	conn := &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 20}
 	c := newServerConn(conn, Options{})
-	if c.HeadersReady() || !c.ReadMoreHeaders() || c.HeadersReady() {
+	if c.HeadersReady() || !c.ReadMoreHeaderBytes() || c.HeadersReady() {
 		t.Fatal("half a head is taken for a whole one")
 	}
 	if !c.HasPartialHeaders() || c.currentStream.reader.buf != nil {
 		t.Errorf("begun %v, buffer %v", c.HasPartialHeaders(), c.currentStream.reader.buf)
 	}
-	if !c.ReadMoreHeaders() || !c.HeadersReady() {
+	if !c.ReadMoreHeaderBytes() || !c.HeadersReady() {
 		t.Fatal("the head is whole, and not ready")
 	}
-	s, err := c.Next()
+	s, err := c.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -462,7 +462,7 @@ func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 	}
 }
 
-func newServerConn(c message.Conn, o Options) *ServerConn {
+func newServerConn(c message.TransportConn, o Options) *ServerConn {
 	sc := &ServerConn{}
 	sc.Reset(c, o)
 	return sc

@@ -35,7 +35,7 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 			rng:     rand.New(rand.NewPCG(1, 1)),
 		},
 	}
-	s, err := newServerConn(f, Options{}).Next()
+	s, err := newServerConn(f, Options{}).WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}

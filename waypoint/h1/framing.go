@@ -48,7 +48,7 @@ type framingHeaders struct {
 // is the size of the request line or status line, which counts toward the
 // header size limit.
 func (c *framingHeaders) parseHeaders(
-	b []byte, buf *buffer, size int, h *message.Head, l *Options,
+	b []byte, buf *connBuffer, size int, h *message.Head, l *Options,
 ) (text string, err error) {
 	original := ""
 	if l.HeaderCase.Preserve { // save the original case of the names
@@ -64,7 +64,7 @@ func (c *framingHeaders) parseHeaders(
 			h.NameCasing.Add(string(b[f.nameStart:f.nameEnd]), original[f.nameStart:f.nameEnd])
 		}
 	}
-	text = copyToArenaString(b)
+	text = copyToPooledString(b)
 	return text, c.collectHeaders(text, buf.headerLines, &h.Fields)
 }
 

@@ -45,7 +45,7 @@ func describeRequests(in []byte, step int, o Options) string {
 		if step > 0 {
 			awaitHeaders(sc)
 		}
-		s, err := sc.Next()
+		s, err := sc.WaitForNextRequest()
 		if err != nil {
 			return out.String()
 		}
@@ -57,13 +57,13 @@ func describeRequests(in []byte, step int, o Options) string {
 		}
 		fmt.Fprintf(&out, "%s %q %q %q %q %v", h.Method, h.Scheme, h.Authority, h.Path, h.Upgrade, end)
 		describeFields(&out, &h)
-		body, err := io.ReadAll(newBufferedCheckingStream(s))
+		body, err := io.ReadAll(newReaderVerifyingBufferedCount(s))
 		fmt.Fprintf(&out, "%q", body)
 		if err != nil {
 			out.WriteString("broken\n")
 		}
 		respondOK(s, &h, end)
-		if !sc.Finish() {
+		if !sc.FinishRequest() {
 			out.WriteString("closed\n")
 			return out.String()
 		}
@@ -80,7 +80,7 @@ func FuzzRequests(f *testing.F) {
 			t.Fatalf("at once:\n%s\nin pieces:\n%s", at, bit)
 		}
 		sc := newServerConn(&memConn{unreadInput: in}, Options{})
-		s, err := sc.Next()
+		s, err := sc.WaitForNextRequest()
 		if err != nil {
 			return
 		}
@@ -97,7 +97,7 @@ func FuzzRequests(f *testing.F) {
 		if err = u.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		s, err = newServerConn(&memConn{unreadInput: wire.writtenOutput}, Options{}).Next()
+		s, err = newServerConn(&memConn{unreadInput: wire.writtenOutput}, Options{}).WaitForNextRequest()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -136,7 +136,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			return // net/http does not skip the empty line
 		}
 		for {
-			s, err := sc.Next()
+			s, err := sc.WaitForNextRequest()
 			if err != nil {
 				return
 			}
@@ -145,7 +145,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			if err != nil || h.Method == "CONNECT" {
 				return
 			}
-			if goURLParserMayReject(h.Path) {
+			if netURLMayRejectPath(h.Path) {
 				// net/http requires a valid URL, while this package, like
 				// Envoy, requires only visible ASCII.
 				return
@@ -165,7 +165,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 					t.Fatalf("%s: %q, Go %q", fd.Name, fd.Value, r.Header.Values(fd.Name))
 				}
 			}
-			body, err := io.ReadAll(newBufferedCheckingStream(s))
+			body, err := io.ReadAll(newReaderVerifyingBufferedCount(s))
 			want, wantErr := io.ReadAll(r.Body)
 			if err == nil && wantErr != nil {
 				if strings.Contains(wantErr.Error(), "trailer") {
@@ -182,7 +182,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 				return
 			}
 			respondOK(s, &h, end)
-			if !sc.Finish() {
+			if !sc.FinishRequest() {
 				return
 			}
 		}
@@ -191,7 +191,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 
 // goURLParserMayReject reports whether Go's URL parser may reject the path p,
 // which this package accepts.
-func goURLParserMayReject(p string) bool {
+func netURLMayRejectPath(p string) bool {
 	return strings.ContainsAny(p, "%#[]^|{}\"<>\\`") || strings.HasPrefix(p, "//")
 }
 
@@ -218,7 +218,7 @@ func FuzzResponses(f *testing.F) {
 				if end {
 					return h, "", nil
 				}
-				body, err := io.ReadAll(newBufferedCheckingStream(s))
+				body, err := io.ReadAll(newReaderVerifyingBufferedCount(s))
 				return h, string(body), err
 			}
 		}

@@ -26,7 +26,7 @@ func TestValidAuthority(t *testing.T) {
 // authority, path and headers, or the reason for rejecting the request.
 func describeRequest(t *testing.T, head string) string {
 	t.Helper()
-	s, err := newServerConn(&memConn{unreadInput: []byte(strings.ReplaceAll(head+"||", "|", "\r\n"))}, Options{}).Next()
+	s, err := newServerConn(&memConn{unreadInput: []byte(strings.ReplaceAll(head+"||", "|", "\r\n"))}, Options{}).WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func TestChunkedCodingLimits(t *testing.T) {
 			unreadInput: []byte("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" +
 				c.body + "0\r\n\r\n"),
 		}, Options{})
-		n, err := io.Copy(io.Discard, newBufferedCheckingStream(s))
+		n, err := io.Copy(io.Discard, newReaderVerifyingBufferedCount(s))
 		if message.AsMalformed(err) != nil {
 			n, err = -1, nil
 		}
@@ -151,7 +151,7 @@ func TestArenaStringsAreImmutable(t *testing.T) {
 	var got, want []string
 	for n := range 300 {
 		p := []byte(strings.Repeat(string(rune('a'+n%26)), n*4))
-		got, want = append(got, copyToArenaString(p)), append(want, string(p))
+		got, want = append(got, copyToPooledString(p)), append(want, string(p))
 		clear(p)
 	}
 	for i := range got {

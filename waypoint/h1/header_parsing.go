@@ -130,7 +130,7 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 			// forwarded (RFC 9110, 10.1.4; Envoy). Listing Transfer-Encoding is
 			// redundant, but some backends do it.
 		default:
-			if name = strings.ToLower(name); isProtectedFromRemoval(name) {
+			if name = strings.ToLower(name); mustNotBeHopByHop(name) {
 				if c.isResponse {
 					continue
 				}
@@ -143,7 +143,7 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 	return nil
 }
 
-func isProtectedFromRemoval(name string) bool {
+func mustNotBeHopByHop(name string) bool {
 	switch name {
 	case "host", "content-length", "forwarded":
 		return true

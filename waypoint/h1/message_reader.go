@@ -13,29 +13,29 @@ import (
 // and trailers. Only the reading goroutine may use it, except for the atomic
 // fields.
 type messageReader struct {
-	conn          message.Conn
-	readWaiter    ReadWaiter // conn, if it implements ReadWaiter
+	conn          message.TransportConn
+	readWaiter    ReadableWaiter // conn, if it implements ReadWaiter
 	opts          *Options
-	buf           *buffer // nil while nothing is buffered
-	reservedBytes int64   // held from opts.Budget for this exchange
+	buf           *connBuffer // nil while nothing is buffered
+	reservedBytes int64       // held from opts.Budget for this exchange
 
-	bodyKind           bodyKind
-	remainingBodyBytes int64 // bytes left in a fixed-length body
-	decoder            chunkDecoder
-	trailerScanPos     int   // see findHeaderSectionEnd
-	headerScanPos      int   // scan position in the next header block
-	err                error // sticky error for Read, including io.EOF
+	bodyKind               bodyKind
+	remainingBodyBytes     int64 // bytes left in a fixed-length body
+	decoder                chunkDecoder
+	trailerEndSearchOffset int   // see findHeaderSectionEnd
+	headerScanPos          int   // scan position in the next header block
+	err                    error // sticky error for Read, including io.EOF
 
-	bodyStarted     storeOnChangeBool // a body byte has been returned
-	messageComplete storeOnChangeBool // the message is complete
+	anyBodyByteRead     lowWriteAtomicBool // a body byte has been returned
+	reachedEndOfMessage lowWriteAtomicBool // the message is complete
 	// bodyFailed is true if the body was malformed or truncated, so that later
 	// bytes on the connection are meaningless.
-	bodyFailed storeOnChangeBool
-	upgraded   storeOnChangeBool // read returns raw bytes
+	bodyMalformedOrTruncated lowWriteAtomicBool
+	protocolUpgraded         lowWriteAtomicBool // read returns raw bytes
 }
 
 // buffer returns the read buffer, and takes one from the pool if r has none.
-func (r *messageReader) buffer() *buffer {
+func (r *messageReader) buffer() *connBuffer {
 	if r.buf == nil {
 		r.buf = getBuffer()
 	}
@@ -43,7 +43,7 @@ func (r *messageReader) buffer() *buffer {
 }
 
 // unread returns the bytes that have been received but not yet consumed.
-func (r *messageReader) unread() []byte {
+func (r *messageReader) bufferedBytes() []byte {
 	if r.buf == nil {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (r *messageReader) unread() []byte {
 // cache, while one held during the wait would not be.
 func (r *messageReader) awaitAndFillBuffer() error {
 	if r.buf == nil && r.readWaiter != nil {
-		if err := r.readWaiter.Await(); err != nil {
+		if err := r.readWaiter.WaitReadable(); err != nil {
 			return err
 		}
 	}
@@ -68,8 +68,8 @@ func (r *messageReader) awaitAndFillBuffer() error {
 // [Options.Budget].
 func (r *messageReader) fillBuffer() error {
 	b := r.buffer()
-	if more := b.growthBytesForNextRead(); more > 0 && r.opts.Budget != nil {
-		if !r.opts.Budget.Hold(more) {
+	if more := b.bytesNextReadWillAllocate(); more > 0 && r.opts.Budget != nil {
+		if !r.opts.Budget.TryReserve(more) {
 			return newMalformedError(http.StatusServiceUnavailable, detailOverload,
 				"not enough memory for large headers")
 		}
@@ -122,7 +122,7 @@ func (r *messageReader) readHeaderBlock(check func([]byte) error) ([]byte, error
 	checked, scanPos := false, r.headerScanPos
 	r.headerScanPos = 0
 	for {
-		u, before := r.unread(), scanPos
+		u, before := r.bufferedBytes(), scanPos
 		if whole, err := r.findHeaderSection(u, &scanPos); whole != nil || err != nil {
 			return whole, err
 		}
@@ -153,12 +153,12 @@ func (r *messageReader) skip(n int) {
 // beginBody prepares r to read a body with the framing fr. It reports whether
 // the body is empty.
 func (r *messageReader) beginBody(fr *framing) (end bool) {
-	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerScanPos, r.err = fr.bodyKind, fr.contentLength,
+	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerEndSearchOffset, r.err = fr.bodyKind, fr.contentLength,
 		chunkDecoder{isResponse: fr.isResponse}, 0, nil
-	r.bodyStarted.Store(false)
-	r.messageComplete.Store(false)
-	r.bodyFailed.Store(false)
-	r.upgraded.Store(fr.bodyKind == upgradedConnectionBody)
+	r.anyBodyByteRead.Store(false)
+	r.reachedEndOfMessage.Store(false)
+	r.bodyMalformedOrTruncated.Store(false)
+	r.protocolUpgraded.Store(fr.bodyKind == upgradedConnectionBody)
 	if r.bodyKind == noBody || r.bodyKind == fixedLengthBody && r.remainingBodyBytes == 0 {
 		r.finish()
 		return true
@@ -168,21 +168,21 @@ func (r *messageReader) beginBody(fr *framing) (end bool) {
 
 func (r *messageReader) fail(err error) error {
 	r.err = err
-	r.bodyFailed.Store(true)
+	r.bodyMalformedOrTruncated.Store(true)
 	return err
 }
 
 func (r *messageReader) finish() {
 	r.err = io.EOF
-	r.messageComplete.Store(true)
+	r.reachedEndOfMessage.Store(true)
 }
 
 // read implements [message.Stream.Read].
 func (r *messageReader) read(p []byte) (n int, err error) {
 	switch {
-	case r.upgraded.Load():
-		if n, err = r.readAvailable(p); err == io.EOF {
-			r.messageComplete.Store(true)
+	case r.protocolUpgraded.Load():
+		if n, err = r.readFromBufferOrConn(p); err == io.EOF {
+			r.reachedEndOfMessage.Store(true)
 		} else if err != nil {
 			err = connLostError(err)
 		}
@@ -194,11 +194,11 @@ func (r *messageReader) read(p []byte) (n int, err error) {
 	}
 	switch r.bodyKind {
 	case fixedLengthBody:
-		if n, err = r.readAvailable(p[:min(int64(len(p)), r.remainingBodyBytes)]); err != nil {
+		if n, err = r.readFromBufferOrConn(p[:min(int64(len(p)), r.remainingBodyBytes)]); err != nil {
 			return 0, r.fail(truncatedError(err))
 		}
 	case bodyUntilEOF:
-		if n, err = r.readAvailable(p); err == io.EOF {
+		if n, err = r.readFromBufferOrConn(p); err == io.EOF {
 			r.finish()
 			return 0, io.EOF
 		} else if err != nil {
@@ -215,23 +215,23 @@ func (r *messageReader) read(p []byte) (n int, err error) {
 
 // countBodyBytes records that n body bytes are being returned to the caller.
 func (r *messageReader) countBodyBytes(n int) {
-	if r.bodyKind == fixedLengthBody && !r.upgraded.Load() {
+	if r.bodyKind == fixedLengthBody && !r.protocolUpgraded.Load() {
 		if r.remainingBodyBytes -= int64(n); r.remainingBodyBytes == 0 {
 			r.finish()
 		}
 	}
-	r.bodyStarted.Store(true)
+	r.anyBodyByteRead.Store(true)
 }
 
 // readBodyZeroCopy returns up to limit bytes of the body in the buffer in which
 // the connection received them, without copying. If it returns nil, the caller
 // must call [messageReader.read] instead, which also reports any error.
 func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
-	blocks, ok := r.conn.(message.BlockReader)
+	blocks, ok := r.conn.(message.ZeroCopyReader)
 	if !ok || r.buf != nil || r.err != nil {
 		return nil
 	}
-	switch upgraded := r.upgraded.Load(); {
+	switch upgraded := r.protocolUpgraded.Load(); {
 	case upgraded, r.bodyKind == bodyUntilEOF:
 	case r.bodyKind == fixedLengthBody:
 		limit = min(limit, r.remainingBodyBytes)
@@ -244,7 +244,7 @@ func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	if b == nil || err != nil {
 		return nil
 	}
-	if r.bodyKind == chunkedBody && !r.upgraded.Load() {
+	if r.bodyKind == chunkedBody && !r.protocolUpgraded.Load() {
 		r.decoder.consume(len(b.Bytes()))
 	}
 	r.countBodyBytes(len(b.Bytes()))
@@ -253,7 +253,7 @@ func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 
 // readAvailable reads from the buffer if it has data, and otherwise from the
 // connection.
-func (r *messageReader) readAvailable(p []byte) (int, error) {
+func (r *messageReader) readFromBufferOrConn(p []byte) (int, error) {
 	if r.buf != nil {
 		n := copy(p, r.buf.unread())
 		r.skip(n)
@@ -306,7 +306,7 @@ func (r *messageReader) readChunks(p []byte) (n int, err error) {
 // section is incomplete, it blocks if wait is true and otherwise returns nil.
 func (r *messageReader) readTrailers(wait bool) error {
 	for {
-		u, err := r.findHeaderSection(r.unread(), &r.trailerScanPos)
+		u, err := r.findHeaderSection(r.bufferedBytes(), &r.trailerEndSearchOffset)
 		if u != nil {
 			return r.consumeTrailers(u)
 		}
@@ -343,9 +343,9 @@ func (r *messageReader) consumeTrailers(u []byte) (err error) {
 
 // buffered implements [message.Stream.Buffered].
 func (r *messageReader) buffered() (n int, complete bool) {
-	u := r.unread()
+	u := r.bufferedBytes()
 	switch {
-	case r.upgraded.Load():
+	case r.protocolUpgraded.Load():
 		return len(u), false
 	case r.err != nil:
 		return 0, r.err == io.EOF

@@ -17,16 +17,16 @@ const maxCoalescedWriteBytes = 4 << 10
 // A messageWriter is the sending half of a stream. Only the writing goroutine
 // may use it.
 type messageWriter struct {
-	conn message.Conn
+	conn message.TransportConn
 	opts *Options
-	buf  *buffer // buffered headers, or nil
+	buf  *connBuffer // buffered headers, or nil
 
 	bodyKind           bodyKind
 	remainingBodyBytes int64 // bytes left in a fixed-length body
 	headersWritten     bool  // the final headers have been written
 	err                error
 
-	messageComplete storeOnChangeBool // the message is complete
+	messageComplete lowWriteAtomicBool // the message is complete
 }
 
 // beginMessage prepares w for the next message.
@@ -49,10 +49,10 @@ type headerBuilder struct {
 func (w *headerBuilder) addFields(f *header.Fields) {
 	for i := range f.All() {
 		e := f.At(i)
-		if e.IsConnectionSpecific() || e.ID == header.ContentLength {
+		if e.IsConnectionSpecific() || e.WellKnownID == header.ContentLength {
 			continue
 		}
-		w.invalid = w.invalid || e.ID == header.Other && !header.ValidName(e.Name)
+		w.invalid = w.invalid || e.WellKnownID == header.Other && !header.ValidName(e.Name)
 		w.addField(e.Name, e.Value)
 	}
 }
@@ -83,11 +83,11 @@ func (w *headerBuilder) endLine() {
 // one LF per line, no NUL, and only valid names. It is the final defense
 // against header injection, and covers names and values from every source.
 func (w *headerBuilder) isValid() bool {
-	return !w.invalid && bytes.Count(w.serialized, lf) == w.lineCount && bytes.Count(w.serialized, cr) == w.lineCount &&
+	return !w.invalid && bytes.Count(w.serialized, lf) == w.lineCount && bytes.Count(w.serialized, carriageReturn) == w.lineCount &&
 		bytes.IndexByte(w.serialized, 0) < 0
 }
 
-var cr, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")
+var carriageReturn, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")
 
 // declaredContentLength returns the content-length in f, or -1 if there is
 // none. It returns an error if the header is invalid or repeated.
@@ -146,7 +146,7 @@ func (w *messageWriter) write(p []byte, b message.Block) error {
 			w.appendChunkPrefix(len(p))
 		}
 		if len(p) > maxCoalescedWriteBytes {
-			return w.writeUncopied(p, b)
+			return w.writeBodyBypassingBuffer(p, b)
 		}
 		if w.buf == nil {
 			err = w.send(p)
@@ -167,12 +167,12 @@ func (w *messageWriter) write(p []byte, b message.Block) error {
 // writeUncopied sends the body bytes p without copying them into the write
 // buffer, which is faster for large writes. It first sends any buffered bytes.
 // With chunked encoding, it also sends the CRLF that follows p.
-func (w *messageWriter) writeUncopied(p []byte, b message.Block) (err error) {
+func (w *messageWriter) writeBodyBypassingBuffer(p []byte, b message.Block) (err error) {
 	var after []byte
 	if w.bodyKind == chunkedBody {
 		after = crlf
 	}
-	if framed, ok := w.conn.(message.FramedWriter); ok && w.buf != nil {
+	if framed, ok := w.conn.(message.PrefixSuffixWriter); ok && w.buf != nil {
 		before := w.buf
 		w.buf = nil
 		err = framed.WriteFramed(before.data, p, b, after)

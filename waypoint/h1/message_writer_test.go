@@ -23,7 +23,7 @@ func parseFields(lines ...string) (f header.Fields) {
 func startExchange(t testing.TB, c *memConn, o Options) (*ServerConn, message.Stream, *message.Head) {
 	t.Helper()
 	sc := newServerConn(c, o)
-	s, err := sc.Next()
+	s, err := sc.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +110,7 @@ func TestResponseWireFormat(t *testing.T) {
 			if got := string(wire.writtenOutput); got != c.want || wire.writeCount != c.writes {
 				t.Errorf("%d writes:\n%q, want %d:\n%q", wire.writeCount, got, c.writes, c.want)
 			}
-			if keep := sc.Finish(); keep != c.keep || keep == wire.closed {
+			if keep := sc.FinishRequest(); keep != c.keep || keep == wire.closed {
 				t.Errorf("kept %v, want %v; closed %v", keep, c.keep, wire.closed)
 			}
 		})
@@ -232,7 +232,7 @@ func TestContentLengthIsEnforced(t *testing.T) {
 		return wire, sc, s
 	}
 	wire, sc, s := start()
-	if _, err := s.Write([]byte("too long")); !errors.Is(err, errBodyTooLong) || !wire.wasReset || sc.Finish() {
+	if _, err := s.Write([]byte("too long")); !errors.Is(err, errBodyTooLong) || !wire.wasReset || sc.FinishRequest() {
 		t.Error("too long:", err, wire.wasReset)
 	}
 	if _, err := s.Write([]byte("x")); err == nil {
@@ -242,11 +242,11 @@ func TestContentLengthIsEnforced(t *testing.T) {
 	if _, err := s.Write([]byte("shor")); err != nil {
 		t.Error(err)
 	}
-	if err := s.CloseWrite(nil); !errors.Is(err, errBodyTooShort) || !wire.wasReset || sc.Finish() {
+	if err := s.CloseWrite(nil); !errors.Is(err, errBodyTooShort) || !wire.wasReset || sc.FinishRequest() {
 		t.Error("too short:", err, wire.wasReset)
 	}
 	wire, sc, _ = start()
-	if sc.Finish() || !wire.wasReset {
+	if sc.FinishRequest() || !wire.wasReset {
 		t.Error("an unfinished response must reset the connection")
 	}
 	wire = &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
@@ -296,7 +296,7 @@ func TestInformationalResponses(t *testing.T) {
 	if err := s.WriteHead(&message.Head{Status: 200}, true); !errors.Is(err, errHeadersAlreadySent) {
 		t.Error("second final head:", err)
 	}
-	if !sc.Finish() {
+	if !sc.FinishRequest() {
 		t.Error("after a 100 the body comes, so the connection is kept")
 	}
 }

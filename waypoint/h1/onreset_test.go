@@ -14,7 +14,7 @@ import (
 func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 	conn, _ := newTCPPair(t)
 	sc := newServerConn(conn, Options{AlreadyReadBytes: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")})
-	s, err := sc.Next()
+	s, err := sc.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	sc := newServerConn(first, Options{
 		AlreadyReadBytes: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET /left HTTP/1.1\r\n"),
 	})
-	s, err := sc.Next()
+	s, err := sc.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.OnReset(func(*message.ResetError) {})
-	sc.CloseAfter()
+	sc.CloseAfterNextResponse()
 	s.Reset(message.Cancel)
 	sc.Close()
 	sc.Reset(nil, Options{})
@@ -69,7 +69,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	if sc.currentStream.reader.buf != nil {
 		t.Error("bytes of the connection before are still there")
 	}
-	if s, err = sc.Next(); err != nil {
+	if s, err = sc.WaitForNextRequest(); err != nil {
 		t.Fatal(err)
 	}
 	s.OnReset(func(e *message.ResetError) { t.Errorf("reset: %v", e) })
@@ -79,7 +79,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
 		t.Fatal(err)
 	}
-	if !sc.Finish() || string(second.writtenOutput) != "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n" {
+	if !sc.FinishRequest() || string(second.writtenOutput) != "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n" {
 		t.Errorf("answer %q", second.writtenOutput)
 	}
 }

@@ -21,7 +21,7 @@ type Options struct {
 	// IgnoredUpgrades selects protocols to remove from a request's Upgrade
 	// header (ignore_http_11_upgrade). If none is left, the request is an
 	// ordinary one. It may be nil.
-	IgnoredUpgrades interface{ Match(protocol string) bool }
+	UpgradeProtocolsToStrip interface{ Match(protocol string) bool }
 
 	// RejectAbsoluteURL leaves a request target in absolute form unparsed in
 	// the path, where the caller rejects it (allow_absolute_url set to false).
@@ -44,15 +44,15 @@ type Options struct {
 	// Budget is charged when a read buffer grows beyond 8 KiB. A request that
 	// exceeds the budget is rejected with 503. If Budget is nil, there is no
 	// limit.
-	Budget Budget
+	Budget HeaderMemoryBudget
 }
 
 // A Budget limits the total memory that all connections use for large headers
 // and trailers. The memory stays reserved until the request and its response
 // are complete.
-type Budget interface {
+type HeaderMemoryBudget interface {
 	// Hold reserves n bytes and reports whether they were available.
-	Hold(n int64) bool
+	TryReserve(n int64) bool
 	Release(n int64)
 }
 

@@ -46,12 +46,12 @@ func runFixtureFile(t *testing.T, file string) {
 	for i, part := range parts[1:] {
 		title, _, _ := strings.Cut(part, "\n")
 		body, want, _ := strings.Cut(part, "\n----\n")
-		in, with := fixtureInput(t, body)
-		got := read(t, in, with, 0)
-		if slow := read(t, in, with, 1); stripRejectionReasons(slow) != stripRejectionReasons(got) {
+		in, options := fixtureInput(t, body)
+		got := read(t, in, options, 0)
+		if slow := read(t, in, options, 1); stripRejectionReasons(slow) != stripRejectionReasons(got) {
 			t.Errorf("%s: byte by byte it is\n%s\nat once it is\n%s", title, slow, got)
 		}
-		if apart := read(t, in, incrementalReadOption+with,
+		if apart := read(t, in, readHeadersIncrementallyOption+options,
 			1); stripRejectionReasons(apart) != stripRejectionReasons(got) {
 			t.Errorf("%s: with heads that are set aside until they are whole it is\n%s\nat once it is\n%s",
 				title, apart, got)
@@ -80,10 +80,10 @@ func stripRejectionReasons(out string) string {
 	return strings.Join(lines, "\n")
 }
 
-func fixtureInput(t testing.TB, body string) (in []byte, with string) {
+func fixtureInput(t testing.TB, body string) (in []byte, options string) {
 	for l := range strings.SplitSeq(body, "\n") {
 		if w, ok := strings.CutPrefix(l, "with "); ok {
-			with = w
+			options = w
 			continue
 		}
 		l, ok := strings.CutPrefix(l, ">")
@@ -99,45 +99,45 @@ func fixtureInput(t testing.TB, body string) (in []byte, with string) {
 			in = append(in, "\r\n"...)
 		}
 	}
-	return in, with
+	return in, options
 }
 
-func fixtureOptions(with string) (o Options) {
-	o.AcceptHTTP10 = strings.Contains(with, "http10")
+func fixtureOptions(options string) (o Options) {
+	o.AcceptHTTP10 = strings.Contains(options, "http10")
 	return o
 }
 
 // incrementalReadOption is an option of the test cases in testdata. It makes
 // the test wait for request headers with HeadersReady and ReadMoreHeaders
 // before it calls ReadHead.
-const incrementalReadOption = "gathered "
+const readHeadersIncrementallyOption = "gathered "
 
 // awaitHeaders waits for request headers with HeadersReady and ReadMoreHeaders,
 // as a server with thousands of connections does.
 func awaitHeaders(c *ServerConn) {
-	for !c.HeadersReady() && c.ReadMoreHeaders() { //nolint:revive // the condition does all the work
+	for !c.HeadersReady() && c.ReadMoreHeaderBytes() { //nolint:revive // the condition does all the work
 	}
 }
 
 // readRequests parses the raw requests in the input, responds to each with 200,
 // and returns a description of them. The string argument holds the test case's
 // options, and the last argument is the number of bytes per read.
-func readRequests(t *testing.T, in []byte, with string, step int) string {
+func readRequests(t *testing.T, in []byte, options string, bytesPerRead int) string {
 	local, peer := newTCPPair(t)
-	local.maxReadBytes = step
+	local.maxReadBytes = bytesPerRead
 	go func() {
 		_, _ = peer.Write(in)
 		_ = peer.CloseWrite()
 		_, _ = io.Copy(io.Discard, peer)
 	}()
-	c := newServerConn(local, fixtureOptions(with))
+	c := newServerConn(local, fixtureOptions(options))
 	defer c.Close()
 	var out strings.Builder
 	for {
-		if strings.Contains(with, incrementalReadOption) {
+		if strings.Contains(options, readHeadersIncrementallyOption) {
 			awaitHeaders(c)
 		}
-		s, err := c.Next()
+		s, err := c.WaitForNextRequest()
 		if err != nil {
 			fmt.Fprintf(&out, "then %v\n", err)
 			return out.String()
@@ -160,7 +160,7 @@ func readRequests(t *testing.T, in []byte, with string, step int) string {
 		if err = s.WriteHead(&response, true); err != nil {
 			fmt.Fprintf(&out, "answer: %v\n", err)
 		}
-		if !c.Finish() {
+		if !c.FinishRequest() {
 			out.WriteString("closed\n")
 			return out.String()
 		}
@@ -170,18 +170,18 @@ func readRequests(t *testing.T, in []byte, with string, step int) string {
 // readResponse sends a request, parses the input as its raw response, and
 // returns a description of that response. The string argument holds the test
 // case's options, and the last argument is the number of bytes per read.
-func readResponse(t *testing.T, in []byte, with string, step int) string {
+func readResponse(t *testing.T, in []byte, options string, bytesPerRead int) string {
 	local, peer := newTCPPair(t)
-	local.maxReadBytes = step
-	c := NewClientConn(local, fixtureOptions(with))
+	local.maxReadBytes = bytesPerRead
+	c := NewClientConn(local, fixtureOptions(options))
 	defer func() { _ = local.Close() }()
 	s := c.NewStream()
 	req := message.Head{Method: "GET", Path: "/", Authority: "a"}
-	if m := strings.Fields(strings.TrimPrefix(with, incrementalReadOption)); len(m) > 0 &&
+	if m := strings.Fields(strings.TrimPrefix(options, readHeadersIncrementallyOption)); len(m) > 0 &&
 		m[0] == strings.ToUpper(m[0]) {
 		req.Method = m[0]
 	}
-	if _, p, ok := strings.Cut(with, "upgrade "); ok {
+	if _, p, ok := strings.Cut(options, "upgrade "); ok {
 		req.Upgrade = p
 	}
 	if err := s.WriteHead(&req, req.Method != "CONNECT" && req.Upgrade == ""); err != nil {
@@ -219,7 +219,7 @@ func readResponse(t *testing.T, in []byte, with string, step int) string {
 		n, err := local.TCPConn.Read(make([]byte, 1)) // like Readable, but ignoring EOF
 		again = n == 0 && err == io.EOF
 	}
-	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.reader.messageComplete.Load(), again)
+	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.reader.reachedEndOfMessage.Load(), again)
 	return out.String()
 }
 
@@ -238,7 +238,7 @@ func describeMessage(out *strings.Builder, s message.Stream, h *message.Head, en
 	if end {
 		return
 	}
-	body, err := io.ReadAll(newBufferedCheckingStream(s))
+	body, err := io.ReadAll(newReaderVerifyingBufferedCount(s))
 	fmt.Fprintf(out, "  body %q\n", body)
 	if err != nil {
 		describeError(out, err)
@@ -277,4 +277,4 @@ func (r bufferedCheckingStream) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func newBufferedCheckingStream(s message.Stream) io.Reader { return bufferedCheckingStream{s} }
+func newReaderVerifyingBufferedCount(s message.Stream) io.Reader { return bufferedCheckingStream{s} }

@@ -20,7 +20,7 @@ func (c *ServerConn) HeadersReady() bool {
 	if in.buf == nil {
 		return false
 	}
-	u := in.unread()
+	u := in.bufferedBytes()
 	if end, bareLF := findHeaderSectionEnd(u, &in.headerScanPos); end > 0 || bareLF {
 		return true
 	}
@@ -42,8 +42,8 @@ func (c *ServerConn) HasPartialHeaders() bool { return c.partialHeaders != nil }
 // ReadMoreHeaders reads the bytes that have arrived since HeadersReady returned
 // false, and blocks if there are none. It returns false if the connection has
 // ended or failed; Next or ReadHead then returns the error.
-func (c *ServerConn) ReadMoreHeaders() bool {
-	c.restorePartialHeaders()
+func (c *ServerConn) ReadMoreHeaderBytes() bool {
+	c.copyPartialHeadersToReadBuffer()
 	// Partial headers always fit the buffer.
 	err := c.currentStream.reader.buffer().fill(c.currentStream.reader.conn)
 	if err != nil {
@@ -54,7 +54,7 @@ func (c *ServerConn) ReadMoreHeaders() bool {
 
 // restorePartialHeaders copies the incomplete request headers that
 // [ServerConn.HeadersReady] has saved back into a read buffer.
-func (c *ServerConn) restorePartialHeaders() {
+func (c *ServerConn) copyPartialHeadersToReadBuffer() {
 	if c.partialHeaders != nil {
 		b := c.currentStream.reader.buffer()
 		b.data = append(b.data, c.partialHeaders...)

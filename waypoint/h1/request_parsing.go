@@ -15,7 +15,7 @@ import (
 // the header names in b to lower case, copies b into one string, and fills h
 // with substrings of it. On error, h.Method is still set if the method was
 // valid, because a response to HEAD must have no body.
-func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, error) {
+func parseRequest(b []byte, buf *connBuffer, h *message.Head, l *Options) (framing, error) {
 	var fr framing
 	method, target, version, err := parseRequestLine(b, l.AcceptHTTP10)
 	h.Method = method
@@ -42,8 +42,8 @@ func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, 
 	}
 	fr.keepAlive = version == message.HTTP11 && !c.connectionOptions.close
 	fr.expectsContinue = h.Fields.Has(header.Expect) && strings.EqualFold(h.Fields.Value(header.Expect), "100-continue")
-	if c.upgrade != "" && l.IgnoredUpgrades != nil {
-		c.removeIgnoredUpgrades(l.IgnoredUpgrades.Match)
+	if c.upgrade != "" && l.UpgradeProtocolsToStrip != nil {
+		c.removeIgnoredUpgrades(l.UpgradeProtocolsToStrip.Match)
 	}
 	return fr, c.applyUpgrade(h, &fr)
 }

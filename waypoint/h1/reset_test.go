@@ -14,7 +14,7 @@ func TestNothingIsReadAfterAReset(t *testing.T) {
 	sc := newServerConn(conn, Options{
 		AlreadyReadBytes: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody"),
 	})
-	s, err := sc.Next()
+	s, err := sc.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}

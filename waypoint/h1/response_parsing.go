@@ -19,7 +19,7 @@ type requestInfo struct {
 // parseResponse parses the complete response header block b into h, and returns
 // how the response body is delimited. It converts the header names in b to
 // lowercase. q describes the request that the response belongs to.
-func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q requestInfo) (framing, error) {
+func parseResponse(b []byte, buf *connBuffer, h *message.Head, l *Options, q requestInfo) (framing, error) {
 	fr := framing{isResponse: true}
 	status, version, err := parseStatusLine(b)
 	if err != nil {

@@ -105,23 +105,23 @@ func (sc *scriptRunner) callServerConnMethod(verb string) any {
 	c := sc.server
 	switch verb {
 	case "next":
-		_, err := c.Next()
+		_, err := c.WaitForNextRequest()
 		return formatError(err)
 	case "request": // Next followed by ReadHead
-		if _, err := c.Next(); err != nil {
+		if _, err := c.WaitForNextRequest(); err != nil {
 			return formatError(err)
 		}
 		return sc.readHead()
 	case "finish":
-		return map[bool]string{true: "kept", false: "over"}[c.Finish()]
+		return map[bool]string{true: "kept", false: "over"}[c.FinishRequest()]
 	case "ready":
 		return fmt.Sprintf("%v, begun %v", c.HeadersReady(), c.HasPartialHeaders())
 	case "gather":
-		return c.ReadMoreHeaders()
+		return c.ReadMoreHeaderBytes()
 	case "drain":
-		c.CloseAfter()
+		c.CloseAfterNextResponse()
 	case "close-after":
-		c.currentStream.CloseAfter()
+		c.currentStream.CloseAfterResponse()
 	case "hang-up":
 		c.currentStream.HalfCloseAfterResponse()
 	case "turn-away":

@@ -154,13 +154,13 @@ func (c *scriptConn) OnReset(f func(*message.ResetError)) {
 // stream.
 type scriptTunnel struct{ *scriptConn }
 
-func (c scriptTunnel) Await() error {
+func (c scriptTunnel) WaitReadable() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.awaitInputLocked()
 }
 
-func (c scriptTunnel) Readable() bool {
+func (c scriptTunnel) CanReadWithoutBlocking() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.unreadInput) > 0 || c.readErr != nil

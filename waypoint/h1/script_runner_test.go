@@ -115,7 +115,7 @@ type scriptRunner struct {
 func newScriptRunner(t *testing.T, role string, options []string) *scriptRunner {
 	sc := &scriptRunner{t: t, lineStartTime: time.Now(), budgetSize: 1 << 20, lastReportedMemoryUse: "nothing"}
 	sc.conn = newScriptConn(sc)
-	var conn message.Conn = sc.conn
+	var conn message.TransportConn = sc.conn
 	o := Options{Budget: &sc.budget}
 	for _, option := range options {
 		switch name, value, _ := strings.Cut(option, "="); name {
@@ -229,7 +229,7 @@ func (sc *scriptRunner) takeOutput() []string {
 			sc.t.Errorf("a buffer of %d bytes takes %d of the room", cap(b.data), taken)
 		}
 	}
-	for item, b := range map[string]*buffer{
+	for item, b := range map[string]*connBuffer{
 		"read buffer": sc.streamUnderTest.reader.buf, "write buffer": sc.streamUnderTest.writer.buf,
 	} {
 		if b != nil {

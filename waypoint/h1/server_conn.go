@@ -25,22 +25,22 @@ type ServerConn struct {
 // reused for the connection's next request.
 type ServerStream struct {
 	stream
-	serverConn          *ServerConn
-	reqFraming          framing
-	method              string
-	wantsUpgrade        bool              // CONNECT or an upgrade request
-	upgradeProtocol     string            // the value of the Upgrade header
-	clientAborted       bool              // disconnected in the middle of the headers
-	closingForOverload  bool              // see CloseForOverload
-	closeAfterResponse  bool              // see CloseAfter
-	awaiting100Continue storeOnChangeBool // the client is waiting for a 100
+	serverConn              *ServerConn
+	reqFraming              framing
+	method                  string
+	wantsUpgrade            bool               // CONNECT or an upgrade request
+	upgradeProtocol         string             // the value of the Upgrade header
+	clientAborted           bool               // disconnected in the middle of the headers
+	closingForOverload      bool               // see CloseForOverload
+	closeAfterResponse      bool               // see CloseAfter
+	clientAwaits100Continue lowWriteAtomicBool // the client is waiting for a 100
 }
 
 // Reset makes c serve the new connection conn. Any bytes in o.AlreadyReadBytes
 // are parsed first. conn may be nil, to detach c before it is pooled. The
 // previous connection must have been closed, and its streams must no longer be
 // in use.
-func (c *ServerConn) Reset(conn message.Conn, o Options) {
+func (c *ServerConn) Reset(conn message.TransportConn, o Options) {
 	c.currentStream.serverConn, c.partialHeaders, c.currentStream.reader.headerScanPos = c, nil, 0
 	c.closeAfterNextResponse.Store(false)
 	c.currentStream.init(conn, &o, defaultMaxRequestHeaderBytes)
@@ -54,25 +54,25 @@ func (c *ServerConn) Options() Options { return c.currentStream.opts }
 // CloseAfter drains the connection. The next response has "Connection: close",
 // and Finish then closes the connection. An idle connection stays open for one
 // more request, because closing it could race with a request in transit.
-func (c *ServerConn) CloseAfter() { c.closeAfterNextResponse.Store(true) }
+func (c *ServerConn) CloseAfterNextResponse() { c.closeAfterNextResponse.Store(true) }
 
 // Next waits for the first byte of the next request and returns its stream,
 // which is the same object each time. It returns io.EOF if the client closed
 // the connection first.
-func (c *ServerConn) Next() (message.Stream, error) {
+func (c *ServerConn) WaitForNextRequest() (message.Stream, error) {
 	s := &c.currentStream
 	s.beginExchange()
 	s.clientAborted, s.closeAfterResponse, s.closingForOverload, s.wantsUpgrade, s.method, s.reqFraming = false,
 		false, false,
 		false, "", framing{}
-	s.awaiting100Continue.Store(false)
-	c.restorePartialHeaders()
+	s.clientAwaits100Continue.Store(false)
+	c.copyPartialHeadersToReadBuffer()
 	if s.reader.buf == nil {
 		if err := s.reader.awaitAndFillBuffer(); err != nil {
 			if err == io.EOF {
 				return nil, err
 			}
-			return nil, s.preferResetError(connLostError(err))
+			return nil, s.resetCauseOrError(connLostError(err))
 		}
 	}
 	return s, nil
@@ -93,13 +93,13 @@ func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 	s.method = h.Method
 	if err != nil {
 		s.reader.err, s.clientAborted = err, message.AsMalformed(err) == nil
-		return false, s.preferResetError(err)
+		return false, s.resetCauseOrError(err)
 	}
 	s.reader.skip(len(b))
 	// Only well-formed headers show where the next request starts.
 	s.keepAlive, s.version = s.reqFraming.keepAlive, s.reqFraming.version
 	end = s.reader.beginBody(&s.reqFraming)
-	s.awaiting100Continue.Store(s.reqFraming.expectsContinue && !end)
+	s.clientAwaits100Continue.Store(s.reqFraming.expectsContinue && !end)
 	s.upgradeProtocol, s.wantsUpgrade = h.Upgrade, h.Upgrade != "" || h.Method == "CONNECT"
 	return end && !s.wantsUpgrade, nil
 }
@@ -139,7 +139,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	w := &s.writer
 	switch {
 	case w.err != nil:
-		return s.preferResetError(w.err)
+		return s.resetCauseOrError(w.err)
 	case w.headersWritten:
 		return errHeadersAlreadySent
 	case h.IsInformational() && s.version == message.HTTP10:
@@ -163,8 +163,8 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	hw.addFields(&h.Fields)
 
 	if h.IsInformational() {
-		s.awaiting100Continue.Store(s.awaiting100Continue.Load() && h.Status != 100)
-		return s.preferResetError(w.finishHeaders(&hw, -1, true))
+		s.clientAwaits100Continue.Store(s.clientAwaits100Continue.Load() && h.Status != 100)
+		return s.resetCauseOrError(w.finishHeaders(&hw, -1, true))
 	}
 	w.headersWritten = true
 	if s.wantsUpgrade && (h.Status == http.StatusSwitchingProtocols || s.method == "CONNECT" && h.Status/100 == 2) {
@@ -175,14 +175,14 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 		}
 		w.bodyKind = upgradedConnectionBody
 		if err = w.finishHeaders(&hw, -1, true); err != nil {
-			return s.preferResetError(err)
+			return s.resetCauseOrError(err)
 		}
-		s.reader.messageComplete.Store(false)
-		s.reader.upgraded.Store(true)
+		s.reader.reachedEndOfMessage.Store(false)
+		s.reader.protocolUpgraded.Store(true)
 		if end {
 			err = w.close()
 		}
-		return s.preferResetError(err)
+		return s.resetCauseOrError(err)
 	}
 	switch {
 	case h.Status == 204:
@@ -206,24 +206,24 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 		hw.addField("connection", "close")
 	}
 	w.messageComplete.Store(end)
-	return s.preferResetError(w.finishHeaders(&hw, n, end))
+	return s.resetCauseOrError(w.finishHeaders(&hw, n, end))
 }
 
 // mustClose reports whether the connection must be closed after this response.
 func (s *ServerStream) mustClose() bool {
 	switch {
-	case !s.keepAlive, s.closeAfterResponse, s.reader.bodyFailed.Load(), s.serverConn.closeAfterNextResponse.Load():
+	case !s.keepAlive, s.closeAfterResponse, s.reader.bodyMalformedOrTruncated.Load(), s.serverConn.closeAfterNextResponse.Load():
 		return true
 	case s.wantsUpgrade:
 		// The upgrade was rejected, and the client may already have sent bytes
 		// of the other protocol.
 		return true
-	case s.reader.bodyStarted.Load():
+	case s.reader.anyBodyByteRead.Load():
 		// The caller may stop reading the body here, and the client must know
 		// that before it sends its next request. Envoy always closes in this
 		// case.
-		return !s.reader.messageComplete.Load()
-	case s.awaiting100Continue.Load():
+		return !s.reader.reachedEndOfMessage.Load()
+	case s.clientAwaits100Continue.Load():
 		// Without a 100 response, it is unknown whether the client will send
 		// the body (RFC 9110, 10.1.1).
 		return true
@@ -236,7 +236,7 @@ func (s *ServerStream) mustClose() bool {
 // the connection. Use it if the response is sent while the request body is
 // still being read and the rest is not needed. It must be called before
 // WriteHead.
-func (s *ServerStream) CloseAfter() { s.closeAfterResponse = true }
+func (s *ServerStream) CloseAfterResponse() { s.closeAfterResponse = true }
 
 // HalfCloseAfterResponse closes the sending side of the connection after a
 // complete response, while the client may still be sending. It does nothing
@@ -258,7 +258,7 @@ func (s *ServerStream) CloseForOverload() { s.closeAfterResponse, s.closingForOv
 //
 // If it returns false, it has closed the connection: gracefully if the response
 // is complete, and otherwise with a reset that the client can detect.
-func (c *ServerConn) Finish() bool {
+func (c *ServerConn) FinishRequest() bool {
 	s := &c.currentStream
 	s.OnReset(nil)
 	switch {
@@ -269,11 +269,11 @@ func (c *ServerConn) Finish() bool {
 		s.Reset(message.InternalError)
 	case s.closingForOverload:
 	case s.writer.bodyKind == upgradedConnectionBody:
-	case s.reader.messageComplete.Load():
+	case s.reader.reachedEndOfMessage.Load():
 		if s.keepAlive {
 			return s.prepareForReuse()
 		}
-	case s.keepAlive && !s.reader.bodyFailed.Load() && s.discardBody():
+	case s.keepAlive && !s.reader.bodyMalformedOrTruncated.Load() && s.discardBody():
 		return s.prepareForReuse()
 	default:
 		s.lingerBeforeClose()
@@ -322,7 +322,7 @@ func (s *ServerStream) discardInput(limit int) bool {
 	for total := 0; total <= limit; {
 		// No data need follow the end of the body.
 		if s.reader.buf == nil && s.reader.readWaiter != nil && s.reader.err == nil {
-			_ = s.reader.readWaiter.Await() // wait without a buffer; read reports errors
+			_ = s.reader.readWaiter.WaitReadable() // wait without a buffer; read reports errors
 		}
 		b := getBuffer()
 		n, err := s.reader.read(b.data[:cap(b.data)])

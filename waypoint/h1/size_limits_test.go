@@ -12,7 +12,7 @@ import (
 func readRequestHeaders(t testing.TB, in string, o Options) error {
 	t.Helper()
 	sc := newServerConn(&memConn{unreadInput: []byte(in)}, o)
-	s, err := sc.Next()
+	s, err := sc.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 		for _, step := range []int{0, 1000} {
 			wire := &memConn{unreadInput: []byte(post + c.body), maxReadBytes: step}
 			_, s, _ := startExchange(t, wire, Options{})
-			_, err := io.Copy(io.Discard, newBufferedCheckingStream(s))
+			_, err := io.Copy(io.Discard, newReaderVerifyingBufferedCount(s))
 			checkStatus(t, c.name, err, c.status, c.details)
 		}
 	}
@@ -123,7 +123,7 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 // A fakeBudget is a [Budget] with a fixed number of bytes.
 type fakeBudget struct{ available int64 }
 
-func (r *fakeBudget) Hold(n int64) bool {
+func (r *fakeBudget) TryReserve(n int64) bool {
 	if n > r.available {
 		return false
 	}
@@ -144,7 +144,7 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 		unreadInput: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 1000,
 	}, Options{Budget: r})
 	for i := range 3 {
-		s, err := sc.Next()
+		s, err := sc.WaitForNextRequest()
 		if err == nil {
 			_, err = s.ReadHead(&message.Head{})
 		}
@@ -161,7 +161,7 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 		if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
 			t.Fatal(err)
 		}
-		if !sc.Finish() {
+		if !sc.FinishRequest() {
 			t.Fatal("the connection was closed")
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // stream holds the state and methods that [ServerStream] and [ClientConn] have
 // in common.
 type stream struct {
-	conn      message.Conn
+	conn      message.TransportConn
 	opts      Options
 	reader    messageReader
 	writer    messageWriter
@@ -28,13 +28,13 @@ type stream struct {
 	peerResetHandler  func(*message.ResetError)
 }
 
-func (s *stream) init(c message.Conn, o *Options, defaultHeaderBytes int) {
+func (s *stream) init(c message.TransportConn, o *Options, defaultHeaderBytes int) {
 	s.opts = *o
 	s.opts.setDefaults(defaultHeaderBytes)
 	s.opts.AlreadyReadBytes = nil
 	s.conn, s.version = c, message.HTTP11
 	s.reader.conn, s.reader.opts = c, &s.opts
-	s.reader.readWaiter, _ = c.(ReadWaiter)
+	s.reader.readWaiter, _ = c.(ReadableWaiter)
 	s.writer.conn, s.writer.opts = c, &s.opts
 	s.resetErr.Store(nil)
 	s.onReset, s.resetCallbackDone = nil, nil
@@ -60,7 +60,7 @@ func (s *stream) beginExchange() {
 
 // isComplete reports whether both the request and the response are complete.
 func (s *stream) isComplete() bool {
-	return s.reader.messageComplete.Load() && s.writer.messageComplete.Load()
+	return s.reader.reachedEndOfMessage.Load() && s.writer.messageComplete.Load()
 }
 
 // releaseBuffers returns all buffers to the pool and discards their contents.
@@ -131,7 +131,7 @@ func (s *stream) localResetErr() error {
 
 // preferResetError returns the reset that caused the transport error err, if
 // there was one, and otherwise err.
-func (s *stream) preferResetError(err error) error {
+func (s *stream) resetCauseOrError(err error) error {
 	if err == nil || err == io.EOF || message.AsMalformed(err) != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (s *stream) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := s.reader.read(p)
-	return n, s.preferResetError(err)
+	return n, s.resetCauseOrError(err)
 }
 
 // ReadBlock implements [message.BlockReader]. It never returns an error, and
@@ -177,7 +177,7 @@ func (s *stream) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	if err := s.writer.write(p, nil); err != nil {
-		return 0, s.preferResetError(err)
+		return 0, s.resetCauseOrError(err)
 	}
 	return len(p), nil
 }
@@ -188,11 +188,11 @@ func (s *stream) WriteBlock(b message.Block) error {
 		b.Free()
 		return err
 	}
-	return s.preferResetError(s.writer.write(b.Bytes(), b))
+	return s.resetCauseOrError(s.writer.write(b.Bytes(), b))
 }
 
 // Flush sends the headers if they are still buffered.
-func (s *stream) Flush() error { return s.preferResetError(s.writer.flush()) }
+func (s *stream) Flush() error { return s.resetCauseOrError(s.writer.flush()) }
 
 // CloseWrite ends the body. Ending it short of content-length is an error and
 // resets the connection. As in Envoy, trailers are dropped.
@@ -200,7 +200,7 @@ func (s *stream) CloseWrite(*header.Fields) error {
 	if err := s.localResetErr(); err != nil {
 		return err
 	}
-	return s.preferResetError(s.writer.close())
+	return s.resetCauseOrError(s.writer.close())
 }
 
 // Version returns the version of the last message that was read, either
@@ -214,7 +214,7 @@ func (s *stream) StopReading() bool {
 	if !ok {
 		return false
 	}
-	s.reader.bodyFailed.Store(true)
+	s.reader.bodyMalformedOrTruncated.Store(true)
 	return c.StopReading()
 }
 
@@ -222,11 +222,11 @@ func (s *stream) StopReading() bool {
 // unchanged. A store costs ten times as much as a load, and each request sets
 // about a dozen such flags, mostly to their current value. Only one goroutine
 // at a time may call Store, but any may call Load.
-type storeOnChangeBool struct{ value atomic.Bool }
+type lowWriteAtomicBool struct{ value atomic.Bool }
 
-func (f *storeOnChangeBool) Load() bool { return f.value.Load() }
+func (f *lowWriteAtomicBool) Load() bool { return f.value.Load() }
 
-func (f *storeOnChangeBool) Store(v bool) {
+func (f *lowWriteAtomicBool) Store(v bool) {
 	if f.value.Load() != v {
 		f.value.Store(v)
 	}

@@ -47,7 +47,7 @@ func (t *tcpConn) simulateReset(e *message.ResetError) {
 	f(e)
 }
 
-func (t *tcpConn) Readable() bool { return IsSocketReadable(t.TCPConn) }
+func (t *tcpConn) CanReadWithoutBlocking() bool { return IsSocketReadable(t.TCPConn) }
 
 // newTCPPair returns both ends of a loopback TCP connection: the side under
 // test, and its peer.

@@ -73,7 +73,7 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 			up := &zeroCopyMemConn{memConn: memConn{unreadInput: []byte("HTTP/1.1 200 OK\r\n" + response)}, rng: r}
 			down := &zeroCopyMemConn{memConn: memConn{unreadInput: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
 			cs := NewClientConn(up, Options{}).NewStream()
-			ss, err := newServerConn(down, Options{}).Next()
+			ss, err := newServerConn(down, Options{}).WaitForNextRequest()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -118,7 +118,7 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 func copyBodyZeroCopy(t *testing.T, dst, src message.Stream) {
 	buf := make([]byte, 700)
 	for {
-		b, err := src.(message.BlockReader).ReadBlock(math.MaxInt64)
+		b, err := src.(message.ZeroCopyReader).ReadBlock(math.MaxInt64)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,7 @@ import (
 
 // BulkTransport is an optional interface of a transport. It lets a connection
 // transfer large bodies with fewer copies and system calls.
-type BulkTransport interface {
+type LargeBodyTransport interface {
 	// SupportsBulkIO reports whether the connection should use ReadNonBlocking
 	// and WriteBuffers.
 	SupportsBulkIO() bool
@@ -36,7 +36,7 @@ const minZeroCopyBytes = defaultMaxFrameSize / 2
 
 // canReadIntoStreamQueue reports whether the reader is inside a large DATA
 // frame whose payload can be read directly into a stream's queue.
-func (c *Conn) canReadIntoStreamQueue() bool {
+func (c *Conn) canReadDataFrameWithoutCopy() bool {
 	d := &c.reader.currentDataFrame
 	return c.bulkTransport != nil && d.canReadZeroCopy && d.stream != nil
 }
@@ -91,7 +91,7 @@ func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 func (c *Conn) readDataPayloadZeroCopy() error {
 	r := &c.reader
 	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
-	if r.queuedBytesSinceYield+r.batchQueuedBytes+r.pendingZeroCopyBytes >= queuedBytesBeforeYield {
+	if r.bytesQueuedSinceGosched+r.bytesQueuedInReadBatch+r.bytesReadWithoutCopy >= maxBodyBytesQueuedBeforeGosched {
 		c.finishReadBatch()
 	}
 	space := c.zeroCopyReadBuffer()
@@ -103,11 +103,11 @@ func (c *Conn) readDataPayloadZeroCopy() error {
 	}
 	if n > 0 {
 		c.stats.bytesRead.Add(int64(n))
-		v.zeroCopyReadChunk.writePos += n
-		r.pendingZeroCopyBytes += int64(n)
+		v.zeroCopyReadBuffer.writePos += n
+		r.bytesReadWithoutCopy += int64(n)
 		d.remainingPayloadBytes -= n
 		r.scheduleStreamWakeup(d.stream)
-		if len(v.zeroCopyReadChunk.freeSpace()) == 0 {
+		if len(v.zeroCopyReadBuffer.freeSpace()) == 0 {
 			c.enqueueZeroCopyBuffer(d.stream)
 		}
 		c.finishDataFrame()
@@ -120,10 +120,10 @@ func (c *Conn) readDataPayloadZeroCopy() error {
 func (c *Conn) zeroCopyReadBuffer() []byte {
 	d := &c.reader.currentDataFrame
 	v := &d.stream.recv
-	if v.zeroCopyReadChunk == nil {
-		v.zeroCopyReadChunk = newChunk(largeChunkSize)
+	if v.zeroCopyReadBuffer == nil {
+		v.zeroCopyReadBuffer = newChunk(largeChunkSize)
 	}
-	room := v.zeroCopyReadChunk.freeSpace()
+	room := v.zeroCopyReadBuffer.freeSpace()
 	return room[:min(len(room), d.remainingPayloadBytes)]
 }
 
@@ -131,20 +131,20 @@ func (c *Conn) zeroCopyReadBuffer() []byte {
 // filled readable by the stream s, by adding it to the stream's receive queue.
 func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
 	v := &s.recv
-	b := v.zeroCopyReadChunk
+	b := v.zeroCopyReadBuffer
 	if b == nil {
 		return
 	}
-	v.zeroCopyReadChunk = nil
+	v.zeroCopyReadBuffer = nil
 	n := b.len()
-	c.reader.pendingZeroCopyBytes -= int64(n)
+	c.reader.bytesReadWithoutCopy -= int64(n)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	switch {
 	case n == 0:
 	case v.err != nil || v.readClosed:
 	default:
-		c.reader.batchQueuedBytes += int64(n)
+		c.reader.bytesQueuedInReadBatch += int64(n)
 		if n >= minZeroCopyBytes {
 			v.bodyQueue.pushChunk(b)
 			return
@@ -162,14 +162,14 @@ func (c *Conn) finishReadBatch() {
 	for _, s := range r.streamsToWake {
 		c.enqueueZeroCopyBuffer(s)
 	}
-	c.opts.Budget.addQueuedBytes(r.batchQueuedBytes)
-	if r.settingsAcked && r.initialWindow != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
+	c.opts.Budget.addUnreadReceivedBytes(r.bytesQueuedInReadBatch)
+	if r.settingsAcked && r.ackedInitialWindowSize != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
 		c.writer.mu.Lock()
 		c.announceInitialWindow()
 		c.writer.mu.Unlock()
 	}
-	r.queuedBytesSinceYield += r.batchQueuedBytes
-	r.batchQueuedBytes = 0
+	r.bytesQueuedSinceGosched += r.bytesQueuedInReadBatch
+	r.bytesQueuedInReadBatch = 0
 	if r.pendingConnWindowUpdate >= int64(c.opts.ConnWindow)/4 {
 		// Return connection credit whether or not the streams are being read,
 		// so that a stalled stream cannot block other streams.
@@ -179,22 +179,22 @@ func (c *Conn) finishReadBatch() {
 	}
 	for i, s := range r.streamsToWake {
 		r.streamsToWake[i] = nil
-		s.recv.wakePending = false
-		if s.recv.handlerNotStarted || s.recv.handlerSuspended.Load() {
-			if r.startedHandlerGoroutines++; r.startedHandlerGoroutines%goroutineStartsBeforeYield == 0 {
+		s.recv.queuedForWakeup = false
+		if s.recv.handlerNotStarted || s.recv.handlerReleasedGoroutine.Load() {
+			if r.startedHandlerGoroutines++; r.startedHandlerGoroutines%maxHandlerStartsBeforeGosched == 0 {
 				runtime.Gosched()
 			}
 		}
 		if s.recv.handlerNotStarted {
 			s.recv.handlerNotStarted = false
-			c.opts.Workers.start(handlerJob{stream: s})
+			c.opts.Workers.start(streamHandlerJob{stream: s})
 		} else {
 			s.wakeReader()
 		}
 	}
 	r.streamsToWake = r.streamsToWake[:0]
-	if r.queuedBytesSinceYield >= queuedBytesBeforeYield {
-		r.queuedBytesSinceYield = 0
+	if r.bytesQueuedSinceGosched >= maxBodyBytesQueuedBeforeGosched {
+		r.bytesQueuedSinceGosched = 0
 		runtime.Gosched()
 	}
 }
@@ -204,10 +204,10 @@ func (c *Conn) finishReadBatch() {
 // then finish or block with little memory. Without yielding, thousands of
 // goroutines could be runnable together, each with 8 KiB of stack, for example
 // when all clients resume at the same time.
-const goroutineStartsBeforeYield = 32
+const maxHandlerStartsBeforeGosched = 32
 
 // queuedBytesBeforeYield is the number of body bytes that a connection's read
 // loop queues before it yields the CPU to the streams that consume them.
 // Without yielding, the loop could queue more data than the CPU cache holds,
 // which makes every later copy wait for main memory.
-const queuedBytesBeforeYield = 64 << 10
+const maxBodyBytesQueuedBeforeGosched = 64 << 10

@@ -9,7 +9,7 @@ import (
 
 // A chunkQueue is a FIFO queue of received bytes. It stores them in pooled
 // chunks, so an empty queue holds no memory.
-type chunkQueue struct {
+type pooledByteQueue struct {
 	head, tail  *chunk
 	queuedBytes int
 }
@@ -78,7 +78,7 @@ func (c *chunk) len() int { return c.writePos - c.readPos }
 func (c *chunk) freeSpace() []byte { return c.buf[c.writePos:] }
 
 // push copies p to the end of the queue.
-func (q *chunkQueue) push(p []byte) {
+func (q *pooledByteQueue) push(p []byte) {
 	q.queuedBytes += len(p)
 	for len(p) > 0 {
 		t := q.tail
@@ -94,12 +94,12 @@ func (q *chunkQueue) push(p []byte) {
 
 // pushChunk adds c to the end of the queue without copying. c must not be
 // empty.
-func (q *chunkQueue) pushChunk(c *chunk) {
+func (q *pooledByteQueue) pushChunk(c *chunk) {
 	q.queuedBytes += c.len()
 	q.linkTail(c)
 }
 
-func (q *chunkQueue) linkTail(c *chunk) {
+func (q *pooledByteQueue) linkTail(c *chunk) {
 	if q.tail == nil {
 		q.head = c
 	} else {
@@ -110,7 +110,7 @@ func (q *chunkQueue) linkTail(c *chunk) {
 
 // pop moves up to len(p) bytes from the front of the queue into p and returns
 // their number.
-func (q *chunkQueue) pop(p []byte) int {
+func (q *pooledByteQueue) pop(p []byte) int {
 	n := 0
 	for n < len(p) && q.head != nil {
 		h := q.head
@@ -129,7 +129,7 @@ func (q *chunkQueue) pop(p []byte) int {
 
 // popChunk removes and returns the first chunk. It returns nil if the queue is
 // empty or the chunk holds more than limit bytes.
-func (q *chunkQueue) popChunk(limit int64) *chunk {
+func (q *pooledByteQueue) popChunk(limit int64) *chunk {
 	h := q.head
 	if h == nil || int64(h.len()) > limit {
 		return nil
@@ -141,7 +141,7 @@ func (q *chunkQueue) popChunk(limit int64) *chunk {
 
 // unlinkHead removes the first buffer from the queue's linked list. It does not
 // update q.queuedBytes.
-func (q *chunkQueue) unlinkHead() {
+func (q *pooledByteQueue) unlinkHead() {
 	h := q.head
 	if q.head = h.next; q.head == nil {
 		q.tail = nil
@@ -150,14 +150,14 @@ func (q *chunkQueue) unlinkHead() {
 }
 
 // discardAll empties the queue and returns the number of bytes discarded.
-func (q *chunkQueue) discardAll() int {
+func (q *pooledByteQueue) discardAll() int {
 	n := q.queuedBytes
 	for c := q.head; c != nil; {
 		next := c.next
 		c.free()
 		c = next
 	}
-	*q = chunkQueue{}
+	*q = pooledByteQueue{}
 	return n
 }
 

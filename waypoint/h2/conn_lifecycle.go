@@ -79,7 +79,7 @@ func (c *Conn) Shutdown(grace time.Duration) {
 	c.notifyGoAway()
 	if server {
 		c.writer.queueControlFrame(maxWindow, func(b []byte) []byte {
-			return appendPing(appendGoAway(b, maxStreamID, message.NoError, ""), false, drainPingPayload)
+			return appendPing(appendGoAwayFrame(b, maxStreamID, message.NoError, ""), false, drainPingPayload)
 		})
 	}
 	if finish {
@@ -120,7 +120,7 @@ func (c *Conn) maybeSendFinalGoAway(now time.Time) {
 		c.terminate(nil) // sends the final GOAWAY
 		return
 	}
-	c.writer.queueControlFrame(maxWindow, func(b []byte) []byte { return appendGoAway(b, last, message.NoError, "") })
+	c.writer.queueControlFrame(maxWindow, func(b []byte) []byte { return appendGoAwayFrame(b, last, message.NoError, "") })
 }
 
 // Ping sends a PING frame to check that the peer is alive. The caller can
@@ -175,7 +175,7 @@ func (c *Conn) terminate(err error) {
 		code, reason = ce.Code, ce.Reason
 		c.opts.Logger.Debug("h2: connection error", "code", errorCodeName(code), "reason", reason)
 	}
-	c.writer.close(func(b []byte) []byte { return appendGoAway(b, last, code, reason) })
+	c.writer.close(func(b []byte) []byte { return appendGoAwayFrame(b, last, code, reason) })
 	if !serving {
 		_ = c.transport.Close() // nothing was ever written
 		close(c.done)

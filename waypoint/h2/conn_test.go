@@ -239,7 +239,7 @@ func TestTunnelClose(t *testing.T) {
 		_, client := newConnPair(t, Options{}, Options{}, echoHandler)
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
-		tun := s.Tunnel()
+		tun := s.AsTunnelConn()
 		if _, err := tun.Write([]byte("last words")); err != nil {
 			t.Fatal(err)
 		}
@@ -255,9 +255,9 @@ func TestTunnelClose(t *testing.T) {
 		_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 			readHead(t, s)
 			_ = s.WriteHead(okResponse(), false)
-			_ = s.Await() // wait until the data has arrived
+			_ = s.WaitReadable() // wait until the data has arrived
 			_, _ = s.Write([]byte("last words"))
-			_ = s.Tunnel().Close()
+			_ = s.AsTunnelConn().Close()
 		})
 		s := openStream(t, client, connectHead(), false)
 		s.OnReset(func(e *message.ResetError) { t.Error("a reset, which may overtake the last words:", e) })
@@ -283,7 +283,7 @@ func TestTunnelClose(t *testing.T) {
 		})
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
-		tun := s.Tunnel()
+		tun := s.AsTunnelConn()
 		_, _ = tun.Write([]byte("last words"))
 		_ = tun.Close()
 		if b := <-got; b != "last words" {
@@ -296,14 +296,14 @@ func TestTunnelClose(t *testing.T) {
 }
 
 func TestCloseEndsABlockedWrite(t *testing.T) {
-	withFakeClockConns(t, Options{}, Options{}, func(s *Stream) {
+	runWithConnPairInSynctest(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
 		_ = s.WriteHead(okResponse(), false)
 		<-s.conn.Done()
 	}, func(_, client *Conn) {
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
-		tun := s.Tunnel()
+		tun := s.AsTunnelConn()
 		failed := make(chan error, 1)
 		go func() {
 			_, err := io.Copy(struct{ io.Writer }{tun}, &patternReader{n: 1 << 20})
@@ -469,7 +469,7 @@ func TestIdleTunnelMemoryUse(t *testing.T) {
 		var h message.Head
 		_, _ = s.ReadHead(&h)
 		_ = s.WriteHead(okResponse(), false)
-		_ = s.Await()
+		_ = s.WaitReadable()
 	})
 	measure := func() uint64 {
 		runtime.GC()
@@ -495,15 +495,15 @@ func TestIdleTunnelMemoryUse(t *testing.T) {
 
 // TestConnectionInsideATunnel verifies HTTP/2 inside an HBONE tunnel, where the
 // transport of one connection is a stream of another.
-func TestConnectionInsideATunnel(t *testing.T) {
+func TestHTTP2WorksInsideConnectTunnel(t *testing.T) {
 	outerServer, outerClient := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
 		_ = s.WriteHead(okResponse(), false)
-		_ = NewServer(s.Tunnel(), Options{}, echoHandler).Serve()
+		_ = NewServer(s.AsTunnelConn(), Options{}, echoHandler).Serve()
 	})
 	tun := openStream(t, outerClient, connectHead(), false)
 	readHead(t, tun)
-	inner := NewClient(tun.Tunnel(), Options{})
+	inner := NewClient(tun.AsTunnelConn(), Options{})
 	go func() { _ = inner.Serve() }()
 	var all sync.WaitGroup
 	_, want := readChecksum(t, &patternReader{n: 1 << 20})

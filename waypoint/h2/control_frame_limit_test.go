@@ -8,7 +8,7 @@ import "testing"
 func TestSentDataAllowsMoreControlFrames(t *testing.T) {
 	c := &Conn{controlFrameLimiter: newTokenBucket(10, 0)}
 	c.writer.dataFramesSent.Add(1000)
-	for i := range 1000*controlFramesPerDataFrame + 10 {
+	for i := range 1000*controlFramesAllowedPerDataFrame + 10 {
 		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatalf("frame %d: %v", i, err)
 		}
@@ -17,7 +17,7 @@ func TestSentDataAllowsMoreControlFrames(t *testing.T) {
 		t.Error("there is no limit")
 	}
 	c.writer.dataFramesSent.Add(1 << 40)
-	for range maxExtraControlFrames {
+	for range maxControlFramesEarnedByData {
 		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatal(err)
 		}

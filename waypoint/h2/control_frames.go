@@ -11,7 +11,7 @@ import (
 // control frames, where an ordinary control frame costs 1. An empty SETTINGS
 // frame has the same cost. The cost is high because a setting may affect every
 // stream, and one frame can hold 2,730 settings.
-const controlFrameTokensPerSetting = 10
+const rateLimitCostPerSettingsEntry = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	if h.has(flagAck) && len(p) > 0 || len(p)%6 != 0 {
@@ -28,7 +28,7 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 		c.mu.Unlock()
 		return c.rateLimitControlFrames(1, "SETTINGS acknowledgement")
 	}
-	if err := c.rateLimitControlFrames(controlFrameTokensPerSetting*max(1, len(p)/6), "SETTINGS"); err != nil {
+	if err := c.rateLimitControlFrames(rateLimitCostPerSettingsEntry*max(1, len(p)/6), "SETTINGS"); err != nil {
 		return err
 	}
 	if !c.reader.settingsReceived {
@@ -43,11 +43,11 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()
 	for ; len(p) > 0; p = p[6:] {
-		if err := c.applySetting(setting{binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])}); err != nil {
+		if err := c.applySetting(settingsFrameEntry{binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])}); err != nil {
 			return err
 		}
 	}
-	if !c.writer.queueControlFrameLocked(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrameLocked(c.opts.AbuseLimits.MaxQueuedControlFrames, func(b []byte) []byte {
 		return appendFrameHeader(b, 0, frameSettings, flagAck, 0)
 	}) {
 		return errControlFlood
@@ -57,7 +57,7 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 
 // applySetting applies one of the peer's settings. The caller must hold
 // c.writer.mu.
-func (c *Conn) applySetting(s setting) error {
+func (c *Conn) applySetting(s settingsFrameEntry) error {
 	o := &c.writer
 	switch s.id {
 	case settingHeaderTableSize:
@@ -122,7 +122,7 @@ func (c *Conn) onPing(h frameHeader, p []byte) error {
 	if err := c.rateLimitControlFrames(1, "PING"); err != nil {
 		return err
 	}
-	if !c.writer.queueControlFrame(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrame(c.opts.AbuseLimits.MaxQueuedControlFrames, func(b []byte) []byte {
 		return appendPing(b, true, data)
 	}) {
 		return errControlFlood
@@ -145,14 +145,14 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 		if o.connSendWindow += n; o.connSendWindow > maxWindow {
 			return newConnError(message.FlowControlError, "the connection's window exceeds 2^31-1")
 		}
-		o.windowSharing.updateThresholds(o.connSendWindow)
-		c.wakeQuotaBlockedStreams()
+		o.sendWindowFairness.recomputeIfWindowGrew(o.connSendWindow)
+		c.wakeStreamsWaitingForFairShare()
 		o.wakeNextWaiter()
 		return nil
 	}
 	s := c.lookupStream(h.streamID)
 	if s == nil {
-		if c.isIdleStream(h.streamID) && !c.isAfterGoAway(h.streamID) {
+		if c.isStreamNotYetOpened(h.streamID) && !c.isAfterGoAway(h.streamID) {
 			return newConnError(message.ProtocolError, "WINDOW_UPDATE on an idle stream")
 		}
 		return nil
@@ -173,7 +173,7 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 	s := c.lookupStream(h.streamID)
 	if s == nil {
-		if c.isIdleStream(h.streamID) && !c.isAfterGoAway(h.streamID) {
+		if c.isStreamNotYetOpened(h.streamID) && !c.isAfterGoAway(h.streamID) {
 			return newConnError(message.ProtocolError, "RST_STREAM on an idle stream")
 		}
 		return c.rateLimitControlFrames(1, "RST_STREAM")
@@ -208,7 +208,7 @@ func (c *Conn) onPriority(h frameHeader, p []byte) error {
 	if s := c.lookupStream(h.streamID); s != nil {
 		return c.resetForPeerError(s, code, "invalid PRIORITY frame")
 	}
-	if c.isIdleStream(h.streamID) {
+	if c.isStreamNotYetOpened(h.streamID) {
 		// An idle stream cannot be reset (RFC 9113, 6.4).
 		return newConnError(code, "invalid PRIORITY frame on an idle stream")
 	}

@@ -86,7 +86,7 @@ func (o *frameWriter) canWriteDirectly() bool {
 func (o *frameWriter) writeDirectly(bytesWritten *atomic.Int64) {
 	d, buf := &o.direct, o.buf
 	o.buf = nil
-	o.bufGeneration++
+	o.bufferSwapCount++
 	d.remainingWrites--
 	d.queuedStreamFrames, d.inProgress = 0, true
 	o.mu.Unlock()

@@ -181,12 +181,12 @@ func TestCombinedFramesStopDirectWrites(t *testing.T) {
 func TestFailedDirectWriteClosesConnection(t *testing.T) {
 	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()
-		f.transport.updateWithLock(func(w *memoryTransport) { w.writeErr = errWireBroken })
+		f.transport.updateWithLock(func(w *memoryTransport) { w.writeErr = errFakeTransportBroken })
 		if !f.write("lost") {
 			f.t.Error("the write was not direct")
 		}
-		if err := f.conn.Err(); !errors.Is(err, errWireBroken) {
-			f.t.Errorf("connection error = %v, want %v", err, errWireBroken)
+		if err := f.conn.Err(); !errors.Is(err, errFakeTransportBroken) {
+			f.t.Errorf("connection error = %v, want %v", err, errFakeTransportBroken)
 		}
 		if _, err := f.stream.Write([]byte("more")); err == nil {
 			f.t.Error("a write after the failure succeeded")

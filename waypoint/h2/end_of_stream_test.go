@@ -13,7 +13,7 @@ import (
 // not the data has filled the flow-control window.
 func TestEndOfStreamFollowsLastByte(t *testing.T) {
 	o := Options{KeepaliveInterval: 10 * time.Second, KeepaliveTimeout: 20 * time.Second}
-	withFakeClockConns(t, o, o, echoHandler, func(_, client *Conn) {
+	runWithConnPairInSynctest(t, o, o, echoHandler, func(_, client *Conn) {
 		for _, size := range []int64{0, 1, defaultWindow, defaultWindow + 1, 3 << 20} {
 			s := openStream(t, client, connectHead(), false)
 			readHead(t, s)

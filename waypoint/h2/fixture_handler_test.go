@@ -11,7 +11,7 @@ import (
 
 func (f *frameFixture) handleStream(s *Stream) {
 	s.recv.mu.Lock()
-	h := s.recv.nextHead
+	h := s.recv.nextUnreadHeaders
 	parks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" ||
 		h.Path == "/never-read"
 	s.recv.mu.Unlock()

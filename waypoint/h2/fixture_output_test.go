@@ -18,15 +18,15 @@ import (
 // This file collects the output of a fixture: the frames that the connection
 // under test sends, and the results that its caller sees.
 
-var syncPingPayload = [8]byte{'m', 'a', 'r', 'k'}
+var barrierPingPayload = [8]byte{'m', 'a', 'r', 'k'}
 
 // awaitSentFrames gives the streams time to act, and then returns the frames
 // that the connection under test has sent since the last call.
 func (f *frameFixture) awaitSentFrames() []string {
 	var lines []string
 	for round := range 2 {
-		syncPingPayload[7] = byte(round)
-		if err := f.framer.WritePing(false, syncPingPayload); err != nil {
+		barrierPingPayload[7] = byte(round)
+		if err := f.framer.WritePing(false, barrierPingPayload); err != nil {
 			// The connection may be closed. Its earlier frames are still read
 			// below.
 			_ = err
@@ -45,7 +45,7 @@ func (f *frameFixture) awaitSentFrames() []string {
 					}
 					return append(lines, "< closed")
 				}
-				if line == fmt.Sprintf("< PING ack %x", syncPingPayload) {
+				if line == fmt.Sprintf("< PING ack %x", barrierPingPayload) {
 					break reading
 				}
 				lines = append(lines, line)
@@ -72,7 +72,7 @@ func (f *frameFixture) awaitSentFrames() []string {
 func (f *frameFixture) waitUntilQuiet() {
 	end := time.Now().Add(5 * time.Second)
 	for quiet := 0; time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if quiet++; !isProcessIdle() {
+		if quiet++; !allOtherGoroutinesBlocked() {
 			quiet = 0
 		}
 		waiting := f.waitingHandlerCount.Load() + f.pendingResponses.Load()
@@ -87,7 +87,7 @@ func (f *frameFixture) waitUntilQuiet() {
 
 // isProcessIdle reports whether all goroutines other than the caller are
 // blocked.
-func isProcessIdle() bool {
+func allOtherGoroutinesBlocked() bool {
 	counts := []metrics.Sample{
 		{Name: "/sched/goroutines/running:goroutines"},
 		{Name: "/sched/goroutines/runnable:goroutines"},
@@ -101,7 +101,7 @@ func (f *frameFixture) collectOutput() string {
 	var out []string
 	for _, line := range sortByStream(f.awaitSentFrames()) {
 		// Count repeated PINGs, and join consecutive DATA frames of one stream.
-		if n := len(out) - 1; n >= 0 && collapseRepeatedPingLine(&out[n], line) {
+		if n := len(out) - 1; n >= 0 && mergeDuplicatePingOutput(&out[n], line) {
 			continue
 		}
 		if n := len(out) - 1; n >= 0 && strings.HasPrefix(line, "< DATA") && sameTypeAndStream(out[n], line) {
@@ -138,7 +138,7 @@ func sortByStream(lines []string) []string {
 	return lines
 }
 
-func collapseRepeatedPingLine(last *string, line string) bool {
+func mergeDuplicatePingOutput(last *string, line string) bool {
 	text, times, found := strings.Cut(*last, "  times ")
 	if text != line || !strings.HasPrefix(line, "< PING") {
 		return false

@@ -34,7 +34,7 @@ const (
 	settingEnableConnectProtocol = 0x8
 )
 
-type setting struct {
+type settingsFrameEntry struct {
 	id    uint16
 	value uint32
 }
@@ -111,14 +111,14 @@ func appendPing(b []byte, ack bool, data [8]byte) []byte {
 	return append(b, data[:]...)
 }
 
-func appendGoAway(b []byte, last uint32, code message.ResetCode, debug string) []byte {
+func appendGoAwayFrame(b []byte, last uint32, code message.ResetCode, debug string) []byte {
 	b = appendFrameHeader(b, 8+len(debug), frameGoAway, 0, 0)
 	b = binary.BigEndian.AppendUint32(b, last)
 	b = binary.BigEndian.AppendUint32(b, uint32(code))
 	return append(b, debug...)
 }
 
-func appendSettings(b []byte, list ...setting) []byte {
+func appendSettings(b []byte, list ...settingsFrameEntry) []byte {
 	b = appendFrameHeader(b, 6*len(list), frameSettings, 0, 0)
 	for _, s := range list {
 		b = binary.BigEndian.AppendUint16(b, s.id)

@@ -174,13 +174,13 @@ func newFrameFixture(t *testing.T, file, role, options string) *frameFixture {
 		case "raw":
 			raw = true
 		case "resets":
-			o.Limits.ResetBurst, o.Limits.ResetsPerSecond = n, 1
+			o.AbuseLimits.MaxStreamResetBurst, o.AbuseLimits.ResetsPerSecond = n, 1
 		case "controls":
-			o.Limits.ControlFrameBurst, o.Limits.ControlFramesPerSecond = n, 1
+			o.AbuseLimits.ControlFrameBurst, o.AbuseLimits.ControlFramesPerSecond = n, 1
 		case "continuations":
-			o.Limits.MaxContinuations = n
+			o.AbuseLimits.MaxContinuations = n
 		case "informational":
-			o.Limits.MaxInformationalResponses = n
+			o.AbuseLimits.MaxInformationalResponses = n
 		default:
 			t.Fatal("unknown option ", opt)
 		}

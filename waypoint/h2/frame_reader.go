@@ -20,22 +20,22 @@ type frameReader struct {
 	currentHeaderBlock headerBlock
 	decoder            *hpack.Decoder
 
-	initialWindow           int64 // as last acknowledged by the peer
+	ackedInitialWindowSize  int64 // as last acknowledged by the peer
 	connRecvWindow          int64 // the connection's receive window
 	pendingConnWindowUpdate int64 // connection credit owed to the peer
 
 	streamsToWake            []*Stream // woken at the end of the batch
-	batchQueuedBytes         int64     // queued during the current batch
-	queuedBytesSinceYield    int64     // queued since the reader last yielded
+	bytesQueuedInReadBatch   int64     // queued during the current batch
+	bytesQueuedSinceGosched  int64     // queued since the reader last yielded
 	startedHandlerGoroutines int       // for new and parked streams
-	pendingZeroCopyBytes     int64     // read directly; see enqueueZeroCopyBuffer
+	bytesReadWithoutCopy     int64     // read directly; see enqueueZeroCopyBuffer
 	settingsAcked            bool      // the peer acknowledged local SETTINGS
 	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
 	// the peer acknowledged the stream limit.
 	streamsRefusedBeforeSettingsAck int
 	// lastRefusedIDBeforeSettingsAck is the ID of the last stream counted in
 	// streamsRefusedBeforeSettingsAck.
-	lastRefusedIDBeforeSettingsAck uint32
+	lastEarlyRefusedStreamID uint32
 }
 
 // A dataFrame describes the DATA frame that the reader is currently consuming.
@@ -63,9 +63,9 @@ type readBuffer [largeReadBufferSize]byte
 var readBufferPool = sync.Pool{New: func() any { return new(readBuffer) }}
 
 func (r *frameReader) init(c *Conn) {
-	r.initialWindow, r.connRecvWindow = defaultWindow, int64(c.opts.ConnWindow)
+	r.ackedInitialWindowSize, r.connRecvWindow = defaultWindow, int64(c.opts.ConnWindow)
 	r.currentHeaderBlock.maxSize = int(min(c.opts.MaxHeaderListSize, maxWindow))
-	r.currentHeaderBlock.maxFields = c.opts.Limits.MaxHeaderFields
+	r.currentHeaderBlock.maxFields = c.opts.AbuseLimits.MaxHeaderFields
 	r.currentHeaderBlock.allowExtendedConnect = c.opts.EnableConnectProtocol
 	r.decoder = hpack.NewDecoder(4096, func(f hpack.HeaderField) {
 		if !r.currentHeaderBlock.addField(f) {
@@ -106,7 +106,7 @@ func (c *Conn) readLoop(prefix []byte) error {
 			// such frame.
 			buf = append(make([]byte, 0, need), rest...)[:need]
 		case large == nil && len(rest) < largeReadBufferSize && (full || need > smallReadBufferSize) &&
-			!c.canReadIntoStreamQueue():
+			!c.canReadDataFrameWithoutCopy():
 			large = readBufferPool.Get().(*readBuffer)
 			smallReads = 0
 			copy(large[:], rest)
@@ -136,7 +136,7 @@ func (c *Conn) readLoop(prefix []byte) error {
 // blocking again. The header may be a whole frame, such as the empty DATA frame
 // that ends a stream, and the peer may have nothing more to send.
 func (c *Conn) fillBuffer(buf []byte, buffered int) (n int, err error) {
-	if buffered == 0 && c.canReadIntoStreamQueue() {
+	if buffered == 0 && c.canReadDataFrameWithoutCopy() {
 		if n, err = c.readDataFramesZeroCopy(buf[:frameHeaderLen]); err != nil || n == frameHeaderLen {
 			return n, err
 		}
@@ -190,8 +190,8 @@ func (c *Conn) processFrameBatch(b []byte) (used int, err error) {
 }
 
 func (r *frameReader) scheduleStreamWakeup(s *Stream) {
-	if !s.recv.wakePending {
-		s.recv.wakePending = true
+	if !s.recv.queuedForWakeup {
+		s.recv.queuedForWakeup = true
 		r.streamsToWake = append(r.streamsToWake, s)
 	}
 }
@@ -315,7 +315,7 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 			return 0, err
 		}
 	} else {
-		c.controlFrameLimiter.refill(controlFramesPerDataFrame)
+		c.controlFrameLimiter.refill(controlFramesAllowedPerDataFrame)
 		c.rttStats.recordDataReceived()
 	}
 
@@ -354,7 +354,7 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 	credit := uint32(0)
 	if frame > data && !overflow && !end {
 		// Padding is never read.
-		credit = v.window.windowUpdateAfterRead(v.bodyQueue.queuedBytes+data, c)
+		credit = v.window.nextWindowUpdateIncrement(v.bodyQueue.queuedBytes+data, c)
 	}
 	v.mu.Unlock()
 	if v.bodyBytes += int64(data); data > 0 {
@@ -365,7 +365,7 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 		return false, c.resetForPeerError(s, message.StreamClosed, "DATA after END_STREAM")
 	case c.isClient && !v.finalHeadersSeen:
 		return false, c.resetForPeerError(s, message.ProtocolError, "DATA before the response headers")
-	case overflow && avail+c.unackedWindowDelta(s) < 0:
+	case overflow && avail+c.windowChangeAwaitingSettingsAck(s) < 0:
 		return false, c.resetForPeerError(s, message.FlowControlError, "stream flow-control window exceeded")
 	case v.contentLength >= 0 && (v.bodyBytes > v.contentLength || end && v.bodyBytes != v.contentLength):
 		return false, c.resetForPeerError(s, message.ProtocolError, "body length does not match content-length")
@@ -393,7 +393,7 @@ func (c *Conn) consumeDataPayload(b []byte) (int, error) {
 			v.mu.Lock()
 			if v.err == nil && !v.readClosed {
 				v.bodyQueue.push(b[:n])
-				c.reader.batchQueuedBytes += int64(n)
+				c.reader.bytesQueuedInReadBatch += int64(n)
 			}
 			v.mu.Unlock()
 			c.reader.scheduleStreamWakeup(s)
@@ -453,15 +453,15 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	c.closedStreams.add(id, causeLocalReset)
 	c.mu.Unlock()
 	c.resetsSent.Add(1)
-	if !c.writer.queueControlFrame(c.opts.Limits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrame(c.opts.AbuseLimits.MaxQueuedControlFrames, func(b []byte) []byte {
 		return appendRSTStream(b, id, code)
 	}) {
 		return errControlFlood
 	}
 	if r := &c.reader; code == message.RefusedStream && !r.settingsAcked &&
-		r.streamsRefusedBeforeSettingsAck < maxRefusedBeforeSettingsAck {
+		r.streamsRefusedBeforeSettingsAck < maxRefusedStreamsBeforeSettingsAck {
 		r.streamsRefusedBeforeSettingsAck++
-		r.lastRefusedIDBeforeSettingsAck = id
+		r.lastEarlyRefusedStreamID = id
 		return nil
 	}
 	return c.rateLimitStreamReset()
@@ -472,11 +472,11 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 // concurrency limit that a client opens before it acknowledges the server's
 // SETTINGS. Envoy assumes no stream limit until it sees SETTINGS, and opens a
 // stream for each request of a burst.
-const maxRefusedBeforeSettingsAck = 10_000
+const maxRefusedStreamsBeforeSettingsAck = 10_000
 
 // isIdleStream reports whether the stream with the given ID has not been opened
 // yet.
-func (c *Conn) isIdleStream(id uint32) bool {
+func (c *Conn) isStreamNotYetOpened(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.isClient {
@@ -489,7 +489,7 @@ func (c *Conn) isIdleStream(id uint32) bool {
 // Depending on the stream's state, it ignores the frame, resets the stream, or
 // returns a connection error.
 func (c *Conn) handleDataOnClosedStream(id uint32) error {
-	if c.isIdleStream(id) {
+	if c.isStreamNotYetOpened(id) {
 		if c.isAfterGoAway(id) {
 			return nil
 		}
@@ -514,7 +514,7 @@ func (c *Conn) closeCauseOf(id uint32) closeCause {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	cause := c.closedStreams.causeOf(id)
-	if cause == causeUnknown && (c.isClient || id <= c.reader.lastRefusedIDBeforeSettingsAck) {
+	if cause == causeUnknown && (c.isClient || id <= c.reader.lastEarlyRefusedStreamID) {
 		return causeLocalReset
 	}
 	return cause

@@ -73,38 +73,38 @@ func pauseOffsets(first, end, every int) (at []int) {
 
 // observedConnState holds the observable effects of the frames that a
 // connection has received.
-type observedConnState struct {
+type receivedFrameEffects struct {
 	pingAcks, settingsAcks int // acknowledgments sent to the peer
-	streams                [6]observedStream
+	streams                [6]observedStreamCounts
 }
 
-type observedStream struct {
+type observedStreamCounts struct {
 	headerBlockCount, bodyBytes, endStreamCount, trailerCount, resetCount int
 	// Bytes sent with the peer's credit.
-	sentBytes int
+	bodyBytesSent int
 }
 
 // recordReset records a stream reset. It clears the body count, because the
 // data may or may not have been read before the reset.
-func (v *observedStream) recordReset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
+func (v *observedStreamCounts) recordReset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
 
 // A peerScript holds the bytes that a peer sends and their expected effects.
-type peerScript struct {
-	testsClient     bool // the connection under test is a client
-	wireBytes       []byte
-	frameEndOffsets []int // offsets in wire
-	expectedEvents  []expectedFrameEffect
+type scriptedPeerInput struct {
+	connUnderTestIsClient bool // the connection under test is a client
+	wireBytes             []byte
+	frameEndOffsets       []int // offsets in wire
+	expectedEvents        []expectedStateChange
 }
 
 // An expectedFrameEffect is a change in the connection's state that the test
 // must observe once the peer's data has arrived up to offset. If bodyBytes is
 // positive, that many body bytes follow, and each must be observed as it
 // arrives.
-type expectedFrameEffect struct {
-	offset              int
-	updateExpectedState func(*observedConnState)
-	bodyBytes           int
-	streamIndex         int // the stream that receives the body
+type expectedStateChange struct {
+	inputByteOffset      int
+	updateExpectedState  func(*receivedFrameEffects)
+	bodyBytes            int
+	receivingStreamIndex int // the stream that receives the body
 }
 
 // streamIDForIndex returns the ID of the client stream with the given
@@ -115,8 +115,8 @@ func streamIDForIndex(index int) uint32 { return uint32(2*index + 1) }
 // their expected effects. It mixes large DATA frames with every other kind of
 // frame. The two integer arguments are the sizes of the DATA frames, and must
 // be large enough for the zero-copy read path.
-func newPeerScript(client bool, long, other int) *peerScript {
-	s := &peerScript{testsClient: client}
+func newPeerScript(client bool, long, other int) *scriptedPeerInput {
+	s := &scriptedPeerInput{connUnderTestIsClient: client}
 	var b bytes.Buffer
 	fr := http2.NewFramer(&b, nil)
 	head := []byte{0x83, 0x86, 0x84, 0x41, 1, 'a'} // POST http /, authority a
@@ -125,13 +125,13 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	} else {
 		b.WriteString(http2.ClientPreface)
 	}
-	add := func(err error, see func(*observedConnState)) {
+	add := func(err error, see func(*receivedFrameEffects)) {
 		if err != nil {
 			panic(err)
 		}
 		s.frameEndOffsets = append(s.frameEndOffsets, b.Len())
 		if see != nil {
-			s.expectedEvents = append(s.expectedEvents, expectedFrameEffect{offset: b.Len(), updateExpectedState: see})
+			s.expectedEvents = append(s.expectedEvents, expectedStateChange{inputByteOffset: b.Len(), updateExpectedState: see})
 		}
 	}
 	data := func(index, size, pad int, end bool) {
@@ -141,8 +141,8 @@ func newPeerScript(client bool, long, other int) *peerScript {
 			first++
 			padding = make([]byte, pad)
 		}
-		s.expectedEvents = append(s.expectedEvents, expectedFrameEffect{offset: first, bodyBytes: size, streamIndex: index})
-		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding), func(v *observedConnState) {
+		s.expectedEvents = append(s.expectedEvents, expectedStateChange{inputByteOffset: first, bodyBytes: size, receivingStreamIndex: index})
+		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding), func(v *receivedFrameEffects) {
 			if end {
 				v.streams[index].endStreamCount++
 			}
@@ -152,20 +152,20 @@ func newPeerScript(client bool, long, other int) *peerScript {
 		add(fr.WriteHeaders(http2.HeadersFrameParam{
 			StreamID: streamIDForIndex(index), BlockFragment: head, EndHeaders: true, EndStream: end,
 		}),
-			func(v *observedConnState) {
+			func(v *receivedFrameEffects) {
 				v.streams[index].headerBlockCount++
 				if end {
 					v.streams[index].endStreamCount++
 				}
 			})
 	}
-	ping := func() { add(fr.WritePing(false, [8]byte{1}), func(v *observedConnState) { v.pingAcks++ }) }
+	ping := func() { add(fr.WritePing(false, [8]byte{1}), func(v *receivedFrameEffects) { v.pingAcks++ }) }
 	settings := func(list ...http2.Setting) {
-		add(fr.WriteSettings(list...), func(v *observedConnState) { v.settingsAcks++ })
+		add(fr.WriteSettings(list...), func(v *receivedFrameEffects) { v.settingsAcks++ })
 	}
 	credit := func(index int, n uint32) {
-		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *observedConnState) {
-			v.streams[index].sentBytes += int(n)
+		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *receivedFrameEffects) {
+			v.streams[index].bodyBytesSent += int(n)
 		})
 	}
 
@@ -181,7 +181,7 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	// trailers.
 	add(fr.WriteHeaders(http2.HeadersFrameParam{StreamID: streamIDForIndex(1), BlockFragment: head[:1]}), nil)
 	add(fr.WriteContinuation(streamIDForIndex(1), false, head[1:3]), nil)
-	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *observedConnState) {
+	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *receivedFrameEffects) {
 		v.streams[1].headerBlockCount++
 	})
 	credit(1, 100)
@@ -194,12 +194,12 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	add(fr.WriteHeaders(http2.HeadersFrameParam{
 		StreamID: streamIDForIndex(1), BlockFragment: []byte{0x5f, 1, 't'}, EndHeaders: true, EndStream: true,
 	}),
-		func(v *observedConnState) { v.streams[1].endStreamCount++; v.streams[1].trailerCount++ })
+		func(v *receivedFrameEffects) { v.streams[1].endStreamCount++; v.streams[1].trailerCount++ })
 
 	headers(2, false)
 	data(2, other, 0, false)
 	add(fr.WriteRSTStream(streamIDForIndex(2), http2.ErrCodeCancel),
-		func(v *observedConnState) { v.streams[2].recordReset() })
+		func(v *receivedFrameEffects) { v.streams[2].recordReset() })
 
 	headers(3, false)
 	data(3, other, 0, false)
@@ -216,11 +216,11 @@ func newPeerScript(client bool, long, other int) *peerScript {
 
 // expectedStateAt returns the state that must be observed once the script's
 // bytes up to the given offset have arrived.
-func (s *peerScript) expectedStateAt(at int) (v observedConnState) {
+func (s *scriptedPeerInput) expectedStateAtInputOffset(at int) (v receivedFrameEffects) {
 	for _, e := range s.expectedEvents {
 		if e.bodyBytes > 0 {
-			v.streams[e.streamIndex].bodyBytes += min(max(at-e.offset, 0), e.bodyBytes)
-		} else if e.updateExpectedState != nil && e.offset <= at {
+			v.streams[e.receivingStreamIndex].bodyBytes += min(max(at-e.inputByteOffset, 0), e.bodyBytes)
+		} else if e.updateExpectedState != nil && e.inputByteOffset <= at {
 			e.updateExpectedState(&v)
 		}
 	}
@@ -231,24 +231,24 @@ func (s *peerScript) expectedStateAt(at int) (v observedConnState) {
 // effects. The peer pauses at the given byte offsets and splits its data into
 // records of the given size. The boolean argument enables [BulkTransport]
 // support.
-func (s *peerScript) sendAndVerify(t *testing.T, bulk bool, pauses []int, record int) {
+func (s *scriptedPeerInput) sendAndVerify(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{
-		peerScript: s, supportsBulkIO: bulk, pauseOffsets: pauses, tlsRecordSize: record, done: make(chan struct{}),
+		scriptedPeerInput: s, supportsZeroCopyIO: bulk, inputOffsetsToPauseAt: pauses, tlsRecordSize: record, done: make(chan struct{}),
 	}
-	p.observedChanged.L = &p.mu
+	p.observedStateChanged.L = &p.mu
 	o := Options{
 		InitialWindow: 16 << 20, ConnWindow: 64 << 20, MaxFrameSize: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 	}
 	var c *Conn
-	if s.testsClient {
+	if s.connUnderTestIsClient {
 		c = NewClient(p, o)
-		for i := range len(observedConnState{}.streams) {
+		for i := range len(receivedFrameEffects{}.streams) {
 			st := openStream(t, c, &message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
-			go p.consumeStream(st, i)
+			go p.readStreamAndRecordEvents(st, i)
 		}
 	} else {
-		c = NewServer(p, o, func(st *Stream) { p.consumeStream(st, int(st.id/2)) })
+		c = NewServer(p, o, func(st *Stream) { p.readStreamAndRecordEvents(st, int(st.id/2)) })
 	}
 	_ = c.Serve() // returns when the script ends
 	close(p.done)
@@ -260,53 +260,53 @@ func (s *peerScript) sendAndVerify(t *testing.T, bulk bool, pauses []int, record
 // A scriptTransport feeds a peerScript to a connection and records the observed
 // effects.
 type scriptTransport struct {
-	*peerScript
-	supportsBulkIO bool
-	pauseOffsets   []int // offsets of the remaining pauses
-	tlsRecordSize  int
-	offset         int
-	failure        string
-	done           chan struct{}
+	*scriptedPeerInput
+	supportsZeroCopyIO    bool
+	inputOffsetsToPauseAt []int // offsets of the remaining pauses
+	tlsRecordSize         int
+	inputByteOffset       int
+	failure               string
+	done                  chan struct{}
 
 	mu                   sync.Mutex
-	observedChanged      sync.Cond
-	observed             observedConnState
+	observedStateChanged sync.Cond
+	observed             receivedFrameEffects
 	partialOutgoingFrame []byte // an incomplete outgoing frame
 }
 
-func (p *scriptTransport) updateObservedState(change func(*observedConnState)) {
+func (p *scriptTransport) updateObservedState(change func(*receivedFrameEffects)) {
 	p.mu.Lock()
 	change(&p.observed)
 	p.mu.Unlock()
-	p.observedChanged.Broadcast()
+	p.observedStateChanged.Broadcast()
 }
 
 // consumeStream reads s to its end and records the headers, body bytes,
 // trailers and resets that it receives.
-func (p *scriptTransport) consumeStream(s *Stream, index int) {
-	note := func(change func(*observedStream)) {
-		p.updateObservedState(func(v *observedConnState) { change(&v.streams[index]) })
+func (p *scriptTransport) readStreamAndRecordEvents(s *Stream, index int) {
+	note := func(change func(*observedStreamCounts)) {
+		p.updateObservedState(func(v *receivedFrameEffects) { change(&v.streams[index]) })
 	}
 	defer func() { <-p.done }() // returning early would reset the stream
-	if !p.testsClient && s.WriteHead(okResponse(), false) != nil {
+	if !p.connUnderTestIsClient && s.WriteHead(okResponse(), false) != nil {
 		return
 	}
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return // the connection ended first
 	}
-	note(func(v *observedStream) { v.headerBlockCount++ })
+	note(func(v *observedStreamCounts) { v.headerBlockCount++ })
 	if index == 1 {
 		go func() { _, _ = s.Write(make([]byte, 1000)) }() // sends only as much as credit allows
 	}
 	for buf := make([]byte, 64<<10); ; {
 		n, err := s.Read(buf)
 		if n > 0 {
-			note(func(v *observedStream) { v.bodyBytes += n })
+			note(func(v *observedStreamCounts) { v.bodyBytes += n })
 		}
 		switch {
 		case err == io.EOF:
-			note(func(v *observedStream) {
+			note(func(v *observedStreamCounts) {
 				v.endStreamCount++
 				if s.Trailer() != nil {
 					v.trailerCount++
@@ -314,7 +314,7 @@ func (p *scriptTransport) consumeStream(s *Stream, index int) {
 			})
 			return
 		case err != nil:
-			note((*observedStream).recordReset)
+			note((*observedStreamCounts).recordReset)
 			return
 		}
 	}
@@ -324,50 +324,50 @@ func (p *scriptTransport) consumeStream(s *Stream, index int) {
 // would block, it first verifies the observed state.
 func (p *scriptTransport) Read(b []byte) (int, error) {
 	if p.isPaused() {
-		if !p.waitForExpected() || p.offset == len(p.wireBytes) {
+		if !p.waitForExpected() || p.inputByteOffset == len(p.wireBytes) {
 			return 0, io.EOF
 		}
-		p.pauseOffsets = p.pauseOffsets[1:]
+		p.inputOffsetsToPauseAt = p.inputOffsetsToPauseAt[1:]
 	}
 	return p.readNext(b), nil
 }
 
 func (p *scriptTransport) isPaused() bool {
-	return p.offset == len(p.wireBytes) || len(p.pauseOffsets) > 0 && p.pauseOffsets[0] == p.offset
+	return p.inputByteOffset == len(p.wireBytes) || len(p.inputOffsetsToPauseAt) > 0 && p.inputOffsetsToPauseAt[0] == p.inputByteOffset
 }
 
 func (p *scriptTransport) readNext(b []byte) int {
-	end := min(len(p.wireBytes), p.offset/p.tlsRecordSize*p.tlsRecordSize+p.tlsRecordSize)
-	if len(p.pauseOffsets) > 0 {
-		end = min(end, p.pauseOffsets[0])
+	end := min(len(p.wireBytes), p.inputByteOffset/p.tlsRecordSize*p.tlsRecordSize+p.tlsRecordSize)
+	if len(p.inputOffsetsToPauseAt) > 0 {
+		end = min(end, p.inputOffsetsToPauseAt[0])
 	}
-	n := copy(b, p.wireBytes[p.offset:end])
-	p.offset += n
+	n := copy(b, p.wireBytes[p.inputByteOffset:end])
+	p.inputByteOffset += n
 	return n
 }
 
 // waitForExpected waits up to five seconds for the observed state to match the
 // expected state, and reports whether it did.
 func (p *scriptTransport) waitForExpected() bool {
-	want := p.expectedStateAt(p.offset)
+	want := p.expectedStateAtInputOffset(p.inputByteOffset)
 	late := time.AfterFunc(5*time.Second, func() {
-		p.updateObservedState(func(*observedConnState) { p.failure = "late" })
+		p.updateObservedState(func(*receivedFrameEffects) { p.failure = "late" })
 	})
 	defer late.Stop()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.observed != want && p.failure == "" {
-		p.observedChanged.Wait()
+		p.observedStateChanged.Wait()
 	}
 	if p.failure != "" {
-		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v", p.offset,
+		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v", p.inputByteOffset,
 			len(p.wireBytes), p.observed, want)
 		return false
 	}
 	return true
 }
 
-func (p *scriptTransport) SupportsBulkIO() bool { return p.supportsBulkIO }
+func (p *scriptTransport) SupportsBulkIO() bool { return p.supportsZeroCopyIO }
 
 func (p *scriptTransport) ReadNonBlocking(b []byte) (int, error) {
 	if p.isPaused() {
@@ -394,14 +394,14 @@ func (p *scriptTransport) Write(b []byte) (int, error) {
 			break
 		}
 		p.partialOutgoingFrame = p.partialOutgoingFrame[frameHeaderLen+h.length:]
-		p.updateObservedState(func(v *observedConnState) {
+		p.updateObservedState(func(v *receivedFrameEffects) {
 			switch {
 			case h.typ == framePing && h.has(flagAck):
 				v.pingAcks++
 			case h.typ == frameSettings && h.has(flagAck):
 				v.settingsAcks++
 			case h.typ == frameData:
-				v.streams[h.streamID/2].sentBytes += h.length
+				v.streams[h.streamID/2].bodyBytesSent += h.length
 			}
 		})
 	}
@@ -410,4 +410,4 @@ func (p *scriptTransport) Write(b []byte) (int, error) {
 
 func (p *scriptTransport) Close() error { return nil }
 
-var _ BulkTransport = (*scriptTransport)(nil)
+var _ LargeBodyTransport = (*scriptTransport)(nil)

@@ -22,20 +22,20 @@ type frameWriter struct {
 	buf *outputBuffer // nil when empty, to save memory
 	// bufGeneration is incremented each time the writer takes buf, so that a
 	// stream can check whether its last frame is still in buf.
-	bufGeneration uint64
+	bufferSwapCount uint64
 
-	bulkTransport           BulkTransport   // nil if the transport cannot write blocks
-	queuedZeroCopyChunks    []zeroCopyChunk // sorted by offset in buf
-	spareZeroCopyChunkSlice []zeroCopyChunk // reusable backing array for blocks
-	queuedZeroCopyBytes     int             // total size of blocks
-	vectoredWriteBufs       [][]byte        // scratch space of the writer
+	largeBodyTransport   LargeBodyTransport // nil if the transport cannot write blocks
+	queuedZeroCopyChunks []zeroCopyPayload  // sorted by offset in buf
+	reusableZeroCopyList []zeroCopyPayload  // reusable backing array for blocks
+	queuedZeroCopyBytes  int                // total size of blocks
+	vectoredWriteBufs    [][]byte           // scratch space of the writer
 
-	recentWriteBytes    int               // in bytes; sizes the next buffer
-	queuedControlFrames int               // control frames in buf
-	connSendWindow      int64             // the connection's send window
-	windowSharing       sendWindowSharing // how streams share the window
-	initialWindow       initialWindowSetting
-	blockedDataWriters  int // streams waiting on dataWritableCond
+	nextBufferSizeHint     int                // in bytes; sizes the next buffer
+	queuedControlFrames    int                // control frames in buf
+	connSendWindow         int64              // the connection's send window
+	sendWindowFairness     sendWindowFairness // how streams share the window
+	announcedInitialWindow announcedInitialWindow
+	blockedDataWriters     int // streams waiting on dataWritableCond
 
 	peerInitialWindow         int64 // peer's SETTINGS_INITIAL_WINDOW_SIZE
 	peerMaxFrameSize          int
@@ -91,11 +91,11 @@ func freeOutputBuffer(b *outputBuffer) {
 	}
 }
 
-func (o *frameWriter) init(bulk BulkTransport) {
-	o.bulkTransport = bulk
+func (o *frameWriter) init(bulk LargeBodyTransport) {
+	o.largeBodyTransport = bulk
 	o.writerCond.L, o.dataWritableCond.L, o.headersWritableCond.L = &o.mu, &o.mu, &o.mu
 	o.connSendWindow, o.peerInitialWindow, o.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
-	o.windowSharing.updateThresholds(defaultWindow)
+	o.sendWindowFairness.recomputeIfWindowGrew(defaultWindow)
 	o.headerEncoder.init(o)
 }
 
@@ -103,7 +103,7 @@ func (o *frameWriter) init(bulk BulkTransport) {
 // if necessary. The caller must hold o.mu.
 func (o *frameWriter) pendingBuffer() *outputBuffer {
 	if o.buf == nil {
-		o.buf = newOutputBuffer(o.recentWriteBytes)
+		o.buf = newOutputBuffer(o.nextBufferSizeHint)
 	}
 	return o.buf
 }
@@ -218,8 +218,8 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 
 		buf, blocks := o.buf, o.queuedZeroCopyChunks
 		o.buf, o.queuedControlFrames = nil, 0
-		o.queuedZeroCopyChunks, o.queuedZeroCopyBytes, o.spareZeroCopyChunkSlice = o.spareZeroCopyChunkSlice, 0, nil
-		o.bufGeneration++
+		o.queuedZeroCopyChunks, o.queuedZeroCopyBytes, o.reusableZeroCopyList = o.reusableZeroCopyList, 0, nil
+		o.bufferSwapCount++
 		o.direct.recordBatch()
 		o.wakeNextWaiter()
 		o.headersWritableCond.Broadcast()
@@ -232,8 +232,8 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		o.mu.Lock()
 		// Remember the batch size, so that the next buffer starts large enough.
 		// The value decays slowly, because batch sizes vary.
-		o.recentWriteBytes = max(size, o.recentWriteBytes-o.recentWriteBytes/8)
-		o.spareZeroCopyChunkSlice = blocks[:0]
+		o.nextBufferSizeHint = max(size, o.nextBufferSizeHint-o.nextBufferSizeHint/8)
+		o.reusableZeroCopyList = blocks[:0]
 		if err != nil {
 			return o.fail(err)
 		}
@@ -267,31 +267,31 @@ func (o *frameWriter) close(last func(b []byte) []byte) {
 // A zeroCopyChunk is a buffer of body data that is sent without being copied
 // into the output buffer. Its offset is the position in the output buffer at
 // which the data is inserted.
-type zeroCopyChunk struct {
-	outputBufferOffset int
-	chunk              *chunk
+type zeroCopyPayload struct {
+	insertAtOutputOffset int
+	pooledBuffer         *chunk
 }
 
 // queueZeroCopyChunk queues c after the bytes that are currently in the output.
 // The caller must hold o.mu.
 func (o *frameWriter) queueZeroCopyChunk(c *chunk) {
-	o.queuedZeroCopyChunks = append(o.queuedZeroCopyChunks, zeroCopyChunk{len(o.pendingBuffer().b), c})
+	o.queuedZeroCopyChunks = append(o.queuedZeroCopyChunks, zeroCopyPayload{len(o.pendingBuffer().b), c})
 	o.queuedZeroCopyBytes += c.len()
 }
 
 // writeBatch writes the queued frames in b to the transport. It inserts each of
 // the given zero-copy buffers at its offset, and then frees those buffers. The
 // caller must not hold o.mu.
-func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyChunk) (int64, error) {
+func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyPayload) (int64, error) {
 	if len(blocks) == 0 {
 		n, err := w.Write(b)
 		return int64(n), err
 	}
 	o.vectoredWriteBufs = buildVectoredWriteBuffers(o.vectoredWriteBufs[:0], b, blocks)
-	n, err := o.bulkTransport.WriteBuffers(o.vectoredWriteBufs)
+	n, err := o.largeBodyTransport.WriteBuffers(o.vectoredWriteBufs)
 	clear(o.vectoredWriteBufs)
 	for _, p := range blocks {
-		p.chunk.free()
+		p.pooledBuffer.free()
 	}
 	clear(blocks)
 	return n, err
@@ -309,13 +309,13 @@ const tlsRecordSize = 16 << 10
 // the bytes that precede a zero-copy buffer are copied into its headroom. They
 // are the incomplete last record of the previous buffer, and any frame headers
 // and short frames that follow it.
-func buildVectoredWriteBuffers(bufs [][]byte, b []byte, blocks []zeroCopyChunk) [][]byte {
+func buildVectoredWriteBuffers(bufs [][]byte, b []byte, blocks []zeroCopyPayload) [][]byte {
 	from := 0
 	var rest []byte // partial record of the previous block
 	for _, p := range blocks {
-		between := b[from:p.outputBufferOffset]
-		from = p.outputBufferOffset
-		k := p.chunk
+		between := b[from:p.insertAtOutputOffset]
+		from = p.insertAtOutputOffset
+		k := p.pooledBuffer
 		if before := len(rest) + len(between); before <= k.readPos {
 			copy(k.buf[k.readPos-len(between):], between)
 			copy(k.buf[k.readPos-before:], rest)

@@ -110,10 +110,10 @@ func FuzzServer(f *testing.F) {
 				c.mu.Lock()
 				n := c.runningHandlerCount
 				c.mu.Unlock()
-				if n == 0 && budget.WindowGrowthBytes() == 0 && budget.QueuedBytes() == 0 && budget.HeldBytes() == 0 {
+				if n == 0 && budget.RecvWindowGrowthBytes() == 0 && budget.QueuedBytes() == 0 && budget.HeldBytes() == 0 {
 					return nil
 				}
-				return fmt.Errorf("left: %d handlers, and in the budget %d, %d and %d", n, budget.WindowGrowthBytes(),
+				return fmt.Errorf("left: %d handlers, and in the budget %d, %d and %d", n, budget.RecvWindowGrowthBytes(),
 					budget.QueuedBytes(), budget.HeldBytes())
 			})
 		}
@@ -175,8 +175,8 @@ func FuzzClient(f *testing.F) {
 		if n := c.ActiveStreams(); n != 0 {
 			t.Errorf("%d streams are left", n)
 		}
-		if budget.WindowGrowthBytes() != 0 || budget.QueuedBytes() != 0 {
-			t.Errorf("left in the budget: %d, %d", budget.WindowGrowthBytes(), budget.QueuedBytes())
+		if budget.RecvWindowGrowthBytes() != 0 || budget.QueuedBytes() != 0 {
+			t.Errorf("left in the budget: %d, %d", budget.RecvWindowGrowthBytes(), budget.QueuedBytes())
 		}
 	})
 }

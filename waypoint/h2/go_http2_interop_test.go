@@ -242,7 +242,7 @@ func TestTunnelToGoServer(t *testing.T) {
 	if h, end := readHead(t, s); h.Status != 200 || end {
 		t.Fatal(h.Status, end)
 	}
-	tun := s.Tunnel()
+	tun := s.AsTunnelConn()
 	_, _ = tun.Write([]byte("half-close"))
 	if err := tun.CloseWrite(); err != nil {
 		t.Fatal(err)

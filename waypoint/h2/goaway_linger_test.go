@@ -42,11 +42,11 @@ func TestGoAwayIsFollowedByEOF(t *testing.T) {
 		wantGoAwayThenEOF(t, c)
 	})
 	t.Run("tunnel", func(t *testing.T) {
-		withFakeClockConns(t, Options{}, Options{}, func(s *Stream) {
+		runWithConnPairInSynctest(t, Options{}, Options{}, func(s *Stream) {
 			readHead(t, s)
 			_ = s.WriteHead(okResponse(), false)
 			time.Sleep(20 * time.Millisecond)
-			serve(s.Tunnel())
+			serve(s.AsTunnelConn())
 		}, func(_, client *Conn) {
 			s := openStream(t, client, connectHead(), false)
 			reset := make(chan *message.ResetError, 1)

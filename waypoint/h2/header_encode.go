@@ -45,7 +45,7 @@ func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 		return
 	}
 	m := e.cache.slotFor(name, value)
-	if e.cache.isHit(m, name, value) {
+	if e.cache.slotMatchesHeader(m, name, value) {
 		b.b = append(b.b, m.encoded[:m.encodedLen]...)
 		return
 	}
@@ -102,7 +102,7 @@ func (e *headerEncoder) writeFields(f *header.Fields, noLength bool) {
 	list := f.All()
 	for i := range list {
 		l := &list[i]
-		if l.IsConnectionSpecific() || noLength && l.ID == header.ContentLength {
+		if l.IsConnectionSpecific() || noLength && l.WellKnownID == header.ContentLength {
 			continue
 		}
 		if strings.HasPrefix(l.Name, ":") {
@@ -116,7 +116,7 @@ func (e *headerEncoder) writeFields(f *header.Fields, noLength bool) {
 // applies to values that differ in every message, and to secrets, which an
 // attacker who can add headers could guess from frame sizes (RFC 7541, 7.1.3).
 func isNeverIndexed(f *header.Field) bool {
-	switch f.ID {
+	switch f.WellKnownID {
 	case header.Authorization, header.Cookie:
 		return true
 	case header.XRequestID, header.XClientTraceID, header.Traceparent, header.B3, header.XB3TraceID, header.XB3SpanID,
@@ -131,7 +131,7 @@ func isNeverIndexed(f *header.Field) bool {
 	return false
 }
 
-var concatenatedStatusCodes = func() string {
+var statusCodeDigitsTable = func() string {
 	var b strings.Builder
 	for i := 100; i < 1000; i++ {
 		b.Write([]byte{byte('0' + i/100), byte('0' + i/10%10), byte('0' + i%10)})
@@ -146,7 +146,7 @@ func formatStatus(status int) string {
 		status = 500
 	}
 	i := (status - 100) * 3
-	return concatenatedStatusCodes[i : i+3]
+	return statusCodeDigitsTable[i : i+3]
 }
 
 // An hpackIndexCache caches the encoding of headers that are in the HPACK
@@ -175,7 +175,7 @@ const (
 
 // mixHash adds s to the hash h. It uses only the length, the last byte and the
 // middle byte, which are usually enough to distinguish header strings.
-func mixHash(h uint32, s string) uint32 {
+func addStringToCheapHash(h uint32, s string) uint32 {
 	h += uint32(len(s)) // a header length fits
 	if s != "" {
 		h = h<<12 ^ uint32(s[len(s)-1])<<6 ^ uint32(s[len(s)/2])
@@ -196,11 +196,11 @@ func (m *hpackIndexCache) slotFor(name, value string) *hpackIndexCacheSlot {
 	if m.slots == nil {
 		m.slots, m.tableGeneration = new([indexCacheSlots]hpackIndexCacheSlot), m.tableGeneration+1
 	}
-	h := mixHash(mixHash(0, name), value)
+	h := addStringToCheapHash(addStringToCheapHash(0, name), value)
 	return &m.slots[h>>(32-indexCacheBits)]
 }
 
-func (m *hpackIndexCache) isHit(s *hpackIndexCacheSlot, name, value string) bool {
+func (m *hpackIndexCache) slotMatchesHeader(s *hpackIndexCacheSlot, name, value string) bool {
 	return s.tableGeneration == m.tableGeneration && s.name == name && s.value == value
 }
 

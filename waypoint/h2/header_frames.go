@@ -29,7 +29,7 @@ func (c *Conn) onHeaders(h frameHeader, p []byte) error {
 	}
 	var head *message.Head
 	if kind != headerBlockDiscard {
-		head = headPool.Get().(*message.Head)
+		head = messageHeadersPool.Get().(*message.Head)
 	}
 	b.begin(kind, head)
 	r.decoder.SetEmitEnabled(kind != headerBlockDiscard)
@@ -94,7 +94,7 @@ func (c *Conn) classifyHeaders(h frameHeader) (headerBlockKind, error) {
 func (c *Conn) classifyHeadersOnUnknownStream(id uint32) (headerBlockKind, error) {
 	b := &c.reader.currentHeaderBlock
 	if c.isClient {
-		if c.isIdleStream(id) {
+		if c.isStreamNotYetOpened(id) {
 			return headerBlockDiscard, newConnError(message.ProtocolError, "HEADERS on a stream that was never opened")
 		}
 		return headerBlockDiscard, c.handleHeadersOnClosedStream(id)
@@ -150,7 +150,7 @@ func (c *Conn) onContinuation(h frameHeader, p []byte) error {
 	if !b.awaitingContinuation {
 		return newConnError(message.ProtocolError, "CONTINUATION without HEADERS")
 	}
-	if b.continuationCount++; b.continuationCount > c.opts.Limits.MaxContinuations {
+	if b.continuationCount++; b.continuationCount > c.opts.AbuseLimits.MaxContinuations {
 		return newConnError(message.EnhanceYourCalm, "too many CONTINUATION frames")
 	}
 	return c.addHeaderFragment(h, p)
@@ -163,7 +163,7 @@ func (c *Conn) addHeaderFragment(h frameHeader, p []byte) error {
 	b := &r.currentHeaderBlock
 	b.awaitingContinuation = !h.has(flagEndHeaders)
 	if b.awaitingContinuation || len(b.fragments) > 0 {
-		if !c.opts.Budget.Hold(int64(len(p))) {
+		if !c.opts.Budget.TryReserve(int64(len(p))) {
 			return newConnError(message.EnhanceYourCalm,
 				"not enough memory for a header block that spans multiple frames")
 		}
@@ -217,7 +217,7 @@ func (c *Conn) dispatchHeaderBlock() error {
 		case b.malformedReason != "":
 			c.opts.Logger.Debug("h2: malformed request", "stream", b.streamID, "reason", b.malformedReason)
 			err = c.resetUnknownStream(b.streamID, message.ProtocolError)
-		case b.size > largeHeaderSize && !c.opts.Budget.Hold(int64(b.size)):
+		case b.size > largeHeaderSize && !c.opts.Budget.TryReserve(int64(b.size)):
 			c.stats.refused.Add(1)
 			err = c.resetUnknownStream(b.streamID, message.RefusedStream)
 		default:
@@ -231,7 +231,7 @@ func (c *Conn) dispatchHeaderBlock() error {
 	}
 	if head != nil {
 		head.Reset()
-		headPool.Put(head)
+		messageHeadersPool.Put(head)
 	}
 	b.stream = nil
 	return err
@@ -248,7 +248,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	s.isConnect = head.Method == "CONNECT" || head.Upgrade != ""
 	s.isExtendedConnect = head.Upgrade != ""
 	v := &s.recv
-	v.nextHead, v.headEndsStream = head, b.endStream
+	v.nextUnreadHeaders, v.headersHaveEndStream = head, b.endStream
 	v.endStream, v.finalHeadersSeen, v.handlerNotStarted = b.endStream, true, true
 	v.isTunnel = s.isConnect
 	v.contentLength = b.contentLength
@@ -258,12 +258,12 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	if b.size > largeHeaderSize {
 		v.reservedHeaderBytes = int64(b.size)
 	}
-	v.window = newRecvWindow(c.reader.initialWindow, c)
+	v.window = newRecvWindow(c.reader.ackedInitialWindowSize, c)
 	c.writer.mu.Lock()
 	s.send.initWindow(c.writer.peerInitialWindow) // only this goroutine changes peerInitialWindow
 	c.writer.mu.Unlock()
 	if b.endStream {
-		s.closeFlags.Store(closedRecv)
+		s.closedStateBits.Store(closedRecv)
 	}
 	c.mu.Lock()
 	if c.closed {
@@ -281,7 +281,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	if n := c.stats.opened.Add(1); n == int64(c.opts.MaxLifetimeStreams) {
 		c.Shutdown(0)
 	}
-	c.controlFrameLimiter.refill(controlFramesPerDataFrame)
+	c.controlFrameLimiter.refill(controlFramesAllowedPerDataFrame)
 	c.reader.scheduleStreamWakeup(s)
 }
 
@@ -308,7 +308,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		return head, c.resetForPeerError(s, message.ProtocolError, b.malformedReason)
 	}
 	if !final {
-		if v.informationalResponseCount++; int(v.informationalResponseCount) > c.opts.Limits.MaxInformationalResponses {
+		if v.informationalResponseCount++; int(v.informationalResponseCount) > c.opts.AbuseLimits.MaxInformationalResponses {
 			return head, c.resetForPeerError(s, message.EnhanceYourCalm, "too many informational responses")
 		}
 	} else {
@@ -324,13 +324,13 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	v.responseStarted = true
 	switch {
 	case v.err != nil: // the stream was reset concurrently
-	case v.nextHead == nil:
-		v.nextHead, v.headEndsStream = head, b.endStream
+	case v.nextUnreadHeaders == nil:
+		v.nextUnreadHeaders, v.headersHaveEndStream = head, b.endStream
 	default:
 		v.queuedHeads = append(v.queuedHeads, queuedHead{head, b.endStream})
 	}
 	v.mu.Unlock()
-	c.controlFrameLimiter.refill(controlFramesPerDataFrame)
+	c.controlFrameLimiter.refill(controlFramesAllowedPerDataFrame)
 	if b.endStream {
 		c.onEndStream(s)
 	} else {
@@ -375,7 +375,7 @@ func (c *Conn) handleTrailers(b *headerBlock, head *message.Head) (*message.Head
 // reserveBudgetForStream reserves n bytes from the memory [Budget] until the
 // stream s ends. It returns false if that much memory is not available.
 func (c *Conn) reserveBudgetForStream(s *Stream, n int64) bool {
-	if !c.opts.Budget.Hold(n) {
+	if !c.opts.Budget.TryReserve(n) {
 		return false
 	}
 	s.recv.mu.Lock()

@@ -15,15 +15,15 @@ import (
 // second while handlers are waiting, therefore parks handlers that have been
 // waiting since its previous call. When the peer sends data, a new goroutine
 // resumes the handler. Busy streams are not affected.
-type suspendState struct {
-	awaitingData     bool          // blocked in AwaitDataOrSuspend
-	idleAtLastScan   bool          // already waiting at the last SuspendIdleHandlers
-	suspendRequested bool          // set by SuspendIdleHandlers
-	resumeHandler    func()        // non-nil while suspended
-	idleTimeout      time.Duration // set by CloseIdle; 0 means none
+type idleHandlerState struct {
+	waitingForPeerData     bool          // blocked in AwaitDataOrSuspend
+	wasIdleAtPreviousCheck bool          // already waiting at the last SuspendIdleHandlers
+	suspendRequested       bool          // set by SuspendIdleHandlers
+	resumeHandler          func()        // non-nil while suspended
+	idleTimeout            time.Duration // set by CloseIdle; 0 means none
 	// waitingSince is the time, in Unix nanoseconds, at which
 	// SuspendIdleHandlers first found the handler waiting.
-	waitingSince int64
+	idleSinceUnixNanos int64
 	// suspendCount counts the goroutines on which the handler was suspended,
 	// and handlerReturnCount those that have returned from the handler. The
 	// last goroutine to return finishes the stream.
@@ -32,7 +32,7 @@ type suspendState struct {
 
 // A SuspendableHandler is a stream handler that can release its goroutine while
 // its tunnel is idle, and continue on a new goroutine when data arrives.
-type SuspendableHandler interface {
+type GoroutineReleasingHandler interface {
 	// Suspend is called on the handler's goroutine just before that goroutine
 	// is released. It frees the resources that an idle tunnel does not need,
 	// and returns the function that later resumes the handler.
@@ -47,17 +47,17 @@ type SuspendableHandler interface {
 // When data, the end of the stream or an error arrives later, a new goroutine
 // calls the function that handler.Suspend has returned. That function replaces
 // the handler, and the same rules apply to it.
-func (t tunnel) AwaitDataOrSuspend(handler SuspendableHandler) (parked bool) {
+func (t tunnel) WaitReadableOrReleaseGoroutine(handler GoroutineReleasingHandler) (parked bool) {
 	r := &t.recv
-	p := &r.suspendState
+	p := &r.idleHandlerState
 	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
-	p.awaitingData, p.idleAtLastScan, p.suspendRequested = true, false, false
+	p.waitingForPeerData, p.wasIdleAtPreviousCheck, p.suspendRequested = true, false, false
 	t.conn.requestIdleScan()
 	for wouldBlock() && !p.suspendRequested {
 		r.readCond.Wait()
 	}
-	p.awaitingData, parked = false, wouldBlock()
+	p.waitingForPeerData, parked = false, wouldBlock()
 	r.mu.Unlock()
 	if !parked {
 		return false
@@ -66,7 +66,7 @@ func (t tunnel) AwaitDataOrSuspend(handler SuspendableHandler) (parked bool) {
 	r.mu.Lock()
 	p.resumeHandler = resume
 	p.suspendCount++
-	r.handlerSuspended.Store(true)
+	r.handlerReleasedGoroutine.Store(true)
 	readable := !wouldBlock()
 	r.mu.Unlock()
 	if readable { // became readable while Suspend was running
@@ -79,10 +79,10 @@ func (t tunnel) AwaitDataOrSuspend(handler SuspendableHandler) (parked bool) {
 // if the peer had closed the tunnel. Zero means no timeout. The timeout is
 // checked by the periodic calls of [Conn.SuspendIdleHandlers], so it may fire
 // up to one period late.
-func (t tunnel) CloseIdle(after time.Duration) {
+func (t tunnel) SetIdleTimeout(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	t.recv.suspendState.idleTimeout = after
+	t.recv.idleHandlerState.idleTimeout = after
 }
 
 // requestIdleScan calls [Options.OnIdleScanNeeded], unless it has been called
@@ -106,29 +106,29 @@ func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 	for _, s := range list {
 		r := &s.recv
 		r.mu.Lock()
-		p := &r.suspendState
-		if p.awaitingData && !p.idleAtLastScan {
-			p.waitingSince = now
+		p := &r.idleHandlerState
+		if p.waitingForPeerData && !p.wasIdleAtPreviousCheck {
+			p.idleSinceUnixNanos = now
 		}
 		idle := false
-		if (p.awaitingData || p.resumeHandler != nil) && p.idleTimeout > 0 &&
+		if (p.waitingForPeerData || p.resumeHandler != nil) && p.idleTimeout > 0 &&
 			r.bodyQueue.queuedBytes == 0 && !r.readClosed {
-			left := p.idleTimeout - time.Duration(now-p.waitingSince)
+			left := p.idleTimeout - time.Duration(now-p.idleSinceUnixNanos)
 			if idle = left <= 0; !idle && (nextTimeout == 0 || left < nextTimeout) {
 				nextTimeout = left
 			}
 		}
 		if idle {
-			r.readClosed, r.writeStillOpen = true, true
+			r.readClosed, r.onlyReadSideClosed = true, true
 		}
-		if p.awaitingData {
-			if p.suspendRequested = p.idleAtLastScan; p.suspendRequested {
+		if p.waitingForPeerData {
+			if p.suspendRequested = p.wasIdleAtPreviousCheck; p.suspendRequested {
 				parked++
 				r.readCond.Broadcast()
 			} else {
 				c.requestIdleScan()
 			}
-			p.idleAtLastScan = true
+			p.wasIdleAtPreviousCheck = true
 		}
 		r.mu.Unlock()
 		if idle {
@@ -143,7 +143,7 @@ func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 // one.
 func (s *Stream) wakeReader() {
 	s.recv.readCond.Broadcast()
-	if s.recv.handlerSuspended.Load() {
+	if s.recv.handlerReleasedGoroutine.Load() {
 		s.resumeSuspendedHandler()
 	}
 }
@@ -151,12 +151,12 @@ func (s *Stream) wakeReader() {
 func (s *Stream) resumeSuspendedHandler() {
 	r := &s.recv
 	r.mu.Lock()
-	f := r.suspendState.resumeHandler
-	r.suspendState.resumeHandler = nil
-	r.handlerSuspended.Store(false)
+	f := r.idleHandlerState.resumeHandler
+	r.idleHandlerState.resumeHandler = nil
+	r.handlerReleasedGoroutine.Store(false)
 	r.mu.Unlock()
 	if f != nil {
-		s.conn.opts.Workers.start(handlerJob{stream: s, resume: f})
+		s.conn.opts.Workers.start(streamHandlerJob{stream: s, resumeIdleHandler: f})
 	}
 }
 
@@ -164,10 +164,10 @@ func (s *Stream) resumeSuspendedHandler() {
 // handler, and reports whether the handler is now finished on all goroutines. A
 // handler uses several goroutines if it releases one while idle and resumes on
 // another, and they may return in any order.
-func (s *Stream) countHandlerReturn() (last bool) {
+func (s *Stream) markHandlerGoroutineDone() (last bool) {
 	r := &s.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.suspendState.handlerReturnCount++
-	return r.suspendState.handlerReturnCount > r.suspendState.suspendCount
+	r.idleHandlerState.handlerReturnCount++
+	return r.idleHandlerState.handlerReturnCount > r.idleHandlerState.suspendCount
 }

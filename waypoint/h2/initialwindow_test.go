@@ -19,7 +19,7 @@ import (
 // existing connection. The normal window returns when the load drops.
 func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	b := NewBudget(16 << 20)
-	if upTo, usual := b.ScaleInitialWindows(64); upTo != 64 || !usual ||
+	if upTo, usual := b.FitInitialWindowToRequestCount(64); upTo != 64 || !usual ||
 		b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
 		t.Errorf("64 requests: windows of %d for up to %d", b.initialWindow(normalInitialWindow, true), upTo)
 	}
@@ -32,7 +32,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	early := openStream(t, client, getRequest("/"), true)
 	testutil.WaitFor(t, "the window is full", func() bool { return b.QueuedBytes() == 1<<16 })
 
-	b.ScaleInitialWindows(5000)
+	b.FitInitialWindowToRequestCount(5000)
 	const late = 20
 	var streams []*Stream
 	for range late {
@@ -51,7 +51,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 		}
 	}
 
-	b.ScaleInitialWindows(1)
+	b.FitInitialWindowToRequestCount(1)
 	last := openStream(t, client, getRequest("/"), true)
 	testutil.WaitFor(t, "windows have their usual size", func() bool { return b.QueuedBytes() == (late/2+1)<<16 })
 	readHead(t, last)
@@ -73,7 +73,7 @@ func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 			case <-done:
 				return
 			case <-time.After(time.Millisecond):
-				b.ScaleInitialWindows(n)
+				b.FitInitialWindowToRequestCount(n)
 			}
 		}
 	})
@@ -124,7 +124,7 @@ func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 	close(done)
 	changing.Wait()
 	testutil.WaitFor(t, "nothing is left in the budget", func() bool {
-		return b.WindowGrowthBytes() == 0 && b.QueuedBytes() == 0
+		return b.RecvWindowGrowthBytes() == 0 && b.QueuedBytes() == 0
 	})
 }
 
@@ -163,7 +163,7 @@ func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
 		s.Reset(message.Cancel)
 	}
 	testutil.WaitFor(t, "new tunnels have the usual window", func() bool {
-		return b.tunnelCount.Load() == 0 && b.initialWindow(normalInitialWindow, false) == normalInitialWindow
+		return b.openTunnelCount.Load() == 0 && b.initialWindow(normalInitialWindow, false) == normalInitialWindow
 	})
 }
 

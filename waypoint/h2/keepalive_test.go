@@ -13,7 +13,7 @@ import (
 
 // withFakeClockConns calls f with a connected server and client inside a
 // synctest bubble, where time advances whenever all goroutines are blocked.
-func withFakeClockConns(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
+func runWithConnPairInSynctest(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := net.Pipe()
@@ -29,7 +29,7 @@ func withFakeClockConns(t *testing.T, server, client Options, handler func(*Stre
 
 func TestAckedKeepalivesKeepConnectionOpen(t *testing.T) {
 	o := Options{KeepaliveInterval: 10 * time.Second, KeepaliveTimeout: 20 * time.Second}
-	withFakeClockConns(t, o, o, echoHandler, func(server, client *Conn) {
+	runWithConnPairInSynctest(t, o, o, echoHandler, func(server, client *Conn) {
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
@@ -43,7 +43,7 @@ func TestAckedKeepalivesKeepConnectionOpen(t *testing.T) {
 // TestIdleConnectionCloses verifies that the idle timeout starts when the last
 // stream ends.
 func TestIdleConnectionCloses(t *testing.T) {
-	withFakeClockConns(t, Options{}, Options{IdleTimeout: time.Minute}, echoHandler, func(server, client *Conn) {
+	runWithConnPairInSynctest(t, Options{}, Options{IdleTimeout: time.Minute}, echoHandler, func(server, client *Conn) {
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
@@ -68,7 +68,7 @@ func TestIdleConnectionCloses(t *testing.T) {
 // TestHalfCloseIsNotACancel verifies that a client that has finished sending
 // its request can wait indefinitely for the response.
 func TestHalfCloseIsNotACancel(t *testing.T) {
-	withFakeClockConns(t, Options{}, Options{}, func(s *Stream) {
+	runWithConnPairInSynctest(t, Options{}, Options{}, func(s *Stream) {
 		s.OnReset(func(e *message.ResetError) { t.Error("reset: ", e) })
 		readHead(t, s)
 		if _, err := io.ReadAll(s); err != nil {
@@ -94,7 +94,7 @@ func TestMaxConnectionAgeStopsNewStreams(t *testing.T) {
 		"client": {client: Options{MaxConnectionAge: time.Minute}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFakeClockConns(t, o.server, o.client, echoHandler, func(server, client *Conn) {
+			runWithConnPairInSynctest(t, o.server, o.client, echoHandler, func(server, client *Conn) {
 				s := openStream(t, client, connectHead(), false)
 				readHead(t, s)
 				time.Sleep(50 * time.Second)

@@ -20,7 +20,7 @@ import (
 // to requests that the client has already reset do not close the connection,
 // which other requests share.
 func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
-	const canceled = 2 * idRingSize // all within one round trip
+	const canceled = 2 * streamIDRingCapacity // all within one round trip
 	serverDone := make(chan error, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
 		serverDone <- func() error {
@@ -144,7 +144,7 @@ func TestResetBeforeResponseIsDelayed(t *testing.T) {
 		if client.ActiveStreams() != 1 {
 			t.Error("the place of a stream is given away that the server still counts")
 		}
-		if d := <-seen; d < resetDelay/2 {
+		if d := <-seen; d < earlyRSTStreamDelay/2 {
 			t.Errorf("reset %v after the request", d)
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })

@@ -6,7 +6,7 @@ import "github.com/gowaypoint/gowaypoint/waypoint/message"
 // idle, and how many of those are stalled. A stream is stalled if it has data
 // to send but the peer has accepted none since the previous call of
 // BusyStreams.
-func (c *Conn) BusyStreams() (streams, stalled int) {
+func (c *Conn) CountBusyAndStalledStreams() (streams, stalled int) {
 	c.forEachBusyStream(func(_ *Stream, slow bool) {
 		if streams++; slow {
 			stalled++
@@ -44,21 +44,21 @@ func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
 		s.recv.mu.Lock()
-		idle := s.recv.suspendState.awaitingData || s.recv.suspendState.resumeHandler != nil
+		idle := s.recv.idleHandlerState.waitingForPeerData || s.recv.idleHandlerState.resumeHandler != nil
 		s.recv.mu.Unlock()
 		if idle {
 			continue
 		}
 		w := &s.send
-		last := framePosition{w.lastFrameBufferGeneration, w.lastFrameOffset}
-		do(s, w.writeBlockedOnPeer && w.frameAtLastStallCheck == last)
-		w.frameAtLastStallCheck = last
+		last := outputFrameLocation{w.bufferSwapCountAtLastFrame, w.lastFrameOffsetInOutput}
+		do(s, w.writeBlockedOnPeer && w.lastFrameSeenByStallCheck == last)
+		w.lastFrameSeenByStallCheck = last
 	}
 }
 
 // A framePosition identifies a frame by its output buffer and offset. It is
 // used to detect whether a stream has sent a frame since the last check.
-type framePosition struct {
-	bufferGeneration uint64
-	offset           int32
+type outputFrameLocation struct {
+	bufferSwapCount uint64
+	offset          int32
 }

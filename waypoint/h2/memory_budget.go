@@ -29,18 +29,18 @@ import (
 // bytes, and only clients that fill every stream reach the second term. The
 // memory that backs these bytes can be a little more than twice as large,
 // because blocks are at least half full.
-type Budget struct {
+type MemoryBudget struct {
 	limit                    atomic.Int64
-	windowGrowthBytes        atomic.Int64
+	recvWindowGrowthBytes    atomic.Int64
 	queuedBytes              atomic.Int64
-	retainedMessageBytes     atomic.Int64
-	requestStreamWindowBytes atomic.Int64 // set by ScaleInitialWindows; 0 if never set
+	bytesReservedByCallers   atomic.Int64
+	scaledInitialWindowBytes atomic.Int64 // set by ScaleInitialWindows; 0 if never set
 
 	// tunnelCount is the number of tunnels that clients have open. Clients can
 	// fill the windows of all their tunnels before the proxy can react, so the
 	// initial window also shrinks when these windows together would exceed half
 	// the limit.
-	tunnelCount atomic.Int64
+	openTunnelCount atomic.Int64
 	// tunnelStreamWindowBytes is the initial window, in bytes, of streams that
 	// clients open. Zero means normalInitialWindow.
 	tunnelStreamWindowBytes atomic.Int64
@@ -49,22 +49,22 @@ type Budget struct {
 // NewBudget returns a Budget of limit bytes. A quarter of the process's memory
 // limit is a good value, because the garbage collector may need the same amount
 // again.
-func NewBudget(limit int64) *Budget {
-	b := &Budget{}
+func NewBudget(limit int64) *MemoryBudget {
+	b := &MemoryBudget{}
 	b.limit.Store(limit)
 	return b
 }
 
 // SetLimit changes the memory limit, in bytes. Each stream keeps its current
 // receive window until it sends its next WINDOW_UPDATE.
-func (b *Budget) SetLimit(limit int64) { b.limit.Store(limit) }
+func (b *MemoryBudget) SetLimit(limit int64) { b.limit.Store(limit) }
 
 // Limit returns the memory limit of b, in bytes.
-func (b *Budget) Limit() int64 { return b.limit.Load() }
+func (b *MemoryBudget) Limit() int64 { return b.limit.Load() }
 
 // WindowGrowthBytes returns the total number of bytes by which the receive
 // windows of open streams exceed their initial size.
-func (b *Budget) WindowGrowthBytes() int64 { return b.windowGrowthBytes.Load() }
+func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.recvWindowGrowthBytes.Load() }
 
 // ScaleInitialWindows chooses the initial receive window of streams, so that
 // the windows of the given number of in-flight requests use at most a quarter
@@ -74,12 +74,12 @@ func (b *Budget) WindowGrowthBytes() int64 { return b.windowGrowthBytes.Load() }
 // The first result is the number of requests above which the window must be
 // chosen again. The second is true if the window has its normal size, in which
 // case it need not be chosen again when the number of requests falls.
-func (b *Budget) ScaleInitialWindows(requests int64) (upTo int64, usual bool) {
+func (b *MemoryBudget) FitInitialWindowToRequestCount(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
 		initial /= 2
 	}
-	b.requestStreamWindowBytes.Store(initial)
+	b.scaledInitialWindowBytes.Store(initial)
 	if initial == minInitialWindow {
 		return math.MaxInt64, false
 	}
@@ -95,12 +95,12 @@ const normalInitialWindow = 64 << 10
 // should announce for its streams. The first argument is the configured window,
 // which a nil Budget returns unchanged. The second is true for a client
 // connection.
-func (b *Budget) initialWindow(usual uint32, client bool) int64 {
+func (b *MemoryBudget) initialWindow(usual uint32, client bool) int64 {
 	size := int64(usual)
 	if b == nil {
 		return size
 	}
-	if initial := b.requestStreamWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
+	if initial := b.scaledInitialWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
 		size = min(initial, size)
 	}
 	if !client {
@@ -114,11 +114,11 @@ func (b *Budget) initialWindow(usual uint32, client bool) int64 {
 
 // adjustTunnelCount records that a client opened a tunnel (n = 1) or that one
 // closed (n = -1). It halves or doubles the initial tunnel window if necessary.
-func (b *Budget) adjustTunnelCount(n int64) {
+func (b *MemoryBudget) adjustTunnelCount(n int64) {
 	if b == nil {
 		return
 	}
-	tunnels := b.tunnelCount.Add(n)
+	tunnels := b.openTunnelCount.Add(n)
 	initial := cmp.Or(b.tunnelStreamWindowBytes.Load(), normalInitialWindow)
 	switch {
 	case n > 0 && tunnels*initial > b.limit.Load()/2 && initial > minInitialWindow:
@@ -131,32 +131,32 @@ func (b *Budget) adjustTunnelCount(n int64) {
 
 // QueuedBytes returns the number of bytes that have been received but not yet
 // read.
-func (b *Budget) QueuedBytes() int64 { return b.queuedBytes.Load() }
+func (b *MemoryBudget) QueuedBytes() int64 { return b.queuedBytes.Load() }
 
 // reserveWindowGrowth reserves n bytes for enlarging a stream's receive window.
 // It returns false if that much memory is not available.
-func (b *Budget) reserveWindowGrowth(n int64) bool {
+func (b *MemoryBudget) reserveWindowGrowth(n int64) bool {
 	if b == nil {
 		return true
 	}
 	maxGrowth := b.limit.Load() / 2
-	if initial := b.requestStreamWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
+	if initial := b.scaledInitialWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
 		maxGrowth /= 4 // many requests are in flight
 	}
-	if b.windowGrowthBytes.Add(n) > maxGrowth {
-		b.windowGrowthBytes.Add(-n)
+	if b.recvWindowGrowthBytes.Add(n) > maxGrowth {
+		b.recvWindowGrowthBytes.Add(-n)
 		return false
 	}
 	return true
 }
 
-func (b *Budget) releaseWindowGrowth(n int64) {
+func (b *MemoryBudget) releaseWindowGrowth(n int64) {
 	if b != nil && n != 0 {
-		b.windowGrowthBytes.Add(-n)
+		b.recvWindowGrowthBytes.Add(-n)
 	}
 }
 
-func (b *Budget) addQueuedBytes(n int64) {
+func (b *MemoryBudget) addUnreadReceivedBytes(n int64) {
 	if b != nil && n != 0 {
 		b.queuedBytes.Add(n)
 	}
@@ -166,12 +166,12 @@ func (b *Budget) addQueuedBytes(n int64) {
 // reading it. It returns false if that would exceed
 // [Budget.MaxReservableBytes]. The caller must call [Budget.Release] to free
 // the reservation.
-func (b *Budget) Hold(n int64) bool {
+func (b *MemoryBudget) TryReserve(n int64) bool {
 	if b == nil {
 		return true
 	}
-	if b.retainedMessageBytes.Add(n) > b.MaxReservableBytes() {
-		b.retainedMessageBytes.Add(-n)
+	if b.bytesReservedByCallers.Add(n) > b.MaxReservableBytes() {
+		b.bytesReservedByCallers.Add(-n)
 		return false
 	}
 	return true
@@ -179,24 +179,24 @@ func (b *Budget) Hold(n int64) bool {
 
 // MaxReservableBytes returns the maximum number of bytes that [Budget.Hold] can
 // reserve in total. It must not be called on a nil Budget.
-func (b *Budget) MaxReservableBytes() int64 { return b.limit.Load() / 2 }
+func (b *MemoryBudget) MaxReservableBytes() int64 { return b.limit.Load() / 2 }
 
 // Release frees n bytes that were reserved by [Budget.Hold].
-func (b *Budget) Release(n int64) {
+func (b *MemoryBudget) Release(n int64) {
 	if b != nil && n != 0 {
-		b.retainedMessageBytes.Add(-n)
+		b.bytesReservedByCallers.Add(-n)
 	}
 }
 
 // HeldBytes returns the number of bytes currently reserved by [Budget.Hold].
-func (b *Budget) HeldBytes() int64 { return b.retainedMessageBytes.Load() }
+func (b *MemoryBudget) HeldBytes() int64 { return b.bytesReservedByCallers.Load() }
 
 // shouldShrinkWindows reports whether queued bytes exceed half the limit, in
 // which case receive windows must shrink.
-func (b *Budget) shouldShrinkWindows() bool {
+func (b *MemoryBudget) shouldShrinkWindows() bool {
 	return b != nil && b.queuedBytes.Load() > b.limit.Load()/2
 }
 
 // isExhausted reports whether queued bytes exceed the limit, in which case new
 // streams must be rejected.
-func (b *Budget) isExhausted() bool { return b != nil && b.queuedBytes.Load() > b.limit.Load() }
+func (b *MemoryBudget) isExhausted() bool { return b != nil && b.queuedBytes.Load() > b.limit.Load() }

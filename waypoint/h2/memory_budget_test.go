@@ -25,7 +25,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 16 << 20})
 		_ = s.CloseWrite(nil)
 	}
-	download := func(b *Budget) {
+	download := func(b *MemoryBudget) {
 		_, client := newConnPair(t, Options{}, Options{Budget: b}, send)
 		// A long RTT, so that the window grows.
 		client.rttStats.minRTTNanos.Store(int64(time.Second))
@@ -35,8 +35,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 			t.Error(n)
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
-		if b != nil && (b.WindowGrowthBytes() != 0 || b.QueuedBytes() != 0) {
-			t.Errorf("left in the budget: %d grown, %d queued", b.WindowGrowthBytes(), b.QueuedBytes())
+		if b != nil && (b.RecvWindowGrowthBytes() != 0 || b.QueuedBytes() != 0) {
+			t.Errorf("left in the budget: %d grown, %d queued", b.RecvWindowGrowthBytes(), b.QueuedBytes())
 		}
 	}
 	roomy, tight := NewBudget(64<<20), NewBudget(1<<20)
@@ -49,7 +49,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	// half simulates reading half the window within the last round trip.
 	half := func(queued int) {
 		w.availableBytes, w.readRateSampleBytes = w.size/2-int64(queued), 0
-		w.readRateSampleStart = int64(time.Since(c.startTime) - time.Second/2)
+		w.readRateSampleStartNanos = int64(time.Since(c.startTime) - time.Second/2)
 		w.autotune(queued, c)
 	}
 	half(1 << 14)
@@ -59,17 +59,17 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	for range 20 {
 		half(0)
 	}
-	if w.size != 512<<10 || tight.WindowGrowthBytes() != w.size-1<<16 {
-		t.Errorf("window %d, grown %d: half the budget is 512 KiB", w.size, tight.WindowGrowthBytes())
+	if w.size != 512<<10 || tight.RecvWindowGrowthBytes() != w.size-1<<16 {
+		t.Errorf("window %d, grown %d: half the budget is 512 KiB", w.size, tight.RecvWindowGrowthBytes())
 	}
-	tight.addQueuedBytes(600 << 10) // more than half the budget is queued
+	tight.addUnreadReceivedBytes(600 << 10) // more than half the budget is queued
 	for range 20 {
 		half(0)
 	}
-	if w.size != lowMemoryWindowSize || tight.WindowGrowthBytes() != 0 {
-		t.Errorf("window %d, grown %d: it must shrink", w.size, tight.WindowGrowthBytes())
+	if w.size != lowMemoryWindowSize || tight.RecvWindowGrowthBytes() != 0 {
+		t.Errorf("window %d, grown %d: it must shrink", w.size, tight.RecvWindowGrowthBytes())
 	}
-	tight.addQueuedBytes(600 << 10)
+	tight.addUnreadReceivedBytes(600 << 10)
 	if !tight.isExhausted() {
 		t.Error("new streams must be refused")
 	}
@@ -77,7 +77,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 
 func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 	b := NewBudget(1000)
-	b.addQueuedBytes(1001)
+	b.addUnreadReceivedBytes(1001)
 	var overloadCalls atomic.Int32
 	server, client := newConnPair(t, Options{
 		Budget: b, ShouldRefuseStream: func() bool { overloadCalls.Add(1); return true },

@@ -27,7 +27,7 @@ type memoryTransport struct {
 	lastWriteSizes          []int // slice sizes of the last WriteBuffers
 }
 
-var errWireBroken = errors.New("the wire is broken")
+var errFakeTransportBroken = errors.New("the wire is broken")
 
 func newMemoryTransport(onWrite func([]byte), onClose func(string)) *memoryTransport {
 	w := &memoryTransport{onWrite: onWrite, onClose: onClose}
@@ -96,7 +96,7 @@ func (w *memoryTransport) WriteBuffers(bufs [][]byte) (int64, error) {
 
 func (w *memoryTransport) SupportsBulkIO() bool { return w.supportsBulkIO }
 
-func (w *memoryTransport) RoundTrip() time.Duration {
+func (w *memoryTransport) RoundTripTime() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.rtt

@@ -13,7 +13,7 @@ import (
 // TestOnResetNilWaitsForACallInProgress verifies that OnReset(nil) waits for a
 // running callback to return, because the caller may then reuse the callback's
 // state for another request.
-func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
+func TestClearingResetCallbackWaitsForRunningCallback(t *testing.T) {
 	ready, running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{}),
 		make(chan struct{})
 	addr := startServer(t, func(s *Stream) {
@@ -47,7 +47,7 @@ func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 // TestOnlyTunnelDataSurvivesReset verifies that data received on a tunnel
 // before a reset can be read ahead of the error, whereas an ordinary response
 // is discarded.
-func TestOnlyTunnelDataSurvivesReset(t *testing.T) {
+func TestResetKeepsUnreadTunnelDataButDiscardsResponse(t *testing.T) {
 	_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
 		_ = s.WriteHead(okResponse(), false)

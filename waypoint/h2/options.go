@@ -77,11 +77,11 @@ type Options struct {
 	PrefaceTimeout time.Duration
 
 	// Limits protects the connection against abusive peers.
-	Limits Limits
+	AbuseLimits Limits
 
 	// Budget limits the receive windows of all connections that share it. If it
 	// is nil, every stream may grow to MaxWindow.
-	Budget *Budget
+	Budget *MemoryBudget
 
 	// ShouldRefuseStream is called when a client opens a stream while Budget is
 	// exhausted, and reports whether to reject the stream. If it is nil, the
@@ -124,7 +124,7 @@ func (o Options) withDefaults() Options {
 	o.MaxWindow = min(max(o.MaxWindow, o.InitialWindow), maxWindow)
 	o.ConnWindow = min(max(o.ConnWindow, defaultWindow), maxWindow)
 	o.MaxFrameSize = min(max(o.MaxFrameSize, defaultMaxFrameSize), maxFrameSize)
-	o.Limits = o.Limits.withDefaults()
+	o.AbuseLimits = o.AbuseLimits.withDefaults()
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	return o
 }
@@ -152,8 +152,8 @@ type Limits struct {
 	//
 	// The defaults are 500, which is Envoy's threshold for premature resets,
 	// and 50.
-	ResetBurst      int
-	ResetsPerSecond int
+	MaxStreamResetBurst int
+	ResetsPerSecond     int
 
 	// ControlFrameBurst and ControlFramesPerSecond limit the rate of frames
 	// that carry no data: PING (CVE-2019-9512), PRIORITY (CVE-2019-9513),
@@ -183,7 +183,7 @@ type Limits struct {
 func (l Limits) withDefaults() Limits {
 	l.MaxHeaderFields = cmp.Or(l.MaxHeaderFields, 100)
 	l.MaxContinuations = cmp.Or(l.MaxContinuations, 16)
-	l.ResetBurst = cmp.Or(l.ResetBurst, 500)
+	l.MaxStreamResetBurst = cmp.Or(l.MaxStreamResetBurst, 500)
 	l.ResetsPerSecond = cmp.Or(l.ResetsPerSecond, 50)
 	l.ControlFrameBurst = cmp.Or(l.ControlFrameBurst, 1000)
 	l.ControlFramesPerSecond = cmp.Or(l.ControlFramesPerSecond, 100)
@@ -201,7 +201,7 @@ type tokenBucket struct {
 	// are spent first. They are not capped by burst, because a client that
 	// reads a large download in small reads may respond to one window of DATA
 	// with thousands of WINDOW_UPDATEs before it receives more.
-	bonusTokensFromSentData int
+	tokensEarnedBySendingData int
 }
 
 func newTokenBucket(burst, perSecond int) tokenBucket {
@@ -209,8 +209,8 @@ func newTokenBucket(burst, perSecond int) tokenBucket {
 }
 
 func (b *tokenBucket) take(n int) bool {
-	if b.bonusTokensFromSentData >= n {
-		b.bonusTokensFromSentData -= n
+	if b.tokensEarnedBySendingData >= n {
+		b.tokensEarnedBySendingData -= n
 		return true
 	}
 	b.tokens -= n
@@ -232,28 +232,28 @@ func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 // send for each frame that carries data. A golang.org/x/net client that reads
 // the largest DATA frame (32 KiB) 4 KiB at a time sends 16: one WINDOW_UPDATE
 // for the stream and one for the connection per read.
-const controlFramesPerDataFrame = 20
+const controlFramesAllowedPerDataFrame = 20
 
 // minDataBytesToEarnTokens is the minimum size of a DATA frame that raises the
 // peer's allowance of control frames, if the frame was cut short by the peer's
 // flow-control window. Without this minimum, a peer could cause unlimited work
 // by reading a large response byte by byte. Each WINDOW_UPDATE of 1 would
 // trigger a DATA frame that permits more updates (CVE-2019-9511).
-const minDataBytesToEarnTokens = 1 << 10
+const minDataSizeToAllowControlFrames = 1 << 10
 
 // maxExtraControlFrames caps the additional control frames that a peer may send
 // in return for the DATA frames that it has been sent. It is enough for a
 // stream and a connection WINDOW_UPDATE for every 4 KiB of the largest possible
 // window, 2 GiB.
-const maxExtraControlFrames = 1 << 20
+const maxControlFramesEarnedByData = 1 << 20
 
 // rateLimitControlFrames counts n control frames against the rate limit. If the
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
 	if sent := c.writer.dataFramesSent.Swap(0); sent > 0 {
-		c.controlFrameLimiter.bonusTokensFromSentData = int(min(int64(c.controlFrameLimiter.bonusTokensFromSentData)+
-			sent*controlFramesPerDataFrame,
-			maxExtraControlFrames))
+		c.controlFrameLimiter.tokensEarnedBySendingData = int(min(int64(c.controlFrameLimiter.tokensEarnedBySendingData)+
+			sent*controlFramesAllowedPerDataFrame,
+			maxControlFramesEarnedByData))
 	}
 	if !c.controlFrameLimiter.take(n) {
 		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")

@@ -15,8 +15,8 @@ func TestOptionDefaults(t *testing.T) {
 		ConnWindow: 16 * mib, MaxFrameSize: 16 * kib,
 		MaxHeaderListSize: 60 * kib, KeepaliveTimeout: 20 * time.Second, PrefaceTimeout: 10 * time.Second,
 		Logger: slog.Default(),
-		Limits: Limits{
-			MaxHeaderFields: 100, MaxContinuations: 16, ResetBurst: 500, ResetsPerSecond: 50, ControlFrameBurst: 1000,
+		AbuseLimits: Limits{
+			MaxHeaderFields: 100, MaxContinuations: 16, MaxStreamResetBurst: 500, ResetsPerSecond: 50, ControlFrameBurst: 1000,
 			ControlFramesPerSecond: 100,
 			MaxQueuedControlFrames: 1000, MaxInformationalResponses: 16,
 		},

@@ -15,18 +15,18 @@ type recvWindow struct {
 
 	// readRateSampleStart is the start of the current read rate sample, in
 	// nanoseconds since Conn.startTime.
-	readRateSampleStart   int64
-	readRateSampleBytes   int64 // credit returned since readRateSampleStart
-	hasPreviousRateSample bool  // this is not the stream's first sample
+	readRateSampleStartNanos int64
+	readRateSampleBytes      int64 // credit returned since readRateSampleStart
+	hasPreviousRateSample    bool  // this is not the stream's first sample
 
-	queueDrained bool // queue ran empty since the last credit
-	streamEnded  bool // queued data may still be read
+	queueEmptiedSinceWindowUpdate bool // queue ran empty since the last credit
+	noMoreDataExpected            bool // queued data may still be read
 }
 
 func newRecvWindow(first int64, c *Conn) recvWindow {
 	return recvWindow{
 		initialSize: first, maxInitialSize: first, size: first, availableBytes: first,
-		readRateSampleStart: int64(time.Since(c.startTime)),
+		readRateSampleStartNanos: int64(time.Since(c.startTime)),
 	}
 }
 
@@ -58,8 +58,8 @@ const maxBytesBeforeWindowUpdate = 256 << 10
 // after data has been read from the stream. It returns 0 until the increment
 // reaches half the window or maxBytesBeforeWindowUpdate. The argument queued is
 // the number of bytes that remain in the receive queue.
-func (w *recvWindow) windowUpdateAfterRead(queued int, c *Conn) uint32 {
-	w.queueDrained = w.queueDrained || queued == 0
+func (w *recvWindow) nextWindowUpdateIncrement(queued int, c *Conn) uint32 {
+	w.queueEmptiedSinceWindowUpdate = w.queueEmptiedSinceWindowUpdate || queued == 0
 	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxBytesBeforeWindowUpdate) {
 		return 0
 	}
@@ -80,17 +80,17 @@ func (w *recvWindow) takeWindowUpdateBytes(queued int) uint32 {
 // if the budget is low.
 func (w *recvWindow) autotune(queued int, c *Conn) {
 	w.readRateSampleBytes += w.size - w.availableBytes - int64(queued)
-	emptied := w.queueDrained
-	w.queueDrained = false
+	emptied := w.queueEmptiedSinceWindowUpdate
+	w.queueEmptiedSinceWindowUpdate = false
 	if c.opts.Budget.shouldShrinkWindows() {
 		if smaller := max(w.size/2, min(w.initialSize, lowMemoryWindowSize)); smaller < w.size {
-			c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size,
-				w.initialSize) - windowGrowth(smaller, w.initialSize))
+			c.opts.Budget.releaseWindowGrowth(bytesAboveInitialWindow(w.size,
+				w.initialSize) - bytesAboveInitialWindow(smaller, w.initialSize))
 			w.size = smaller
 		}
 		return
 	}
-	if w.size >= int64(c.opts.MaxWindow) || w.streamEnded {
+	if w.size >= int64(c.opts.MaxWindow) || w.noMoreDataExpected {
 		return
 	}
 	now := int64(time.Since(c.startTime))
@@ -99,12 +99,12 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	if rtt < int64(highRTTThreshold) {
 		want = w.targetSizeForLowRTT(now, rtt, queued)
 	} else if int64(queued) < w.size/8 || emptied {
-		want = w.targetSizeForHighRTT(now, rtt)
+		want = w.desiredSizeOnHighLatencyPath(now, rtt)
 	}
 	want = min(want, int64(c.opts.MaxWindow))
 	for _, larger := range [...]int64{want, min(want, 2*w.size)} { // the budget may only allow less
 		if larger > w.size &&
-			c.opts.Budget.reserveWindowGrowth(windowGrowth(larger, w.initialSize)-windowGrowth(w.size, w.initialSize)) {
+			c.opts.Budget.reserveWindowGrowth(bytesAboveInitialWindow(larger, w.initialSize)-bytesAboveInitialWindow(w.size, w.initialSize)) {
 			w.size = larger
 			return
 		}
@@ -124,8 +124,8 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 	if w.readRateSampleBytes < w.size/2 {
 		return 0
 	}
-	fast := w.hasPreviousRateSample && now-w.readRateSampleStart < rtt
-	w.readRateSampleStart, w.readRateSampleBytes, w.hasPreviousRateSample = now, 0, true
+	fast := w.hasPreviousRateSample && now-w.readRateSampleStartNanos < rtt
+	w.readRateSampleStartNanos, w.readRateSampleBytes, w.hasPreviousRateSample = now, 0, true
 	if !fast || int64(queued) >= w.size/8 {
 		return 0
 	}
@@ -144,23 +144,23 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 //
 // Bursts always leave some data queued, so the reader is considered slow only
 // if it never drains the queue.
-func (w *recvWindow) targetSizeForHighRTT(now, rtt int64) (want int64) {
-	elapsed := max(now-w.readRateSampleStart, rtt)
+func (w *recvWindow) desiredSizeOnHighLatencyPath(now, rtt int64) (want int64) {
+	elapsed := max(now-w.readRateSampleStartNanos, rtt)
 	want = min(int64(8*float64(w.readRateSampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
-	if now-w.readRateSampleStart >= rtt {
-		w.readRateSampleStart, w.readRateSampleBytes = now, 0
+	if now-w.readRateSampleStartNanos >= rtt {
+		w.readRateSampleStartNanos, w.readRateSampleBytes = now, 0
 	}
 	return want
 }
 
 // releaseGrowth releases the memory that was reserved from the [Budget] to
 // enlarge this receive window. It is called when the stream ends.
-func (w *recvWindow) releaseGrowth(c *Conn) {
-	c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size, w.initialSize))
-	w.size, w.streamEnded = min(w.size, w.initialSize), true
+func (w *recvWindow) releaseReservedMemory(c *Conn) {
+	c.opts.Budget.releaseWindowGrowth(bytesAboveInitialWindow(w.size, w.initialSize))
+	w.size, w.noMoreDataExpected = min(w.size, w.initialSize), true
 }
 
-func windowGrowth(size, base int64) int64 { return max(size-base, 0) }
+func bytesAboveInitialWindow(size, base int64) int64 { return max(size-base, 0) }
 
 // Stream credit that was granted with WINDOW_UPDATE cannot be revoked, but
 // lowering SETTINGS_INITIAL_WINDOW_SIZE subtracts the difference from every
@@ -173,20 +173,20 @@ func windowGrowth(size, base int64) int64 { return max(size-base, 0) }
 // initialWindowSetting tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
 // connection has announced to its peer. It is guarded by the lock of the
 // connection's [frameWriter].
-type initialWindowSetting struct {
-	size              int64 // value in the last SETTINGS sent
-	awaitingAck       bool  // the peer has not acknowledged size
-	deltaFromPrevious int64 // size minus the previous value
+type announcedInitialWindow struct {
+	size            int64 // value in the last SETTINGS sent
+	awaitingAck     bool  // the peer has not acknowledged size
+	sizeChangeBytes int64 // size minus the previous value
 	// firstStreamIDWithNewSize is, on a client, the ID of the first stream
 	// opened with the new size. Streams with lower IDs started with the
 	// previous size.
-	firstStreamIDWithNewSize uint32
+	appliesFromStreamID uint32
 }
 
 // affectsStream reports whether the stream with the given ID started with the
 // previous initial window, so that the pending change must be applied to it.
-func (f *initialWindowSetting) affectsStream(c *Conn, id uint32) bool {
-	return !c.isClient || id < f.firstStreamIDWithNewSize
+func (f *announcedInitialWindow) streamStartedWithOldSize(c *Conn, id uint32) bool {
+	return !c.isClient || id < f.appliesFromStreamID
 }
 
 // minInitialWindow is the smallest initial stream window, in bytes. It fits the
@@ -199,7 +199,7 @@ const minInitialWindow = 2 << 10
 // connection's [frameWriter].
 func (c *Conn) announceInitialWindow() {
 	o := &c.writer
-	f := &o.initialWindow
+	f := &o.announcedInitialWindow
 	size := c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient)
 	if size == f.size || f.awaitingAck || o.err != nil || o.closing {
 		return
@@ -207,20 +207,20 @@ func (c *Conn) announceInitialWindow() {
 	c.mu.Lock()
 	below := c.nextStreamID
 	c.mu.Unlock()
-	*f = initialWindowSetting{size: size, awaitingAck: true, deltaFromPrevious: size - f.size, firstStreamIDWithNewSize: below}
+	*f = announcedInitialWindow{size: size, awaitingAck: true, sizeChangeBytes: size - f.size, appliesFromStreamID: below}
 	b := o.pendingBuffer()
-	b.b = appendSettings(b.b, setting{settingInitialWindowSize, uint32(size)})
+	b.b = appendSettings(b.b, settingsFrameEntry{settingInitialWindowSize, uint32(size)})
 	o.wakeWriter()
 }
 
 // unackedWindowDelta returns the number of bytes by which an unacknowledged
 // SETTINGS frame changes the receive window of s. The peer may use the new
 // window as soon as it has read that frame.
-func (c *Conn) unackedWindowDelta(s *Stream) int64 {
+func (c *Conn) windowChangeAwaitingSettingsAck(s *Stream) int64 {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()
-	if f := &c.writer.initialWindow; f.awaitingAck && f.affectsStream(c, s.id) {
-		return f.deltaFromPrevious
+	if f := &c.writer.announcedInitialWindow; f.awaitingAck && f.streamStartedWithOldSize(c, s.id) {
+		return f.sizeChangeBytes
 	}
 	return 0
 }
@@ -229,17 +229,17 @@ func (c *Conn) unackedWindowDelta(s *Stream) int64 {
 // window that the peer has just acknowledged. It runs on the reader goroutine.
 func (c *Conn) applyAckedWindow() {
 	c.writer.mu.Lock()
-	f := c.writer.initialWindow
-	c.writer.initialWindow.awaitingAck = false
+	f := c.writer.announcedInitialWindow
+	c.writer.announcedInitialWindow.awaitingAck = false
 	c.writer.mu.Unlock()
-	if !f.awaitingAck || f.deltaFromPrevious == 0 {
+	if !f.awaitingAck || f.sizeChangeBytes == 0 {
 		return
 	}
-	c.reader.initialWindow += f.deltaFromPrevious
+	c.reader.ackedInitialWindowSize += f.sizeChangeBytes
 	c.mu.Lock()
 	list := make([]*Stream, 0, len(c.streams))
 	for id, s := range c.streams {
-		if f.affectsStream(c, id) {
+		if f.streamStartedWithOldSize(c, id) {
 			list = append(list, s)
 		}
 	}
@@ -249,10 +249,10 @@ func (c *Conn) applyAckedWindow() {
 		credit := uint32(0)
 		v.mu.Lock()
 		w := &v.window
-		w.initialSize += f.deltaFromPrevious
+		w.initialSize += f.sizeChangeBytes
 		w.maxInitialSize = max(w.maxInitialSize, w.initialSize)
-		w.availableBytes += f.deltaFromPrevious
-		w.size = max(w.size+f.deltaFromPrevious, min(w.initialSize, minInitialWindow))
+		w.availableBytes += f.sizeChangeBytes
+		w.size = max(w.size+f.sizeChangeBytes, min(w.initialSize, minInitialWindow))
 		if !v.endStream && v.err == nil && w.size-w.availableBytes-int64(v.bodyQueue.queuedBytes) >= w.size/2 {
 			// If the queue is empty, no later read would return this credit.
 			credit = w.takeWindowUpdateBytes(v.bodyQueue.queuedBytes)

@@ -17,16 +17,16 @@ import (
 // stream.
 func TestRandomOperationsLeakNothing(t *testing.T) {
 	sb, cb := NewBudget(64<<20), NewBudget(64<<20)
-	lenient := Limits{ResetBurst: 1 << 30, ControlFrameBurst: 1 << 30}
-	server, client := newConnPair(t, Options{Budget: sb, Workers: &WorkerPool{}, Limits: lenient},
-		Options{Budget: cb, Limits: lenient}, func(s *Stream) {
+	lenient := Limits{MaxStreamResetBurst: 1 << 30, ControlFrameBurst: 1 << 30}
+	server, client := newConnPair(t, Options{Budget: sb, Workers: &WorkerPool{}, AbuseLimits: lenient},
+		Options{Budget: cb, AbuseLimits: lenient}, func(s *Stream) {
 			var h message.Head
 			if _, err := s.ReadHead(&h); err != nil {
 				return
 			}
 			if h.Method == "CONNECT" {
 				if s.WriteHead(okResponse(), false) == nil {
-					doRandomOperations(s.Tunnel())
+					doRandomOperations(s.AsTunnelConn())
 				}
 				return
 			}
@@ -67,8 +67,8 @@ func TestRandomOperationsLeakNothing(t *testing.T) {
 		return c.openStreamCount + len(c.streams) + c.runningHandlerCount
 	}
 	testutil.WaitFor(t, "no stream is left", func() bool { return left(server)+left(client) == 0 })
-	for side, b := range map[string]*Budget{"server": sb, "client": cb} {
-		testutil.WaitFor(t, "no window of the "+side+" is grown", func() bool { return b.WindowGrowthBytes() == 0 })
+	for side, b := range map[string]*MemoryBudget{"server": sb, "client": cb} {
+		testutil.WaitFor(t, "no window of the "+side+" is grown", func() bool { return b.RecvWindowGrowthBytes() == 0 })
 		testutil.WaitFor(t, "no byte of the "+side+" is queued", func() bool { return b.QueuedBytes() == 0 })
 		testutil.WaitFor(t, "no head of the "+side+" is held", func() bool { return b.HeldBytes() == 0 })
 	}
@@ -82,7 +82,7 @@ func (w streamAsConn) Close() error      { w.Reset(message.Cancel); return nil }
 
 // doRandomOperations performs a random sequence of reads, writes, closes and
 // resets on c.
-func doRandomOperations(c message.Conn) {
+func doRandomOperations(c message.TransportConn) {
 	// Both sides may be blocked.
 	defer time.AfterFunc(2*time.Millisecond, func() { c.Reset(message.Cancel) }).Stop()
 	if s, ok := c.(streamAsConn); ok && s.conn.isClient {

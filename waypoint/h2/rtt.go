@@ -35,12 +35,12 @@ var rttProbePing = [8]byte{'d', 'i', 's', 't', 'a', 'n', 'c', 'e'}
 // An rttEstimator holds the round-trip time measurements of a connection. All
 // times are in nanoseconds, and zero means unknown.
 type rttEstimator struct {
-	minRTTNanos         atomic.Int64
-	recentProbeRTTNanos [3]atomic.Int64 // RTTs of the latest PING probes
-	nextProbeIndex      int             // used only by the reader goroutine
-	probeSentAt         atomic.Int64    // relative to Conn.startTime
-	probePending        atomic.Bool     // a probe awaits its acknowledgment
-	noDataSinceProbe    atomic.Bool     // no DATA since the last probe's ack
+	minRTTNanos            atomic.Int64
+	recentProbeRTTNanos    [3]atomic.Int64 // RTTs of the latest PING probes
+	nextProbeIndex         int             // used only by the reader goroutine
+	probeSentAt            atomic.Int64    // relative to Conn.startTime
+	probePending           atomic.Bool     // a probe awaits its acknowledgment
+	noDataSinceLastPingAck atomic.Bool     // no DATA since the last probe's ack
 
 	transportRTT            atomic.Int64 // last value reported by the transport
 	nextTransportRTTQueryAt atomic.Int64 // relative to Conn.startTime
@@ -75,7 +75,7 @@ func (c *Conn) RTT() time.Duration { return time.Duration(c.rttStats.minRTTNanos
 // current round-trip time.
 type RTTReporter interface {
 	// RoundTrip returns the current round-trip time, or 0 if it is unknown.
-	RoundTrip() time.Duration
+	RoundTripTime() time.Duration
 }
 
 // currentRTT estimates the connection's current round-trip time. The value that
@@ -85,7 +85,7 @@ func (c *Conn) currentRTT(now int64) time.Duration {
 	p := &c.rttStats
 	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextTransportRTTQueryAt.Load() {
 		p.nextTransportRTTQueryAt.Store(now + int64(transportRTTQueryInterval))
-		p.transportRTT.Store(int64(t.RoundTrip()))
+		p.transportRTT.Store(int64(t.RoundTripTime()))
 	}
 	return p.adjustForRTTIncrease(max(c.RTT(), time.Duration(p.transportRTT.Load())))
 }
@@ -101,7 +101,7 @@ func (c *Conn) currentRTT(now int64) time.Duration {
 func (c *Conn) maybeProbeRTT() {
 	p, now := &c.rttStats, int64(time.Since(c.startTime))
 	sent := p.probeSentAt.Load()
-	if now-sent < int64(rttProbeInterval) || p.probePending.Load() || p.noDataSinceProbe.Load() ||
+	if now-sent < int64(rttProbeInterval) || p.probePending.Load() || p.noDataSinceLastPingAck.Load() ||
 		!p.probeSentAt.CompareAndSwap(sent, now) {
 		return
 	}
@@ -112,8 +112,8 @@ func (c *Conn) maybeProbeRTT() {
 // recordDataReceived records that a DATA frame arrived, which allows
 // maybeProbeRTT to send the next PING.
 func (p *rttEstimator) recordDataReceived() {
-	if p.noDataSinceProbe.Load() {
-		p.noDataSinceProbe.Store(false)
+	if p.noDataSinceLastPingAck.Load() {
+		p.noDataSinceLastPingAck.Store(false)
 	}
 }
 
@@ -124,7 +124,7 @@ func (p *rttEstimator) onProbeAck(c *Conn) {
 		return
 	}
 	// Set this flag first, or maybeProbeRTT could see neither flag set.
-	p.noDataSinceProbe.Store(true)
+	p.noDataSinceLastPingAck.Store(true)
 	p.probePending.Store(false)
 	rtt := time.Since(c.startTime) - time.Duration(p.probeSentAt.Load())
 	p.recordSample(rtt)

@@ -14,9 +14,9 @@ import (
 // unlimited bandwidth.
 type delayedConn struct {
 	net.Conn
-	oneWayDelay   *atomic.Int64 // current value, in nanoseconds
-	reportsRTT    bool          // if false, RoundTrip returns 0
-	pendingWrites chan delayedWrite
+	oneWayDelay          *atomic.Int64 // current value, in nanoseconds
+	exposesRoundTripTime bool          // if false, RoundTrip returns 0
+	pendingWrites        chan delayedWrite
 
 	once   sync.Once
 	closed chan struct{}
@@ -29,7 +29,7 @@ type delayedWrite struct {
 
 func newDelayedConn(nc net.Conn, oneWayDelay *atomic.Int64, reportsRTT bool) *delayedConn {
 	f := &delayedConn{
-		Conn: nc, oneWayDelay: oneWayDelay, reportsRTT: reportsRTT, pendingWrites: make(chan delayedWrite, 1<<16),
+		Conn: nc, oneWayDelay: oneWayDelay, exposesRoundTripTime: reportsRTT, pendingWrites: make(chan delayedWrite, 1<<16),
 		closed: make(chan struct{}),
 	}
 	go func() {
@@ -64,8 +64,8 @@ func (f *delayedConn) Close() error {
 	return f.Conn.Close()
 }
 
-func (f *delayedConn) RoundTrip() time.Duration {
-	if !f.reportsRTT {
+func (f *delayedConn) RoundTripTime() time.Duration {
+	if !f.exposesRoundTripTime {
 		return 0
 	}
 	return 2 * time.Duration(f.oneWayDelay.Load())

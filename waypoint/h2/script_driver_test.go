@@ -19,7 +19,7 @@ import (
 func (sc *scriptRunner) runCallLine(words []string) {
 	id, err := strconv.ParseUint(words[0], 10, 32)
 	if err != nil {
-		if result := sc.callConnMethod(words[0], append(words[1:], "0s")[0]); result != nil {
+		if result := sc.runConnectionCommand(words[0], append(words[1:], "0s")[0]); result != nil {
 			sc.recordf(0, "= %v", result)
 		}
 		return
@@ -44,7 +44,7 @@ func (sc *scriptRunner) runCallLine(words []string) {
 	}
 }
 
-func (sc *scriptRunner) callConnMethod(verb, arg string) (result any) {
+func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 	c := sc.conn
 	switch verb {
 	case "wait":
@@ -67,16 +67,16 @@ func (sc *scriptRunner) callConnMethod(verb, arg string) (result any) {
 		parked, _ := c.SuspendIdleHandlers()
 		return parked
 	case "at-work":
-		n, stalled := c.BusyStreams()
+		n, stalled := c.CountBusyAndStalledStreams()
 		return fmt.Sprintf("%d, %d stalled", n, stalled)
 	case "give-up-one":
 		return c.ShedStream()
 	case "divide":
-		sc.budget.ScaleInitialWindows(int64(sc.parseInt(arg)))
+		sc.budget.FitInitialWindowToRequestCount(int64(sc.parseInt(arg)))
 	case "others-queue":
 		n := int64(sc.parseInt(arg))
-		sc.budget.addQueuedBytes(n - sc.otherConnsQueuedBytes)
-		sc.otherConnsQueuedBytes = n
+		sc.budget.addUnreadReceivedBytes(n - sc.budgetBytesUsedByOtherConns)
+		sc.budgetBytesUsedByOtherConns = n
 	case "next-number":
 		c.mu.Lock()
 		c.nextStreamID = uint32(sc.parseInt(arg))
@@ -101,7 +101,7 @@ func (sc *scriptRunner) callConnMethod(verb, arg string) (result any) {
 // under test. A call that succeeds immediately and has no result produces no
 // output.
 type streamDriver struct {
-	shouldBlockInSuspend    bool // until the "go-on" command
+	blockInSuspendCallback  bool // until the "go-on" command
 	runner                  *scriptRunner
 	id                      uint32
 	stream                  *Stream
@@ -110,7 +110,7 @@ type streamDriver struct {
 	blockedCalls            map[string]bool // guarded by scriptRunner.mu
 }
 
-func (sc *scriptRunner) newDriver(id uint32, s *Stream) *streamDriver {
+func (sc *scriptRunner) newStreamDriver(id uint32, s *Stream) *streamDriver {
 	u := &streamDriver{runner: sc, id: id, stream: s, commands: make(chan string, 1), blockedCalls: map[string]bool{}}
 	sc.mu.Lock()
 	sc.streamDrivers[id] = u
@@ -133,7 +133,7 @@ func (sc *scriptRunner) driverFor(id uint32) *streamDriver {
 		sc.recordf(id, "= %d open: %v", id, err)
 		return nil
 	}
-	return sc.newDriver(id, s)
+	return sc.newStreamDriver(id, s)
 }
 
 func (u *streamDriver) markCallBlocked(verb string) {
@@ -153,7 +153,7 @@ func (u *streamDriver) watchResets() {
 	u.stream.OnReset(func(e *message.ResetError) { u.runner.recordf(u.id, "= %d is told: %s", u.id, formatError(e)) })
 }
 
-func (sc *scriptRunner) handleStream(s *Stream) { sc.newDriver(s.id, s).runCommands() }
+func (sc *scriptRunner) handleStream(s *Stream) { sc.newStreamDriver(s.id, s).runCommands() }
 
 // runCommands is the body of a server's handler. It executes the commands sent
 // on u.commands.
@@ -165,8 +165,8 @@ func (u *streamDriver) runCommands() {
 		case "panic":
 			panic("as asked")
 		}
-		u.shouldBlockInSuspend = order == "park-slowly"
-		if (tunnel{u.stream}).AwaitDataOrSuspend(u) {
+		u.blockInSuspendCallback = order == "park-slowly"
+		if (tunnel{u.stream}).WaitReadableOrReleaseGoroutine(u) {
 			u.runner.recordf(u.id, "= %d is parked", u.id)
 			return
 		}
@@ -175,7 +175,7 @@ func (u *streamDriver) runCommands() {
 }
 
 func (u *streamDriver) Suspend() func() {
-	if u.shouldBlockInSuspend {
+	if u.blockInSuspendCallback {
 		<-u.commands
 	}
 	return func() {
@@ -210,12 +210,12 @@ func (u *streamDriver) callStreamMethod(verb string, args []string) string {
 		defer b.Free()
 		return u.describeRead(b.Bytes(), err)
 	case "await":
-		return formatError(s.Await())
+		return formatError(s.WaitReadable())
 	case "await-for":
-		return fmt.Sprint(t.AwaitFor(u.runner.parseDuration(args[0])))
+		return fmt.Sprint(t.WaitReadableWithTimeout(u.runner.parseDuration(args[0])))
 	case "buffered":
 		k, complete := s.Buffered()
-		return fmt.Sprintf("%d, complete %v, readable %v", k, complete, t.Readable())
+		return fmt.Sprintf("%d, complete %v, readable %v", k, complete, t.CanReadWithoutBlocking())
 	case "trailer":
 		if f := s.Trailer(); f != nil {
 			return strings.TrimSpace(formatHeaders(f))
@@ -233,7 +233,7 @@ func (u *streamDriver) callStreamMethod(verb string, args []string) string {
 	case "write-block":
 		return formatError(s.WriteBlock(u.nextPooledBodyBuffer(n(0))))
 	case "write-other-block":
-		return formatError(s.WriteBlock(externalBodyBuffer{u, u.nextBodyBytes(n(0))}))
+		return formatError(s.WriteBlock(callerOwnedBodyBuffer{u, u.nextBodyBytes(n(0))}))
 	case "write-framed":
 		return formatError(t.WriteFramed(u.nextBodyBytes(n(0)), u.nextBodyBytes(n(1)), nil, u.nextBodyBytes(n(2))))
 	case "write-framed-block":
@@ -251,9 +251,9 @@ func (u *streamDriver) callStreamMethod(verb string, args []string) string {
 	case "stop-reading":
 		return fmt.Sprint(s.StopReading())
 	case "close-idle":
-		t.CloseIdle(u.runner.parseDuration(args[0]))
+		t.SetIdleTimeout(u.runner.parseDuration(args[0]))
 	case "grown":
-		return fmt.Sprint(t.WindowGrowthBytes())
+		return fmt.Sprint(t.RecvWindowGrowthBytes())
 	case "watch":
 		u.watchResets()
 	case "unwatch":
@@ -325,15 +325,15 @@ func (u *streamDriver) nextPooledBodyBuffer(n int) message.Block {
 
 // An externalBodyBuffer is a [message.Block] that was not allocated by this
 // package.
-type externalBodyBuffer struct {
-	driver *streamDriver
-	data   []byte
+type callerOwnedBodyBuffer struct {
+	streamDriver *streamDriver
+	data         []byte
 }
 
-func (b externalBodyBuffer) Bytes() []byte { return b.data }
+func (b callerOwnedBodyBuffer) Bytes() []byte { return b.data }
 
-func (b externalBodyBuffer) Free() {
-	b.driver.runner.recordf(b.driver.id, "= %d: the block is given back", b.driver.id)
+func (b callerOwnedBodyBuffer) Free() {
+	b.streamDriver.runner.recordf(b.streamDriver.id, "= %d: the block is given back", b.streamDriver.id)
 }
 
 func (u *streamDriver) describeRead(p []byte, err error) string {
@@ -348,7 +348,7 @@ func (u *streamDriver) describeRead(p []byte, err error) string {
 
 func formatHeaders(f *header.Fields) (text string) {
 	for _, e := range f.All() {
-		text += " " + e.Name + "=" + abbreviateRepeatedX(e.Value)
+		text += " " + e.Name + "=" + abbreviateTrailingPadding(e.Value)
 	}
 	return text
 }
@@ -357,7 +357,7 @@ func formatError(err error) string {
 	if err == nil {
 		return "ok"
 	}
-	text := abbreviateRepeatedX(strings.ReplaceAll(err.Error(), "h2: ", ""))
+	text := abbreviateTrailingPadding(strings.ReplaceAll(err.Error(), "h2: ", ""))
 	if m := message.AsMalformed(err); m != nil {
 		text = strings.Replace(text, "malformed message", fmt.Sprint("malformed ", m.Status), 1)
 	}

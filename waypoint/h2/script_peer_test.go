@@ -96,7 +96,7 @@ func (sc *scriptRunner) runPeerLine(words []string) {
 		case "ends":
 			then = func(w *memoryTransport) { w.readErr = io.EOF }
 		case "breaks":
-			then = func(w *memoryTransport) { w.writeErr = errWireBroken }
+			then = func(w *memoryTransport) { w.writeErr = errFakeTransportBroken }
 		case "but":
 			late = sc.parseInt(one[1])
 		case "rest":
@@ -237,7 +237,7 @@ func (p *scriptedPeer) describeFragment(b []byte, last bool) (text string) {
 		p.runner.t.Error(err)
 	}
 	for _, f := range list {
-		if text += " " + f.Name + "=" + abbreviateRepeatedX(f.Value); f.Sensitive {
+		if text += " " + f.Name + "=" + abbreviateTrailingPadding(f.Value); f.Sensitive {
 			text += "!"
 		}
 	}
@@ -246,7 +246,7 @@ func (p *scriptedPeer) describeFragment(b []byte, last bool) (text string) {
 
 // abbreviateRepeatedX replaces a long trailing run of "x" in s with the script
 // notation "x*N".
-func abbreviateRepeatedX(s string) string {
+func abbreviateTrailingPadding(s string) string {
 	if head := strings.TrimRight(s, "x"); len(s)-len(head) > 20 {
 		return fmt.Sprintf("%sx*%d", head, len(s)-len(head))
 	}

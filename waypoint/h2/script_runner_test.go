@@ -95,24 +95,24 @@ func runScript(t *testing.T, text string) string {
 }
 
 type scriptRunner struct {
-	t                     *testing.T
-	conn                  *Conn
-	transport             *memoryTransport
-	peer                  *scriptedPeer
-	budget                *Budget
-	otherConnsQueuedBytes int64 // budget used by other connections
+	t                           *testing.T
+	conn                        *Conn
+	transport                   *memoryTransport
+	peer                        *scriptedPeer
+	budget                      *MemoryBudget
+	budgetBytesUsedByOtherConns int64 // budget used by other connections
 
 	skipHandshake, skipServe bool // the "raw" and "unserved" options
 
 	mu                sync.Mutex
 	lineStartTime     time.Time // when the current script line began
-	output            []outputLine
+	output            []scriptOutputLine
 	streamDrivers     map[uint32]*streamDriver
 	lastCounterValues map[string]int64
 }
 
 // An outputLine is one line of a test script's actual output.
-type outputLine struct {
+type scriptOutputLine struct {
 	elapsed  time.Duration
 	streamID uint32
 	text     string
@@ -163,10 +163,10 @@ func (sc *scriptRunner) applyOption(o *Options, word string) {
 		"max-streams": &o.MaxLifetimeStreams,
 	}
 	limits := map[string]*int{
-		"fields": &o.Limits.MaxHeaderFields, "continuations": &o.Limits.MaxContinuations,
-		"resets":   &o.Limits.ResetBurst,
-		"controls": &o.Limits.ControlFrameBurst, "unsent": &o.Limits.MaxQueuedControlFrames,
-		"informational": &o.Limits.MaxInformationalResponses,
+		"fields": &o.AbuseLimits.MaxHeaderFields, "continuations": &o.AbuseLimits.MaxContinuations,
+		"resets":   &o.AbuseLimits.MaxStreamResetBurst,
+		"controls": &o.AbuseLimits.ControlFrameBurst, "unsent": &o.AbuseLimits.MaxQueuedControlFrames,
+		"informational": &o.AbuseLimits.MaxInformationalResponses,
 	}
 	times := map[string]*time.Duration{
 		"keepalive": &o.KeepaliveInterval, "idle": &o.IdleTimeout, "age": &o.MaxConnectionAge, "rtt": &sc.transport.rtt,
@@ -212,7 +212,7 @@ func (sc *scriptRunner) parseDuration(word string) time.Duration {
 func (sc *scriptRunner) recordf(stream uint32, format string, args ...any) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	sc.output = append(sc.output, outputLine{
+	sc.output = append(sc.output, scriptOutputLine{
 		time.Since(sc.lineStartTime), stream, strings.TrimSpace(fmt.Sprintf(format, args...)),
 	})
 }
@@ -225,7 +225,7 @@ func (sc *scriptRunner) takeOutputLines() (lines []string) {
 	pending := sc.output
 	sc.output, sc.lineStartTime = nil, time.Now()
 	sc.mu.Unlock()
-	slices.SortStableFunc(pending, func(a, b outputLine) int {
+	slices.SortStableFunc(pending, func(a, b scriptOutputLine) int {
 		order := cmp.Or(cmp.Compare(a.elapsed, b.elapsed), cmp.Compare(a.text[0], b.text[0]),
 			cmp.Compare(a.streamID-1, b.streamID-1))
 		if order == 0 && a.text[0] == '=' {
@@ -259,9 +259,9 @@ func (sc *scriptRunner) changedCounters() (changed string) {
 		name string
 		n    int64
 	}{
-		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.tunnelCount.Load()},
-		{"queued", b.QueuedBytes() - sc.otherConnsQueuedBytes}, {"held", b.HeldBytes()},
-		{"grown", b.WindowGrowthBytes()},
+		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.openTunnelCount.Load()},
+		{"queued", b.QueuedBytes() - sc.budgetBytesUsedByOtherConns}, {"held", b.HeldBytes()},
+		{"grown", b.RecvWindowGrowthBytes()},
 		{"refused", stats.StreamsRefused}, {"resets", stats.ResetsSent}, {"left", stats.StreamsOpenAtClose},
 	} {
 		if sc.lastCounterValues[c.name] != c.n {
@@ -296,7 +296,7 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	sc.conn.mu.Unlock()
 	sc.conn.writer.mu.Lock()
 	sc.lastCounterValues["waiting writers"] = int64(sc.conn.writer.blockedDataWriters +
-		sc.conn.writer.windowSharing.quotaBlockedStreams)
+		sc.conn.writer.sendWindowFairness.streamsAtFairShareCount)
 	sc.conn.writer.mu.Unlock()
 	for _, name := range []string{
 		"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers",

@@ -33,22 +33,22 @@ package h2
 //
 // As a result, ten stalled streams leave more than 2 MiB of ztunnel's 16 MiB,
 // and any number of them leave enough for small messages.
-type sendWindowSharing struct {
+type sendWindowFairness struct {
 	// Largest connection window seen.
-	maxConnWindow                                                                   int64
+	largestConnWindowSeen                                                           int64
 	reserveThreshold, fairShareThreshold, mediumQuotaThreshold, smallQuotaThreshold int64
 	mediumStreamQuota, smallStreamQuota                                             int64
 	// maxWindowUpdate is the largest credit that any stream has received in one
 	// WINDOW_UPDATE. The peer may have read this much without returning credit
 	// yet.
-	maxWindowUpdate     int64
-	quotaBlockedStreams int // streams that have used up their share
+	largestStreamWindowUpdateSeen int64
+	streamsAtFairShareCount       int // streams that have used up their share
 }
 
 // smallConnWindowLimit is the connection window size below which the receiver
 // may still be tuning its window. Go's own server starts at this size and never
 // changes it.
-const smallConnWindowLimit = 1 << 20
+const smallConnWindowThresholdBytes = 1 << 20
 
 const (
 	minSmallStreamQuota     = 1 << 10
@@ -64,12 +64,12 @@ const (
 // only an eighth of it is reserved for other streams. gRPC clients for Go, Java
 // and C++ start with 64 KiB and enlarge the window when two thirds of it are
 // used in one round trip, so reserving half would keep it small.
-func (h *sendWindowSharing) updateThresholds(window int64) {
-	if window <= h.maxConnWindow {
+func (h *sendWindowFairness) recomputeIfWindowGrew(window int64) {
+	if window <= h.largestConnWindowSeen {
 		return
 	}
-	h.maxConnWindow, h.reserveThreshold = window, window/2-minSmallStreamQuota
-	if window < smallConnWindowLimit {
+	h.largestConnWindowSeen, h.reserveThreshold = window, window/2-minSmallStreamQuota
+	if window < smallConnWindowThresholdBytes {
 		h.reserveThreshold = window / 8
 	}
 	h.mediumQuotaThreshold = min(window/4, max(window/32, minMediumQuotaThreshold))
@@ -83,10 +83,10 @@ func (h *sendWindowSharing) updateThresholds(window int64) {
 // that s may use now. A result of zero or less means that s must wait. The
 // caller must hold s.conn.writer.mu.
 func (s *Stream) usableConnWindow() int64 {
-	w, h, left := &s.send, &s.conn.writer.windowSharing, s.conn.writer.connSendWindow
+	w, h, left := &s.send, &s.conn.writer.sendWindowFairness, s.conn.writer.connSendWindow
 	sent := w.peakWindow - w.window // sent but not yet credited
 	limit := left
-	if others := h.maxConnWindow - left - sent; !w.windowUpdateReceived && others > h.maxConnWindow/8 {
+	if others := h.largestConnWindowSeen - left - sent; !w.windowUpdateReceived && others > h.largestConnWindowSeen/8 {
 		limit = w.peakWindow/2 + minSmallStreamQuota - sent
 	}
 	if free := min(left-h.reserveThreshold, limit); free >= maxSendDataSize {
@@ -111,49 +111,49 @@ func (s *Stream) usableConnWindow() int64 {
 // reading, so the estimate is capped at the amount that a well-behaved peer
 // reads before it sends a WINDOW_UPDATE.
 func (s *Stream) estimatePeerReadBytes() {
-	w, h := &s.send, &s.conn.writer.windowSharing
+	w, h := &s.send, &s.conn.writer.sendWindowFairness
 	frames := s.dataFramesReceived.Load()
-	if frames == w.dataFramesAtLastReply {
+	if frames == w.lastSeenPeerDataFrameCount {
 		return
 	}
-	w.dataFramesAtLastReply = frames
+	w.lastSeenPeerDataFrameCount = frames
 	w.estimatedPeerReadBytes = max(w.estimatedPeerReadBytes,
-		min(w.inFlightBytesAtLastReply, max(w.peakWindow/3, min(h.maxWindowUpdate, w.peakWindow/2))))
-	w.inFlightBytesAtLastReply = w.peakWindow - w.window
+		min(w.sendWindowUsedAtLastPeerData, max(w.peakWindow/3, min(h.largestStreamWindowUpdateSeen, w.peakWindow/2))))
+	w.sendWindowUsedAtLastPeerData = w.peakWindow - w.window
 }
 
 // initWindow sets the stream's initial send window.
-func (w *sendState) initWindow(window int64) { w.window, w.peakWindow = window, window }
+func (w *streamSendState) initWindow(window int64) { w.window, w.peakWindow = window, window }
 
 // increaseSendWindow adds n bytes from the peer's WINDOW_UPDATE to the stream's
 // send window and wakes its writer. The caller must hold s.conn.writer.mu.
 func (s *Stream) increaseSendWindow(n int64) {
-	w, h := &s.send, &s.conn.writer.windowSharing
+	w, h := &s.send, &s.conn.writer.sendWindowFairness
 	w.window += n
 	w.peakWindow = max(w.peakWindow, w.window)
 	w.windowUpdateReceived = true
-	w.inFlightBytesAtLastReply, w.estimatedPeerReadBytes = max(w.inFlightBytesAtLastReply-n, 0),
+	w.sendWindowUsedAtLastPeerData, w.estimatedPeerReadBytes = max(w.sendWindowUsedAtLastPeerData-n, 0),
 		max(w.estimatedPeerReadBytes-n, 0)
-	h.maxWindowUpdate = max(h.maxWindowUpdate, n)
+	h.largestStreamWindowUpdateSeen = max(h.largestStreamWindowUpdateSeen, n)
 	w.sendWindowCond.Signal()
 }
 
 // waitForConnWindowQuota blocks a stream that has used up its share of the
 // connection's send window. It waits for a WINDOW_UPDATE for the stream or the
 // connection. The caller must hold s.conn.writer.mu.
-func (s *Stream) waitForConnWindowQuota() {
+func (s *Stream) waitForFairShareOfConnWindow() {
 	o := &s.conn.writer
 	o.wakeNextWaiter()
-	o.windowSharing.quotaBlockedStreams++
+	o.sendWindowFairness.streamsAtFairShareCount++
 	s.send.sendWindowCond.Wait()
-	o.windowSharing.quotaBlockedStreams--
+	o.sendWindowFairness.streamsAtFairShareCount--
 }
 
 // wakeQuotaBlockedStreams wakes the streams blocked in waitForConnWindowQuota
 // after the connection's send window has increased. The caller must hold
 // c.writer.mu.
-func (c *Conn) wakeQuotaBlockedStreams() {
-	if c.writer.windowSharing.quotaBlockedStreams == 0 {
+func (c *Conn) wakeStreamsWaitingForFairShare() {
+	if c.writer.sendWindowFairness.streamsAtFairShareCount == 0 {
 		return
 	}
 	c.mu.Lock()

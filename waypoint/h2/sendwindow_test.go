@@ -20,15 +20,15 @@ import (
 // A manualFlowControlClient is an HTTP/2 client that sends WINDOW_UPDATE frames
 // only when the test requests them.
 type manualFlowControlClient struct {
-	t                    *testing.T
-	server               *Conn
-	framer               *http2.Framer
-	headerBlockBuf       bytes.Buffer
-	enc                  *hpack.Encoder
-	nextStreamID         uint32
-	dataFrames           chan *http2.DataFrame // frames of streams from firstWatchedStreamID
-	firstWatchedStreamID atomic.Uint32
-	firstStreamBytes     atomic.Int64 // received on stream 1
+	t                          *testing.T
+	server                     *Conn
+	framer                     *http2.Framer
+	headerBlockBuf             bytes.Buffer
+	enc                        *hpack.Encoder
+	nextStreamID               uint32
+	dataFrames                 chan *http2.DataFrame // frames of streams from firstWatchedStreamID
+	captureDataFromStreamID    atomic.Uint32
+	bytesReceivedOnFirstStream atomic.Int64 // received on stream 1
 }
 
 // newManualFlowControlClient starts a server and connects to it with the given
@@ -73,9 +73,9 @@ func newManualFlowControlClient(t *testing.T, stream, connection uint32) *manual
 	}
 	t.Cleanup(func() { c.server.Close(nil); _ = nc.Close() })
 	c.enc = hpack.NewEncoder(&c.headerBlockBuf)
-	c.firstWatchedStreamID.Store(1 << 31)
-	c.must(fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: stream}))
-	c.must(fr.WriteWindowUpdate(0, connection-defaultWindow))
+	c.captureDataFromStreamID.Store(1 << 31)
+	c.failTestOnError(fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: stream}))
+	c.failTestOnError(fr.WriteWindowUpdate(0, connection-defaultWindow))
 	go func() {
 		defer close(c.dataFrames)
 		for {
@@ -85,9 +85,9 @@ func newManualFlowControlClient(t *testing.T, stream, connection uint32) *manual
 			}
 			if d, ok := f.(*http2.DataFrame); ok {
 				if d.StreamID == 1 {
-					c.firstStreamBytes.Add(int64(len(d.Data())))
+					c.bytesReceivedOnFirstStream.Add(int64(len(d.Data())))
 				}
-				if d.StreamID >= c.firstWatchedStreamID.Load() {
+				if d.StreamID >= c.captureDataFromStreamID.Load() {
 					c.dataFrames <- &http2.DataFrame{FrameHeader: d.FrameHeader}
 				}
 			}
@@ -96,7 +96,7 @@ func newManualFlowControlClient(t *testing.T, stream, connection uint32) *manual
 	return c
 }
 
-func (c *manualFlowControlClient) must(err error) {
+func (c *manualFlowControlClient) failTestOnError(err error) {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
@@ -110,12 +110,12 @@ func (c *manualFlowControlClient) sendRequest(path string) uint32 {
 		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "a"},
 		{Name: ":path", Value: path},
 	} {
-		c.must(c.enc.WriteField(f))
+		c.failTestOnError(c.enc.WriteField(f))
 	}
 	id := c.nextStreamID
 	c.nextStreamID += 2
 	talk := strings.HasPrefix(path, "/talk/")
-	c.must(c.framer.WriteHeaders(http2.HeadersFrameParam{
+	c.failTestOnError(c.framer.WriteHeaders(http2.HeadersFrameParam{
 		StreamID: id, BlockFragment: c.headerBlockBuf.Bytes(), EndHeaders: true, EndStream: !talk,
 	}))
 	return id
@@ -129,7 +129,7 @@ func (c *manualFlowControlClient) startStalledDownloads(n int) {
 		c.sendRequest("/endless")
 	}
 	testutil.WaitFor(c.t, "all downloads stand still", func() bool { return countBlockedStreams(c.server) == n })
-	c.firstWatchedStreamID.Store(c.nextStreamID)
+	c.captureDataFromStreamID.Store(c.nextStreamID)
 }
 
 // nextDataFrame waits for the next DATA frame on a stream that is not stalled.
@@ -166,13 +166,13 @@ func TestStalledStreamsLeaveConnWindowForOthers(t *testing.T) {
 				c.sendRequest(fmt.Sprint("/", response))
 				for !c.nextDataFrame(fmt.Sprintf("the end of answer %d", i)).StreamEnded() {
 				}
-				c.must(c.framer.WriteWindowUpdate(0, response)) // the response was read
+				c.failTestOnError(c.framer.WriteWindowUpdate(0, response)) // the response was read
 			}
-			was := c.firstStreamBytes.Load()
-			c.must(c.framer.WriteWindowUpdate(0, uint32(was))) // the first download was read
-			c.must(c.framer.WriteWindowUpdate(1, uint32(was)))
+			was := c.bytesReceivedOnFirstStream.Load()
+			c.failTestOnError(c.framer.WriteWindowUpdate(0, uint32(was))) // the first download was read
+			c.failTestOnError(c.framer.WriteWindowUpdate(1, uint32(was)))
 			testutil.WaitFor(t, "the download that is read goes on", func() bool {
-				return c.firstStreamBytes.Load() > was
+				return c.bytesReceivedOnFirstStream.Load() > was
 			})
 		})
 	}
@@ -210,7 +210,7 @@ func (r *autoFlowControlClient) nextDataFrame(description string) *http2.DataFra
 			continue
 		}
 		if r.pendingWindowUpdateBytes[on] += int(f.Length); r.pendingWindowUpdateBytes[on] >= r.windowLeft[on]/2 {
-			r.must(r.framer.WriteWindowUpdate(on, uint32(r.pendingWindowUpdateBytes[on])))
+			r.failTestOnError(r.framer.WriteWindowUpdate(on, uint32(r.pendingWindowUpdateBytes[on])))
 			r.windowLeft[on] += r.pendingWindowUpdateBytes[on]
 			r.pendingWindowUpdateBytes[on] = 0
 		}
@@ -252,7 +252,7 @@ func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 				r := c.startReading(stream)
 				// Responses left; bytes of the current one.
 				left, got := map[uint32]int{}, map[uint32]int{}
-				sendByte := func(id uint32) { c.must(c.framer.WriteData(id, false, []byte("?"))) }
+				sendByte := func(id uint32) { c.failTestOnError(c.framer.WriteData(id, false, []byte("?"))) }
 				for range of.nonReading {
 					id := c.sendRequest(fmt.Sprint("/talk/", of.response))
 					r.unreadStreams[id] = true
@@ -296,7 +296,7 @@ func countBlockedStreams(c *Conn) int {
 	defer c.writer.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.writer.windowSharing.quotaBlockedStreams
+	n := c.writer.sendWindowFairness.streamsAtFairShareCount
 	for _, s := range c.streams {
 		if s.send.window <= 0 {
 			n++

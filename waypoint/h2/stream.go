@@ -24,7 +24,7 @@ type Stream struct {
 	conn *Conn
 	id   uint32 // on a client, 0 until headers are sent
 
-	closeFlags atomic.Uint32 // closedRecv, closedSend, closedReset
+	closedStateBits atomic.Uint32 // closedRecv, closedSend, closedReset
 
 	// dataFramesReceived counts non-empty DATA frames, so that the sending side
 	// can detect new data from the peer. It may wrap around.
@@ -37,8 +37,8 @@ type Stream struct {
 
 	userData any // see SetUserData
 
-	recv recvState
-	send sendState
+	recv streamReceiveState
+	send streamSendState
 }
 
 const (
@@ -49,46 +49,46 @@ const (
 )
 
 // recvState holds the receiving side of a stream.
-type recvState struct {
+type streamReceiveState struct {
 	mu       sync.Mutex
 	readCond sync.Cond
 
-	nextHead    *message.Head // returned by the next ReadHead
-	queuedHeads []queuedHead  // returned after head
+	nextUnreadHeaders *message.Head // returned by the next ReadHead
+	queuedHeads       []queuedHead  // returned after head
 	// headerLimitErr is set on a server if the request headers exceeded a
 	// limit. ReadHead returns it together with the incomplete headers.
 	headerLimitErr *message.MalformedError
 
-	bodyQueue chunkQueue
+	bodyQueue pooledByteQueue
 	trailer   header.Fields // empty if there are no trailers
 	err       *message.ResetError
 
-	onReset         func(*message.ResetError)
-	unreportedReset *message.ResetError // occurred before OnReset was called
+	onReset                   func(*message.ResetError)
+	resetBeforeCallbackWasSet *message.ResetError // occurred before OnReset was called
 	// resetCallbackDone is closed when the onReset callback returns. It is nil
 	// if the callback has not been called.
-	resetCallbackDone chan struct{}
+	resetCallbackReturned chan struct{}
 
 	window              recvWindow
 	reservedHeaderBytes int64 // budget for large headers or trailers
 
-	suspendState     suspendState
-	handlerSuspended atomic.Bool // park.resume is set
+	idleHandlerState         idleHandlerState
+	handlerReleasedGoroutine atomic.Bool // park.resume is set
 
-	headEndsStream  bool // no body follows head
-	responseStarted bool // client only; headers have arrived
-	endStream       bool // received; data may still be queued
-	readClosed      bool // the local side has stopped reading
-	writeStillOpen  bool // readClosed, but Close was not called
+	headersHaveEndStream bool // no body follows head
+	responseStarted      bool // client only; headers have arrived
+	endStream            bool // received; data may still be queued
+	readClosed           bool // the local side has stopped reading
+	onlyReadSideClosed   bool // readClosed, but Close was not called
 
 	// Only the connection's reader goroutine uses the remaining fields.
 	handlerNotStarted          bool // server only; handler not started yet
-	wakePending                bool // listed in reader.streamsToWake
+	queuedForWakeup            bool // listed in reader.streamsToWake
 	finalHeadersSeen           bool // non-1xx headers have arrived
 	isTunnel                   bool // only DATA frames are allowed
 	isBodilessResponse         bool // a 204, a 304 or a response to HEAD
 	informationalResponseCount uint16
-	zeroCopyReadChunk          *chunk
+	zeroCopyReadBuffer         *chunk
 	contentLength              int64 // -1 if unknown
 	bodyBytes                  int64 // received so far
 }
@@ -100,7 +100,7 @@ type queuedHead struct {
 
 // sendState holds the sending side of a stream. It is guarded by
 // Conn.writer.mu.
-type sendState struct {
+type streamSendState struct {
 	window int64
 	// peakWindow is the largest send window so far. peakWindow - window is the
 	// number of bytes that have been sent but not yet credited.
@@ -110,24 +110,24 @@ type sendState struct {
 	estimatedPeerReadBytes int64
 	// inFlightBytesAtLastReply is the number of uncredited bytes that had been
 	// sent when the latest reply to the peer began.
-	inFlightBytesAtLastReply int64
+	sendWindowUsedAtLastPeerData int64
 	// dataFramesAtLastReply is the value of Stream.dataFramesReceived when the
 	// latest reply began.
-	dataFramesAtLastReply uint32
-	windowUpdateReceived  bool // at least one WINDOW_UPDATE arrived
+	lastSeenPeerDataFrameCount uint32
+	windowUpdateReceived       bool // at least one WINDOW_UPDATE arrived
 
 	headersSent           bool // excludes 1xx responses
 	sentData              bool // at least one byte of the body was written
 	endStreamSent         bool
 	waitingForBufferSpace bool // on output.dataCond or headersWritableCond
 	writeBlockedOnPeer    bool // a write waits for the peer to read
-	frameQueued           bool
+	hasQueuedAnyFrame     bool
 	// lastFrameOffset is the offset of the stream's last frame in output.buf.
 	// It is valid only if lastFrameBufferGeneration equals
 	// output.bufGeneration.
-	lastFrameOffset           int32
-	lastFrameBufferGeneration uint64
-	frameAtLastStallCheck     framePosition // last frame seen by BusyStreams
+	lastFrameOffsetInOutput    int32
+	bufferSwapCountAtLastFrame uint64
+	lastFrameSeenByStallCheck  outputFrameLocation // last frame seen by BusyStreams
 
 	sendWindowCond sync.Cond // signals new send credit
 	err            *message.ResetError
@@ -137,7 +137,7 @@ var _ message.Stream = (*Stream)(nil)
 
 // headPool recycles message.Head values. The memory of the Head that a caller
 // passes to ReadHead is reused for a later message.
-var headPool = sync.Pool{New: func() any { return new(message.Head) }}
+var messageHeadersPool = sync.Pool{New: func() any { return new(message.Head) }}
 
 func newStream(c *Conn, id uint32) *Stream {
 	s := &Stream{conn: c, id: id}
@@ -164,7 +164,7 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 	r := &s.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for r.nextHead == nil {
+	for r.nextUnreadHeaders == nil {
 		switch {
 		case r.err != nil:
 			return false, r.err
@@ -175,15 +175,15 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 		}
 		r.readCond.Wait()
 	}
-	head, end := r.nextHead, r.headEndsStream
-	r.nextHead, r.headEndsStream = nil, false
+	head, end := r.nextUnreadHeaders, r.headersHaveEndStream
+	r.nextUnreadHeaders, r.headersHaveEndStream = nil, false
 	if len(r.queuedHeads) > 0 {
-		r.nextHead, r.headEndsStream = r.queuedHeads[0].head, r.queuedHeads[0].endStream
+		r.nextUnreadHeaders, r.headersHaveEndStream = r.queuedHeads[0].head, r.queuedHeads[0].endStream
 		r.queuedHeads = append(r.queuedHeads[:0], r.queuedHeads[1:]...)
 	}
 	*h, *head = *head, *h
 	head.Reset()
-	headPool.Put(head)
+	messageHeadersPool.Put(head)
 	if m := r.headerLimitErr; m != nil {
 		r.headerLimitErr = nil
 		return end, m
@@ -214,10 +214,10 @@ func (s *Stream) replenishWindowAndUnlock(n int) {
 	r := &s.recv
 	credit := uint32(0)
 	if !r.endStream && r.err == nil {
-		credit = r.window.windowUpdateAfterRead(r.bodyQueue.queuedBytes, s.conn)
+		credit = r.window.nextWindowUpdateIncrement(r.bodyQueue.queuedBytes, s.conn)
 	}
 	r.mu.Unlock()
-	s.conn.opts.Budget.addQueuedBytes(-int64(n))
+	s.conn.opts.Budget.addUnreadReceivedBytes(-int64(n))
 	if credit > 0 {
 		s.conn.sendWindowUpdate(s.id, credit)
 		s.conn.maybeProbeRTT()
@@ -245,7 +245,7 @@ func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 // buffer while it waits for the peer. It returns nil if data is available.
 // Otherwise it returns the error that Read would return, such as io.EOF or a
 // *message.ResetError.
-func (s *Stream) Await() error {
+func (s *Stream) WaitReadable() error {
 	s.recv.mu.Lock()
 	defer s.recv.mu.Unlock()
 	return s.awaitData()
@@ -288,9 +288,9 @@ func (s *Stream) Trailer() *header.Fields {
 func (s *Stream) OnReset(f func(*message.ResetError)) {
 	s.recv.mu.Lock()
 	s.recv.onReset = f
-	missed, callbackDone := s.recv.unreportedReset, s.recv.resetCallbackDone
+	missed, callbackDone := s.recv.resetBeforeCallbackWasSet, s.recv.resetCallbackReturned
 	if f != nil {
-		s.recv.unreportedReset = nil
+		s.recv.resetBeforeCallbackWasSet = nil
 	}
 	s.recv.mu.Unlock()
 	if f == nil && callbackDone != nil {
@@ -343,7 +343,7 @@ func (s *Stream) waitWritable(data bool) error {
 			w.waitingForBufferSpace, w.writeBlockedOnPeer = false, false
 		case data && s.usableConnWindow() <= 0:
 			w.writeBlockedOnPeer = true
-			s.waitForConnWindowQuota()
+			s.waitForFairShareOfConnWindow()
 			w.writeBlockedOnPeer = false
 		default:
 			return nil
@@ -352,13 +352,13 @@ func (s *Stream) waitWritable(data bool) error {
 }
 
 // payloadParts holds up to three byte slices that are sent consecutively.
-type payloadParts [3][]byte
+type vectoredPayload [3][]byte
 
-func (p *payloadParts) len() int { return len(p[0]) + len(p[1]) + len(p[2]) }
+func (p *vectoredPayload) len() int { return len(p[0]) + len(p[1]) + len(p[2]) }
 
 // appendTo moves the first n bytes of p to the end of b and returns the
 // extended slice.
-func (p *payloadParts) appendTo(b []byte, n int) []byte {
+func (p *vectoredPayload) appendTo(b []byte, n int) []byte {
 	for i := 0; n > 0; i++ {
 		if k := min(n, len(p[i])); k > 0 {
 			b = append(b, p[i][:k]...)
@@ -370,9 +370,9 @@ func (p *payloadParts) appendTo(b []byte, n int) []byte {
 }
 
 // Write implements [message.Stream].
-func (s *Stream) Write(p []byte) (int, error) { return s.write(&payloadParts{p}) }
+func (s *Stream) Write(p []byte) (int, error) { return s.write(&vectoredPayload{p}) }
 
-func (s *Stream) write(p *payloadParts) (n int, err error) {
+func (s *Stream) write(p *vectoredPayload) (n int, err error) {
 	o := &s.conn.writer
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -390,7 +390,7 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 		s.send.sentData = s.send.sentData || k > 0
 		o.connSendWindow -= k
 		n += int(k)
-		if left -= int(k); left == 0 || k >= minDataBytesToEarnTokens {
+		if left -= int(k); left == 0 || k >= minDataSizeToAllowControlFrames {
 			o.dataFramesSent.Add(1)
 		}
 		if left == 0 && o.canWriteDirectly() {
@@ -413,7 +413,7 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 		return nil
 	}
 	if err == nil {
-		_, err = s.write(&payloadParts{before, b.Bytes(), after})
+		_, err = s.write(&vectoredPayload{before, b.Bytes(), after})
 	}
 	b.Free()
 	return err
@@ -427,7 +427,7 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.writer
 	k, ok := b.(*chunk)
-	if !ok || o.bulkTransport == nil || k.len() < minZeroCopyBytes {
+	if !ok || o.largeBodyTransport == nil || k.len() < minZeroCopyBytes {
 		return false, nil
 	}
 	n := int64(len(before) + k.len() + len(after))
@@ -443,7 +443,7 @@ func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) 
 		return false, nil
 	}
 	h := s.beginFrame(len(before)+len(after), frameData, 0)
-	putFrameLength(h.b[s.send.lastFrameOffset:], int(n))
+	putFrameLength(h.b[s.send.lastFrameOffsetInOutput:], int(n))
 	h.b = append(h.b, before...)
 	o.queueZeroCopyChunk(k)
 	h.b = append(h.b, after...)
@@ -465,7 +465,7 @@ func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffe
 	o, w := &s.conn.writer, &s.send
 	o.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
 	b := o.pendingBuffer()
-	w.lastFrameOffset, w.lastFrameBufferGeneration, w.frameQueued = int32(len(b.b)), o.bufGeneration, true
+	w.lastFrameOffsetInOutput, w.bufferSwapCountAtLastFrame, w.hasQueuedAnyFrame = int32(len(b.b)), o.bufferSwapCount, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
 	o.direct.queuedStreamFrames++
 	return b
@@ -551,7 +551,7 @@ func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 		s.send.endStreamSent = true
 	}
 	b := s.beginFrame(0, frameHeaders, flags)
-	at := int(s.send.lastFrameOffset)
+	at := int(s.send.lastFrameOffsetInOutput)
 	encode()
 	finishHeaderBlock(b, at, s.id, o.peerMaxFrameSize)
 	o.dataFramesSent.Add(1)
@@ -608,10 +608,10 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 	switch {
 	case trailer != nil && trailer.Len() > 0:
 		s.writeHeaderBlock(true, func() { o.headerEncoder.writeFields(trailer, true) })
-	case w.frameQueued && w.lastFrameBufferGeneration == o.bufGeneration && o.buf != nil:
+	case w.hasQueuedAnyFrame && w.bufferSwapCountAtLastFrame == o.bufferSwapCount && o.buf != nil:
 		// The last frame has not been sent yet, so set END_STREAM on it instead
 		// of adding an empty frame.
-		o.buf.b[w.lastFrameOffset+4] |= flagEndStream
+		o.buf.b[w.lastFrameOffsetInOutput+4] |= flagEndStream
 		o.direct.queuedStreamFrames++ // a direct write would have needed a second frame
 		w.endStreamSent = true
 	default:

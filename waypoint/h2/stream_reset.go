@@ -12,7 +12,7 @@ import (
 // removed from the connection, and the caller must call Conn.finishStream once
 // it holds no lock.
 func (s *Stream) markHalfClosed(direction uint32) (both bool) {
-	old := s.closeFlags.Or(direction)
+	old := s.closedStateBits.Or(direction)
 	if old&closedBoth == closedBoth || (old|direction)&closedBoth != closedBoth {
 		return false
 	}
@@ -27,7 +27,7 @@ func (s *Stream) markHalfClosed(direction uint32) (both bool) {
 // is the pattern of a rapid reset attack (CVE-2023-44487). Rust's h2, which
 // ztunnel uses, closes the connection, and all tunnels on it, at the 21st such
 // reset.
-const resetDelay = 10 * time.Millisecond
+const earlyRSTStreamDelay = 10 * time.Millisecond
 
 // Reset implements [message.Stream]. It also discards any data that was
 // received but not read.
@@ -42,7 +42,7 @@ func (s *Stream) Reset(code message.ResetCode) {
 // resetAfterDelay fails the stream's operations immediately, but sends
 // RST_STREAM only after [resetDelay].
 func (s *Stream) resetAfterDelay(code message.ResetCode) {
-	switch old := s.closeFlags.Or(closedReset); {
+	switch old := s.closedStateBits.Or(closedReset); {
 	case old&closedBoth == closedBoth:
 		// The whole response arrived after the check in Reset. Discard it,
 		// because it will not be read.
@@ -52,7 +52,7 @@ func (s *Stream) resetAfterDelay(code message.ResetCode) {
 		s.recv.onReset = nil // suppress callbacks during the delay
 		s.recv.mu.Unlock()
 		s.failReadsAndWrites(&message.ResetError{Code: code}, false, keepNoDataAfterReset)
-		time.AfterFunc(resetDelay, func() { s.resetNow(code) })
+		time.AfterFunc(earlyRSTStreamDelay, func() { s.resetNow(code) })
 	}
 }
 
@@ -75,7 +75,7 @@ func (s *Stream) isAwaitingResponse() bool {
 
 func (s *Stream) resetNow(code message.ResetCode) {
 	e := &message.ResetError{Code: code}
-	live := s.closeFlags.Or(closedBoth|closedReset)&closedBoth != closedBoth
+	live := s.closedStateBits.Or(closedBoth|closedReset)&closedBoth != closedBoth
 	if live {
 		s.conn.resetsSent.Add(1)
 		s.conn.removeStream(s, causeLocalReset)
@@ -89,7 +89,7 @@ func (s *Stream) resetNow(code message.ResetCode) {
 // abort resets s, usually because the peer violated the protocol on it, and
 // reports e to the OnReset callback.
 func (s *Stream) abort(e *message.ResetError) {
-	if s.closeFlags.Or(closedBoth|closedReset)&closedBoth == closedBoth {
+	if s.closedStateBits.Or(closedBoth|closedReset)&closedBoth == closedBoth {
 		return
 	}
 	s.conn.resetsSent.Add(1)
@@ -102,7 +102,7 @@ func (s *Stream) abort(e *message.ResetError) {
 // fail ends s with the error e because the peer reset it or the connection was
 // lost. It does not send RST_STREAM.
 func (s *Stream) fail(e *message.ResetError) {
-	old := s.closeFlags.Or(closedBoth | closedReset)
+	old := s.closedStateBits.Or(closedBoth | closedReset)
 	if old&closedBoth == closedBoth {
 		return
 	}
@@ -130,25 +130,25 @@ func (s *Stream) fail(e *message.ResetError) {
 
 // A dataRetentionOnReset specifies which received data remains readable after a
 // stream is reset.
-type dataRetentionOnReset uint8
+type dataKeptAfterReset uint8
 
 const (
-	keepNoDataAfterReset       dataRetentionOnReset = iota
-	keepBufferedDataAfterReset                      // buffered data, then the error
-	keepWholeMessageAfterReset                      // the complete message, with no error
+	keepNoDataAfterReset       dataKeptAfterReset = iota
+	keepBufferedDataAfterReset                    // buffered data, then the error
+	keepWholeMessageAfterReset                    // the complete message, with no error
 )
 
 // failReadsAndWrites makes reads and writes on s fail with the error e. The
 // [dataRetentionOnReset] selects the received data that can still be read. If
 // rst is true, it also queues RST_STREAM as the stream's last frame.
-func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataRetentionOnReset) {
+func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataKeptAfterReset) {
 	r := &s.recv
 	r.mu.Lock()
 	if keep != keepWholeMessageAfterReset && r.err == nil {
 		r.err = e
 	}
 	if keep == keepNoDataAfterReset {
-		r.nextHead, r.queuedHeads = nil, nil
+		r.nextUnreadHeaders, r.queuedHeads = nil, nil
 	}
 	r.mu.Unlock()
 	s.wakeReader()
@@ -163,7 +163,7 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataRe
 		b := o.pendingBuffer()
 		b.b = appendRSTStream(b.b, s.id, e.Code)
 		o.queuedControlFrames++
-		flooded = o.queuedControlFrames > s.conn.opts.Limits.MaxQueuedControlFrames
+		flooded = o.queuedControlFrames > s.conn.opts.AbuseLimits.MaxQueuedControlFrames
 		o.wakeWriter()
 	}
 	if w.err == nil {
@@ -186,7 +186,7 @@ func (s *Stream) discardUnread() {
 	s.recv.mu.Lock()
 	n := s.recv.bodyQueue.discardAll()
 	s.recv.mu.Unlock()
-	s.conn.opts.Budget.addQueuedBytes(-int64(n))
+	s.conn.opts.Budget.addUnreadReceivedBytes(-int64(n))
 }
 
 func (s *Stream) reportReset(e *message.ResetError) {
@@ -194,10 +194,10 @@ func (s *Stream) reportReset(e *message.ResetError) {
 	f := s.recv.onReset
 	var callbackDone chan struct{}
 	if f == nil {
-		s.recv.unreportedReset = e
+		s.recv.resetBeforeCallbackWasSet = e
 	} else {
 		callbackDone = make(chan struct{})
-		s.recv.resetCallbackDone = callbackDone
+		s.recv.resetCallbackReturned = callbackDone
 	}
 	s.recv.onReset = nil
 	s.recv.mu.Unlock()
@@ -236,19 +236,19 @@ type streamIDRing struct {
 	nextWriteIndex int
 }
 
-const idRingSize = 256
+const streamIDRingCapacity = 256
 
 // add stores a stream ID in the ring, and overwrites the oldest entry if the
 // ring is full. The ID of a client's stream is always odd, so
 // [closedStreamHistory] uses the lowest bit as a flag and clears it if the peer
 // reset the stream.
 func (r *streamIDRing) add(id uint32) {
-	if len(r.ids) < idRingSize {
+	if len(r.ids) < streamIDRingCapacity {
 		r.ids = append(r.ids, id)
 		return
 	}
 	r.ids[r.nextWriteIndex] = id
-	r.nextWriteIndex = (r.nextWriteIndex + 1) % idRingSize
+	r.nextWriteIndex = (r.nextWriteIndex + 1) % streamIDRingCapacity
 }
 
 func (c *closedStreamHistory) add(id uint32, cause closeCause) {

@@ -9,18 +9,18 @@ import (
 
 // Tunnel returns the stream as a bidirectional byte stream. Use it after a
 // CONNECT request has received a 2xx response.
-func (s *Stream) Tunnel() message.Conn { return tunnel{s} }
+func (s *Stream) AsTunnelConn() message.TransportConn { return tunnel{s} }
 
 type tunnel struct{ *Stream }
 
-var _ message.FramedWriter = tunnel{}
+var _ message.PrefixSuffixWriter = tunnel{}
 
 // WriteFramed implements [message.FramedWriter].
 func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) error {
 	if b != nil {
 		return t.writeBlock(before, b, after)
 	}
-	_, err := t.write(&payloadParts{before, p, after})
+	_, err := t.write(&vectoredPayload{before, p, after})
 	return err
 }
 
@@ -29,26 +29,26 @@ func (t tunnel) CloseWrite() error { return t.Stream.CloseWrite(nil) }
 
 // RoundTrip implements [RTTReporter]. It returns the round-trip time of the
 // outer connection, which is a lower bound for the peer inside the tunnel.
-func (t tunnel) RoundTrip() time.Duration {
+func (t tunnel) RoundTripTime() time.Duration {
 	return t.conn.currentRTT(int64(time.Since(t.conn.startTime)))
 }
 
 // WindowGrowthBytes returns the number of bytes by which the tunnel's receive
 // window has grown. They are reserved from [Options.Budget] until the tunnel
 // ends, because the peer may fill the window at any time.
-func (t tunnel) WindowGrowthBytes() int64 {
+func (t tunnel) RecvWindowGrowthBytes() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	return windowGrowth(t.recv.window.size, t.recv.window.initialSize)
+	return bytesAboveInitialWindow(t.recv.window.size, t.recv.window.initialSize)
 }
 
 // UserData returns the value that was attached to the tunnel's stream with
 // [Stream.SetUserData].
-func (t tunnel) UserData() any { return t.userData }
+func (t tunnel) StreamUserData() any { return t.userData }
 
 // AwaitFor waits until Read would not block and returns true. If d elapses
 // first, it returns false and leaves the stream unchanged.
-func (t tunnel) AwaitFor(d time.Duration) bool {
+func (t tunnel) WaitReadableWithTimeout(d time.Duration) bool {
 	r := &t.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -75,7 +75,7 @@ func (t tunnel) AwaitFor(d time.Duration) bool {
 // Readable reports whether Read would return immediately with data, io.EOF or
 // an error. An idle HTTP/1.1 connection inside the tunnel cannot be reused if
 // it has become readable.
-func (t tunnel) Readable() bool {
+func (t tunnel) CanReadWithoutBlocking() bool {
 	r := &t.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,11 +87,11 @@ func (s *Stream) StopReading() bool {
 	r := &s.recv
 	r.mu.Lock()
 	if !r.readClosed {
-		r.readClosed, r.writeStillOpen = true, true
+		r.readClosed, r.onlyReadSideClosed = true, true
 	}
 	unread := r.bodyQueue.discardAll()
 	r.mu.Unlock()
-	s.conn.opts.Budget.addQueuedBytes(-int64(unread))
+	s.conn.opts.Budget.addUnreadReceivedBytes(-int64(unread))
 	s.wakeReader()
 	return true
 }
@@ -111,12 +111,12 @@ const tunnelLingerTimeout = time.Second
 func (t tunnel) Close() error {
 	r := &t.recv
 	r.mu.Lock()
-	alreadyClosed := r.readClosed && !r.writeStillOpen
-	r.readClosed, r.writeStillOpen = true, false
+	alreadyClosed := r.readClosed && !r.onlyReadSideClosed
+	r.readClosed, r.onlyReadSideClosed = true, false
 	unread := r.bodyQueue.discardAll()
 	r.readCond.Broadcast()
 	r.mu.Unlock()
-	t.conn.opts.Budget.addQueuedBytes(-int64(unread))
+	t.conn.opts.Budget.addUnreadReceivedBytes(-int64(unread))
 	if alreadyClosed {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (t tunnel) Close() error {
 		err = nil
 	}
 	switch {
-	case t.closeFlags.Load()&closedBoth == closedBoth:
+	case t.closedStateBits.Load()&closedBoth == closedBoth:
 	case unread > 0:
 		// NO_ERROR means "stop sending" (RFC 9113, 8.1). Any other code could
 		// make the peer discard the data already written.

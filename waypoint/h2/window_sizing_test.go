@@ -16,31 +16,31 @@ const (
 )
 
 func TestSendWindowSharingThresholds(t *testing.T) {
-	for _, want := range []sendWindowSharing{
+	for _, want := range []sendWindowFairness{
 		{
-			maxConnWindow: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
+			largestConnWindowSeen: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
 			mediumQuotaThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
 			mediumStreamQuota: kib, smallStreamQuota: kib,
 		},
 		{
-			maxConnWindow: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128, mediumQuotaThreshold: 262128,
+			largestConnWindowSeen: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128, mediumQuotaThreshold: 262128,
 			smallQuotaThreshold: 65532,
 			mediumStreamQuota:   16383, smallStreamQuota: 2621,
 		},
 		{
-			maxConnWindow: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib,
+			largestConnWindowSeen: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib,
 			mediumQuotaThreshold: 256 * kib, smallQuotaThreshold: 64 * kib,
 			mediumStreamQuota: 16 * kib, smallStreamQuota: 2621,
 		},
 		{
-			maxConnWindow: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202,
+			largestConnWindowSeen: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202,
 			mediumQuotaThreshold: 512 * kib,
 			smallQuotaThreshold:  128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
 		},
 	} {
-		var got sendWindowSharing
-		got.updateThresholds(want.maxConnWindow)
-		if got.updateThresholds(want.maxConnWindow - 1); got != want {
+		var got sendWindowFairness
+		got.recomputeIfWindowGrew(want.largestConnWindowSeen)
+		if got.recomputeIfWindowGrew(want.largestConnWindowSeen - 1); got != want {
 			t.Errorf("%+v, want\n%+v", got, want)
 		}
 	}
@@ -78,7 +78,7 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 		{name: "… as far as there is any", left: 7, want: 7},
 	} {
 		s := newStream(newConn(nil, Options{}, false), 1)
-		s.conn.writer.windowSharing.updateThresholds(16 * mib)
+		s.conn.writer.sendWindowFairness.recomputeIfWindowGrew(16 * mib)
 		s.conn.writer.connSendWindow = c.left
 		s.send.initWindow(4 * mib)
 		s.send.window, s.send.estimatedPeerReadBytes, s.send.windowUpdateReceived = 4*mib-c.sent, c.read, c.credited
@@ -93,7 +93,7 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 // capped at a third of the flow-control window. If the peer has sent a larger
 // WINDOW_UPDATE than that, the cap is the size of that update, up to half the
 // window.
-func TestEstimateOfBytesReadByPeer(t *testing.T) {
+func TestPeerReadEstimateGrowsWhenPeerSendsData(t *testing.T) {
 	s := newStream(newConn(nil, Options{}, false), 1)
 	s.send.initWindow(1200)
 	for i, step := range []struct {
@@ -142,7 +142,7 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 		{10000, 2 * kib, math.MaxInt64, 128 * kib},
 	} {
 		b := NewBudget(mib)
-		upTo, usual := b.ScaleInitialWindows(c.requests)
+		upTo, usual := b.FitInitialWindowToRequestCount(c.requests)
 		if got := b.initialWindow(64*kib, true); got != c.window || upTo != c.upTo || usual != (c.window == 64*kib) {
 			t.Errorf("%d requests: windows of %d up to %d, usual %v", c.requests, got, upTo, usual)
 		}
@@ -150,8 +150,8 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
 			t.Errorf("%d requests: options of 1 MiB and 100 bytes become %d and %d", c.requests, large, small)
 		}
-		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) || b.WindowGrowthBytes() != c.growth {
-			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.WindowGrowthBytes(), c.growth)
+		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) || b.RecvWindowGrowthBytes() != c.growth {
+			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.RecvWindowGrowthBytes(), c.growth)
 		}
 	}
 }
@@ -166,10 +166,10 @@ func TestTunnelCountScalesWindows(t *testing.T) {
 		{4, 32 * kib}, {3, mib}, {0, mib},
 		{128, 4 * kib}, {129, 2 * kib}, {1000, 2 * kib}, {64, 2 * kib}, {63, 4 * kib},
 	} {
-		for b.tunnelCount.Load() < c.tunnels {
+		for b.openTunnelCount.Load() < c.tunnels {
 			b.adjustTunnelCount(1)
 		}
-		for b.tunnelCount.Load() > c.tunnels {
+		for b.openTunnelCount.Load() > c.tunnels {
 			b.adjustTunnelCount(-1)
 		}
 		if got, ours := b.initialWindow(mib, false), b.initialWindow(mib, true); got != c.window || ours != mib {
@@ -178,23 +178,23 @@ func TestTunnelCountScalesWindows(t *testing.T) {
 	}
 }
 
-func TestBudgetHalfLimitThresholds(t *testing.T) {
+func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	b := NewBudget(1)
-	if b.SetLimit(100); b.Limit() != 100 || b.Hold(51) || !b.Hold(49) || !b.Hold(1) || b.Hold(1) {
+	if b.SetLimit(100); b.Limit() != 100 || b.TryReserve(51) || !b.TryReserve(49) || !b.TryReserve(1) || b.TryReserve(1) {
 		t.Errorf("%d are held of %d", b.HeldBytes(), b.Limit())
 	}
 	if b.Release(1); b.HeldBytes() != 49 {
 		t.Errorf("%d are held", b.HeldBytes())
 	}
-	if b.addQueuedBytes(50); b.shouldShrinkWindows() {
+	if b.addUnreadReceivedBytes(50); b.shouldShrinkWindows() {
 		t.Error("half is not more than half")
 	}
-	if b.addQueuedBytes(1); !b.shouldShrinkWindows() {
+	if b.addUnreadReceivedBytes(1); !b.shouldShrinkWindows() {
 		t.Error("more than half waits")
 	}
 	b.reserveWindowGrowth(2)
-	if b.releaseWindowGrowth(1); b.WindowGrowthBytes() != 1 {
-		t.Errorf("grown by %d", b.WindowGrowthBytes())
+	if b.releaseWindowGrowth(1); b.RecvWindowGrowthBytes() != 1 {
+		t.Errorf("grown by %d", b.RecvWindowGrowthBytes())
 	}
 }
 
@@ -208,8 +208,8 @@ func TestWindowTargetForHighRTT(t *testing.T) {
 		{now: 140, read: 300, want: 600, since: 140},
 		{now: 110, read: 900, want: 4000, since: 110},
 	} {
-		w := recvWindow{size: 1000, readRateSampleStart: 100, readRateSampleBytes: c.read}
-		if got := w.targetSizeForHighRTT(c.now, rtt); got != c.want || w.readRateSampleStart != c.since ||
+		w := recvWindow{size: 1000, readRateSampleStartNanos: 100, readRateSampleBytes: c.read}
+		if got := w.desiredSizeOnHighLatencyPath(c.now, rtt); got != c.want || w.readRateSampleStartNanos != c.since ||
 			w.readRateSampleBytes != c.readAfter {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
@@ -231,9 +231,9 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		{now: 109, read: 500, first: true, since: 109},
 	} {
 		w := recvWindow{
-			size: 1000, readRateSampleStart: 100, readRateSampleBytes: c.read, hasPreviousRateSample: !c.first,
+			size: 1000, readRateSampleStartNanos: 100, readRateSampleBytes: c.read, hasPreviousRateSample: !c.first,
 		}
-		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.readRateSampleStart != c.since ||
+		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.readRateSampleStartNanos != c.since ||
 			!w.hasPreviousRateSample || (w.readRateSampleBytes == 0) != (c.since == c.now) {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}

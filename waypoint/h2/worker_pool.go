@@ -19,10 +19,10 @@ type WorkerPool struct {
 	mu sync.Mutex
 	// idleWorkers holds the idle workers in LIFO order, so that no more stacks
 	// stay grown than are needed.
-	idleWorkers                []chan handlerJob
-	fewestIdleWorkersSinceTrim int  // lowest len(idle) since the last trim
-	trimScheduled              bool // a call to trimIdle is pending
-	closed                     bool
+	idleWorkers             []chan streamHandlerJob
+	idleWorkersLowWaterMark int  // lowest len(idle) since the last trim
+	trimScheduled           bool // a call to trimIdle is pending
+	closed                  bool
 }
 
 const (
@@ -36,15 +36,15 @@ const (
 
 // A handlerJob is a job for a [WorkerPool]. It runs a stream's handler, or
 // resumes a handler that released its goroutine while the stream was idle.
-type handlerJob struct {
-	stream *Stream
-	resume func() // nil to start the handler
+type streamHandlerJob struct {
+	stream            *Stream
+	resumeIdleHandler func() // nil to start the handler
 }
 
-func (j handlerJob) run() { j.stream.conn.runHandler(j.stream, j.resume) }
+func (j streamHandlerJob) run() { j.stream.conn.runHandler(j.stream, j.resumeIdleHandler) }
 
 // start runs j on an idle worker or a new goroutine. It does not block.
-func (w *WorkerPool) start(j handlerJob) {
+func (w *WorkerPool) start(j streamHandlerJob) {
 	if w == nil {
 		go j.run()
 		return
@@ -59,16 +59,16 @@ func (w *WorkerPool) start(j handlerJob) {
 	next := w.idleWorkers[n]
 	w.idleWorkers[n] = nil
 	w.idleWorkers = w.idleWorkers[:n]
-	w.fewestIdleWorkersSinceTrim = min(w.fewestIdleWorkersSinceTrim, n)
+	w.idleWorkersLowWaterMark = min(w.idleWorkersLowWaterMark, n)
 	w.mu.Unlock()
 	next <- j
 }
 
-func (w *WorkerPool) runWorker(j handlerJob) {
-	self := make(chan handlerJob, 1)
+func (w *WorkerPool) runWorker(j streamHandlerJob) {
+	self := make(chan streamHandlerJob, 1)
 	for ok := true; ok; j, ok = <-self {
 		j.run()
-		j = handlerJob{} // do not retain the stream while idle
+		j = streamHandlerJob{} // do not retain the stream while idle
 		w.mu.Lock()
 		if w.closed || len(w.idleWorkers) >= maxIdleWorkers {
 			w.mu.Unlock()
@@ -76,7 +76,7 @@ func (w *WorkerPool) runWorker(j handlerJob) {
 		}
 		w.idleWorkers = append(w.idleWorkers, self)
 		if !w.trimScheduled {
-			w.trimScheduled, w.fewestIdleWorkersSinceTrim = true, 0
+			w.trimScheduled, w.idleWorkersLowWaterMark = true, 0
 			time.AfterFunc(workerTrimInterval, w.trimIdle)
 		}
 		w.mu.Unlock()
@@ -87,12 +87,12 @@ func (w *WorkerPool) runWorker(j handlerJob) {
 // reschedules itself while other idle workers remain.
 func (w *WorkerPool) trimIdle() {
 	w.mu.Lock()
-	n := min(w.fewestIdleWorkersSinceTrim, len(w.idleWorkers))
+	n := min(w.idleWorkersLowWaterMark, len(w.idleWorkers))
 	unused := slices.Clone(w.idleWorkers[:n])
 	rest := copy(w.idleWorkers, w.idleWorkers[n:])
 	clear(w.idleWorkers[rest:])
 	w.idleWorkers = w.idleWorkers[:rest]
-	w.fewestIdleWorkersSinceTrim = rest
+	w.idleWorkersLowWaterMark = rest
 	if w.trimScheduled = rest > 0; w.trimScheduled {
 		time.AfterFunc(workerTrimInterval, w.trimIdle)
 	}

@@ -25,8 +25,8 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 		c.writer.init(nil)
 		serve := func(f func()) {
 			s := newStream(c, 1)
-			s.closeFlags.Store(closedBoth)
-			w.start(handlerJob{stream: s, resume: f})
+			s.closedStateBits.Store(closedBoth)
+			w.start(streamHandlerJob{stream: s, resumeIdleHandler: f})
 		}
 		for range 10 {
 			var ran atomic.Bool
@@ -80,8 +80,8 @@ func TestUnusedWorkersExit(t *testing.T) {
 		for i, step := range []struct{ streams, idle int }{{3, 3}, {2, 2}, {1, 1}, {1, 1}, {0, 0}, {2, 2}, {0, 0}} {
 			for range step.streams {
 				s := newStream(c, 1)
-				s.closeFlags.Store(closedBoth)
-				w.start(handlerJob{stream: s, resume: func() { time.Sleep(time.Millisecond) }})
+				s.closedStateBits.Store(closedBoth)
+				w.start(streamHandlerJob{stream: s, resumeIdleHandler: func() { time.Sleep(time.Millisecond) }})
 			}
 			time.Sleep(workerTrimInterval + 2*time.Millisecond)
 			w.mu.Lock()

@@ -14,7 +14,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2)) // a fixed seed is intended
 	for range 200 {
 		var b, want []byte
-		var blocks []zeroCopyChunk
+		var blocks []zeroCopyPayload
 		between := func(n int) {
 			for range n {
 				b = append(b, byte(r.Uint32()))
@@ -34,7 +34,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 				c.Bytes()[i] = byte(r.Uint32())
 			}
 			want = append(want, c.Bytes()...)
-			blocks = append(blocks, zeroCopyChunk{len(b), c})
+			blocks = append(blocks, zeroCopyPayload{len(b), c})
 		}
 		between(r.IntN(2) * 17)
 		if got := bytes.Join(buildVectoredWriteBuffers(nil, b, blocks), nil); !bytes.Equal(got, want) {
@@ -43,12 +43,12 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 	}
 
 	var b []byte
-	var blocks []zeroCopyChunk
+	var blocks []zeroCopyPayload
 	for range 8 {
 		c := newChunk(largeChunkSize)
 		c.writePos = len(c.buf)
 		b = appendFrameHeader(b, c.len(), frameData, 0, 1)
-		blocks = append(blocks, zeroCopyChunk{len(b), c})
+		blocks = append(blocks, zeroCopyPayload{len(b), c})
 	}
 	bufs := buildVectoredWriteBuffers(nil, b, blocks)
 	for i, p := range bufs {
@@ -61,7 +61,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 // TestQueuePopsWholeChunks verifies that popChunk returns a chunk entirely or
 // not at all, including the remainder of a partly read chunk.
 func TestQueuePopsWholeChunks(t *testing.T) {
-	var q chunkQueue
+	var q pooledByteQueue
 	text := bytes.Repeat([]byte("0123456789"), 3000)
 	q.push(text[:20000])
 	c := newChunk(largeChunkSize)
@@ -89,7 +89,7 @@ func TestQueuePopsWholeChunks(t *testing.T) {
 // into the free space in front of a zero-copy buffer. Those bytes are the
 // previous buffer's partial TLS record and the bytes that follow it. They must
 // be copied if they fit exactly, but not if they are one byte longer.
-func TestGatherBuffersHeadroomBoundary(t *testing.T) {
+func TestBytesAreCopiedIntoBufferHeadroomOnlyIfTheyFit(t *testing.T) {
 	for _, c := range []struct {
 		beyond, between, trailing int
 		want                      []int
@@ -103,7 +103,7 @@ func TestGatherBuffersHeadroomBoundary(t *testing.T) {
 		first.writePos, second.writePos = len(first.buf), len(second.buf)
 		var got []int
 		for _, p := range buildVectoredWriteBuffers(nil, make([]byte, c.beyond+c.between+c.trailing),
-			[]zeroCopyChunk{{c.beyond, first}, {c.beyond + c.between, second}}) {
+			[]zeroCopyPayload{{c.beyond, first}, {c.beyond + c.between, second}}) {
 			got = append(got, len(p))
 		}
 		if !slices.Equal(got, c.want) {
@@ -137,11 +137,11 @@ func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 	o.init(w)
 	c := newChunk(largeChunkSize)
 	c.writePos += minZeroCopyBytes
-	blocks := []zeroCopyChunk{{1, c}}
+	blocks := []zeroCopyPayload{{1, c}}
 	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil ||
-		blocks[0].chunk != nil ||
+		blocks[0].pooledBuffer != nil ||
 		o.vectoredWriteBufs[0] != nil {
-		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].chunk != nil,
+		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].pooledBuffer != nil,
 			o.vectoredWriteBufs[0] != nil)
 	}
 }

@@ -39,7 +39,7 @@ type Acceptor struct {
 	// OnTunnelResourcesReleased, if non-nil, is called with the number of
 	// tunnels that have just released resources: their goroutines because they
 	// are idle, or all of their memory because the client disconnected.
-	OnTunnelResourcesReleased func(n int)
+	OnTunnelsIdleOrClosed func(n int)
 	// ConnLimit caps the open connections of all acceptors that share it. If it
 	// is nil, there is no limit.
 	ConnLimit *ConnLimit
@@ -50,9 +50,9 @@ type Acceptor struct {
 
 	Stats AcceptStats
 
-	mu    sync.Mutex
-	conns map[*Conn]struct{}
-	drain *DrainOptions // nil unless the acceptor is draining
+	mu                 sync.Mutex
+	conns              map[*Conn]struct{}
+	activeDrainOptions *DrainOptions // nil unless the acceptor is draining
 }
 
 // A ConnLimit caps the number of open connections, counted from accept to
@@ -210,7 +210,7 @@ func (a *Acceptor) serveConn(raw net.Conn, scanner *idleTunnelScanner) {
 		a.conns = map[*Conn]struct{}{}
 	}
 	a.conns[conn] = struct{}{}
-	drain := a.drain
+	drain := a.activeDrainOptions
 	a.mu.Unlock()
 	if drain != nil {
 		drain.shutdownAfterGrace(conn)
@@ -225,15 +225,15 @@ func (a *Acceptor) serveConn(raw net.Conn, scanner *idleTunnelScanner) {
 	if err := conn.h2.Serve(); err != nil {
 		a.Logger.Debug("HBONE connection closed", "remote", raw.RemoteAddr().String(), "error", err)
 	}
-	if a.OnTunnelResourcesReleased != nil {
+	if a.OnTunnelsIdleOrClosed != nil {
 		// Count the connection too, because it uses at least as much memory as
 		// a tunnel.
-		a.OnTunnelResourcesReleased(1 + int(conn.h2.Stats().StreamsOpenAtClose))
+		a.OnTunnelsIdleOrClosed(1 + int(conn.h2.Stats().StreamsOpenAtClose))
 	}
 }
 
 // H2 returns the underlying HTTP/2 connection.
-func (c *Conn) H2() *h2.Conn { return c.h2 }
+func (c *Conn) HTTP2Conn() *h2.Conn { return c.h2 }
 
 // Conns returns the open connections that have completed their TLS handshake.
 func (a *Acceptor) Conns() []*Conn {
@@ -252,7 +252,7 @@ func (a *Acceptor) Conns() []*Conn {
 // connecting once they learn that the endpoint is being removed.
 func (a *Acceptor) Drain(d DrainOptions) {
 	a.mu.Lock()
-	a.drain = &d
+	a.activeDrainOptions = &d
 	conns := slices.Collect(maps.Keys(a.conns)) // later connections see a.drain
 	a.mu.Unlock()
 	for _, c := range conns {

@@ -67,12 +67,12 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 		p.Acceptor = &Acceptor{
 			TLSConfig: func() (*tls.Config, error) { return cfg, nil },
 			H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
-			ConnLimit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{Max: 100},
+			ConnLimit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{MaxPendingConns: 100},
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.Tunnel().(interface {
-					AwaitDataOrSuspend(h2.SuspendableHandler) bool
-				}).AwaitDataOrSuspend(nopSuspendableHandler{})
+				s.AsTunnelConn().(interface {
+					WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) bool
+				}).WaitReadableOrReleaseGoroutine(nopSuspendableHandler{})
 			},
 		}
 		set(p)
@@ -120,7 +120,7 @@ func (p *testAcceptor) newClient() *h2.Conn {
 	return c
 }
 
-func (p *testAcceptor) openTunnel(c *h2.Conn) (message.Conn, error) {
+func (p *testAcceptor) openTunnel(c *h2.Conn) (message.TransportConn, error) {
 	defer synctest.Wait()
 	s, err := c.Open()
 	if err != nil {
@@ -129,7 +129,7 @@ func (p *testAcceptor) openTunnel(c *h2.Conn) (message.Conn, error) {
 	return Connect(p.t.Context(), s, "10.0.0.2:80", nil, false)
 }
 
-func (p *testAcceptor) mustOpenTunnel(c *h2.Conn) message.Conn {
+func (p *testAcceptor) mustOpenTunnel(c *h2.Conn) message.TransportConn {
 	p.t.Helper()
 	conn, err := p.openTunnel(c)
 	if err != nil {
@@ -179,7 +179,7 @@ func TestAcceptorTracksConnections(t *testing.T) {
 		}
 		first.Close(nil)
 		time.Sleep(time.Minute)
-		if conns := p.Conns(); len(conns) != 1 || conns[0].ID != 2 || conns[0].H2().ActiveStreams() != 1 ||
+		if conns := p.Conns(); len(conns) != 1 || conns[0].ID != 2 || conns[0].HTTP2Conn().ActiveStreams() != 1 ||
 			p.Stats.Active.Load() != 1 {
 			p.t.Errorf("%d connections after one has ended", len(conns))
 		}
@@ -280,7 +280,7 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 		{"the oldest of the client with the most", 3, []int{1, 2, 2, 3}, []int{1}},
 		{"of two with as many, the one who comes", 3, []int{1, 1, 2, 2}, []int{2}},
 	} {
-		withTestAcceptor(t, func(p *testAcceptor) { p.PendingConns.Max = c.limit }, func(p *testAcceptor) {
+		withTestAcceptor(t, func(p *testAcceptor) { p.PendingConns.MaxPendingConns = c.limit }, func(p *testAcceptor) {
 			p.mustOpenTunnel(p.newClient()) // this connection is no longer pending
 			for _, from := range c.from {
 				p.dial(fmt.Sprint("10.0.0.", from))
@@ -318,7 +318,7 @@ func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
 // for that, and for the tunnels of a closed connection.
 func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnTunnelResourcesReleased = func(n int) { p.recordEvent(n) }
+		p.OnTunnelsIdleOrClosed = func(n int) { p.recordEvent(n) }
 	}, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
 		p.mustOpenTunnel(first)
@@ -338,7 +338,7 @@ func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 
 func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnTunnelResourcesReleased = func(n int) { p.recordEvent(n) }
+		p.OnTunnelsIdleOrClosed = func(n int) { p.recordEvent(n) }
 	}, func(p *testAcceptor) {
 		for range highLoadGoroutineThreshold {
 			go time.Sleep(time.Second)
@@ -355,7 +355,7 @@ func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
 func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		used, unused := p.newClient(), p.newClient()
-		tunnels := []message.Conn{p.mustOpenTunnel(used)}
+		tunnels := []message.TransportConn{p.mustOpenTunnel(used)}
 		began := time.Now()
 		p.Drain(DrainOptions{StreamGracePeriod: 20 * time.Second, NewConnGoAwayDelay: 7 * time.Second})
 		time.Sleep(time.Second)

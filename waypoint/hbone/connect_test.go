@@ -63,7 +63,7 @@ func TestConnectHandlesResponses(t *testing.T) {
 	} {
 		for name, connectFunc := range map[string]func(
 			context.Context, *h2.Stream, string, []header.Field, bool,
-		) (message.Conn, error){"Connect": Connect, "ConnectTold": ConnectWithPeerInfo} {
+		) (message.TransportConn, error){"Connect": Connect, "ConnectTold": ConnectWithPeerInfo} {
 			t.Run(name+"/"+c.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					client, s := openStreamToHandler(t, nil, func(s *h2.Stream) {
@@ -80,7 +80,7 @@ func TestConnectHandlesResponses(t *testing.T) {
 							_ = s.WriteHead(&message.Head{Status: status}, c.end)
 						}
 						if len(c.statuses) > 0 || !c.end {
-							_ = s.Await()
+							_ = s.WaitReadable()
 						}
 					})
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -126,7 +126,7 @@ func TestPeerInfoIdentityNeedsOneURI(t *testing.T) {
 				response := &message.Head{Status: 200}
 				response.Fields.Append("baggage", "v")
 				_ = s.WriteHead(response, false)
-				_ = s.Await()
+				_ = s.WaitReadable()
 			})
 			conn, err := ConnectWithPeerInfo(t.Context(), s, "a:1", nil, false)
 			if info := PeerInfoOf(conn); err != nil || info == nil ||

@@ -40,7 +40,7 @@ func TestFramedWriteSendsOneDataFrame(t *testing.T) {
 			}
 			long <- len(b.Bytes())
 			_ = s.WriteHead(&message.Head{Status: 200}, false)
-			if err := s.Tunnel().(message.FramedWriter).WriteFramed([]byte("4000\r\n"), b.Bytes(), b,
+			if err := s.AsTunnelConn().(message.PrefixSuffixWriter).WriteFramed([]byte("4000\r\n"), b.Bytes(), b,
 				[]byte("\r\n")); err != nil {
 				t.Error(err)
 			}

@@ -83,8 +83,8 @@ func (s *idleTunnelScanner) scan() (nextTimeout time.Duration) {
 			nextTimeout = next
 		}
 	}
-	if total > 0 && s.acceptor.OnTunnelResourcesReleased != nil {
-		s.acceptor.OnTunnelResourcesReleased(total)
+	if total > 0 && s.acceptor.OnTunnelsIdleOrClosed != nil {
+		s.acceptor.OnTunnelsIdleOrClosed(total)
 	}
 	return nextTimeout
 }

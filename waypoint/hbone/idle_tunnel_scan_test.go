@@ -12,8 +12,8 @@ import (
 
 // An idleTunnel is the part of an HTTP/2 tunnel that an idle handler uses.
 type idleTunnel interface {
-	AwaitDataOrSuspend(h2.SuspendableHandler) bool
-	CloseIdle(time.Duration)
+	WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) bool
+	SetIdleTimeout(time.Duration)
 }
 
 // A resumeFunc is an [h2.SuspendableHandler] that is called when its tunnel
@@ -30,9 +30,9 @@ func TestIdleTimeoutsExpireAfterScansStop(t *testing.T) {
 		p.Handler = func(s *h2.Stream, conn *Conn) {
 			timeout := timeouts[int(conn.ID)]
 			_ = s.WriteHead(&message.Head{Status: 200}, false)
-			tunnel := s.Tunnel().(idleTunnel)
-			tunnel.CloseIdle(timeout)
-			tunnel.AwaitDataOrSuspend(resumeFunc(func() { p.recordEvent(timeout) }))
+			tunnel := s.AsTunnelConn().(idleTunnel)
+			tunnel.SetIdleTimeout(timeout)
+			tunnel.WaitReadableOrReleaseGoroutine(resumeFunc(func() { p.recordEvent(timeout) }))
 		}
 		timeouts[1], timeouts[2], timeouts[3] = time.Hour, time.Minute, 0
 	}, func(p *testAcceptor) {
@@ -58,7 +58,7 @@ func TestSuspendedTunnelRequestsNoScan(t *testing.T) {
 		server := h2.NewServer(local, h2.Options{OnIdleScanNeeded: func() { requests <- struct{}{} }},
 			func(s *h2.Stream) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.Tunnel().(idleTunnel).AwaitDataOrSuspend(resumeFunc(func() {}))
+				s.AsTunnelConn().(idleTunnel).WaitReadableOrReleaseGoroutine(resumeFunc(func() {}))
 			})
 		client := h2.NewClient(remote, h2.Options{})
 		for _, c := range []*h2.Conn{server, client} {

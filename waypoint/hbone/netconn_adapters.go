@@ -17,7 +17,7 @@ import (
 // FromNetConn adapts a TCP or TLS connection to [message.Conn]. The result
 // detects a reset by the peer only when reading, so it never calls the OnReset
 // callback.
-func FromNetConn(c net.Conn) message.Conn {
+func FromNetConn(c net.Conn) message.TransportConn {
 	if t, ok := c.(*TLSConn); ok {
 		return t
 	}
@@ -30,7 +30,7 @@ func FromNetConn(c net.Conn) message.Conn {
 type netConnAdapter struct{ net.Conn }
 
 // tcpConn is implemented by *net.TCPConn and *socket.
-type tcpConn interface {
+type tcpConnMethods interface {
 	net.Conn
 	syscall.Conn
 	SetLinger(sec int) error
@@ -51,11 +51,11 @@ func (c *netConnAdapter) Reset(message.ResetCode) { resetConn(c.Conn) }
 // not mistake truncated data for a complete stream.
 func resetConn(c net.Conn) {
 	switch c := c.(type) {
-	case tcpConn:
+	case tcpConnMethods:
 		_ = c.SetLinger(0) // fails only on a closed socket
 		_ = c.Close()
 	case *tunnelConn:
-		c.Conn.Reset(message.Cancel)
+		c.TransportConn.Reset(message.Cancel)
 	default:
 		_ = c.Close()
 	}
@@ -66,26 +66,26 @@ func (c *netConnAdapter) OnReset(func(*message.ResetError)) {}
 // Readable reports whether Read would return immediately with data, EOF or an
 // error. An HTTP/1.1 connection that has received unsolicited data cannot be
 // reused. Readable must not be called concurrently with Read.
-func (c *netConnAdapter) Readable() bool {
-	s, ok := c.Conn.(tcpConn)
+func (c *netConnAdapter) CanReadWithoutBlocking() bool {
+	s, ok := c.Conn.(tcpConnMethods)
 	return !ok || h1.IsSocketReadable(s)
 }
 
 // ToNetConn adapts c to [net.Conn], so that crypto/tls can run inside a tunnel.
 // An expired deadline resets the tunnel, which suits crypto/tls because it uses
 // deadlines to abort an operation.
-func ToNetConn(c message.Conn) net.Conn {
+func ToNetConn(c message.TransportConn) net.Conn {
 	switch c := c.(type) {
 	case *netConnAdapter:
 		return c.Conn
 	case *TLSConn:
 		return c
 	}
-	return &tunnelConn{Conn: c}
+	return &tunnelConn{TransportConn: c}
 }
 
 type tunnelConn struct {
-	message.Conn
+	message.TransportConn
 	writeDeadlineExpired atomic.Bool
 
 	mu            sync.Mutex
@@ -109,10 +109,10 @@ func (c *tunnelConn) SetDeadline(t time.Time) error {
 	}
 	d := time.Until(t)
 	if d <= 0 {
-		c.Conn.Reset(message.Cancel)
+		c.TransportConn.Reset(message.Cancel)
 		return nil
 	}
-	c.deadlineTimer = time.AfterFunc(d, func() { c.Conn.Reset(message.Cancel) })
+	c.deadlineTimer = time.AfterFunc(d, func() { c.TransportConn.Reset(message.Cancel) })
 	return nil
 }
 
@@ -137,7 +137,7 @@ func (c *tunnelConn) Write(p []byte) (int, error) {
 	if c.writeDeadlineExpired.Load() {
 		return 0, os.ErrDeadlineExceeded
 	}
-	return c.Conn.Write(p)
+	return c.TransportConn.Write(p)
 }
 
 type tunnelAddr struct{}
@@ -147,16 +147,16 @@ func (tunnelAddr) String() string  { return "tunnel" }
 
 // LocalAddr returns the local address of a connection from [FromNetConn]. The
 // result is invalid if c is not a TCP connection.
-func LocalAddr(c message.Conn) netip.AddrPort {
+func LocalAddr(c message.TransportConn) netip.AddrPort {
 	if n, ok := c.(net.Conn); ok {
-		return AddrPort(n.LocalAddr())
+		return AddrPortFromNetAddr(n.LocalAddr())
 	}
 	return netip.AddrPort{}
 }
 
 // AddrPort converts a TCP address to a [netip.AddrPort] with an unmapped IP
 // address. The result is invalid for other kinds of address.
-func AddrPort(a net.Addr) netip.AddrPort {
+func AddrPortFromNetAddr(a net.Addr) netip.AddrPort {
 	t, _ := a.(*net.TCPAddr)
 	p := t.AddrPort() // safe to call on a nil address
 	return netip.AddrPortFrom(p.Addr().Unmap(), p.Port())
@@ -164,7 +164,7 @@ func AddrPort(a net.Addr) netip.AddrPort {
 
 // TLSState returns the TLS connection state of a connection from [FromNetConn],
 // or nil if c does not use TLS.
-func TLSState(c message.Conn) *tls.ConnectionState {
+func TLSState(c message.TransportConn) *tls.ConnectionState {
 	if t, ok := c.(*TLSConn); ok {
 		return new(t.ConnectionState())
 	}

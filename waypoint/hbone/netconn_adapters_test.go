@@ -18,7 +18,7 @@ import (
 // A resetTimeRecorder is a tunnel that accepts all writes and records when it
 // is first reset.
 type resetTimeRecorder struct {
-	message.Conn
+	message.TransportConn
 	startTime         time.Time
 	secondsUntilReset atomic.Int64 // in seconds; -1 if it was never reset
 }
@@ -114,13 +114,13 @@ func TestTCPHalfCloseAndReset(t *testing.T) {
 // address, always reports itself as readable, and is closed by both CloseWrite
 // and Reset.
 func TestNonTCPConnFallbacks(t *testing.T) {
-	for name, end := range map[string]func(message.Conn){
-		"CloseWrite": func(c message.Conn) { _ = c.CloseWrite() },
-		"Reset":      func(c message.Conn) { c.Reset(message.Cancel) },
+	for name, end := range map[string]func(message.TransportConn){
+		"CloseWrite": func(c message.TransportConn) { _ = c.CloseWrite() },
+		"Reset":      func(c message.TransportConn) { c.Reset(message.Cancel) },
 	} {
 		local, peer := net.Pipe()
 		c := FromNetConn(local)
-		if !c.(*netConnAdapter).Readable() || LocalAddr(c).IsValid() || ToNetConn(c) != local {
+		if !c.(*netConnAdapter).CanReadWithoutBlocking() || LocalAddr(c).IsValid() || ToNetConn(c) != local {
 			t.Error("a pipe is taken for TCP")
 		}
 		if end(c); peer.SetDeadline(time.Time{}) == nil {
@@ -129,7 +129,7 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	}
 	local, _ := net.Pipe()
 	c := TLSClient(local, &tls.Config{})
-	if !c.Readable() || c.SupportsBulkIO() || c.RoundTrip() != 0 || c.NetConn() != local ||
+	if !c.CanReadWithoutBlocking() || c.SupportsBulkIO() || c.RoundTripTime() != 0 || c.NetConn() != local ||
 		ToNetConn(c) != net.Conn(c) ||
 		LocalAddr(&resetTimeRecorder{}).IsValid() {
 		t.Error("TLS over a pipe is taken for TLS over TCP")

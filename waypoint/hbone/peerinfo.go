@@ -22,7 +22,7 @@ type PeerInfo struct {
 // metadata for [PeerInfoOf].
 func ConnectWithPeerInfo(
 	ctx context.Context, s *h2.Stream, authority string, headers []header.Field, usePost bool,
-) (message.Conn, error) {
+) (message.TransportConn, error) {
 	var head message.Head
 	conn, err := sendConnect(ctx, s, &head, authority, headers, usePost)
 	if baggage := head.Fields.Value(header.Baggage); err == nil && baggage != "" {
@@ -35,7 +35,7 @@ func ConnectWithPeerInfo(
 // if transport does not use TLS or the certificate does not have exactly one
 // URI.
 func peerIdentity(transport any) string {
-	conn, _ := transport.(message.Conn)
+	conn, _ := transport.(message.TransportConn)
 	if state := TLSState(conn); state != nil && len(state.PeerCertificates) > 0 &&
 		len(state.PeerCertificates[0].URIs) == 1 {
 		return state.PeerCertificates[0].URIs[0].String()
@@ -52,10 +52,10 @@ func PeerInfoOf(c any) *PeerInfo {
 		if !ok {
 			return nil
 		}
-		return PeerInfoOf(tunnel.Conn)
+		return PeerInfoOf(tunnel.TransportConn)
 	}
-	if t, ok := c.(interface{ UserData() any }); ok {
-		info, _ := t.UserData().(*PeerInfo)
+	if t, ok := c.(interface{ StreamUserData() any }); ok {
+		info, _ := t.StreamUserData().(*PeerInfo)
 		return info
 	}
 	return nil

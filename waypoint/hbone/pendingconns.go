@@ -18,8 +18,8 @@ import (
 // affected. Clients are identified by IP address, because nothing else is known
 // before the handshake.
 type PendingConnLimiter struct {
-	Max          int           // concurrent pending connections; 0: no limit
-	EvictedCount atomic.Uint64 // connections closed to stay within Max
+	MaxPendingConns int           // concurrent pending connections; 0: no limit
+	EvictedCount    atomic.Uint64 // connections closed to stay within Max
 
 	mu                sync.Mutex
 	pendingCount      int
@@ -37,10 +37,10 @@ type pendingConn struct {
 // limit is exceeded.
 func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	w := &pendingConn{conn: c}
-	if n == nil || n.Max <= 0 {
+	if n == nil || n.MaxPendingConns <= 0 {
 		return w
 	}
-	w.clientIP = AddrPort(c.RemoteAddr()).Addr()
+	w.clientIP = AddrPortFromNetAddr(c.RemoteAddr()).Addr()
 	n.mu.Lock()
 	if n.pendingByClientIP == nil {
 		n.pendingByClientIP = map[netip.Addr]*list.List{}
@@ -54,7 +54,7 @@ func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	w.countedByLimiter.Store(true)
 	n.pendingCount++
 	var evicted *pendingConn
-	if n.pendingCount > n.Max {
+	if n.pendingCount > n.MaxPendingConns {
 		for _, other := range n.pendingByClientIP {
 			if other.Len() > largest.Len() {
 				largest = other

@@ -19,7 +19,7 @@ import (
 // connections that have opened a stream, stay open.
 func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	t.Parallel()
-	limiter := &hbone.PendingConnLimiter{Max: 10}
+	limiter := &hbone.PendingConnLimiter{MaxPendingConns: 10}
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) },
 		func(a *hbone.Acceptor) { a.PendingConns = limiter })
 	from := func(ip string) net.Conn {

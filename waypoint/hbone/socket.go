@@ -23,7 +23,7 @@ import (
 // behaves like a net.TCPConn.
 type socket struct {
 	*net.TCPConn
-	readState, writeState socketIOCall
+	readState, writeState socketSyscallState
 	// These are nil unless LimitBuffers was called.
 	receiveBuffer, sendBuffer *sockbuf.Buffer
 }
@@ -31,7 +31,7 @@ type socket struct {
 // LimitBuffers counts the kernel's socket buffers for c against the given
 // memory budget. It must be called before c is used. It does nothing unless c
 // is a TCP connection from [FromNetConn].
-func LimitBuffers(c message.Conn, budget *sockbuf.Budget) {
+func LimitKernelSocketBuffers(c message.TransportConn, budget *sockbuf.Budget) {
 	s, ok := ToNetConn(c).(*socket)
 	if !ok {
 		return
@@ -63,7 +63,7 @@ func asSocket(c net.Conn) *socket {
 
 // opError wraps an error from the network poller or the kernel in the form that
 // net.TCPConn would return.
-func (s *socket) opError(op string, err error) error {
+func (s *socket) wrapAsNetOpError(op string, err error) error {
 	if e, ok := errors.AsType[*net.OpError](err); ok {
 		err = e.Err // unwrap the poller's "raw-read" error
 	}

@@ -15,13 +15,13 @@ import (
 
 // A socketIOCall holds the arguments and results of the current read or write
 // on a socket, so that a call does not allocate a closure.
-type socketIOCall struct {
-	raw         syscall.RawConn // nil if the connection is closed
-	tryIO       func(fd uintptr) bool
-	tryIONoWait func(fd uintptr) bool // like tryIO, but never waits for the poller
-	buf         []byte
-	n           int
-	err         error
+type socketSyscallState struct {
+	raw                         syscall.RawConn // nil if the connection is closed
+	readOrWriteFD               func(fd uintptr) bool
+	readOrWriteFDWithoutWaiting func(fd uintptr) bool // like tryIO, but never waits for the poller
+	buf                         []byte
+	n                           int
+	err                         error
 }
 
 func (s *socket) init() {
@@ -29,10 +29,10 @@ func (s *socket) init() {
 	if err != nil {
 		return // already closed; net.TCPConn reports that
 	}
-	s.readState.raw, s.readState.tryIO = raw, s.readState.read
-	s.readState.tryIONoWait = func(fd uintptr) bool { s.readState.read(fd); return true }
-	s.writeState.raw, s.writeState.tryIO = raw, s.writeState.write
-	s.writeState.tryIONoWait = func(fd uintptr) bool { s.writeState.write(fd); return true }
+	s.readState.raw, s.readState.readOrWriteFD = raw, s.readState.read
+	s.readState.readOrWriteFDWithoutWaiting = func(fd uintptr) bool { s.readState.read(fd); return true }
+	s.writeState.raw, s.writeState.readOrWriteFD = raw, s.writeState.write
+	s.writeState.readOrWriteFDWithoutWaiting = func(fd uintptr) bool { s.writeState.write(fd); return true }
 }
 
 // Read implements net.Conn.
@@ -40,7 +40,7 @@ func (s *socket) Read(p []byte) (int, error) {
 	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
 	}
-	return s.read(p, s.readState.tryIO)
+	return s.read(p, s.readState.readOrWriteFD)
 }
 
 // readNonBlocking is like Read, but returns [h2.ErrWouldBlock] instead of
@@ -49,7 +49,7 @@ func (s *socket) readNonBlocking(p []byte) (int, error) {
 	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
 	}
-	n, err := s.read(p, s.readState.tryIONoWait)
+	n, err := s.read(p, s.readState.readOrWriteFDWithoutWaiting)
 	if n == 0 && err == nil {
 		err = h2.ErrWouldBlock
 	}
@@ -63,29 +63,31 @@ func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 	t.buf = nil
 	switch {
 	case err != nil:
-		return 0, s.opError("read", err)
+		return 0, s.wrapAsNetOpError("read", err)
 	case t.err == io.EOF: //nolint:errorlint // set below
 		return 0, io.EOF
 	case t.err != nil:
-		return 0, s.opError("read", t.err)
+		return 0, s.wrapAsNetOpError("read", t.err)
 	}
-	s.receiveBuffer.RecordTransfer(t.n)
+	s.receiveBuffer.CountBytesAndMaybeResize(t.n)
 	return t.n, nil
 }
 
 // Write implements net.Conn.
-func (s *socket) Write(p []byte) (int, error) { return s.write(p, s.writeState.tryIO) }
+func (s *socket) Write(p []byte) (int, error) { return s.write(p, s.writeState.readOrWriteFD) }
 
 // writeReady writes as much of p as the kernel accepts without blocking. A
 // short write is not an error.
-func (s *socket) writeReady(p []byte) (int, error) { return s.write(p, s.writeState.tryIONoWait) }
+func (s *socket) writeReady(p []byte) (int, error) {
+	return s.write(p, s.writeState.readOrWriteFDWithoutWaiting)
+}
 
 func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
 	t := &s.writeState
 	if t.raw == nil || len(p) == 0 {
 		return s.TCPConn.Write(p)
 	}
-	s.sendBuffer.RecordTransfer(len(p))
+	s.sendBuffer.CountBytesAndMaybeResize(len(p))
 	t.buf, t.n, t.err = p, 0, nil
 	err := t.raw.Write(step)
 	t.buf = nil
@@ -93,14 +95,14 @@ func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
 		err = t.err
 	}
 	if err != nil {
-		return t.n, s.opError("write", err)
+		return t.n, s.wrapAsNetOpError("write", err)
 	}
 	return t.n, nil
 }
 
 // read reads the available data from fd. It returns false if there is none,
 // which makes the poller wait.
-func (t *socketIOCall) read(fd uintptr) bool {
+func (t *socketSyscallState) read(fd uintptr) bool {
 	for {
 		n, _, e := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&t.buf[0])), uintptr(len(t.buf)))
 		switch {
@@ -121,7 +123,7 @@ func (t *socketIOCall) read(fd uintptr) bool {
 
 // write writes as much as the kernel accepts to fd. It returns false if data
 // remains, which makes the poller wait.
-func (t *socketIOCall) write(fd uintptr) bool {
+func (t *socketSyscallState) write(fd uintptr) bool {
 	for t.n < len(t.buf) {
 		rest := t.buf[t.n:]
 		n, _, e := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(len(rest)))

@@ -63,7 +63,7 @@ func TestSocketErrorsMatchTCPConn(t *testing.T) {
 func TestRoundTripIsKernelMinRTT(t *testing.T) {
 	server, _ := newTLSPair(t)
 	kernel := func() (rtt time.Duration) {
-		_ = server.batcher.readState.raw.Control(func(fd uintptr) {
+		_ = server.tlsRecordBatcher.readState.raw.Control(func(fd uintptr) {
 			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil &&
 				info.Min_rtt != 1<<32-1 {
 				rtt = time.Duration(info.Min_rtt) * time.Microsecond
@@ -72,10 +72,10 @@ func TestRoundTripIsKernelMinRTT(t *testing.T) {
 		return rtt
 	}
 	// An ACK that arrives in the meantime may lower the value.
-	if before, got, after := kernel(), server.RoundTrip(), kernel(); before > 0 && (got > before || got < after) {
+	if before, got, after := kernel(), server.RoundTripTime(), kernel(); before > 0 && (got > before || got < after) {
 		t.Errorf("%v, want %v to %v", got, after, before)
 	}
-	if _ = server.Close(); server.RoundTrip() != 0 {
+	if _ = server.Close(); server.RoundTripTime() != 0 {
 		t.Error("a closed connection has a round trip")
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // ioState is empty on this platform, where net.TCPConn does all I/O.
-type ioState struct{}
+type platformSocketIOState struct{}
 
 func (s *socket) init() {}
 

@@ -23,7 +23,7 @@ func TestReadableSeesBufferedTLSData(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			server, client := newTLSPair(t)
 			conn := FromNetConn(client).(*TLSConn)
-			if conn.Readable() {
+			if conn.CanReadWithoutBlocking() {
 				t.Error("nothing came")
 			}
 			for _, w := range c.writes {
@@ -35,7 +35,7 @@ func TestReadableSeesBufferedTLSData(t *testing.T) {
 			if _, err := io.ReadFull(conn, make([]byte, len("answer"))); err != nil {
 				t.Fatal(err)
 			}
-			if !conn.Readable() {
+			if !conn.CanReadWithoutBlocking() {
 				t.Error("MORE is not noticed")
 			}
 		})
@@ -48,7 +48,7 @@ func TestReadableLeavesTLSUsable(t *testing.T) {
 	server, client := newTLSPair(t)
 	conn := FromNetConn(client).(*TLSConn)
 	for range 3 {
-		if conn.Readable() {
+		if conn.CanReadWithoutBlocking() {
 			t.Fatal("nothing came")
 		}
 		if _, err := conn.Write([]byte("ask")); err != nil {
@@ -66,5 +66,5 @@ func TestReadableLeavesTLSUsable(t *testing.T) {
 		}
 	}
 	_ = server.Close()
-	testutil.WaitFor(t, "Readable to report the close", conn.Readable)
+	testutil.WaitFor(t, "Readable to report the close", conn.CanReadWithoutBlocking)
 }

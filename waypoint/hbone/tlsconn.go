@@ -22,7 +22,7 @@ import (
 // proxy's work.
 type TLSConn struct {
 	*tls.Conn
-	batcher *recordBatcher // nil if the transport is not TCP
+	tlsRecordBatcher *tlsRecordBatcher // nil if the transport is not TCP
 }
 
 // TLSServer is like [tls.Server], but returns a connection that batches large
@@ -35,8 +35,8 @@ func TLSClient(conn net.Conn, cfg *tls.Config) *TLSConn { return newTLSConn(tls.
 
 func newTLSConn(side func(net.Conn, *tls.Config) *tls.Conn, conn net.Conn, cfg *tls.Config) *TLSConn {
 	if s := asSocket(conn); s != nil {
-		r := &recordBatcher{socket: s}
-		return &TLSConn{Conn: side(r, cfg), batcher: r}
+		r := &tlsRecordBatcher{socket: s}
+		return &TLSConn{Conn: side(r, cfg), tlsRecordBatcher: r}
 	}
 	return &TLSConn{Conn: side(conn, cfg)}
 }
@@ -48,7 +48,7 @@ const maxRecordSize = 16 << 10
 // Write writes p, and batches its records if it needs more than one. It must
 // not be called concurrently.
 func (c *TLSConn) Write(p []byte) (int, error) {
-	if c.batcher == nil || len(p) <= maxRecordSize {
+	if c.tlsRecordBatcher == nil || len(p) <= maxRecordSize {
 		return c.Conn.Write(p)
 	}
 	n, err := c.WriteBuffers([][]byte{p})
@@ -56,22 +56,22 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 }
 
 // SupportsBulkIO implements [h2.BulkTransport].
-func (c *TLSConn) SupportsBulkIO() bool { return c.batcher != nil }
+func (c *TLSConn) SupportsBulkIO() bool { return c.tlsRecordBatcher != nil }
 
 // RoundTrip implements [h2.RTTReporter].
-func (c *TLSConn) RoundTrip() time.Duration {
-	if c.batcher == nil {
+func (c *TLSConn) RoundTripTime() time.Duration {
+	if c.tlsRecordBatcher == nil {
 		return 0
 	}
-	return c.batcher.minRTT()
+	return c.tlsRecordBatcher.minRTT()
 }
 
 // ReadNonBlocking implements [h2.BulkTransport]. Only the reading goroutine may
 // call it.
 func (c *TLSConn) ReadNonBlocking(p []byte) (int, error) {
-	c.batcher.nonBlockingReads = true
+	c.tlsRecordBatcher.readsMustNotBlock = true
 	n, err := c.Conn.Read(p)
-	c.batcher.nonBlockingReads = false
+	c.tlsRecordBatcher.readsMustNotBlock = false
 	if n > 0 && err == h2.ErrWouldBlock { //nolint:errorlint // crypto/tls does not wrap this error
 		err = nil // part of an alert follows the data
 	}
@@ -80,8 +80,8 @@ func (c *TLSConn) ReadNonBlocking(p []byte) (int, error) {
 
 // WriteBuffers implements [h2.BulkTransport].
 func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
-	if c.batcher != nil {
-		c.batcher.beginBatch()
+	if c.tlsRecordBatcher != nil {
+		c.tlsRecordBatcher.beginBatch()
 	}
 	for _, p := range bufs {
 		k, writeErr := c.Conn.Write(p)
@@ -90,8 +90,8 @@ func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
 			break
 		}
 	}
-	if c.batcher != nil {
-		if flushErr := c.batcher.flush(); err == nil && flushErr != nil {
+	if c.tlsRecordBatcher != nil {
+		if flushErr := c.tlsRecordBatcher.flush(); err == nil && flushErr != nil {
 			return 0, flushErr
 		}
 	}
@@ -101,20 +101,20 @@ func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
 // WriteNonBlocking implements [h2.NonBlockingWriter]. It may be called only if
 // SupportsBulkIO returns true, and not concurrently with another write.
 func (c *TLSConn) WriteNonBlocking(p []byte) (sent bool) {
-	c.batcher.beginBatch()
+	c.tlsRecordBatcher.beginBatch()
 	_, err := c.Conn.Write(p)
-	return c.batcher.tryFlush(err)
+	return c.tlsRecordBatcher.tryFlush(err)
 }
 
 // FinishWrite implements [h2.NonBlockingWriter].
-func (c *TLSConn) FinishWrite() error { return c.batcher.flush() }
+func (c *TLSConn) FinishWrite() error { return c.tlsRecordBatcher.flush() }
 
 // Close sends close_notify and closes the connection. Like [tls.Conn.Close], it
 // skips the alert and interrupts a Write that is in progress. That includes a
 // blocked flush of batched records, which crypto/tls does not know about.
 func (c *TLSConn) Close() error {
-	if c.batcher != nil && c.batcher.flushing.Load() {
-		return c.batcher.socket.Close()
+	if c.tlsRecordBatcher != nil && c.tlsRecordBatcher.flushing.Load() {
+		return c.tlsRecordBatcher.socket.Close()
 	}
 	return c.Conn.Close()
 }
@@ -129,8 +129,8 @@ func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 // including any kind of TLS record. For TLS inside a tunnel it always returns
 // true. Checking the TLS layer requires a read with an expired deadline, which
 // would reset the tunnel.
-func (c *TLSConn) Readable() bool {
-	s, ok := c.NetConn().(tcpConn)
+func (c *TLSConn) CanReadWithoutBlocking() bool {
+	s, ok := c.NetConn().(tcpConnMethods)
 	return !ok || h1.IsSocketReadable(s) || c.hasBufferedData()
 }
 
@@ -149,8 +149,8 @@ func (c *TLSConn) hasBufferedData() bool {
 
 // NetConn returns the underlying connection.
 func (c *TLSConn) NetConn() net.Conn {
-	if c.batcher != nil {
-		return c.batcher.TCPConn
+	if c.tlsRecordBatcher != nil {
+		return c.tlsRecordBatcher.TCPConn
 	}
 	return c.Conn.NetConn()
 }
@@ -167,10 +167,10 @@ var batchBufferPool = sync.Pool{New: func() any { return new(make([]byte, 0, max
 // A recordBatcher buffers the TLS records that are written between beginBatch
 // and flush, and sends them together. An alert or KeyUpdate that the reading
 // goroutine writes in the meantime keeps its position among them.
-type recordBatcher struct {
+type tlsRecordBatcher struct {
 	*socket
-	flushing         atomic.Bool
-	nonBlockingReads bool // Read returns instead of blocking
+	flushing          atomic.Bool
+	readsMustNotBlock bool // Read returns instead of blocking
 
 	mu       sync.Mutex
 	batching bool
@@ -178,14 +178,14 @@ type recordBatcher struct {
 	err      error   // sticky write error from the socket
 }
 
-func (c *recordBatcher) Read(p []byte) (int, error) {
-	if c.nonBlockingReads {
+func (c *tlsRecordBatcher) Read(p []byte) (int, error) {
+	if c.readsMustNotBlock {
 		return c.socket.readNonBlocking(p)
 	}
 	return c.socket.Read(p)
 }
 
-func (c *recordBatcher) Write(p []byte) (int, error) {
+func (c *tlsRecordBatcher) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {
@@ -208,13 +208,13 @@ func (c *recordBatcher) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (c *recordBatcher) beginBatch() {
+func (c *tlsRecordBatcher) beginBatch() {
 	c.mu.Lock()
 	c.batching = true
 	c.mu.Unlock()
 }
 
-func (c *recordBatcher) flush() error {
+func (c *tlsRecordBatcher) flush() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.batching = false
@@ -224,7 +224,7 @@ func (c *recordBatcher) flush() error {
 // tryFlush sends as much of the batch as the socket accepts without blocking,
 // and reports whether that was all of it. Otherwise the batch stays open until
 // flush is called. A non-nil tlsErr fails the batch, and flush returns it.
-func (c *recordBatcher) tryFlush(tlsErr error) bool {
+func (c *tlsRecordBatcher) tryFlush(tlsErr error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err = cmp.Or(c.err, tlsErr); c.err != nil {
@@ -242,7 +242,7 @@ func (c *recordBatcher) tryFlush(tlsErr error) bool {
 	return true
 }
 
-func (c *recordBatcher) sendLocked() error {
+func (c *tlsRecordBatcher) sendLocked() error {
 	if c.buf == nil || c.err != nil {
 		return c.err
 	}
@@ -253,13 +253,13 @@ func (c *recordBatcher) sendLocked() error {
 	return c.err
 }
 
-func (c *recordBatcher) releaseBuffer() {
+func (c *tlsRecordBatcher) releaseBuffer() {
 	*c.buf = (*c.buf)[:0]
 	batchBufferPool.Put(c.buf)
 	c.buf = nil
 }
 
 var (
-	_ h2.BulkTransport     = (*TLSConn)(nil)
-	_ h2.NonBlockingWriter = (*TLSConn)(nil)
+	_ h2.LargeBodyTransport = (*TLSConn)(nil)
+	_ h2.NonBlockingWriter  = (*TLSConn)(nil)
 )

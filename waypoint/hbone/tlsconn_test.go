@@ -114,9 +114,9 @@ func TestCloseInterruptsWrite(t *testing.T) {
 		}
 	}()
 	for range 500 {
-		if server.batcher.flushing.Load() {
+		if server.tlsRecordBatcher.flushing.Load() {
 			time.Sleep(20 * time.Millisecond)
-			if server.batcher.flushing.Load() {
+			if server.tlsRecordBatcher.flushing.Load() {
 				break
 			}
 		}
@@ -142,7 +142,7 @@ func TestCloseInterruptsWrite(t *testing.T) {
 
 // TestNetConnIsTheSocket verifies that NetConn returns the TCP connection
 // itself, which Reset and Readable need.
-func TestNetConnIsTheSocket(t *testing.T) {
+func TestTLSConnNetConnReturnsUnderlyingTCPSocket(t *testing.T) {
 	server, client := newTLSPair(t)
 	if _, ok := server.NetConn().(*net.TCPConn); !ok {
 		t.Errorf("NetConn is a %T", server.NetConn())
@@ -161,7 +161,7 @@ func TestNetConnIsTheSocket(t *testing.T) {
 func TestRecordBatcherFlushPoints(t *testing.T) {
 	s, peer := newSocketPair(t)
 	_ = peer.SetReadDeadline(time.Now().Add(30 * time.Second))
-	c := &recordBatcher{socket: s}
+	c := &tlsRecordBatcher{socket: s}
 	for i, step := range []struct {
 		do            string
 		size, arrives int
@@ -211,7 +211,7 @@ func TestFlushErrorIsSticky(t *testing.T) {
 			}
 			_ = server.SetWriteDeadline(time.Time{})
 		}
-		if _, err := server.batcher.Write([]byte{1}); err == nil {
+		if _, err := server.tlsRecordBatcher.Write([]byte{1}); err == nil {
 			t.Errorf("%s: a record follows those that were lost", name)
 		}
 	}
@@ -240,7 +240,7 @@ func TestCloseSendsCloseNotify(t *testing.T) {
 	if b, err := io.ReadAll(client.NetConn()); len(b) == 0 || err != nil {
 		t.Errorf("%d bytes before the end, %v", len(b), err)
 	}
-	if !server.Readable() {
+	if !server.CanReadWithoutBlocking() {
 		t.Error("a closed connection may be used again")
 	}
 }

@@ -66,7 +66,7 @@ func dialHTTP2(t *testing.T, addr string) *h2.Conn {
 	return c
 }
 
-func openTunnel(t *testing.T, c *h2.Conn, authority string, fields ...header.Field) (message.Conn, error) {
+func openTunnel(t *testing.T, c *h2.Conn, authority string, fields ...header.Field) (message.TransportConn, error) {
 	t.Helper()
 	s, err := c.Open()
 	if err != nil {
@@ -81,7 +81,7 @@ func serveEcho(s *h2.Stream) {
 	if s.WriteHead(&message.Head{Status: 200}, false) != nil || s.Flush() != nil {
 		return
 	}
-	t := s.Tunnel()
+	t := s.AsTunnelConn()
 	_, _ = io.Copy(t, t)
 	_ = t.CloseWrite()
 }
@@ -150,7 +150,7 @@ func TestTLSInsideATunnel(t *testing.T) {
 			_, _ = io.Copy(io.Discard, s)
 			return
 		}
-		c := tls.Server(hbone.ToNetConn(s.Tunnel()), inner)
+		c := tls.Server(hbone.ToNetConn(s.AsTunnelConn()), inner)
 		_, _ = io.Copy(c, c)
 		_ = c.Close()
 	})
@@ -202,7 +202,7 @@ func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
 		t.Fatal(err)
 	}
 	inside := hbone.FromNetConn(hbone.TLSClient(hbone.ToNetConn(tunnel), &tls.Config{InsecureSkipVerify: true}))
-	for name, c := range map[string]message.Conn{"the tunnel": tunnel, "TLS in it": inside} {
+	for name, c := range map[string]message.TransportConn{"the tunnel": tunnel, "TLS in it": inside} {
 		if info := hbone.PeerInfoOf(c); info == nil || info.Baggage != "service.name=cart" {
 			t.Errorf("%s: %+v", name, info)
 		}
@@ -258,22 +258,22 @@ func TestTCPConnIsReadableAfterDataOrEOF(t *testing.T) {
 		t.Fatal(err)
 	}
 	conn := hbone.FromNetConn(client).(interface {
-		message.Conn
-		Readable() bool
+		message.TransportConn
+		CanReadWithoutBlocking() bool
 	})
-	if conn.Readable() {
+	if conn.CanReadWithoutBlocking() {
 		t.Error("nothing came")
 	}
 
 	if _, err := server.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	testutil.WaitFor(t, "Readable to report the byte", conn.Readable)
-	if _, err := conn.Read(make([]byte, 1)); err != nil || conn.Readable() {
+	testutil.WaitFor(t, "Readable to report the byte", conn.CanReadWithoutBlocking)
+	if _, err := conn.Read(make([]byte, 1)); err != nil || conn.CanReadWithoutBlocking() {
 		t.Errorf("after it was read: %v", err)
 	}
 	_ = server.Close()
-	testutil.WaitFor(t, "Readable to report the close", conn.Readable)
+	testutil.WaitFor(t, "Readable to report the close", conn.CanReadWithoutBlocking)
 }
 
 // TestDrainLetsStreamsFinish verifies that Drain sends a GOAWAY on existing
@@ -336,10 +336,10 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 // OnTunnelResourcesReleased callback, which reports tunnels that have released
 // their goroutines, also counts the tunnels of a client that disconnects. Their
 // memory can then be returned to the operating system.
-func TestAbandonedTunnelsCountAsReleased(t *testing.T) {
+func TestClientDisconnectReportsItsTunnelsAsClosed(t *testing.T) {
 	free := make(chan int, 10)
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {
-		a.OnTunnelResourcesReleased = func(n int) { free <- n }
+		a.OnTunnelsIdleOrClosed = func(n int) { free <- n }
 	})
 	c := dialHTTP2(t, addr)
 	for range 3 {

@@ -23,7 +23,7 @@ import (
 // server. The proxy forwards most of the body without copying, and occasionally
 // copies a part with Read. startRelay returns a client connection to the proxy
 // and the proxy's memory budget.
-func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
+func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.MemoryBudget) {
 	budget = h2.NewBudget(64 << 20)
 	quiet := slog.New(slog.DiscardHandler)
 	run := func(c *h2.Conn) *h2.Conn {
@@ -66,8 +66,8 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget)
 			return
 		}
 		var both sync.WaitGroup
-		both.Go(func() { copyWithMixedReadMethods(up.Tunnel(), down.Tunnel()) })
-		copyWithMixedReadMethods(down.Tunnel(), up.Tunnel())
+		both.Go(func() { copyWithMixedReadMethods(up.AsTunnelConn(), down.AsTunnelConn()) })
+		copyWithMixedReadMethods(down.AsTunnelConn(), up.AsTunnelConn())
 		both.Wait()
 	}))
 	return run(h2.NewClient(clientEnd, o)), budget
@@ -75,11 +75,11 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget)
 
 // copyWithMixedReadMethods copies data from src to dst. It mostly uses the
 // zero-copy ReadBlock method, and occasionally Read.
-func copyWithMixedReadMethods(dst, src message.Conn) {
+func copyWithMixedReadMethods(dst, src message.TransportConn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {
 		if i%7 != 0 {
-			b, err := src.(message.BlockReader).ReadBlock(math.MaxInt64)
+			b, err := src.(message.ZeroCopyReader).ReadBlock(math.MaxInt64)
 			if b != nil {
 				if message.WriteBlock(dst, b) != nil {
 					src.Reset(message.Cancel)
@@ -155,7 +155,7 @@ func TestZeroCopyRelayKeepsDataIntact(t *testing.T) {
 	}
 	all.Wait()
 	testutil.Eventually(t, "an empty budget", func() error {
-		if queued, grown := budget.QueuedBytes(), budget.WindowGrowthBytes(); queued != 0 || grown != 0 {
+		if queued, grown := budget.QueuedBytes(), budget.RecvWindowGrowthBytes(); queued != 0 || grown != 0 {
 			return fmt.Errorf("%d bytes are queued, and the windows have grown by %d", queued, grown)
 		}
 		return nil

@@ -3,14 +3,14 @@ package header
 // A Field is one header or trailer line. Name is lower-case, and ID is
 // Lookup(Name).
 type Field struct {
-	Name  string
-	Value string
-	ID    ID
+	Name        string
+	Value       string
+	WellKnownID ID
 }
 
 // hasName reports whether f has the given name. id must be Lookup(name).
 func (f *Field) hasName(id ID, name string) bool {
-	return f.ID == id && (id != Other || f.Name == name)
+	return f.WellKnownID == id && (id != Other || f.Name == name)
 }
 
 // IsConnectionSpecific reports whether f is a header that codecs never forward
@@ -18,8 +18,8 @@ func (f *Field) hasName(id ID, name string) bool {
 // Head.Authority. TE is forwarded only with the value "trailers" (RFC 9110,
 // 7.6.1; RFC 9113, 8.2.2).
 func (f *Field) IsConnectionSpecific() bool {
-	const framing IDSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection | 1<<TransferEncoding | 1<<Upgrade
-	return framing.Has(f.ID) || f.ID == TE && f.Value != "trailers"
+	const framing WellKnownHeaderSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection | 1<<TransferEncoding | 1<<Upgrade
+	return framing.Has(f.WellKnownID) || f.WellKnownID == TE && f.Value != "trailers"
 }
 
 // Fields is an ordered list of headers. The zero value is empty and ready for
@@ -29,16 +29,16 @@ type Fields struct {
 	// presentIDs contains the IDs that occur in list. The proxy looks up about
 	// forty names in a request that typically has five of them, so most lookups
 	// need not scan the list.
-	presentIDs IDSet
+	presentIDs WellKnownHeaderSet
 }
 
 // An IDSet is a set of well-known header names.
-type IDSet uint64
+type WellKnownHeaderSet uint64
 
 const _ = uint(64 - idCount) // fails to compile if IDs outnumber bits
 
 // NewIDSet returns the set that contains ids.
-func NewIDSet(ids ...ID) (s IDSet) {
+func NewIDSet(ids ...ID) (s WellKnownHeaderSet) {
 	for _, id := range ids {
 		s.add(id)
 	}
@@ -46,9 +46,9 @@ func NewIDSet(ids ...ID) (s IDSet) {
 }
 
 // Has reports whether s contains id.
-func (s IDSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 } // the mask avoids a shift range check
-func (s *IDSet) add(id ID)     { *s |= 1 << (id & 63) }
-func (s *IDSet) remove(id ID)  { *s &^= 1 << (id & 63) }
+func (s WellKnownHeaderSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 } // the mask avoids a shift range check
+func (s *WellKnownHeaderSet) add(id ID)     { *s |= 1 << (id & 63) }
+func (s *WellKnownHeaderSet) remove(id ID)  { *s &^= 1 << (id & 63) }
 
 // Reset clears f and keeps its memory for the next message. The old names and
 // values can then be garbage collected.
@@ -81,13 +81,13 @@ func (f *Fields) Lines(yield func(name, value string) bool) {
 func (f *Fields) Append(name, value string) {
 	id := Lookup(name)
 	f.presentIDs.add(id)
-	f.list = append(f.list, Field{Name: name, Value: value, ID: id})
+	f.list = append(f.list, Field{Name: name, Value: value, WellKnownID: id})
 }
 
 // AppendByID adds a well-known header at the end of f.
 func (f *Fields) AppendByID(id ID, value string) {
 	f.presentIDs.add(id)
-	f.list = append(f.list, Field{Name: namesByID[id], Value: value, ID: id})
+	f.list = append(f.list, Field{Name: namesByID[id], Value: value, WellKnownID: id})
 }
 
 // Value returns the first value of a well-known header, or "" if it is absent.
@@ -96,7 +96,7 @@ func (f *Fields) Value(id ID) string {
 		return ""
 	}
 	for i := range f.list {
-		if f.list[i].ID == id {
+		if f.list[i].WellKnownID == id {
 			return f.list[i].Value
 		}
 	}
@@ -114,7 +114,7 @@ func (f *Fields) Has(id ID) bool { return f.presentIDs.Has(id) }
 
 // HasAny reports whether f contains at least one of the well-known headers in
 // the given set.
-func (f *Fields) HasAny(names IDSet) bool { return f.presentIDs&names != 0 }
+func (f *Fields) HasAny(names WellKnownHeaderSet) bool { return f.presentIDs&names != 0 }
 
 // RemoveAndGetFirst removes all values of a well-known header and returns the
 // first, or "" if the header is absent.
@@ -131,7 +131,7 @@ func (f *Fields) Count(id ID) int {
 	}
 	n := 0
 	for i := range f.list {
-		if f.list[i].ID == id {
+		if f.list[i].WellKnownID == id {
 			n++
 		}
 	}
@@ -186,20 +186,20 @@ func (f *Fields) Get(name string) (value string, ok bool) { return f.NthValue(na
 func (f *Fields) Set(id ID, value string) { f.set(id, namesByID[id], value) }
 
 // SetByName is like [Fields.Set], but accepts any lower-case name.
-func (f *Fields) SetByName(name, value string) { f.set(Lookup(name), name, value) }
+func (f *Fields) SetByLowercaseName(name, value string) { f.set(Lookup(name), name, value) }
 
 func (f *Fields) set(id ID, name, value string) {
 	if f.presentIDs.Has(id) {
 		for i := range f.list {
 			if f.list[i].hasName(id, name) {
 				f.list[i].Value = value
-				f.deleteFrom(i+1, func(e *Field) bool { return e.hasName(id, name) })
+				f.deleteMatchingFromIndex(i+1, func(e *Field) bool { return e.hasName(id, name) })
 				return
 			}
 		}
 	}
 	f.presentIDs.add(id)
-	f.list = append(f.list, Field{Name: name, Value: value, ID: id})
+	f.list = append(f.list, Field{Name: name, Value: value, WellKnownID: id})
 }
 
 // Del removes all values of a well-known header.
@@ -209,8 +209,8 @@ func (f *Fields) Del(id ID) {
 	}
 	f.presentIDs.remove(id)
 	for i := range f.list {
-		if f.list[i].ID == id {
-			f.deleteFrom(i, func(e *Field) bool { return e.ID == id })
+		if f.list[i].WellKnownID == id {
+			f.deleteMatchingFromIndex(i, func(e *Field) bool { return e.WellKnownID == id })
 			return
 		}
 	}
@@ -222,19 +222,19 @@ func (f *Fields) DelByName(name string) {
 		f.Del(id)
 		return
 	}
-	f.deleteFrom(0, func(e *Field) bool { return e.Name == name })
+	f.deleteMatchingFromIndex(0, func(e *Field) bool { return e.Name == name })
 }
 
 // DelFunc removes the header lines for which drop returns true.
 func (f *Fields) DelFunc(drop func(*Field) bool) {
-	f.deleteFrom(0, drop)
+	f.deleteMatchingFromIndex(0, drop)
 	f.presentIDs = 0
 	for i := range f.list {
-		f.presentIDs.add(f.list[i].ID)
+		f.presentIDs.add(f.list[i].WellKnownID)
 	}
 }
 
-func (f *Fields) deleteFrom(i int, drop func(*Field) bool) {
+func (f *Fields) deleteMatchingFromIndex(i int, drop func(*Field) bool) {
 	w := i
 	for ; i < len(f.list); i++ {
 		if !drop(&f.list[i]) {

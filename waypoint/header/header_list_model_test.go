@@ -46,7 +46,7 @@ func TestFieldsMatchesSliceModel(t *testing.T) {
 				f.Set(id, value)
 				set(namesByID[id], value)
 			case 3:
-				f.SetByName(name, value)
+				f.SetByLowercaseName(name, value)
 				set(name, value)
 			case 4:
 				f.Del(id)

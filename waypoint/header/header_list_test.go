@@ -37,7 +37,7 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 	}
 
 	f.Set(Cookie, "c=3")
-	f.SetByName("x-own", "three")
+	f.SetByLowercaseName("x-own", "three")
 	if f.Len() != 2 || f.At(0).Value != "c=3" || f.At(1).Value != "three" {
 		t.Errorf("Set keeps the first place and drops the rest: %v", f.All())
 	}
@@ -55,7 +55,7 @@ func TestSteadyStateAllocatesNothing(t *testing.T) {
 		f.Append("host", "a")
 		f.Append("x-own", "b")
 		f.Set(XRequestID, "c")
-		f.SetByName("x-own", "d")
+		f.SetByLowercaseName("x-own", "d")
 		f.DelByName("x-own")
 		if f.Value(Host) != "a" {
 			t.Fatal("host lost")

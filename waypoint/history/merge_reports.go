@@ -9,8 +9,8 @@ import (
 // adds their request counts and uses the highest P99 latency. Replicas sample
 // at different moments, so their data points are aligned only to within one
 // sampling interval.
-func MergeReports(reports []Report) *Report {
-	merged := &Report{StepSeconds: SampleInterval.Seconds(), Services: map[string]Series{}}
+func MergeReports(reports []TrafficReport) *TrafficReport {
+	merged := &TrafficReport{StepSeconds: SampleInterval.Seconds(), Services: map[string]Series{}}
 	for _, r := range reports {
 		if r.EndTime.After(merged.EndTime) {
 			merged.EndTime = r.EndTime

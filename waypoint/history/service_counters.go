@@ -18,8 +18,8 @@ const (
 
 // A ServiceHandle caches the counters of a filter chain's Service, which saves
 // a map lookup per request. The zero value is ready to use.
-type ServiceHandle struct {
-	counters atomic.Pointer[serviceCounters]
+type ServiceCountersCache struct {
+	cachedCounters atomic.Pointer[serviceCounters]
 }
 
 // serviceCounters holds one Service's traffic counters for the current sampling
@@ -27,21 +27,21 @@ type ServiceHandle struct {
 // guards the fields that are not atomic.
 type serviceCounters struct {
 	// evictedFromRecorder is set when the Recorder drops the Service.
-	evictedFromRecorder atomic.Bool
+	noLongerTracked atomic.Bool
 
 	// Each record increments exactly one counter. The first index is 1 for
 	// errors.
-	requestLatencyBuckets [2][numLatencyBuckets]atomic.Uint32
-	tcpSessionCounts      [2]atomic.Uint32
-	deniedCount           atomic.Uint32
+	okAndErrorLatencyHistograms [2][numLatencyBuckets]atomic.Uint32
+	okAndFailedTCPSessions      [2]atomic.Uint32
+	deniedCount                 atomic.Uint32
 
-	pointRingBuffer   [PointsPerSeries]Point
-	sampleCount       int // points appended so far
-	idleSampleCount   int // consecutive points without traffic
-	configChangeTimes []time.Time
+	pointRingBuffer         [PointsPerSeries]Point
+	sampleCount             int // points appended so far
+	intervalsWithoutTraffic int // consecutive points without traffic
+	configChangeTimes       []time.Time
 }
 
-func (s *serviceCounters) countRecord(r *telemetry.Record) {
+func (s *serviceCounters) countRequestOrTCPSession(r *telemetry.Record) {
 	if r.Denied() {
 		s.deniedCount.Add(1)
 		return
@@ -51,11 +51,11 @@ func (s *serviceCounters) countRecord(r *telemetry.Record) {
 		failed = 1
 	}
 	if r.Protocol == "" {
-		s.tcpSessionCounts[failed].Add(1)
+		s.okAndFailedTCPSessions[failed].Add(1)
 		return
 	}
 	duration, _ := r.Duration.Get()
-	s.requestLatencyBuckets[failed][latencyBucketOf(uint32(min(duration.Microseconds(), math.MaxUint32)))].Add(1)
+	s.okAndErrorLatencyHistograms[failed][latencyBucketOf(uint32(min(duration.Microseconds(), math.MaxUint32)))].Add(1)
 }
 
 // latencyBucketOf returns the index of the latency histogram bucket for a
@@ -73,15 +73,15 @@ func bucketUpperBound(bucket int) uint32 {
 
 // appendPointAndReset appends a [Point] with the current counts to the
 // Service's history and resets the counters.
-func (s *serviceCounters) appendPointAndReset() {
-	p := Point{Denied: s.deniedCount.Swap(0), Errors: s.tcpSessionCounts[1].Swap(0)}
-	p.Requests = p.Denied + p.Errors + s.tcpSessionCounts[0].Swap(0)
+func (s *serviceCounters) flushCountsToHistory() {
+	p := Point{Denied: s.deniedCount.Swap(0), Errors: s.okAndFailedTCPSessions[1].Swap(0)}
+	p.Requests = p.Denied + p.Errors + s.okAndFailedTCPSessions[0].Swap(0)
 
 	var histogram [numLatencyBuckets]uint32
 	var total uint32
 	for i := range histogram {
-		failed := s.requestLatencyBuckets[1][i].Swap(0)
-		histogram[i] = failed + s.requestLatencyBuckets[0][i].Swap(0)
+		failed := s.okAndErrorLatencyHistograms[1][i].Swap(0)
+		histogram[i] = failed + s.okAndErrorLatencyHistograms[0][i].Swap(0)
 		p.Errors += failed
 		total += histogram[i]
 	}
@@ -96,8 +96,8 @@ func (s *serviceCounters) appendPointAndReset() {
 
 	s.pointRingBuffer[s.sampleCount%PointsPerSeries] = p
 	s.sampleCount++
-	if s.idleSampleCount++; p.Requests > 0 {
-		s.idleSampleCount = 0
+	if s.intervalsWithoutTraffic++; p.Requests > 0 {
+		s.intervalsWithoutTraffic = 0
 	}
 }
 

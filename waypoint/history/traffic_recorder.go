@@ -54,7 +54,7 @@ type Series struct {
 
 // A Report is the recent traffic history of a set of Services. It is the
 // response of the /history admin endpoint.
-type Report struct {
+type TrafficReport struct {
 	EndTime     time.Time `json:"end,omitzero"`
 	StepSeconds float64   `json:"step_seconds"`
 	// ConfigChangeTimes are the times at which any configuration changed, at
@@ -79,16 +79,16 @@ type Recorder struct {
 // Observe counts the completed request or TCP session r in the traffic history
 // of its Service. The handle caches the lookup of that Service, so the caller
 // must use the same handle for all traffic of one filter chain.
-func (h *Recorder) Observe(handle *ServiceHandle, r *telemetry.Record) {
+func (h *Recorder) Observe(handle *ServiceCountersCache, r *telemetry.Record) {
 	if h == nil {
 		return
 	}
-	s := handle.counters.Load()
-	if s == nil || s.evictedFromRecorder.Load() {
+	s := handle.cachedCounters.Load()
+	if s == nil || s.noLongerTracked.Load() {
 		s = h.countersForChain(r.FilterChain)
-		handle.counters.Store(s)
+		handle.cachedCounters.Store(s)
 	}
-	s.countRecord(r)
+	s.countRequestOrTCPSession(r)
 }
 
 // serviceHostFromName returns the host in the name of a Service's filter chain
@@ -134,9 +134,9 @@ func (h *Recorder) sampleAllServices() {
 	for host, s := range h.services {
 		// Retiring the shared counters lets their chains look for a free slot
 		// again.
-		if s.appendPointAndReset(); s.idleSampleCount >= PointsPerSeries ||
+		if s.flushCountsToHistory(); s.intervalsWithoutTraffic >= PointsPerSeries ||
 			host == "" && len(h.services) < maxServices {
-			s.evictedFromRecorder.Store(true)
+			s.noLongerTracked.Store(true)
 			delete(h.services, host)
 		}
 	}
@@ -187,11 +187,11 @@ func recentConfigChangeTimes(changes []time.Time, now time.Time) []time.Time {
 }
 
 // Report returns the history of the Services with the given host names.
-func (h *Recorder) Report(hosts []string) *Report {
+func (h *Recorder) Report(hosts []string) *TrafficReport {
 	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	report := &Report{
+	report := &TrafficReport{
 		EndTime: now, StepSeconds: SampleInterval.Seconds(),
 		ConfigChangeTimes: recentConfigChangeTimes(h.configChangeTimes, now),
 		Services:          map[string]Series{},

@@ -23,7 +23,7 @@ func TestEachPointSummarizesOneSampleInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h Recorder
 		defer h.Close()
-		var handle ServiceHandle
+		var handle ServiceCountersCache
 		for range 98 {
 			h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, time.Millisecond))
 		}
@@ -56,7 +56,7 @@ func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h Recorder
 		defer h.Close()
-		var handle ServiceHandle
+		var handle ServiceCountersCache
 		for range 2 * PointsPerSeries {
 			h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
 			time.Sleep(SampleInterval)
@@ -81,7 +81,7 @@ func TestNumberOfServicesIsLimited(t *testing.T) {
 	var h Recorder
 	defer h.Close()
 	for i := range maxServices + 100 {
-		h.Observe(&ServiceHandle{}, newRequestRecord(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
+		h.Observe(&ServiceCountersCache{}, newRequestRecord(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -93,7 +93,7 @@ func TestNumberOfServicesIsLimited(t *testing.T) {
 func TestObserveDoesNotAllocate(t *testing.T) {
 	var h Recorder
 	defer h.Close()
-	handle, r := &ServiceHandle{}, newRequestRecord(cartFilterChainName, 200, time.Millisecond)
+	handle, r := &ServiceCountersCache{}, newRequestRecord(cartFilterChainName, 200, time.Millisecond)
 	if n := testing.AllocsPerRun(100, func() { h.Observe(handle, r) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -112,9 +112,9 @@ func TestLatencyBucketErrorIsAtMost25Percent(t *testing.T) {
 	}
 }
 
-func TestMergeAlignsTheLatestPoints(t *testing.T) {
+func TestMergeReportsAlignsSeriesByNewestSample(t *testing.T) {
 	at := time.Unix(1000, 0)
-	got := MergeReports([]Report{
+	got := MergeReports([]TrafficReport{
 		{
 			EndTime: at, Services: map[string]Series{
 				"cart": {[]Point{{Requests: 2, P99LatencyMicros: 9}}, []time.Time{at}},

@@ -14,7 +14,7 @@ import (
 // withNegativeSerial returns the PEM certificate root with its serial number
 // made negative. Some appliances issue such certificates, and crypto/x509
 // cannot parse them.
-func withNegativeSerial(t *testing.T, root []byte) []byte {
+func certWithNegativeSerialNumber(t *testing.T, root []byte) []byte {
 	t.Helper()
 	block, _ := pem.Decode(root)
 	der := bytes.Clone(block.Bytes)
@@ -32,7 +32,7 @@ func withNegativeSerial(t *testing.T, root []byte) []byte {
 func TestUnparsableRootIsSkipped(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
-	odd := withNegativeSerial(t, newTestCA(t, "odd", nil).pem)
+	odd := certWithNegativeSerialNumber(t, newTestCA(t, "odd", nil).pem)
 	ca.withLock(func() { ca.extraRoots = odd })
 	var log logBuffer
 	cfg.Log = log.logger()

@@ -16,11 +16,11 @@ import (
 
 // A Source obtains the workload certificate and the trust bundle and keeps them
 // up to date in a [Store].
-type Source interface {
+type CertificateSource interface {
 	// Run adds the credentials to store and renews them until ctx is canceled.
 	// It then returns the context's error. If a renewal fails, the old
 	// certificate stays in the store and Run retries.
-	Run(ctx context.Context, store *Store) error
+	Run(ctx context.Context, store *SecretStore) error
 	// String describes the origin of the certificate, for the startup log.
 	String() string
 }
@@ -78,7 +78,7 @@ type SourceConfig struct {
 //   - The files mounted in ./etc/certs, whether or not FILE_MOUNTED_CERTS is
 //     set.
 //   - A CSR to the CA, for any credentials that are not mounted.
-func NewSource(c SourceConfig) (Source, error) {
+func NewSource(c SourceConfig) (CertificateSource, error) {
 	c.RootDir, c.Log = cmp.Or(c.RootDir, "."), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	socket, useSDS, err := findSDSSocket(c)
 	if err != nil {
@@ -88,50 +88,52 @@ func NewSource(c SourceConfig) (Source, error) {
 		return &sdsSource{socketPath: socket, node: c.Node, log: c.Log}, nil
 	}
 	if hasNonEmptyFiles(filepath.Join(c.RootDir, credentialDir), certChainFile, keyFile, rootCertFile) {
-		return newFileSource(c, credentialDir, allCredentials), nil
+		return newFileSource(c, credentialDir, keyPairAndRoots), nil
 	}
 	mounted := filepath.Join(c.RootDir, fileMountedDir)
-	var mountedParts credentialSelection
+	var mountedParts credentialKinds
 	// Files that this process wrote itself must not be treated as mounted,
 	// because they would never be renewed.
 	if !isSameDir(resolveOutputDir(c), mounted) {
-		mountedParts = credentialSelection{
+		mountedParts = credentialKinds{
 			includesKeyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile),
 			includesRoots:   hasNonEmptyFiles(mounted, rootCertFile),
 		}
 	}
-	if c.FileMountedCerts || mountedParts == allCredentials {
-		return newFileSource(c, fileMountedDir, allCredentials), nil
+	if c.FileMountedCerts || mountedParts == keyPairAndRoots {
+		return newFileSource(c, fileMountedDir, keyPairAndRoots), nil
 	}
 	ca, err := newCSRSource(c)
-	if err != nil || mountedParts == (credentialSelection{}) {
+	if err != nil || mountedParts == (credentialKinds{}) {
 		return ca, err
 	}
-	ca.providedCredentials = credentialSelection{
+	ca.credentialsToProvide = credentialKinds{
 		includesKeyPair: !mountedParts.includesKeyPair, includesRoots: !mountedParts.includesRoots,
 	}
-	return &fileAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), ca: ca}, nil
+	return &mountedFilesAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), caSource: ca}, nil
 }
 
 // credentialSelection selects the credentials that a source provides: the
 // workload certificate with its key, the roots of the mesh, or both.
-type credentialSelection struct{ includesKeyPair, includesRoots bool }
+type credentialKinds struct{ includesKeyPair, includesRoots bool }
 
-var allCredentials = credentialSelection{includesKeyPair: true, includesRoots: true}
+var keyPairAndRoots = credentialKinds{includesKeyPair: true, includesRoots: true}
 
 // A fileAndCASource is a [Source] that reads the mounted credentials from files
 // and obtains the rest from the CA.
-type fileAndCASource struct {
-	files *fileSource
-	ca    *csrSource
+type mountedFilesAndCASource struct {
+	files    *fileSource
+	caSource *csrSource
 }
 
-func (p *fileAndCASource) String() string { return p.files.String() + " and " + p.ca.String() }
+func (p *mountedFilesAndCASource) String() string {
+	return p.files.String() + " and " + p.caSource.String()
+}
 
 // Run implements [Source].
-func (p *fileAndCASource) Run(ctx context.Context, store *Store) error {
+func (p *mountedFilesAndCASource) Run(ctx context.Context, store *SecretStore) error {
 	p.files.loadAndWatch(ctx, store)
-	return p.ca.Run(ctx, store)
+	return p.caSource.Run(ctx, store)
 }
 
 // isListening reports whether a server accepts connections on the Unix socket
@@ -197,7 +199,7 @@ func writeCertificates(dir string, chain, key, root []byte) error {
 // watchCRL loads the certificate revocation lists from the file in which istiod
 // distributes them, if that file exists, and saves them in the given [Store].
 // It reloads them when the file changes.
-func watchCRL(root string, log *slog.Logger, store *Store) {
+func watchCRL(root string, log *slog.Logger, store *SecretStore) {
 	path := filepath.Join(root, istiodCRLFile)
 	load := func() {
 		pem, err := os.ReadFile(path)

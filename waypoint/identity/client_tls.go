@@ -11,7 +11,7 @@ import (
 
 // ConnectionOptions holds the upstream TLS settings that are known only when a
 // connection is opened.
-type ConnectionOptions struct {
+type PerConnectionTLSOptions struct {
 	// HostName is the endpoint's host name. It is used as the SNI if the
 	// context sets auto_host_sni.
 	HostName string
@@ -36,7 +36,7 @@ type ClientContext struct {
 // ClientTLS compiles an UpstreamTlsContext. If ctx is rejected, the error names
 // the offending field. As in Envoy, the server is not verified if ctx has no
 // validation context.
-func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
+func (s *SecretStore) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
 	base, err := s.compileCommonContext(ctx, ctx.GetCommonTlsContext(), false)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error)
 // result may be reused for connections with equal options, because each
 // handshake looks up the current certificate and trust bundle. Call
 // [ClientContext.Ready] before dialing to find out why a secret is missing.
-func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
+func (c *ClientContext) Config(o PerConnectionTLSOptions) *tls.Config {
 	cfg := c.params.baseConfig(c.alpn)
 	cfg.ServerName = c.sni
 	if c.autoHostSNI && o.HostName != "" {
@@ -88,7 +88,7 @@ func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
 func (c *ClientContext) verifyServer(cs *tls.ConnectionState, sni string, extra []string) error {
 	// Fail on a missing client certificate even if the server did not request
 	// one.
-	if err := c.Ready(); err != nil {
+	if err := c.CheckSecretsAvailable(); err != nil {
 		return err
 	}
 	if err := c.params.checkNegotiatedCipherSuite(cs); err != nil {

@@ -14,16 +14,16 @@ import (
 // A commonTLSContext is a compiled CommonTlsContext. It is the part that
 // [ServerContext] and [ClientContext] share.
 type commonTLSContext struct {
-	store  *Store
+	store  *SecretStore
 	params tlsParams
 	alpn   []string
 	// certificateSecrets holds the local certificates. An inline certificate
 	// gets an entry that belongs to no store.
-	certificateSecrets []*secretEntry
-	peerVerifierSource *peerVerifierProvider // nil if peers are not verified
+	certificateSecrets []*currentSecretHolder
+	peerVerifierSource *validationContextProvider // nil if peers are not verified
 }
 
-func (e *secretEntry) certificate() (*tls.Certificate, error) {
+func (e *currentSecretHolder) certificate() (*tls.Certificate, error) {
 	sec, err := e.load()
 	if err != nil {
 		return nil, err
@@ -38,22 +38,22 @@ func (e *secretEntry) certificate() (*tls.Certificate, error) {
 // certificates in a TLS context. If the context refers to an SDS secret, its
 // default validation context is merged with the secret's current version. As in
 // Envoy, the secret's scalar fields take precedence and lists are concatenated.
-type peerVerifierProvider struct {
-	rootDir                  string
-	fieldPath                string
-	defaultValidationContext *tlsv3.CertificateValidationContext
-	staticVerifier           *peerVerifier // set if the context refers to no secret
-	secretEntry              *secretEntry
-	cachedMergedVerifier     atomic.Pointer[cachedPeerVerifier]
+type validationContextProvider struct {
+	rootDir                    string
+	fieldPath                  string
+	defaultValidationContext   *tlsv3.CertificateValidationContext
+	staticVerifier             *peerVerifier // set if the context refers to no secret
+	secretEntry                *currentSecretHolder
+	cachedVerifierForSDSSecret atomic.Pointer[cachedPeerVerifier]
 }
 
 type cachedPeerVerifier struct {
-	sourceSecret *secret
-	verifier     *peerVerifier
-	err          error
+	builtFromSecret *secretVersion
+	verifier        *peerVerifier
+	err             error
 }
 
-func (r *peerVerifierProvider) currentVerifier() (*peerVerifier, error) {
+func (r *validationContextProvider) currentVerifier() (*peerVerifier, error) {
 	if r.secretEntry == nil {
 		return r.staticVerifier, nil
 	}
@@ -61,18 +61,18 @@ func (r *peerVerifierProvider) currentVerifier() (*peerVerifier, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c := r.cachedMergedVerifier.Load(); c != nil && c.sourceSecret == sec {
+	if c := r.cachedVerifierForSDSSecret.Load(); c != nil && c.builtFromSecret == sec {
 		return c.verifier, c.err
 	}
 	// Concurrent handshakes may both compile the verifier. Their results are
 	// equal.
-	m := &cachedPeerVerifier{sourceSecret: sec}
+	m := &cachedPeerVerifier{builtFromSecret: sec}
 	m.verifier, m.err = r.buildVerifierFromSecret(sec)
-	r.cachedMergedVerifier.Store(m)
+	r.cachedVerifierForSDSSecret.Store(m)
 	return m.verifier, m.err
 }
 
-func (r *peerVerifierProvider) buildVerifierFromSecret(sec *secret) (*peerVerifier, error) {
+func (r *validationContextProvider) buildVerifierFromSecret(sec *secretVersion) (*peerVerifier, error) {
 	if sec.validationContext == nil {
 		return nil, fmt.Errorf("secret %q is not a validation context", sec.Name)
 	}
@@ -83,7 +83,7 @@ func (r *peerVerifierProvider) buildVerifierFromSecret(sec *secret) (*peerVerifi
 	if err != nil {
 		return nil, fmt.Errorf("secret %q: %w", sec.Name, err)
 	}
-	v.domainRoots = sec.domainRoots
+	v.domainRoots = sec.rootsByTrustDomain
 	if !v.hasCAOrPin() {
 		// The context refers to this secret in order to verify peers, so it
 		// must not accept all of them.
@@ -98,7 +98,7 @@ const commonTLSContextFieldPath = "common_tls_context"
 // secrets that it refers to as required. The first argument is the upstream or
 // downstream TLS context that contains ctx, and is checked for unsupported
 // fields.
-func (s *Store) compileCommonContext(
+func (s *SecretStore) compileCommonContext(
 	outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool,
 ) (*commonTLSContext, error) {
 	if err := checkSupportedFields(outer); err != nil {
@@ -115,12 +115,12 @@ func (s *Store) compileCommonContext(
 		if err != nil {
 			return nil, err
 		}
-		e := &secretEntry{}
-		e.current.Store(&secret{certificate: pair})
+		e := &currentSecretHolder{}
+		e.current.Store(&secretVersion{certificate: pair})
 		c.certificateSecrets = append(c.certificateSecrets, e)
 	}
 	for i, sds := range ctx.GetTlsCertificateSdsSecretConfigs() {
-		e, err := c.requireSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name",
+		e, err := c.subscribeToSDSSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name",
 			commonTLSContextFieldPath, i),
 			sds)
 		if err != nil {
@@ -134,15 +134,15 @@ func (s *Store) compileCommonContext(
 	return c, nil
 }
 
-func (c *commonTLSContext) requireSecret(path string, sds *tlsv3.SdsSecretConfig) (*secretEntry, error) {
+func (c *commonTLSContext) subscribeToSDSSecret(path string, sds *tlsv3.SdsSecretConfig) (*currentSecretHolder, error) {
 	if sds.GetName() == "" {
 		return nil, fieldErrorf(path, "must not be empty")
 	}
 	return c.store.getOrCreateEntry(sds.GetName(), true), nil
 }
 
-func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*peerVerifierProvider, error) {
-	ref := &peerVerifierProvider{rootDir: c.store.rootDir}
+func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*validationContextProvider, error) {
+	ref := &validationContextProvider{rootDir: c.store.rootDir}
 	var sds *tlsv3.SdsSecretConfig
 	switch t := ctx.GetValidationContextType().(type) {
 	case nil:
@@ -166,7 +166,7 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*peer
 		return nil, fieldErrorf(commonTLSContextFieldPath+".validation_context_type", "%T is not supported", t)
 	}
 	if sds != nil {
-		e, err := c.requireSecret(ref.fieldPath+".name", sds)
+		e, err := c.subscribeToSDSSecret(ref.fieldPath+".name", sds)
 		if err != nil {
 			return nil, err
 		}
@@ -187,7 +187,7 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*peer
 // TLS context before its SDS secret is available. An invalid matcher is thus
 // rejected when the configuration arrives, instead of at the first handshake. A
 // missing trusted CA is not an error, because the secret may provide it.
-func (r *peerVerifierProvider) checkDefaultValidationContext() error {
+func (r *validationContextProvider) checkDefaultValidationContext() error {
 	if r.defaultValidationContext == nil {
 		return nil
 	}
@@ -203,7 +203,7 @@ func (r *peerVerifierProvider) checkDefaultValidationContext() error {
 // Ready returns nil if all secrets of the context are available. Otherwise it
 // returns the errors of the unavailable secrets. All handshakes with the
 // context fail until it is ready.
-func (c *commonTLSContext) Ready() error {
+func (c *commonTLSContext) CheckSecretsAvailable() error {
 	var errs []error
 	for _, cert := range c.certificateSecrets {
 		_, err := cert.certificate()
@@ -240,7 +240,7 @@ func (c *commonTLSContext) selectCertificate(
 
 // Peer returns the identity of the peer in cs, which must be the state of a
 // completed handshake that used this context.
-func (c *commonTLSContext) Peer(cs *tls.ConnectionState) Peer {
+func (c *commonTLSContext) AuthenticatedPeer(cs *tls.ConnectionState) AuthenticatedPeer {
 	var local *tls.Certificate
 	if len(c.certificateSecrets) > 0 {
 		local, _ = c.certificateSecrets[0].certificate() // on error, the local name stays empty

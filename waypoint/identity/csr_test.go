@@ -85,7 +85,7 @@ func (s *fakeCAServer) CreateCertificate(
 	for _, u := range csr.URIs {
 		uris = append(uris, cmp.Or(s.identityOverride, u.String()))
 	}
-	chain, _ := s.ca.issue(helperOnlyTB{}, leafSpec{uris: uris, key: csr.PublicKey, notAfter: time.Now().Add(s.ttl)})
+	chain, _ := s.ca.issue(stubTestingTB{}, leafSpec{uris: uris, key: csr.PublicKey, notAfter: time.Now().Add(s.ttl)})
 	return &securityv1.IstioCertificateResponse{
 		CertChain: []string{string(chain), *cmp.Or(s.rootsOverride, new(string(s.extraRoots)+string(s.ca.pem)))},
 	}, nil
@@ -93,9 +93,9 @@ func (s *fakeCAServer) CreateCertificate(
 
 // helperOnlyTB is a testing.TB that implements only Helper. It lets the server
 // goroutine call test helpers that need nothing else.
-type helperOnlyTB struct{ testing.TB }
+type stubTestingTB struct{ testing.TB }
 
-func (helperOnlyTB) Helper() {}
+func (stubTestingTB) Helper() {}
 
 func (s *fakeCAServer) withLock(f func()) {
 	s.mu.Lock()
@@ -137,19 +137,19 @@ func startCAOn(t *testing.T, ln net.Listener) (*fakeCAServer, SourceConfig) {
 	}}
 }
 
-func runSource(t *testing.T, cfg SourceConfig) *Store {
+func runSource(t *testing.T, cfg SourceConfig) *SecretStore {
 	t.Helper()
 	return runSourceWithStore(t, cfg, NewStore(StoreOptions{RootDir: cfg.RootDir}))
 }
 
-func runSourceWithStore(t *testing.T, cfg SourceConfig, store *Store) *Store {
+func runSourceWithStore(t *testing.T, cfg SourceConfig, store *SecretStore) *SecretStore {
 	t.Helper()
 	return runSourceUntilTestEnds(t, testutil.Must(NewSource(cfg)), store)
 }
 
 // runSourceUntilTestEnds runs the certificate source src in the background
 // until the test ends. It returns the given Store, which src keeps updated.
-func runSourceUntilTestEnds(t *testing.T, src Source, store *Store) *Store {
+func runSourceUntilTestEnds(t *testing.T, src CertificateSource, store *SecretStore) *SecretStore {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -164,7 +164,7 @@ func runSourceUntilTestEnds(t *testing.T, src Source, store *Store) *Store {
 	return store
 }
 
-func workloadCertSerialNumber(s *Store) string {
+func workloadCertSerialNumber(s *SecretStore) string {
 	for _, sec := range s.Secrets() {
 		if sec.Name == WorkloadCertSecretName && len(sec.Chain) > 0 {
 			return sec.Chain[0].SerialNumber.String()
@@ -198,7 +198,7 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 		peer := newWorkloadStore(t, ca.ca, clientID)
 		server := newHBONEServerContext(t, store)
 		client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
-			`{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
+			`{`+hboneCommonContextJSON+`}`))).Config(PerConnectionTLSOptions{})
 		srv1, cli1, srvErr, _ := runHandshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
 
@@ -251,7 +251,7 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 		if d := time.Since(start); d < 250*time.Millisecond || d > 500*time.Millisecond {
 			t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
 		}
-		if seen := s.observedAttempts(); len(seen) != 3 || seen[0].code == codes.OK || seen[2].code != codes.OK {
+		if seen := s.observedAttempts(); len(seen) != 3 || seen[0].grpcStatusCode == codes.OK || seen[2].grpcStatusCode != codes.OK {
 			t.Errorf("observed %v", seen)
 		}
 	})
@@ -373,7 +373,7 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 }
 
 func TestRenewalDelay(t *testing.T) {
-	c := &csrSource{CSRConfig: CSRConfig{RenewalGraceRatio: 0.5, RenewalGraceJitter: 0.01}}
+	c := &csrSource{CSRConfig: CSRConfig{RenewalGraceRatio: 0.5, RenewalGraceRatioJitter: 0.01}}
 	now := time.Now()
 	for range 1000 {
 		d := c.renewalDelay(now, now.Add(24*time.Hour))
@@ -391,7 +391,7 @@ func TestRenewalDelay(t *testing.T) {
 func TestCSRKeyTypes(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	for kind, want := range map[KeyKind]string{
-		{}: "RSA-2048", {ECDSA: true}: "P-256", {ECDSA: true, P384: true}: "P-384", {RSABits: 3072}: "RSA-3072",
+		{}: "RSA-2048", {ECDSA: true}: "P-256", {ECDSA: true, UseCurveP384: true}: "P-384", {RSABits: 3072}: "RSA-3072",
 	} {
 		csrPEM, keyPEM, err := newCSR(kind,
 			testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{RootDir: ".", CSR: CSRConfig{

@@ -37,7 +37,7 @@ func TestFileSecretErrors(t *testing.T) {
 		"file-root:large.pem":         "no PEM certificate",
 		"file-root:too-large.pem":     "4194305 bytes, but the limit for a certificate file is 4194304",
 	} {
-		s.RequireSecret(name)
+		s.MarkSecretRequired(name)
 		wantError(t, s.SecretError(name), want)
 	}
 }
@@ -50,8 +50,8 @@ func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 		var log logBuffer
 		s := newFilePollingStore(t, t.TempDir(), &log)
 		const name = "file-root:ca.pem"
-		s.RequireSecret(name)
-		s.RequireSecret(name)
+		s.MarkSecretRequired(name)
+		s.MarkSecretRequired(name)
 		log.wantLines(t, "failed to read a secret…kept=false")
 		writeFile(t, newTestCA(t, "web", nil).pem, s.rootDir, "ca.pem")
 		advanceTime(fileResyncInterval)
@@ -59,14 +59,14 @@ func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 		writeFile(t, []byte("rubbish"), s.rootDir, "ca.pem")
 		advanceTime(fileResyncInterval)
 		log.wantLines(t, "failed to read a secret…kept=true")
-		wantRoots(t, s, name, "web")
+		checkTrustedRootNames(t, s, name, "web")
 	})
 }
 
 func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	other := pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: ca.cert.Raw})
-	if got := dropUnparsableCerts(slices.Concat(other, withNegativeSerial(t, ca.pem),
+	if got := dropUnparsableCerts(slices.Concat(other, certWithNegativeSerialNumber(t, ca.pem),
 		ca.pem)); string(got) != string(ca.pem) {
 		t.Errorf("kept:\n%s", got)
 	}
@@ -115,7 +115,7 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 			}
 			advanceTime(fileResyncInterval)
 			log.wantLines(t, "keeping the previous one…"+c.err)
-			wantRoots(t, s, TrustBundleSecretName, "mesh")
+			checkTrustedRootNames(t, s, TrustBundleSecretName, "mesh")
 			if first == "" || workloadCertSerialNumber(s) != first {
 				t.Errorf("%s: the certificate was %q and is %q", c.file, first, workloadCertSerialNumber(s))
 			}
@@ -134,7 +134,7 @@ func TestStoppedFileSourceDoesNotReload(t *testing.T) {
 		wantError(t, testutil.Must(NewSource(SourceConfig{RootDir: s.rootDir})).Run(ctx, s), "deadline exceeded")
 		mountFiles(t, s.rootDir, issueCredentialFiles(t, newTestCA(t, "second", nil)))
 		advanceTime(fileResyncInterval)
-		wantRoots(t, s, TrustBundleSecretName, "first")
+		checkTrustedRootNames(t, s, TrustBundleSecretName, "first")
 	})
 }
 
@@ -145,19 +145,19 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 	files := issueCredentialFiles(t, newTestCA(t, "mesh", nil))
 	for name, c := range map[string]struct {
 		output, obstacle string // obstacle is a file created beforehand
-		parts            credentialSelection
+		parts            credentialKinds
 		written          bool
 		err              string
 	}{
-		"all three":            {output: "out", parts: allCredentials, written: true},
-		"not asked for":        {parts: allCredentials},
-		"the CA has the rest":  {output: "out", parts: credentialSelection{includesRoots: true}},
-		"the folder is a file": {output: "out", obstacle: "out", parts: allCredentials, err: "OUTPUT_CERTS: mkdir "},
+		"all three":            {output: "out", parts: keyPairAndRoots, written: true},
+		"not asked for":        {parts: keyPairAndRoots},
+		"the CA has the rest":  {output: "out", parts: credentialKinds{includesRoots: true}},
+		"the folder is a file": {output: "out", obstacle: "out", parts: keyPairAndRoots, err: "OUTPUT_CERTS: mkdir "},
 		"no room for a draft": {
-			output: "out", obstacle: "out/key.pem.tmp/a", parts: allCredentials, err: "OUTPUT_CERTS: open ",
+			output: "out", obstacle: "out/key.pem.tmp/a", parts: keyPairAndRoots, err: "OUTPUT_CERTS: open ",
 		},
 		"no room for the final": {
-			output: "out", obstacle: "out/key.pem/a", parts: allCredentials, err: "OUTPUT_CERTS: rename ",
+			output: "out", obstacle: "out/key.pem/a", parts: keyPairAndRoots, err: "OUTPUT_CERTS: rename ",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 			wantError(t, newFileSource(SourceConfig{RootDir: root, OutputDir: c.output}, fileMountedDir,
 				c.parts).load(s),
 				c.err)
-			wantRoots(t, s, TrustBundleSecretName, "mesh")
+			checkTrustedRootNames(t, s, TrustBundleSecretName, "mesh")
 			for name, data := range files {
 				got, err := os.ReadFile(filepath.Join(root, c.output, name))
 				if (err == nil) != c.written || c.written && string(got) != string(data) {
@@ -185,7 +185,7 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 // proxy process wrote to ./etc/certs because OUTPUT_CERTS names that directory.
 // They must not be mistaken for mounted certificates, which the proxy never
 // renews. That applies to every spelling of the path.
-func TestOutputCertsAreNotTreatedAsMounted(t *testing.T) {
+func TestCertsWrittenByEarlierProxyAreNotUsedAsMountedCerts(t *testing.T) {
 	root := t.TempDir()
 	t.Chdir(root)
 	mountFiles(t, root, issueCredentialFiles(t, newTestCA(t, "mesh", nil)))

@@ -10,16 +10,16 @@ import (
 // A fileSource is a [Source] that reads the certificate from mounted files.
 // Another process renews the files.
 type fileSource struct {
-	dir                 string // absolute, or relative to the working directory
-	providedCredentials credentialSelection
-	log                 *slog.Logger
-	outputDir           string
-	rootDir             string
+	dir                  string // absolute, or relative to the working directory
+	credentialsToProvide credentialKinds
+	log                  *slog.Logger
+	outputDir            string
+	rootDir              string
 }
 
-func newFileSource(c SourceConfig, dir string, p credentialSelection) *fileSource {
+func newFileSource(c SourceConfig, dir string, p credentialKinds) *fileSource {
 	return &fileSource{
-		dir: filepath.Join(c.RootDir, dir), providedCredentials: p, log: c.Log, outputDir: resolveOutputDir(c),
+		dir: filepath.Join(c.RootDir, dir), credentialsToProvide: p, log: c.Log, outputDir: resolveOutputDir(c),
 		rootDir: c.RootDir,
 	}
 }
@@ -36,7 +36,7 @@ func (f *fileSource) String() string { return "files in " + f.dir }
 // Run implements [Source]. It loads the files and reloads them whenever they
 // change. An intermediate state, such as a new certificate with the old key,
 // does not parse as a key pair, so the previous certificate stays active.
-func (f *fileSource) Run(ctx context.Context, store *Store) error {
+func (f *fileSource) Run(ctx context.Context, store *SecretStore) error {
 	watchCRL(f.rootDir, f.log, store)
 	f.loadAndWatch(ctx, store)
 	<-ctx.Done()
@@ -45,7 +45,7 @@ func (f *fileSource) Run(ctx context.Context, store *Store) error {
 
 // loadAndWatch loads the files into store and keeps reloading them in the
 // background until ctx is canceled.
-func (f *fileSource) loadAndWatch(ctx context.Context, store *Store) {
+func (f *fileSource) loadAndWatch(ctx context.Context, store *SecretStore) {
 	load := func() {
 		if ctx.Err() != nil {
 			return
@@ -61,11 +61,11 @@ func (f *fileSource) loadAndWatch(ctx context.Context, store *Store) {
 
 func (f *fileSource) filePath(name string) string { return filepath.Join(f.dir, name) }
 
-func (f *fileSource) load(store *Store) error {
+func (f *fileSource) load(store *SecretStore) error {
 	var files [3][]byte
 	for i, name := range []string{certChainFile, keyFile, rootCertFile} {
-		if name == rootCertFile && !f.providedCredentials.includesRoots ||
-			name != rootCertFile && !f.providedCredentials.includesKeyPair {
+		if name == rootCertFile && !f.credentialsToProvide.includesRoots ||
+			name != rootCertFile && !f.credentialsToProvide.includesKeyPair {
 			continue
 		}
 		var err error
@@ -73,17 +73,17 @@ func (f *fileSource) load(store *Store) error {
 			return err
 		}
 	}
-	if f.providedCredentials.includesKeyPair {
+	if f.credentialsToProvide.includesKeyPair {
 		if err := store.SetWorkloadCertificate(files[0], files[1]); err != nil {
 			return err
 		}
 	}
-	if f.providedCredentials.includesRoots {
+	if f.credentialsToProvide.includesRoots {
 		if err := store.SetTrustAnchors(files[2]); err != nil {
 			return err
 		}
 	}
-	if f.outputDir == "" || f.providedCredentials != allCredentials {
+	if f.outputDir == "" || f.credentialsToProvide != keyPairAndRoots {
 		return nil
 	}
 	if err := writeCertificates(f.outputDir, files[0], files[1], files[2]); err != nil {

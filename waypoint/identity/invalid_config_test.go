@@ -112,11 +112,11 @@ func TestWrongSecretTypeFailsHandshake(t *testing.T) {
 		},
 	} {
 		context := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+c.common+`}}`)))
-		wantError(t, context.Ready(), c.err)
+		wantError(t, context.CheckSecretsAvailable(), c.err)
 		chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
 		_, _, _, err := runHandshake(t, &tls.Config{
 			Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
-		}, context.Config(ConnectionOptions{}))
+		}, context.Config(PerConnectionTLSOptions{}))
 		wantError(t, err, c.err)
 	}
 }
@@ -152,7 +152,7 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, common+`}}`)))
 	// The second scheme matches neither certificate.
 	for _, schemes := range [][]tls.SignatureScheme{{tls.ECDSAWithP256AndSHA256}, {tls.PSSWithSHA256}} {
-		c, err := client.Config(ConnectionOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{
+		c, err := client.Config(PerConnectionTLSOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{
 			Version: tls.VersionTLS13, SignatureSchemes: schemes,
 		})
 		if err != nil || c.Leaf.DNSNames[0] != "a.example" {
@@ -168,21 +168,21 @@ func TestConnectionOptionsOverrideContext(t *testing.T) {
 	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
 		`{"common_tls_context": {"alpn_protocols": ["h2"]}, "sni": "cluster.example", "auto_host_sni": true}`)))
 	for _, o := range []struct {
-		ConnectionOptions
+		PerConnectionTLSOptions
 		name string
 	}{
-		{ConnectionOptions{}, "cluster.example"},
-		{ConnectionOptions{HostName: "host.example"}, "host.example"},
-		{ConnectionOptions{HostName: "host.example", SNI: "client.example"}, "client.example"},
+		{PerConnectionTLSOptions{}, "cluster.example"},
+		{PerConnectionTLSOptions{HostName: "host.example"}, "host.example"},
+		{PerConnectionTLSOptions{HostName: "host.example", SNI: "client.example"}, "client.example"},
 	} {
-		if cfg := c.Config(o.ConnectionOptions); cfg.ServerName != o.name || strings.Join(cfg.NextProtos, " ") != "h2" {
-			t.Errorf("%+v: %q %q", o.ConnectionOptions, cfg.ServerName, cfg.NextProtos)
+		if cfg := c.Config(o.PerConnectionTLSOptions); cfg.ServerName != o.name || strings.Join(cfg.NextProtos, " ") != "h2" {
+			t.Errorf("%+v: %q %q", o.PerConnectionTLSOptions, cfg.ServerName, cfg.NextProtos)
 		}
 	}
 	chain, key := newTestCA(t, "a", nil).issue(t, leafSpec{dns: []string{"a.example"}})
 	_, _, _, err := runHandshake(t, &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
-	}, c.Config(ConnectionOptions{ExpectedServerNames: []string{"a.example"}}))
+	}, c.Config(PerConnectionTLSOptions{ExpectedServerNames: []string{"a.example"}}))
 	wantError(t, err, "auto_san_validation requires a validation context")
 }
 
@@ -335,7 +335,7 @@ func TestCATransportCredentials(t *testing.T) {
 // time, so that it cannot be mistaken for an expired one.
 func TestMissingSecretHasNoExpiry(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
-	s.RequireSecret("kubernetes://a")
+	s.MarkSecretRequired("kubernetes://a")
 	for name, want := range map[string]bool{
 		"default": true, "ROOTCA": true, "kubernetes://a": false, "kubernetes://b": false,
 	} {

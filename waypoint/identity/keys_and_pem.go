@@ -30,7 +30,7 @@ type KeyKind struct {
 	ECDSA bool
 	// P384 selects the curve P-384 instead of P-256 (ECC_CURVE=P384). It
 	// applies only if ECDSA is set.
-	P384 bool
+	UseCurveP384 bool
 	// RSABits is the size of an RSA key in bits. Zero means 2048. Smaller sizes
 	// are rejected, because Go's TLS and current verifiers do not accept such
 	// keys.
@@ -39,7 +39,7 @@ type KeyKind struct {
 
 func (k KeyKind) generate() (crypto.Signer, error) {
 	switch {
-	case k.ECDSA && k.P384:
+	case k.ECDSA && k.UseCurveP384:
 		return ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	case k.ECDSA:
 		return ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

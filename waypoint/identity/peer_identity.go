@@ -12,7 +12,7 @@ import (
 // Peer holds the identities that a completed handshake has authenticated, in
 // the forms needed for policies, filter state, access logs and the
 // x-forwarded-client-cert header.
-type Peer struct {
+type AuthenticatedPeer struct {
 	// URISAN is the peer's identity. It is the first spiffe:// URI SAN, or the
 	// first URI SAN if there is no such name, or empty.
 	//
@@ -34,7 +34,7 @@ type Peer struct {
 // peerFromState returns the identities of the completed handshake cs, without
 // verifying them again. local is the certificate that this proxy presented,
 // which [tls.ConnectionState] does not record. It is nil if none was presented.
-func peerFromState(cs *tls.ConnectionState, local *tls.Certificate) (p Peer) {
+func peerFromState(cs *tls.ConnectionState, local *tls.Certificate) (p AuthenticatedPeer) {
 	if local != nil && local.Leaf != nil {
 		p.LocalURISAN = certIdentity(local.Leaf)
 	}

@@ -17,7 +17,7 @@ import (
 
 // FailedCheckSANMatch is the [VerifyError.FailedCheck] for a valid certificate
 // that does not have an expected subject alternative name.
-const FailedCheckSANMatch = "subject alternative names"
+const FailureReasonSANMismatch = "subject alternative names"
 
 // A VerifyError describes why a peer's certificate was rejected. FailedCheck
 // names the verification step that failed. The steps are those of Envoy's
@@ -199,19 +199,19 @@ func (v *peerVerifier) verifyPeer(
 	}
 	if len(hosts) == 0 && len(v.sanMatchers) > 0 &&
 		!slices.ContainsFunc(v.sanMatchers, func(m sanMatcher) bool { return m.matches(leaf) }) {
-		return fail(FailedCheckSANMatch, fmt.Errorf("none of %s matches %s", formatSANs(leaf), v.formatSANMatchers()))
+		return fail(FailureReasonSANMismatch, fmt.Errorf("none of %s matches %s", formatSANs(leaf), v.formatSANMatchers()))
 	}
 	for _, wanted := range [][]string{hosts, extraHosts} {
 		if len(wanted) > 0 &&
 			!slices.ContainsFunc(wanted, func(host string) bool { return certMatchesHost(leaf, host) }) {
-			return fail(FailedCheckSANMatch, fmt.Errorf("none of %s matches %q", formatSANs(leaf), wanted))
+			return fail(FailureReasonSANMismatch, fmt.Errorf("none of %s matches %q", formatSANs(leaf), wanted))
 		}
 	}
 	return nil
 }
 
 func (v *peerVerifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
-	var key chainKey
+	var key certChainCacheKey
 	if len(v.crls) == 0 {
 		if key = newChainKey(chain, usage); v.chainCache.isVerified(key, now) {
 			return nil

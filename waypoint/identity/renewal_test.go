@@ -36,7 +36,7 @@ func newInMemoryListener() (net.Listener, []grpc.DialOption) {
 type csrSimulation struct {
 	ca     *fakeCAServer
 	source *csrSource
-	store  *Store
+	store  *SecretStore
 	log    logBuffer
 
 	mu         sync.Mutex
@@ -46,9 +46,9 @@ type csrSimulation struct {
 // A caAttempt records one request to the CA, as reported to
 // CSRConfig.OnRequestDone.
 type caAttempt struct {
-	endTime time.Time
-	latency time.Duration
-	code    codes.Code
+	endTime        time.Time
+	latency        time.Duration
+	grpcStatusCode codes.Code
 }
 
 func runCSRSimulation(t *testing.T, test func(*testing.T, *csrSimulation)) {
@@ -180,9 +180,9 @@ func TestCARetryDelays(t *testing.T) {
 					t.Fatalf("%d requests, want more than %d", len(got), len(steps))
 				}
 				for i, st := range steps {
-					if pause := got[i+1].endTime.Sub(got[i].endTime); got[i].code != st.wantCode ||
+					if pause := got[i+1].endTime.Sub(got[i].endTime); got[i].grpcStatusCode != st.wantCode ||
 						!st.pause.contains(pause) {
-						t.Errorf("answer %d is %v with a pause of %v; want %v with %v to %v", i, got[i].code, pause,
+						t.Errorf("answer %d is %v with a pause of %v; want %v with %v to %v", i, got[i].grpcStatusCode, pause,
 							st.wantCode, st.pause.shortest, st.pause.longest)
 					}
 				}
@@ -199,7 +199,7 @@ func TestJitterCoversDelayRange(t *testing.T) {
 	renewal := func(ratio, jitter float64, life time.Duration) func() time.Duration {
 		c := testutil.Must(newCSRSource(SourceConfig{CSR: CSRConfig{
 			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", RenewalGraceRatio: ratio,
-			RenewalGraceJitter: jitter,
+			RenewalGraceRatioJitter: jitter,
 		}}))
 		return func() time.Duration { return c.renewalDelay(now, now.Add(life)) }
 	}

@@ -42,7 +42,7 @@ func (s *sdsSource) String() string { return "SDS server at " + s.socketPath }
 
 // Run implements [Source]. It keeps retrying while the SDS server is
 // unreachable or has not registered this workload.
-func (s *sdsSource) Run(ctx context.Context, store *Store) error {
+func (s *sdsSource) Run(ctx context.Context, store *SecretStore) error {
 	conn, err := grpc.NewClient("unix:"+s.socketPath,
 		append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, s.dialOptions...)...)
 	if err != nil {
@@ -138,7 +138,7 @@ func applySDSResponse(response *discoveryv3.DiscoveryResponse, name string, appl
 	return fmt.Errorf("the response does not contain secret %q", name)
 }
 
-func applyCertificateSecret(store *Store, in *tlsv3.Secret) error {
+func applyCertificateSecret(store *SecretStore, in *tlsv3.Secret) error {
 	c := in.GetTlsCertificate()
 	chain, err := readDataSource(store.rootDir, c.GetCertificateChain())
 	if err != nil {
@@ -154,7 +154,7 @@ func applyCertificateSecret(store *Store, in *tlsv3.Secret) error {
 // applyRootsSecret stores the trust bundle from an SDS secret. The secret holds
 // either the roots of the mesh or, with the SPIFFE validator, the roots of
 // several trust domains.
-func applyRootsSecret(store *Store, in *tlsv3.Secret) error {
+func applyRootsSecret(store *SecretStore, in *tlsv3.Secret) error {
 	v := in.GetValidationContext()
 	custom := v.GetCustomValidatorConfig()
 	if custom == nil {

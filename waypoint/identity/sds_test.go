@@ -231,7 +231,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 
 	// The roots of a trust domain are valid only for the identities of that
 	// domain.
-	v := testutil.Must((&peerVerifierProvider{
+	v := testutil.Must((&validationContextProvider{
 		rootDir: dir, secretEntry: store.getOrCreateEntry(TrustBundleSecretName, true),
 	}).currentVerifier())
 	for _, c := range []struct {

@@ -26,7 +26,7 @@ const (
 var redactedBytes = []byte("[redacted]")
 
 // A secret is one immutable version of a named secret.
-type secret struct {
+type secretVersion struct {
 	SecretStatus
 	// certDigest is a hash of the certificates. It distinguishes versions whose
 	// content is read from files.
@@ -34,18 +34,18 @@ type secret struct {
 
 	certificate *tls.Certificate // nil for a validation context
 
-	validationContext *tlsv3.CertificateValidationContext // nil for a certificate
-	unparsableRoots   []string                            // roots that could not be parsed
-	domainRoots       trustDomainRoots                    // nil if all anchors apply to all domains
+	validationContext  *tlsv3.CertificateValidationContext // nil for a certificate
+	unparsableRoots    []string                            // roots that could not be parsed
+	rootsByTrustDomain trustDomainRoots                    // nil if all anchors apply to all domains
 }
 
 // newSecret parses and validates an Envoy tls.v3.Secret message. Files that the
 // message refers to are read once and are not watched.
-func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*secret, error) {
+func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*secretVersion, error) {
 	if err := checkSupportedFields(in); err != nil {
 		return nil, fmt.Errorf("secret %q: %w", name, err)
 	}
-	s := &secret{SecretStatus: SecretStatus{Name: name, Version: version, LastUpdated: now, Secret: proto.CloneOf(in)}}
+	s := &secretVersion{SecretStatus: SecretStatus{Name: name, Version: version, LastUpdated: now, Secret: proto.CloneOf(in)}}
 	var err error
 	switch t := s.Secret.GetType().(type) {
 	case *tlsv3.Secret_TlsCertificate:

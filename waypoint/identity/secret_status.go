@@ -44,23 +44,23 @@ func (s SecretStatus) Expiry() (end time.Time, ok bool) {
 
 // Status returns the status of the named secret. Its Err field is nil if the
 // secret is ready.
-func (s *Store) Status(name string) SecretStatus {
+func (s *SecretStore) Status(name string) SecretStatus {
 	s.mu.Lock()
 	e := s.entries[name]
 	s.mu.Unlock()
 	if e == nil {
-		e = &secretEntry{name: name}
+		e = &currentSecretHolder{name: name}
 	}
 	return e.status()
 }
 
 // SecretError returns nil if the named secret is ready, and otherwise the
 // reason that it is not.
-func (s *Store) SecretError(name string) error { return s.Status(name).Err }
+func (s *SecretStore) SecretError(name string) error { return s.Status(name).Err }
 
 // Secrets returns the status of every secret that is present or required,
 // sorted by name.
-func (s *Store) Secrets() (out []SecretStatus) {
+func (s *SecretStore) Secrets() (out []SecretStatus) {
 	for _, e := range s.sortedEntries() {
 		if status := e.status(); status.Err == nil || status.Warming {
 			out = append(out, status)
@@ -69,7 +69,7 @@ func (s *Store) Secrets() (out []SecretStatus) {
 	return out
 }
 
-func (e *secretEntry) status() SecretStatus {
+func (e *currentSecretHolder) status() SecretStatus {
 	sec, err := e.load()
 	if err != nil {
 		return SecretStatus{

@@ -44,54 +44,54 @@ type StoreOptions struct {
 // Reading a secret during a handshake takes no lock. A secret that is never
 // provided, such as one with an invalid:// name, never becomes ready, and
 // handshakes that need it fail.
-type Store struct {
+type SecretStore struct {
 	rootDir string
 	log     *slog.Logger
 	now     func() time.Time
 	watcher *fileWatcher
 
 	// mu serializes writers. Readers use secretEntry.current without a lock.
-	mu                sync.Mutex
-	entries           map[string]*secretEntry
-	subscribers       map[*func(name string)]bool // a set
-	trustBundleInputs trustBundleInputs
+	mu              sync.Mutex
+	entries         map[string]*currentSecretHolder
+	subscribers     map[*func(name string)]bool // a set
+	rootCertSources rootCertSources
 }
 
 // A secretEntry holds the current version of one named secret. It lives as long
 // as its [Store], so TLS contexts can keep a pointer to it.
-type secretEntry struct {
+type currentSecretHolder struct {
 	name                 string
-	current              atomic.Pointer[secret]
+	current              atomic.Pointer[secretVersion]
 	requiredByTLSContext atomic.Bool           // set when a TLS context needs the secret
 	notReadyErr          atomic.Pointer[error] // reason that the secret is not ready
 }
 
-var errNotReceived = errors.New("not received yet")
+var errSecretNotReceived = errors.New("not received yet")
 
 // NewStore returns an empty Store. Call [Store.Close] to stop watching files.
-func NewStore(o StoreOptions) *Store {
+func NewStore(o StoreOptions) *SecretStore {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
 	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	return &Store{
+	return &SecretStore{
 		rootDir: cmp.Or(o.RootDir, "."), log: log, now: o.Now,
 		watcher:     newFileWatcher(cmp.Or(o.FileReloadDebounce, 100*time.Millisecond), log),
-		entries:     map[string]*secretEntry{},
+		entries:     map[string]*currentSecretHolder{},
 		subscribers: map[*func(string)]bool{},
 	}
 }
 
 // Close stops watching files. The stored secrets remain readable.
-func (s *Store) Close() { s.watcher.close() }
+func (s *SecretStore) Close() { s.watcher.close() }
 
 // getOrCreateEntry returns the entry for the named secret, creating it if
 // necessary. If the argument required is true, it also marks the secret as
 // needed by a TLS context. The first time that happens for a file-based secret,
 // the store loads its files and starts watching them.
-func (s *Store) getOrCreateEntry(name string, required bool) *secretEntry {
+func (s *SecretStore) getOrCreateEntry(name string, required bool) *currentSecretHolder {
 	s.mu.Lock()
-	e := s.entryLocked(name)
+	e := s.getOrCreateEntryLocked(name)
 	first := required && !e.requiredByTLSContext.Swap(true)
 	s.mu.Unlock()
 	if first && isFileSecret(name) {
@@ -100,10 +100,10 @@ func (s *Store) getOrCreateEntry(name string, required bool) *secretEntry {
 	return e
 }
 
-func (s *Store) entryLocked(name string) *secretEntry {
+func (s *SecretStore) getOrCreateEntryLocked(name string) *currentSecretHolder {
 	e := s.entries[name]
 	if e == nil {
-		e = &secretEntry{name: name}
+		e = &currentSecretHolder{name: name}
 		s.entries[name] = e
 	}
 	return e
@@ -112,13 +112,13 @@ func (s *Store) entryLocked(name string) *secretEntry {
 // RequireSecret marks the named secret as required. The store then loads and
 // watches a file-based secret, and [Store.Secrets] lists the secret even before
 // it arrives. Compiling a TLS context marks all of its secrets as required.
-func (s *Store) RequireSecret(name string) { s.getOrCreateEntry(name, true) }
+func (s *SecretStore) MarkSecretRequired(name string) { s.getOrCreateEntry(name, true) }
 
-func (e *secretEntry) load() (*secret, error) {
+func (e *currentSecretHolder) load() (*secretVersion, error) {
 	if sec := e.current.Load(); sec != nil {
 		return sec, nil
 	}
-	cause := errNotReceived
+	cause := errSecretNotReceived
 	switch p := e.notReadyErr.Load(); {
 	case p != nil:
 		cause = *p
@@ -133,7 +133,7 @@ func (e *secretEntry) load() (*secret, error) {
 // change to that secret, including its removal. The subscription lasts until
 // cancel is called. fn runs on the goroutine that made the change, with no
 // locks held, and must not block.
-func (s *Store) Subscribe(fn func(name string)) (cancel func()) {
+func (s *SecretStore) Subscribe(fn func(name string)) (cancel func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.subscribers[&fn] = true
@@ -144,7 +144,7 @@ func (s *Store) Subscribe(fn func(name string)) (cancel func()) {
 	}
 }
 
-func (s *Store) notify(name string) {
+func (s *SecretStore) notifySecretChanged(name string) {
 	s.mu.Lock()
 	fns := slices.Collect(maps.Keys(s.subscribers))
 	s.mu.Unlock()
@@ -166,7 +166,7 @@ func isLocalSecret(name string) bool {
 //
 // Names of local secrets are rejected, so that a pushed "ROOTCA" cannot replace
 // the roots of the mesh.
-func (s *Store) SetXDSSecret(name, version string, sec *tlsv3.Secret) error {
+func (s *SecretStore) SetXDSSecret(name, version string, sec *tlsv3.Secret) error {
 	if isLocalSecret(name) {
 		return fmt.Errorf("secret %q: this name is reserved for a local secret and cannot be set over xDS", name)
 	}
@@ -175,7 +175,7 @@ func (s *Store) SetXDSSecret(name, version string, sec *tlsv3.Secret) error {
 
 // setSecret parses an Envoy Secret message and makes it the current version of
 // the named secret. It notifies subscribers unless the secret is unchanged.
-func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
+func (s *SecretStore) setSecret(name, version string, in *tlsv3.Secret) error {
 	sec, err := newSecret(s.rootDir, name, version, s.now(), in)
 	if err == nil && s.getOrCreateEntry(name, false).set(sec) {
 		s.notifySecretUpdated(sec)
@@ -188,7 +188,7 @@ func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
 // that the configuration no longer refers to it. A removal may be temporary,
 // because istiod also removes a secret when the authorization check for it
 // fails.
-func (s *Store) MarkXDSSecretRemoved(name string) {
+func (s *SecretStore) MarkXDSSecretRemoved(name string) {
 	if isLocalSecret(name) {
 		return
 	}
@@ -204,10 +204,10 @@ func (s *Store) MarkXDSSecretRemoved(name string) {
 // RetainXDSSecrets discards all xDS secrets except those in names, which must
 // list the secrets that the configuration refers to. A discarded secret must be
 // pushed again before it can be used.
-func (s *Store) RetainXDSSecrets(names []string) {
+func (s *SecretStore) RetainXDSSecrets(names []string) {
 	for _, e := range s.sortedEntries() {
 		if !isLocalSecret(e.name) && !slices.Contains(names, e.name) && e.current.Swap(nil) != nil {
-			s.notify(e.name)
+			s.notifySecretChanged(e.name)
 		}
 	}
 }
@@ -215,15 +215,15 @@ func (s *Store) RetainXDSSecrets(names []string) {
 // notifySecretUpdated notifies the store's subscribers that sec is the new
 // version of a secret. It also logs any root certificates in sec that could not
 // be parsed. The caller must not hold s.mu.
-func (s *Store) notifySecretUpdated(sec *secret) {
+func (s *SecretStore) notifySecretUpdated(sec *secretVersion) {
 	for _, c := range sec.unparsableRoots {
 		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret",
 			sec.Name, "reason", c)
 	}
-	s.notify(sec.Name)
+	s.notifySecretChanged(sec.Name)
 }
 
-func (e *secretEntry) set(sec *secret) (changed bool) {
+func (e *currentSecretHolder) set(sec *secretVersion) (changed bool) {
 	old := e.current.Load()
 	if old != nil && old.Version == sec.Version && old.certDigest == sec.certDigest &&
 		proto.Equal(old.Secret, sec.Secret) {
@@ -237,16 +237,16 @@ func (e *secretEntry) set(sec *secret) (changed bool) {
 // SetWorkloadCertificate replaces the workload certificate ("default") with a
 // PEM chain, leaf first, and its private key. On error, the previous
 // certificate is kept.
-func (s *Store) SetWorkloadCertificate(chainPEM, keyPEM []byte) error {
+func (s *SecretStore) SetWorkloadCertificate(chainPEM, keyPEM []byte) error {
 	return s.setSecret(WorkloadCertSecretName, versionFromContentHash(chainPEM),
 		newCertificateSecret(WorkloadCertSecretName, chainPEM, keyPEM))
 }
 
 // sortedEntries returns all entries of the store, sorted by name.
-func (s *Store) sortedEntries() []*secretEntry {
+func (s *SecretStore) sortedEntries() []*currentSecretHolder {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.SortedFunc(maps.Values(s.entries), func(a, b *secretEntry) int {
+	return slices.SortedFunc(maps.Values(s.entries), func(a, b *currentSecretHolder) int {
 		return strings.Compare(a.name, b.name)
 	})
 }

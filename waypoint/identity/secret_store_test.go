@@ -25,8 +25,8 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 		changes.Add(1)
 	})
 	defer cancel()
-	s.RequireSecret("kubernetes://ns/cred")
-	s.RequireSecret("invalid://backend")
+	s.MarkSecretRequired("kubernetes://ns/cred")
+	s.MarkSecretRequired("invalid://backend")
 	if s.Ready("kubernetes://ns/cred") || s.Ready("invalid://backend") || s.Ready("never-heard-of") {
 		t.Error("ready too early")
 	}
@@ -128,7 +128,7 @@ func TestFileSecretsReload(t *testing.T) {
 		t.Fatal(err)
 	}
 	const name = "file-cert:tls/cert.pem~tls/key.pem"
-	s.RequireSecret(name)
+	s.MarkSecretRequired(name)
 	wantError(t, s.SecretError(name), "no such file")
 	chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
 	writeFile(t, chain, dir, "tls/cert.pem")
@@ -147,10 +147,10 @@ func TestFileSecretsReload(t *testing.T) {
 	writeFile(t, key2, dir, "tls/key.pem")
 	testutil.WaitFor(t, "files change", func() bool { return s.Secrets()[0].Version != first })
 
-	s.RequireSecret("file-root:tls/ca.pem")
+	s.MarkSecretRequired("file-root:tls/ca.pem")
 	writeFile(t, ca.pem, dir, "tls/ca.pem")
 	testutil.WaitFor(t, "root appears", func() bool { return s.Ready("file-root:tls/ca.pem") })
-	s.RequireSecret("file-cert:only")
+	s.MarkSecretRequired("file-cert:only")
 	wantError(t, s.SecretError("file-cert:only"), "invalid secret name: expected file-cert")
 }
 
@@ -163,7 +163,7 @@ func TestSystemRootsLoadIfBundleExists(t *testing.T) {
 	}
 	s := NewStore(StoreOptions{})
 	defer s.Close()
-	s.RequireSecret(systemRootsName)
+	s.MarkSecretRequired(systemRootsName)
 	if s.Ready(systemRootsName) != present {
 		t.Errorf("ready is %v, a bundle is present: %v (%v)", s.Ready(systemRootsName), present,
 			s.SecretError(systemRootsName))
@@ -210,7 +210,7 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 func TestClosedStoreKeepsSecrets(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	writeFile(t, []byte("none"), s.rootDir, "ca.pem")
-	s.RequireSecret("file-root:ca.pem")
+	s.MarkSecretRequired("file-root:ca.pem")
 	s.Close()
 	s.Close() // closing twice is allowed
 	<-s.watcher.done

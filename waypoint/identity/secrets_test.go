@@ -29,7 +29,7 @@ func parseSecretJSON(t testing.TB, text string) *tlsv3.Secret {
 // check function and a function that cancels the subscription. The check fails
 // the test unless exactly the named secrets have changed since the previous
 // check.
-func recordNotifications(t *testing.T, s *Store) (wantNotified func(names ...string), cancel func()) {
+func recordNotifications(t *testing.T, s *SecretStore) (wantNotified func(names ...string), cancel func()) {
 	var got []string
 	cancel = s.Subscribe(func(name string) {
 		s.Secrets() // a subscriber may use the store
@@ -199,7 +199,7 @@ func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 	unended := func(ca *testCA) []byte { return bytes.TrimSpace(ca.pem) }
 	wantVerify := func(ca *testCA, id, want string) {
 		t.Helper()
-		v := testutil.Must((&peerVerifierProvider{
+		v := testutil.Must((&validationContextProvider{
 			secretEntry: s.getOrCreateEntry(TrustBundleSecretName, false),
 		}).currentVerifier())
 		wantError(t, v.verifyPeer(ca.issueChain(t, leafSpec{uris: []string{id}}), x509.ExtKeyUsageClientAuth,
@@ -210,13 +210,13 @@ func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 	wantError(t, s.SetTrustAnchors([]byte("rubbish")), "no PEM certificate")
 	wantError(t, s.SetTrustAnchors(nil), "no PEM certificate")
 	wantError(t, s.SetExtraTrustAnchors([]string{string(extra.pem)}), "")
-	wantRoots(t, s, TrustBundleSecretName, "a", "extra")
+	checkTrustedRootNames(t, s, TrustBundleSecretName, "a", "extra")
 	if crl := findSecretStatus(s, TrustBundleSecretName).Secret.GetValidationContext().GetCrl(); crl != nil {
 		t.Errorf("a revocation list from nowhere: %v", crl)
 	}
 
 	wantError(t, s.SetTrustDomains(map[string][]byte{"one": unended(a), "two": unended(b)}), "")
-	wantRoots(t, s, TrustBundleSecretName, "a", "b")
+	checkTrustedRootNames(t, s, TrustBundleSecretName, "a", "b")
 	wantVerify(a, "spiffe://one/x", "")
 	wantVerify(b, "spiffe://one/x", "unknown authority")
 	wantVerify(a, "https://one/x", `no root certificates for the trust domain of "https://one/x"`)
@@ -229,7 +229,7 @@ func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 	wantVerify(a, "spiffe://one/x", "no root certificates for the trust domain")
 
 	wantError(t, s.SetTrustAnchors(b.pem), "")
-	wantRoots(t, s, TrustBundleSecretName, "b", "extra")
+	checkTrustedRootNames(t, s, TrustBundleSecretName, "b", "extra")
 	wantVerify(b, "spiffe://one/x", "")
 }
 
@@ -238,7 +238,7 @@ func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 func TestTrustBundlePEMParsing(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	block := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
-	odd := withNegativeSerial(t, ca.pem)
+	odd := certWithNegativeSerialNumber(t, ca.pem)
 	certs, skipped, err := parseRoots(slices.Concat(
 		block("PUBLIC KEY", ca.cert.Raw), ca.pem, odd, block("TRUSTED CERTIFICATE", ca.cert.Raw),
 		block("X509 CERTIFICATE", ca.cert.Raw)))

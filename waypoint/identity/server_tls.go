@@ -37,7 +37,7 @@ type ServerContext struct {
 //
 // The server does not send a list of acceptable CAs. Only clients with several
 // certificates use that list.
-func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, error) {
+func (s *SecretStore) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, error) {
 	base, err := s.compileCommonContext(ctx, ctx.GetCommonTlsContext(), true)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func (c *ServerContext) Config() *tls.Config { return c.config }
 // checkClientHello returns an error if the context is not ready or hello lacks
 // the required SNI or ALPN protocol. It runs before any expensive computation.
 func (c *ServerContext) checkClientHello(hello *tls.ClientHelloInfo) error {
-	if err := c.Ready(); err != nil {
+	if err := c.CheckSecretsAvailable(); err != nil {
 		return err
 	}
 	if c.requireSNI && hello.ServerName == "" {
@@ -94,15 +94,15 @@ func (c *ServerContext) checkClientHello(hello *tls.ClientHelloInfo) error {
 
 // VerifySettings identifies the TLS settings and the trust bundle of a
 // [ServerContext]. Contexts with equal values accept the same clients.
-type VerifySettings struct {
-	serverContext *ServerContext
-	verifier      *peerVerifier
+type ClientVerificationSettings struct {
+	serverTLSContext   *ServerContext
+	clientCertVerifier *peerVerifier
 }
 
 // VerifySettings returns the settings that c currently uses to verify clients.
-func (c *ServerContext) VerifySettings() VerifySettings {
+func (c *ServerContext) ClientVerificationSettings() ClientVerificationSettings {
 	v, _ := c.peerVerifierSource.currentVerifier() // v is nil without a trust bundle
-	return VerifySettings{c, v}
+	return ClientVerificationSettings{c, v}
 }
 
 // ReverifyOpenConnection checks an open connection, whose TLS state is cs,

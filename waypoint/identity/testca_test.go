@@ -29,7 +29,7 @@ import (
 )
 
 // Ready reports whether the named secret can be used in a handshake.
-func (s *Store) Ready(name string) bool { return s.SecretError(name) == nil }
+func (s *SecretStore) Ready(name string) bool { return s.SecretError(name) == nil }
 
 // A testCA is a certificate authority for tests, with its private key.
 type testCA struct {
@@ -143,7 +143,7 @@ func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 
 // newFilePollingStore returns a store for use in simulated time. It does not
 // use inotify, and reloads its files every fileResyncInterval.
-func newFilePollingStore(t testing.TB, root string, log *logBuffer) *Store {
+func newFilePollingStore(t testing.TB, root string, log *logBuffer) *SecretStore {
 	s := NewStore(StoreOptions{RootDir: root, Log: log.logger()})
 	s.watcher.started = true
 	go s.watcher.run(nil)
@@ -160,7 +160,7 @@ func advanceTime(d time.Duration) {
 
 // findSecretStatus returns the entry for name in s.Secrets, or the zero value
 // if the name is not listed.
-func findSecretStatus(s *Store, name string) SecretStatus {
+func findSecretStatus(s *SecretStore, name string) SecretStatus {
 	for _, st := range s.Secrets() {
 		if st.Name == name {
 			return st
@@ -171,7 +171,7 @@ func findSecretStatus(s *Store, name string) SecretStatus {
 
 // wantRoots checks that the named secret trusts exactly the CAs with the common
 // names in want.
-func wantRoots(t testing.TB, s *Store, name string, want ...string) {
+func checkTrustedRootNames(t testing.TB, s *SecretStore, name string, want ...string) {
 	t.Helper()
 	var got []string
 	for _, c := range findSecretStatus(s, name).TrustedRoots {
@@ -250,7 +250,7 @@ func parseUpstreamContext(t testing.TB, text string) *tlsv3.UpstreamTlsContext {
 
 // newWorkloadStore returns a store that holds a certificate for id and trusts
 // ca.
-func newWorkloadStore(t testing.TB, ca *testCA, id string) *Store {
+func newWorkloadStore(t testing.TB, ca *testCA, id string) *SecretStore {
 	t.Helper()
 	s := NewStore(StoreOptions{RootDir: t.TempDir()})
 	t.Cleanup(s.Close)

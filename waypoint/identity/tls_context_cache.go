@@ -12,21 +12,21 @@ import (
 // key. Callers must use equal keys for contexts with equal content. All methods
 // are safe for concurrent use.
 type ContextCache struct {
-	Store          *Store
-	clientContexts compiledContextCache[*ClientContext]
-	serverContexts compiledContextCache[*ServerContext]
+	SecretStore    *SecretStore
+	clientContexts tlsContextsByKey[*ClientContext]
+	serverContexts tlsContextsByKey[*ServerContext]
 }
 
 // Client returns the compiled form of the upstream TLS context m, compiling it
 // if key is not cached.
-func (c *ContextCache) Client(key string, m *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
-	return c.clientContexts.getOrCompile(key, func() (*ClientContext, error) { return c.Store.ClientTLS(m) })
+func (c *ContextCache) GetOrCompileClientContext(key string, m *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
+	return c.clientContexts.getOrCompile(key, func() (*ClientContext, error) { return c.SecretStore.ClientTLS(m) })
 }
 
 // Server returns the compiled form of the HBONE port's TLS context m, compiling
 // it if key is not cached.
 func (c *ContextCache) Server(key string, m *tlsv3.DownstreamTlsContext) (*ServerContext, error) {
-	return c.serverContexts.getOrCompile(key, func() (*ServerContext, error) { return c.Store.ServerTLS(m) })
+	return c.serverContexts.getOrCompile(key, func() (*ServerContext, error) { return c.SecretStore.ServerTLS(m) })
 }
 
 // secretWaitTimeout is how long a handshake waits for certificates that arrive
@@ -38,11 +38,11 @@ const secretWaitTimeout = 5 * time.Second
 // returns an error if they are still missing. Without the wait, crypto/tls
 // would fail the handshake with an "internal error" alert.
 func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
-	if ctx.Ready() == nil {
+	if ctx.CheckSecretsAvailable() == nil {
 		return nil
 	}
 	changed := make(chan struct{}, 1)
-	defer c.Store.Subscribe(func(string) {
+	defer c.SecretStore.Subscribe(func(string) {
 		select {
 		case changed <- struct{}{}:
 		default:
@@ -51,7 +51,7 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 	timeout := time.After(secretWaitTimeout)
 	for {
 		// Check after subscribing, so that the last change cannot be missed.
-		err := ctx.Ready()
+		err := ctx.CheckSecretsAvailable()
 		if err == nil {
 			return nil
 		}
@@ -68,12 +68,12 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 const contextIdleTimeout = time.Hour
 
 // A compiledContextCache holds compiled TLS contexts of one type, by key.
-type compiledContextCache[C any] struct {
+type tlsContextsByKey[C any] struct {
 	mu      sync.Mutex
-	entries map[string]*cachedContext[C]
+	entries map[string]*cachedTLSContext[C]
 }
 
-type cachedContext[C any] struct {
+type cachedTLSContext[C any] struct {
 	context  C
 	lastUsed time.Time
 }
@@ -82,7 +82,7 @@ type cachedContext[C any] struct {
 // to compile it if there is none. Errors are not cached. A context that fails
 // to compile fails on every call, so its listener accepts no connections and
 // its cluster opens none.
-func (s *compiledContextCache[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
+func (s *tlsContextsByKey[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -92,11 +92,11 @@ func (s *compiledContextCache[C]) getOrCompile(key string, compile func() (C, er
 		if err != nil {
 			return context, err
 		}
-		u = &cachedContext[C]{context: context}
+		u = &cachedTLSContext[C]{context: context}
 		if s.entries == nil {
-			s.entries = map[string]*cachedContext[C]{}
+			s.entries = map[string]*cachedTLSContext[C]{}
 		}
-		maps.DeleteFunc(s.entries, func(_ string, old *cachedContext[C]) bool {
+		maps.DeleteFunc(s.entries, func(_ string, old *cachedTLSContext[C]) bool {
 			return now.Sub(old.lastUsed) > contextIdleTimeout
 		})
 		s.entries[key] = u

@@ -23,9 +23,11 @@ import (
 // Errors are not cached.
 func TestUnusedTLSContextExpiresAfterAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &ContextCache{Store: NewStore(StoreOptions{})}
-		client := func(key string) *ClientContext { return testutil.Must(c.Client(key, parseUpstreamContext(t, `{}`))) }
-		_, err := c.Client("used", parseUpstreamContext(t, `{"auto_sni_san_validation": true}`))
+		c := &ContextCache{SecretStore: NewStore(StoreOptions{})}
+		client := func(key string) *ClientContext {
+			return testutil.Must(c.GetOrCompileClientContext(key, parseUpstreamContext(t, `{}`)))
+		}
+		_, err := c.GetOrCompileClientContext("used", parseUpstreamContext(t, `{"auto_sni_san_validation": true}`))
 		wantError(t, err, "requires a validation context")
 		used, idle := client("used"), client("idle")
 		if used == nil || used == idle {
@@ -75,7 +77,7 @@ func TestWaitForSecrets(t *testing.T) {
 				defer time.AfterFunc(c.roots, func() { testutil.Must(0, s.SetTrustAnchors(ca.pem)) }).Stop()
 				synctest.Wait()
 				start := time.Now()
-				wantError(t, (&ContextCache{Store: s}).WaitForSecrets(server), c.err)
+				wantError(t, (&ContextCache{SecretStore: s}).WaitForSecrets(server), c.err)
 				if d := time.Since(start); d != c.waits {
 					t.Errorf("waited %v, want %v", d, c.waits)
 				}
@@ -96,7 +98,7 @@ func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 		"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": ["h2"]}, "require_client_certificate": true}`)))
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{}`)))
 	for most, cfg := range map[uint16]*tls.Config{
-		tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(ConnectionOptions{}),
+		tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(PerConnectionTLSOptions{}),
 	} {
 		if cfg.MinVersion != tls.VersionTLS12 || cfg.MaxVersion != most || !cfg.SessionTicketsDisabled ||
 			!cfg.DynamicRecordSizingDisabled {
@@ -116,7 +118,7 @@ const fipsParamsJSON = `"tls_params": {"compliance_policies": ["FIPS_202205"]}`
 // AES-GCM suites with ECDHE.
 func TestCompliancePolicyCipherSuites(t *testing.T) {
 	cfg := testutil.Must(NewStore(StoreOptions{}).ClientTLS(parseUpstreamContext(t,
-		`{"common_tls_context": {`+fipsParamsJSON+`}}`))).Config(ConnectionOptions{})
+		`{"common_tls_context": {`+fipsParamsJSON+`}}`))).Config(PerConnectionTLSOptions{})
 	want := []uint16{
 		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 		tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
@@ -139,7 +141,7 @@ func TestClientContextVerifiesServer(t *testing.T) {
 	const bySNI = `, "auto_sni_san_validation": true`
 	for name, c := range map[string]struct {
 		common, rest string
-		o            ConnectionOptions
+		o            PerConnectionTLSOptions
 		none         bool // the server presents no certificate
 		err          string
 	}{
@@ -165,18 +167,18 @@ func TestClientContextVerifiesServer(t *testing.T) {
 		"no SNI, so the matchers count": {
 			common: otherName, rest: bySNI, err: `none of ["a.example"] matches [exact "b.example"]`,
 		},
-		"the SNI replaces the matchers": {common: otherName, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}},
+		"the SNI replaces the matchers": {common: otherName, rest: bySNI, o: PerConnectionTLSOptions{SNI: "a.example"}},
 		"the host is not the SNI unasked": {
-			common: trusted, rest: `, "sni": "a.example"` + bySNI, o: ConnectionOptions{HostName: "b.example"},
+			common: trusted, rest: `, "sni": "a.example"` + bySNI, o: PerConnectionTLSOptions{HostName: "b.example"},
 		},
 		"one of several hosts": {
-			common: trusted, o: ConnectionOptions{ExpectedServerNames: []string{"b.example", "a.example"}},
+			common: trusted, o: PerConnectionTLSOptions{ExpectedServerNames: []string{"b.example", "a.example"}},
 		},
 		"a hash does not vouch for the SNI": {
-			common: pinned, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}, err: "without trusted_ca",
+			common: pinned, rest: bySNI, o: PerConnectionTLSOptions{SNI: "a.example"}, err: "without trusted_ca",
 		},
 		"a hash does not vouch for the host": {
-			common: pinned, o: ConnectionOptions{ExpectedServerNames: []string{"a.example"}}, err: "without trusted_ca",
+			common: pinned, o: PerConnectionTLSOptions{ExpectedServerNames: []string{"a.example"}}, err: "without trusted_ca",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -196,7 +198,7 @@ func TestClientContextVerifiesServer(t *testing.T) {
 // protocol.
 func TestServerContextVerifiesClient(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
-	compile := func(s *Store, alpn string) (*ServerContext, error) {
+	compile := func(s *SecretStore, alpn string) (*ServerContext, error) {
 		return s.ServerTLS(parseDownstreamContext(t,
 			`{"common_tls_context": {`+fipsParamsJSON+`, "tls_certificate_sds_secret_configs": [{"name": "default"}],
 			"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": [`+alpn+
@@ -245,7 +247,7 @@ func TestClientCertificateSelection(t *testing.T) {
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
 		`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "a"}, {"name": "b"}]}}`)))
 	shown := func(schemes ...tls.SignatureScheme) (*tls.Certificate, error) {
-		return client.Config(ConnectionOptions{}).GetClientCertificate(
+		return client.Config(PerConnectionTLSOptions{}).GetClientCertificate(
 			&tls.CertificateRequestInfo{
 				Version: tls.VersionTLS13, SignatureSchemes: schemes, AcceptableCAs: [][]byte{b.cert.RawSubject},
 			})
@@ -271,10 +273,10 @@ func TestClientCertificateSelection(t *testing.T) {
 	server := &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, ClientAuth: tls.RequestClientCert,
 	}
-	srv, cli, _, err := runHandshake(t, server, without.Config(ConnectionOptions{}))
+	srv, cli, _, err := runHandshake(t, server, without.Config(PerConnectionTLSOptions{}))
 	wantError(t, err, "")
 	if cs := cli.ConnectionState(); len(srv.ConnectionState().PeerCertificates) > 0 ||
-		without.Peer(&cs).LocalURISAN != "" {
+		without.AuthenticatedPeer(&cs).LocalURISAN != "" {
 		t.Error("a client without a certificate has shown one")
 	}
 }

@@ -17,7 +17,7 @@ const (
 	clientID   = "spiffe://cluster.local/ns/app/sa/client"
 )
 
-func newHBONEServerContext(t testing.TB, s *Store) *ServerContext {
+func newHBONEServerContext(t testing.TB, s *SecretStore) *ServerContext {
 	t.Helper()
 	return testutil.Must(s.ServerTLS(parseDownstreamContext(t,
 		`{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)))
@@ -105,7 +105,7 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 				return
 			}
 			cs := srv.ConnectionState()
-			p := server.Peer(&cs)
+			p := server.AuthenticatedPeer(&cs)
 			if p.URISAN != clientID || p.LocalURISAN != waypointID || cs.Version != tls.VersionTLS13 {
 				t.Errorf("peer is %+v", p)
 			}
@@ -142,7 +142,7 @@ func TestHBONEClientVerifiesCertificate(t *testing.T) {
 					return nil, nil
 				},
 			}
-			srv, cli, _, cliErr := runHandshake(t, server, client.Config(ConnectionOptions{}))
+			srv, cli, _, cliErr := runHandshake(t, server, client.Config(PerConnectionTLSOptions{}))
 			wantError(t, cliErr, tc.err)
 			if sni != "" {
 				t.Errorf("sent SNI %q; HBONE has none", sni)
@@ -151,7 +151,7 @@ func TestHBONEClientVerifiesCertificate(t *testing.T) {
 				return
 			}
 			cs := cli.ConnectionState()
-			if p := client.Peer(&cs); p.URISAN != tc.id || p.LocalURISAN != waypointID {
+			if p := client.AuthenticatedPeer(&cs); p.URISAN != tc.id || p.LocalURISAN != waypointID {
 				t.Errorf("peer is %+v", p)
 			}
 			if got := certIdentity(srv.ConnectionState().PeerCertificates[0]); got != waypointID {
@@ -167,7 +167,7 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 	server := newHBONEServerContext(t, s)
 	peer := newWorkloadStore(t, ca, clientID)
 	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
-		`{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
+		`{`+hboneCommonContextJSON+`}`))).Config(PerConnectionTLSOptions{})
 
 	srv1, cli1, srvErr, cliErr := runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
@@ -203,7 +203,7 @@ func TestNotReadyFailsClosed(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	peer := newWorkloadStore(t, ca, clientID)
 	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
-		`{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
+		`{`+hboneCommonContextJSON+`}`))).Config(PerConnectionTLSOptions{})
 	s := NewStore(StoreOptions{})
 	server := newHBONEServerContext(t, s)
 	_, _, srvErr, _ := runHandshake(t, server.Config(), client)
@@ -213,10 +213,10 @@ func TestNotReadyFailsClosed(t *testing.T) {
 	wantError(t, s.SetWorkloadCertificate(chain, key), "")
 	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, `secret "ROOTCA" is not ready`)
-	wantError(t, server.Ready(), `secret "ROOTCA" is not ready`)
+	wantError(t, server.CheckSecretsAvailable(), `secret "ROOTCA" is not ready`)
 
 	wantError(t, s.SetTrustAnchors(ca.pem), "")
-	wantError(t, server.Ready(), "")
+	wantError(t, server.CheckSecretsAvailable(), "")
 	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
 }
@@ -233,7 +233,7 @@ func TestClientWithoutCertificateFails(t *testing.T) {
 	_, _, _, cliErr := runHandshake(t, &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
 	},
-		client.Config(ConnectionOptions{}))
+		client.Config(PerConnectionTLSOptions{}))
 	wantError(t, cliErr, `secret "default" is not ready`)
 }
 
@@ -252,7 +252,7 @@ func TestUpstreamSANVerification(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name, matcher, rest string
-		o                   ConnectionOptions
+		o                   PerConnectionTLSOptions
 		err                 string
 	}{
 		{name: "chain alone"},
@@ -281,13 +281,13 @@ func TestUpstreamSANVerification(t *testing.T) {
 		{name: "SNI is refused", rest: `, "sni": "web.example.com", "auto_sni_san_validation": true`, err: "none of"},
 		{
 			name: "host SNI", rest: `, "auto_host_sni": true, "auto_sni_san_validation": true`,
-			o: ConnectionOptions{HostName: "no.example.com"}, err: "none of",
+			o: PerConnectionTLSOptions{HostName: "no.example.com"}, err: "none of",
 		},
-		{name: "verify hosts", o: ConnectionOptions{ExpectedServerNames: []string{"api.example.com"}}},
+		{name: "verify hosts", o: PerConnectionTLSOptions{ExpectedServerNames: []string{"api.example.com"}}},
 		{
 			name:    "verify hosts and matchers both",
 			matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`,
-			o:       ConnectionOptions{ExpectedServerNames: []string{"x.example.com"}}, err: "none of",
+			o:       PerConnectionTLSOptions{ExpectedServerNames: []string{"x.example.com"}}, err: "none of",
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -398,7 +398,7 @@ func TestNoValidationAcceptsAnyServer(t *testing.T) {
 	chain, key := newTestCA(t, "any", nil).issue(t, leafSpec{dns: []string{"any"}})
 	_, _, _, err := runHandshake(t, &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
-	}, c.Config(ConnectionOptions{}))
+	}, c.Config(PerConnectionTLSOptions{}))
 	wantError(t, err, "")
 }
 

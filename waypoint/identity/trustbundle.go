@@ -13,17 +13,17 @@ import (
 
 // trustBundleInputs holds the inputs from which the trust bundle ROOTCA is
 // built.
-type trustBundleInputs struct {
+type rootCertSources struct {
 	// issuerRootsPEM holds the issuer's roots, or the roots of all trust
 	// domains, in PEM form.
-	issuerRootsPEM     string
+	caRootCertsPEM     string
 	meshConfigRootsPEM []string // roots added by the mesh configuration
 	crl                []byte
 	domainRoots        trustDomainRoots // nil if all anchors apply to all domains
 	// trustDomainNamesAndRoots holds the name and the roots of each trust
 	// domain. It is hashed into the bundle's version, to distinguish bundles
 	// that assign the same roots to different domains.
-	trustDomainNamesAndRoots [][]byte
+	trustDomainVersionHashInput [][]byte
 }
 
 // trustDomainRoots maps each trust domain to the roots that may sign its
@@ -44,14 +44,14 @@ func (d trustDomainRoots) rootsFor(c *x509.Certificate) *x509.CertPool {
 // workload certificate has provided. The trust bundle "ROOTCA" consists of
 // these roots and those set with [Store.SetExtraTrustAnchors]. On error, the
 // previous bundle is kept.
-func (s *Store) SetTrustAnchors(pem []byte) error {
+func (s *SecretStore) SetTrustAnchors(pem []byte) error {
 	// updateTrustBundle would treat empty data as roots that have not arrived
 	// yet.
 	if len(pem) == 0 {
 		return errNoCertificates
 	}
-	return s.updateTrustBundle(func(t *trustBundleInputs) {
-		t.issuerRootsPEM, t.domainRoots, t.trustDomainNamesAndRoots = string(pem), nil, nil
+	return s.updateTrustBundle(func(t *rootCertSources) {
+		t.caRootCertsPEM, t.domainRoots, t.trustDomainVersionHashInput = string(pem), nil, nil
 	})
 }
 
@@ -59,7 +59,7 @@ func (s *Store) SetTrustAnchors(pem []byte) error {
 // domains. roots maps each domain to its PEM roots, which are valid only for
 // the identities of that domain. The extra anchors are not used, because they
 // belong to no domain.
-func (s *Store) SetTrustDomains(roots map[string][]byte) error {
+func (s *SecretStore) SetTrustDomains(roots map[string][]byte) error {
 	if len(roots) == 0 {
 		return errors.New("no trust domain is configured")
 	}
@@ -78,8 +78,8 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 		all = append(append(all, roots[name]...), '\n')
 		named = append(named, []byte(name), roots[name])
 	}
-	return s.updateTrustBundle(func(t *trustBundleInputs) {
-		t.issuerRootsPEM, t.domainRoots, t.trustDomainNamesAndRoots = string(all), pools, named
+	return s.updateTrustBundle(func(t *rootCertSources) {
+		t.caRootCertsPEM, t.domainRoots, t.trustDomainVersionHashInput = string(all), pools, named
 	})
 }
 
@@ -88,24 +88,24 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 // validates them immediately. Otherwise an invalid root would be noticed only
 // when the workload CA's roots arrive, and would cause that update to be
 // rejected.
-func (s *Store) SetExtraTrustAnchors(pems []string) error {
+func (s *SecretStore) SetExtraTrustAnchors(pems []string) error {
 	for i, p := range pems {
 		if _, _, err := parseRoots([]byte(p)); err != nil {
 			return fmt.Errorf("caCertificatesPem[%d]: %w", i, err)
 		}
 	}
-	return s.updateTrustBundle(func(t *trustBundleInputs) { t.meshConfigRootsPEM = slices.Clone(pems) })
+	return s.updateTrustBundle(func(t *rootCertSources) { t.meshConfigRootsPEM = slices.Clone(pems) })
 }
 
 // SetCRL replaces the PEM certificate revocation lists that apply to "ROOTCA".
 // Passing nil removes them.
-func (s *Store) SetCRL(pem []byte) error {
+func (s *SecretStore) SetCRL(pem []byte) error {
 	if len(pem) > 0 {
 		if _, err := parseCRLs(pem); err != nil {
 			return err
 		}
 	}
-	return s.updateTrustBundle(func(t *trustBundleInputs) { t.crl = slices.Clone(pem) })
+	return s.updateTrustBundle(func(t *rootCertSources) { t.crl = slices.Clone(pem) })
 }
 
 // updateTrustBundle calls the given function to modify the inputs of the ROOTCA
@@ -113,27 +113,27 @@ func (s *Store) SetCRL(pem []byte) error {
 // discards the modification and returns an error. No bundle is built until the
 // roots of the workload's CA have arrived, because the extra roots from the
 // mesh configuration cannot verify mesh peers by themselves.
-func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
+func (s *SecretStore) updateTrustBundle(change func(*rootCertSources)) error {
 	s.mu.Lock()
-	t := s.trustBundleInputs
-	if change(&t); t.issuerRootsPEM == "" {
-		s.trustBundleInputs = t
+	t := s.rootCertSources
+	if change(&t); t.caRootCertsPEM == "" {
+		s.rootCertSources = t
 		s.mu.Unlock()
 		return nil
 	}
-	roots := []string{t.issuerRootsPEM}
+	roots := []string{t.caRootCertsPEM}
 	if t.domainRoots == nil {
 		roots = append(roots, t.meshConfigRootsPEM...)
 	}
 	pem := joinPEM(roots)
 	sec, err := newSecret(s.rootDir, TrustBundleSecretName, versionFromContentHash(append([][]byte{pem, t.crl},
-		t.trustDomainNamesAndRoots...)...), s.now(), newTrustAnchorSecret(TrustBundleSecretName, pem, t.crl))
+		t.trustDomainVersionHashInput...)...), s.now(), newTrustAnchorSecret(TrustBundleSecretName, pem, t.crl))
 	changed := false
 	if err == nil {
-		s.trustBundleInputs, sec.domainRoots = t, t.domainRoots
+		s.rootCertSources, sec.rootsByTrustDomain = t, t.domainRoots
 		// Set the secret while holding the lock, so that the later of two
 		// concurrent changes wins.
-		changed = s.entryLocked(TrustBundleSecretName).set(sec)
+		changed = s.getOrCreateEntryLocked(TrustBundleSecretName).set(sec)
 	}
 	s.mu.Unlock()
 	if changed {

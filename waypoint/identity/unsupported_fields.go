@@ -39,7 +39,7 @@ func unsupportedFieldErrors(m protoreflect.Message, prefix string) (errs []error
 			"the resource sets fields that this gowaypoint version does not know"))
 	}
 	for fd, v := range m.Range {
-		switch path, rule := prefix+string(fd.Name()), xdsfields.Load().RuleForField(fd); {
+		switch path, rule := prefix+string(fd.Name()), xdsfields.LoadFieldSupportTable().RuleForField(fd); {
 		case rule.Class == xdsfields.FailClosed:
 			errs = append(errs, fieldErrorf(path, "%s", rule.Reason))
 		case rule.Class != xdsfields.Supported || fd.Message() == nil ||

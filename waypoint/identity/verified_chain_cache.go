@@ -24,7 +24,7 @@ import (
 // verifier, which is replaced when the trust anchors change.
 type verifiedChainCache struct {
 	mu              sync.Mutex
-	validityByChain map[chainKey]validityPeriod
+	validityByChain map[certChainCacheKey]validityPeriod
 }
 
 // maxCachedChains limits the number of entries in a verifiedChainCache. A full
@@ -34,9 +34,9 @@ const maxCachedChains = 4096
 
 // A chainKey is the hash of a certificate chain and the extended key usage that
 // it was verified for.
-type chainKey [sha256.Size]byte
+type certChainCacheKey [sha256.Size]byte
 
-func newChainKey(chain []*x509.Certificate, usage x509.ExtKeyUsage) (k chainKey) {
+func newChainKey(chain []*x509.Certificate, usage x509.ExtKeyUsage) (k certChainCacheKey) {
 	h := sha256.New()
 	var n [8]byte
 	write := func(v int) {
@@ -73,7 +73,7 @@ func intersectValidityPeriods(path []*x509.Certificate) (v validityPeriod) {
 // isVerified reports whether the chain with key k was accepted before and all
 // certificates of its path are valid at now. It evicts the entry if it has
 // expired.
-func (p *verifiedChainCache) isVerified(k chainKey, now time.Time) bool {
+func (p *verifiedChainCache) isVerified(k certChainCacheKey, now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	v, ok := p.validityByChain[k]
@@ -87,11 +87,11 @@ func (p *verifiedChainCache) isVerified(k chainKey, now time.Time) bool {
 	return !now.Before(v.notBefore)
 }
 
-func (p *verifiedChainCache) add(k chainKey, v validityPeriod) {
+func (p *verifiedChainCache) add(k certChainCacheKey, v validityPeriod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.validityByChain == nil {
-		p.validityByChain = map[chainKey]validityPeriod{}
+		p.validityByChain = map[certChainCacheKey]validityPeriod{}
 	}
 	if len(p.validityByChain) >= maxCachedChains {
 		// Evict an arbitrary entry. That chain is verified again on its next

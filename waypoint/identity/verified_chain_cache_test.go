@@ -94,7 +94,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 	t.Run("no more than so many", func(t *testing.T) {
 		var p verifiedChainCache
 		for i := range maxCachedChains + 10 {
-			p.add(chainKey{byte(i), byte(i >> 8)}, validityPeriod{now, now})
+			p.add(certChainCacheKey{byte(i), byte(i >> 8)}, validityPeriod{now, now})
 		}
 		if len(p.validityByChain) != maxCachedChains {
 			t.Errorf("%d", len(p.validityByChain))
@@ -105,7 +105,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 // TestDifferentChainsHaveDistinctCacheKeys verifies that a chain's key depends
 // on its bytes and on the boundaries between its certificates.
 func TestDifferentChainsHaveDistinctCacheKeys(t *testing.T) {
-	key := func(first, second string) chainKey {
+	key := func(first, second string) certChainCacheKey {
 		return newChainKey([]*x509.Certificate{{Raw: []byte(first)}, {Raw: []byte(second)}}, x509.ExtKeyUsageClientAuth)
 	}
 	if k := key("ab", "c"); k == key("ax", "c") || k == key("a", "bc") {

@@ -24,7 +24,7 @@ import (
 // released, because their contents are in the file. In a position-independent
 // binary, a read-only mapping may contain relocations that were written
 // earlier, and dropping those pages would crash the process.
-func releaseBinaryPages() error {
+func dropResidentExecutablePages() error {
 	exe, err := os.Readlink("/proc/self/exe")
 	if err != nil {
 		return err

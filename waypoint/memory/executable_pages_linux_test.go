@@ -9,7 +9,7 @@ import (
 
 func TestReleaseBinaryPages(t *testing.T) {
 	before := residentFileKiB(t)
-	if err := releaseBinaryPages(); err != nil {
+	if err := dropResidentExecutablePages(); err != nil {
 		t.Fatal(err)
 	}
 	// The test keeps running in the same binary. The pages that it needs have

@@ -10,31 +10,31 @@ import (
 // FairShare divides memory among clients under memory pressure. It counts each
 // client's busy tunnels, and resets tunnels of the busiest client to admit work
 // from others. A client is an identity, which may have several connections.
-type FairShare struct {
+type FairTunnelEvictor struct {
 	EvictedTunnels atomic.Uint64 // tunnels reset to free memory
 
-	listConnections func() []Connection
+	listConnections func() []HBONEConnection
 
 	// connsOverFairShare holds the connections that may not evict other
 	// tunnels, with the time of the count. Their requests are rejected without
 	// taking mu, so that a thousand of them do not contend for it. Each count
 	// creates a new map, which is never modified.
-	connsOverFairShare atomic.Pointer[map[netip.AddrPort]time.Time]
+	connsBarredFromEvicting atomic.Pointer[map[netip.AddrPort]time.Time]
 
 	mu               sync.Mutex
 	tunnelsCountedAt time.Time
-	loadByConn       map[netip.AddrPort]*connLoad
-	loadByClient     map[string]*clientLoad
+	loadByConn       map[netip.AddrPort]*connTunnelCounts
+	loadByClient     map[string]*clientTunnelCounts
 }
 
 // A Connection is an HBONE connection that a client has opened.
-type Connection struct {
+type HBONEConnection struct {
 	ClientIdentity string // the client's identity
 	RemoteAddr     netip.AddrPort
-	Tunnels        interface {
+	TunnelShedder  interface {
 		// BusyStreams returns the number of tunnels with work in flight, and
 		// how many of them are stalled because the client is not reading.
-		BusyStreams() (all, stalled int)
+		CountBusyAndStalledStreams() (all, stalled int)
 		// ShedStream resets one busy tunnel, preferring a stalled one. It
 		// returns false if no tunnel is busy.
 		ShedStream() bool
@@ -42,36 +42,36 @@ type Connection struct {
 }
 
 // connLoad holds the number of busy and stalled tunnels on one connection.
-type connLoad struct {
-	Connection
-	client                      *clientLoad
+type connTunnelCounts struct {
+	HBONEConnection
+	client                      *clientTunnelCounts
 	busyStreams, stalledStreams int
 }
 
-type clientLoad struct {
-	busyStreams int
-	conns       []*connLoad
+type clientTunnelCounts struct {
+	busyTunnelCount int
+	conns           []*connTunnelCounts
 }
 
 // NewFairShare returns a FairShare that calls connections to list the currently
 // open connections.
-func NewFairShare(connections func() []Connection) *FairShare {
-	return &FairShare{listConnections: connections}
+func NewFairShare(connections func() []HBONEConnection) *FairTunnelEvictor {
+	return &FairTunnelEvictor{listConnections: connections}
 }
 
 // tunnelRecountInterval is how long a count of each client's busy tunnels is
 // reused. A tunnel is also considered stalled if its client has read nothing
 // for this long.
-const tunnelRecountInterval = 250 * time.Millisecond
+const busyTunnelCountInterval = 250 * time.Millisecond
 
 // recountTunnelsLocked counts the busy tunnels of all connections and clients,
 // and rebuilds s.connsOverFairShare. The caller must hold s.mu.
-func (s *FairShare) recountTunnelsLocked() {
-	s.loadByConn, s.loadByClient = map[netip.AddrPort]*connLoad{}, map[string]*clientLoad{}
+func (s *FairTunnelEvictor) recountTunnelsLocked() {
+	s.loadByConn, s.loadByClient = map[netip.AddrPort]*connTunnelCounts{}, map[string]*clientTunnelCounts{}
 	for _, c := range s.listConnections() {
 		l := s.addConnLocked(c)
-		l.busyStreams, l.stalledStreams = c.Tunnels.BusyStreams()
-		l.client.busyStreams += l.busyStreams
+		l.busyStreams, l.stalledStreams = c.TunnelShedder.CountBusyAndStalledStreams()
+		l.client.busyTunnelCount += l.busyStreams
 	}
 	s.tunnelsCountedAt = time.Now()
 	overShare := map[netip.AddrPort]time.Time{}
@@ -82,17 +82,17 @@ func (s *FairShare) recountTunnelsLocked() {
 			}
 		}
 	}
-	s.connsOverFairShare.Store(&overShare)
+	s.connsBarredFromEvicting.Store(&overShare)
 }
 
 // addConnLocked starts tracking c under its client. The caller must hold s.mu.
-func (s *FairShare) addConnLocked(c Connection) *connLoad {
+func (s *FairTunnelEvictor) addConnLocked(c HBONEConnection) *connTunnelCounts {
 	owner := s.loadByClient[c.ClientIdentity]
 	if owner == nil {
-		owner = &clientLoad{}
+		owner = &clientTunnelCounts{}
 		s.loadByClient[c.ClientIdentity] = owner
 	}
-	l := &connLoad{Connection: c, client: owner}
+	l := &connTunnelCounts{HBONEConnection: c, client: owner}
 	owner.conns = append(owner.conns, l)
 	s.loadByConn[c.RemoteAddr] = l
 	return l
@@ -100,7 +100,7 @@ func (s *FairShare) addConnLocked(c Connection) *connLoad {
 
 // addStreamLocked counts one more busy tunnel on the connection from addr. The
 // caller must hold s.mu.
-func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
+func (s *FairTunnelEvictor) addStreamLocked(addr netip.AddrPort) {
 	l := s.loadByConn[addr]
 	if l == nil { // connected after the last count
 		for _, c := range s.listConnections() {
@@ -113,7 +113,7 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 		}
 	}
 	l.busyStreams++
-	l.client.busyStreams++
+	l.client.busyTunnelCount++
 }
 
 // isBelowFairShareLocked reports whether the connection from requesterAddr,
@@ -122,11 +122,11 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 // as many busy tunnels as the busiest client. If both connections belong to the
 // same client, their own tunnel counts are compared instead. The caller must
 // hold s.mu.
-func (s *FairShare) isBelowFairShareLocked(requesterAddr netip.AddrPort, busiest *clientLoad, victim *connLoad) bool {
+func (s *FairTunnelEvictor) isBelowFairShareLocked(requesterAddr netip.AddrPort, busiest *clientTunnelCounts, victim *connTunnelCounts) bool {
 	mine, theirs := 0, victim.busyStreams
 	if l := s.loadByConn[requesterAddr]; l != nil { // otherwise it has just connected
 		if mine = l.busyStreams; l.client != busiest {
-			mine, theirs = l.client.busyStreams, busiest.busyStreams
+			mine, theirs = l.client.busyTunnelCount, busiest.busyTunnelCount
 		}
 	}
 	return 2*mine < theirs
@@ -139,13 +139,13 @@ func (s *FairShare) isBelowFairShareLocked(requesterAddr netip.AddrPort, busiest
 // It prefers a tunnel whose client has stopped reading. If the busiest client
 // has no such tunnel, it evicts one only if that client or connection has more
 // than twice as many busy tunnels as the requester.
-func (s *FairShare) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
+func (s *FairTunnelEvictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
-	if overShare := s.connsOverFairShare.Load(); overShare != nil {
+	if overShare := s.connsBarredFromEvicting.Load(); overShare != nil {
 		at, isOverShare = (*overShare)[requesterAddr]
 	}
-	if isOverShare && time.Since(at) < tunnelRecountInterval {
+	if isOverShare && time.Since(at) < busyTunnelCountInterval {
 		return false
 	}
 	if !s.mu.TryLock() {
@@ -155,7 +155,7 @@ func (s *FairShare) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 		s.mu.Lock()
 	}
 	defer s.mu.Unlock()
-	if time.Since(s.tunnelsCountedAt) > tunnelRecountInterval {
+	if time.Since(s.tunnelsCountedAt) > busyTunnelCountInterval {
 		s.recountTunnelsLocked()
 	}
 	for {
@@ -172,10 +172,10 @@ func (s *FairShare) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 
 // shedTunnels resets up to n tunnels, each from the client that is busiest at
 // that point.
-func (s *FairShare) shedTunnels(n int64) {
+func (s *FairTunnelEvictor) shedTunnels(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.tunnelsCountedAt) > tunnelRecountInterval {
+	if time.Since(s.tunnelsCountedAt) > busyTunnelCountInterval {
 		s.recountTunnelsLocked()
 	}
 	for n > 0 {
@@ -193,13 +193,13 @@ func (s *FairShare) shedTunnels(n int64) {
 // returns that client's connection with the most stalled tunnels, from which a
 // tunnel should be evicted. It returns nil if no tunnel is busy. The caller
 // must hold s.mu.
-func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad) {
+func (s *FairTunnelEvictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *connTunnelCounts) {
 	for _, c := range s.loadByClient {
-		if busiest == nil || c.busyStreams > busiest.busyStreams {
+		if busiest == nil || c.busyTunnelCount > busiest.busyTunnelCount {
 			busiest = c
 		}
 	}
-	if busiest == nil || busiest.busyStreams == 0 {
+	if busiest == nil || busiest.busyTunnelCount == 0 {
 		return nil, nil
 	}
 	for _, l := range busiest.conns {
@@ -213,15 +213,15 @@ func (s *FairShare) busiestClientLocked() (busiest *clientLoad, victim *connLoad
 
 // evictTunnelLocked resets one tunnel of the given connection. It returns false
 // if the connection no longer has a busy tunnel. The caller must hold s.mu.
-func (s *FairShare) evictTunnelLocked(victim *connLoad) bool {
-	if !victim.Tunnels.ShedStream() {
-		victim.client.busyStreams -= victim.busyStreams
+func (s *FairTunnelEvictor) evictTunnelLocked(victim *connTunnelCounts) bool {
+	if !victim.TunnelShedder.ShedStream() {
+		victim.client.busyTunnelCount -= victim.busyStreams
 		victim.busyStreams, victim.stalledStreams = 0, 0
 		return false
 	}
 	victim.busyStreams--
 	victim.stalledStreams = max(victim.stalledStreams-1, 0)
-	victim.client.busyStreams--
+	victim.client.busyTunnelCount--
 	s.EvictedTunnels.Add(1)
 	return true
 }

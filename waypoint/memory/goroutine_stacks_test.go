@@ -19,33 +19,33 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	var inFlight atomic.Int64
 	m := NewMonitor(Options{LimitBytes: limit})
 	// Keep the test's GC limit unchanged.
-	m.gcLimit.Store(int64(gcLimitFraction * float64(m.opts.LimitBytes)))
-	k := m.AddWorkKind(cost, &inFlight)
-	before := k.maxInFlight.Load()
+	m.gcMemoryLimitBytes.Store(int64(gcLimitFraction * float64(m.opts.LimitBytes)))
+	k := m.NewAdmissionLimiter(cost, &inFlight)
+	before := k.maxInFlightThatFitsInMemory.Load()
 
 	var open, closed sync.WaitGroup
 	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests need the memory freed
 	open.Add(tunnels)
 	for range tunnels {
-		closed.Go(func() { waitWithDeepStack(16, func() { open.Done(); <-t.Context().Done() }) })
+		closed.Go(func() { callWithLargeStack(16, func() { open.Done(); <-t.Context().Done() }) })
 	}
 	open.Wait()
 	for inFlight.Load() <= before/2 {
-		if !k.Admit(inFlight.Add(1), netip.AddrPort{}) {
+		if !k.AdmitIfMemoryAvailable(inFlight.Add(1), netip.AddrPort{}) {
 			t.Fatalf("request %d of %d is refused", inFlight.Load(), before)
 		}
 	}
-	if now := k.maxInFlight.Load(); now > before-tunnels/4 {
+	if now := k.maxInFlightThatFitsInMemory.Load(); now > before-tunnels/4 {
 		t.Errorf("there is room for %d requests, and was for %d without the tunnels", now, before)
 	}
 }
 
 // waitWithDeepStack calls the given function while the goroutine uses about kib
 // KiB of stack.
-func waitWithDeepStack(kib int, wait func()) byte {
+func callWithLargeStack(kib int, wait func()) byte {
 	var frame [1 << 10]byte
 	if frame[kib] = 1; kib > 0 {
-		return waitWithDeepStack(kib-1, wait) + frame[kib/2]
+		return callWithLargeStack(kib-1, wait) + frame[kib/2]
 	}
 	wait()
 	return frame[0]

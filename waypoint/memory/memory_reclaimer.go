@@ -14,7 +14,7 @@ import (
 // process would otherwise collect only every two minutes, and keep decoded
 // protobufs and goroutine stacks until then. The Reclaimer also releases the
 // executable's pages; see releaseBinaryPages.
-type Reclaimer struct {
+type FreeMemoryReleaser struct {
 	Log *slog.Logger
 
 	mu                      sync.Mutex
@@ -22,10 +22,10 @@ type Reclaimer struct {
 	lastReleaseAt           time.Time
 	lastReleaseDuration     time.Duration
 	releaseScheduled        bool
-	configLoaded            bool // a configuration has been loaded before
+	firstConfigLoaded       bool // a configuration has been loaded before
 
-	largeConfigUpdates int  // excludes the first configuration
-	gcScheduled        bool // a collection after an update is pending
+	largeConfigUpdateCount int  // excludes the first configuration
+	gcScheduled            bool // a collection after an update is pending
 }
 
 const (
@@ -58,11 +58,11 @@ const (
 // RecordIdleOrClosedTunnels records that n tunnels have closed, or have
 // released their goroutines because they are idle. After enough such tunnels,
 // it schedules the return of free memory to the operating system.
-func (g *Reclaimer) RecordIdleOrClosedTunnels(n int) {
+func (g *FreeMemoryReleaser) NotifyTunnelsIdleOrClosed(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.idleOrClosedTunnelCount += n; g.idleOrClosedTunnelCount >= idleTunnelsBeforeMemoryRelease {
-		g.scheduleReleaseLocked()
+		g.scheduleFreeOSMemoryLocked()
 	}
 }
 
@@ -71,12 +71,12 @@ func (g *Reclaimer) RecordIdleOrClosedTunnels(n int) {
 // schedules a garbage collection. After the first configuration, free memory is
 // always returned to the operating system, because the process has just
 // started.
-func (g *Reclaimer) RecordConfigLoad(compileTime time.Duration, bytes int64) {
+func (g *FreeMemoryReleaser) NotifyConfigApplied(compileTime time.Duration, bytes int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.configLoaded {
-		g.configLoaded = true
-		g.scheduleReleaseLocked()
+	if !g.firstConfigLoaded {
+		g.firstConfigLoaded = true
+		g.scheduleFreeOSMemoryLocked()
 	} else if compileTime >= slowCompileThreshold || bytes >= largeUpdateThresholdBytes {
 		g.scheduleGCLocked()
 	}
@@ -87,7 +87,7 @@ func (g *Reclaimer) RecordConfigLoad(compileTime time.Duration, bytes int64) {
 // is returned to the operating system only if no other such update follows
 // within maxReleaseDelay, because that update would have to allocate it again.
 // The caller must hold g.mu.
-func (g *Reclaimer) scheduleGCLocked() {
+func (g *FreeMemoryReleaser) scheduleGCLocked() {
 	if !g.gcScheduled {
 		g.gcScheduled = true
 		time.AfterFunc(postUpdateGCDelay, func() {
@@ -97,20 +97,20 @@ func (g *Reclaimer) scheduleGCLocked() {
 			g.mu.Unlock()
 		})
 	}
-	g.largeConfigUpdates++
-	n := g.largeConfigUpdates
+	g.largeConfigUpdateCount++
+	n := g.largeConfigUpdateCount
 	time.AfterFunc(maxReleaseDelay, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.largeConfigUpdates == n {
-			g.scheduleReleaseLocked()
+		if g.largeConfigUpdateCount == n {
+			g.scheduleFreeOSMemoryLocked()
 		}
 	})
 }
 
 // scheduleReleaseLocked arranges for free memory to be returned to the
 // operating system soon. The caller must hold g.mu.
-func (g *Reclaimer) scheduleReleaseLocked() {
+func (g *FreeMemoryReleaser) scheduleFreeOSMemoryLocked() {
 	if g.releaseScheduled {
 		return
 	}
@@ -125,7 +125,7 @@ func (g *Reclaimer) scheduleReleaseLocked() {
 		g.mu.Lock()
 		g.lastReleaseDuration = time.Since(began)
 		g.mu.Unlock()
-		if err := releaseBinaryPages(); err != nil {
+		if err := dropResidentExecutablePages(); err != nil {
 			g.Log.Info("could not release the binary's unused pages; memory usage will be about 30 MB higher",
 				"error", err)
 		}

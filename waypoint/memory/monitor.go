@@ -41,11 +41,11 @@ type Options struct {
 	OnInFlightCountChange func(work int64) (upTo int64, usual bool)
 	// FairShare resets tunnels of the busiest clients when memory is exhausted.
 	// If it is nil, no tunnels are reset.
-	FairShare *FairShare
+	TunnelEvictor *FairTunnelEvictor
 }
 
 // Limit returns the Go runtime's memory limit in bytes, or 0 if none is set.
-func Limit() int64 {
+func RuntimeLimitBytes() int64 {
 	// Go represents "no limit" as a value larger than any machine's memory.
 	const more = 1 << 50
 	if limit := debug.SetMemoryLimit(-1); limit < more {
@@ -57,21 +57,21 @@ func Limit() int64 {
 // A Monitor tracks the memory use of the process and decides whether new
 // requests and TCP sessions may start. It is safe for concurrent use.
 type Monitor struct {
-	opts         Options
-	maxLiveBytes int64 // maxLiveMemoryFraction of the limit
+	opts                 Options
+	liveMemoryLimitBytes int64 // maxLiveMemoryFraction of the limit
 
-	mu                        sync.Mutex
-	workKinds                 []*WorkKind
-	runtimeMetrics            []metrics.Sample
-	lastGCAt                  time.Time
-	lastGCDuration            time.Duration // of the last forced collection
-	forcedGCRunning           bool          // a forced collection is running
-	isSheddingLoad            bool
-	inFlightCallbackScheduled bool // OnInFlightCountChange will be called again soon
+	mu                           sync.Mutex
+	admissionLimiters            []*AdmissionLimiter
+	runtimeMetrics               []metrics.Sample
+	lastGCAt                     time.Time
+	lastGCDuration               time.Duration // of the last forced collection
+	forcedGCRunning              bool          // a forced collection is running
+	isSheddingLoad               bool
+	inFlightCountReportScheduled bool // OnInFlightCountChange will be called again soon
 
-	gcLimit   atomic.Int64 // the garbage collector's memory limit
-	gcLimitMu sync.Mutex   // held while gcLimit is applied
-	closed    atomic.Bool
+	gcMemoryLimitBytes atomic.Int64 // the garbage collector's memory limit
+	gcLimitMu          sync.Mutex   // held while gcLimit is applied
+	closed             atomic.Bool
 }
 
 const (
@@ -92,28 +92,28 @@ const (
 
 // A WorkKind controls the admission of one kind of work, such as HTTP requests
 // or TCP sessions. A nil *WorkKind admits everything.
-type WorkKind struct {
-	monitor                  *Monitor
-	inFlight                 *atomic.Int64
-	bytesPerRequestOrSession int64
+type AdmissionLimiter struct {
+	memoryMonitor               *Monitor
+	inFlightCount               *atomic.Int64
+	maxBytesPerRequestOrSession int64
 	// olderInFlightSample and newerInFlightSample are values of inFlight taken
 	// at least memoryRampUpTime apart. sampledAt is the time of
 	// newerInFlightSample.
 	olderInFlightSample, newerInFlightSample int64
-	sampledAt                                time.Time
-	maxInFlight                              atomic.Int64 // the most that fits in memory
+	inFlightCountSampledAt                   time.Time
+	maxInFlightThatFitsInMemory              atomic.Int64 // the most that fits in memory
 	// remeasureAtInFlightCount is the in-flight count, halfway to maxInFlight,
 	// at which memory is measured again. It is guarded by the Monitor's lock.
-	remeasureAtInFlightCount int64
+	inFlightCountForNextMemoryCheck int64
 	// maxInFlightWithoutMeasuring is the in-flight count up to which work is
 	// admitted without measuring memory or calling
 	// Options.OnInFlightCountChange.
-	maxInFlightWithoutMeasuring atomic.Int64
+	fastPathInFlightLimit atomic.Int64
 }
 
 // NewMonitor returns a Monitor with the given options.
 func NewMonitor(o Options) *Monitor {
-	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.LimitBytes) * maxLiveMemoryFraction),
+	m := &Monitor{opts: o, liveMemoryLimitBytes: int64(float64(o.LimitBytes) * maxLiveMemoryFraction),
 		runtimeMetrics: []metrics.Sample{
 			{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
 			{Name: "/memory/classes/os-stacks:bytes"},
@@ -133,7 +133,7 @@ func NewMonitor(o Options) *Monitor {
 func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.opts.LimitBytes, m.maxLiveBytes = limit, int64(float64(limit)*maxLiveMemoryFraction)
+	m.opts.LimitBytes, m.liveMemoryLimitBytes = limit, int64(float64(limit)*maxLiveMemoryFraction)
 	m.measureMemoryLocked()
 }
 
@@ -141,21 +141,21 @@ func (m *Monitor) SetLimit(limit int64) {
 // that the Monitor rejects when memory is low. The first argument is the
 // maximum memory use of one request or session, in bytes. The second is the
 // number currently in flight, which the caller maintains.
-func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
-	k := &WorkKind{
-		monitor: m, inFlight: inFlight, bytesPerRequestOrSession: cost, remeasureAtInFlightCount: math.MaxInt64,
+func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *AdmissionLimiter {
+	k := &AdmissionLimiter{
+		memoryMonitor: m, inFlightCount: inFlight, maxBytesPerRequestOrSession: cost, inFlightCountForNextMemoryCheck: math.MaxInt64,
 	}
-	k.maxInFlight.Store(math.MaxInt64)
+	k.maxInFlightThatFitsInMemory.Store(math.MaxInt64)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.workKinds = append(m.workKinds, k)
+	m.admissionLimiters = append(m.admissionLimiters, k)
 	m.measureMemoryLocked()
 	return k
 }
 
 // MeasureAfterEachGC makes the Monitor measure memory after each garbage
 // collection, until Close is called.
-func (m *Monitor) MeasureAfterEachGC() {
+func (m *Monitor) StartMeasuringMemoryAfterGC() {
 	if m.closed.Load() {
 		return
 	}
@@ -164,7 +164,7 @@ func (m *Monitor) MeasureAfterEachGC() {
 			m.measureMemoryLocked()
 			m.mu.Unlock()
 		}
-		m.MeasureAfterEachGC()
+		m.StartMeasuringMemoryAfterGC()
 	}, m)
 }
 
@@ -182,20 +182,20 @@ func (m *Monitor) measureMemoryLocked() {
 		for _, s := range m.runtimeMetrics {
 			live += int64(s.Value.Uint64()) // a memory size fits in int64
 		}
-		for _, k := range m.workKinds {
-			inFlight := k.inFlight.Load()
+		for _, k := range m.admissionLimiters {
+			inFlight := k.inFlightCount.Load()
 			work += inFlight
-			rampingUp += k.recentlyStartedCount(inFlight) * k.bytesPerRequestOrSession
+			rampingUp += k.estimateNewlyStartedRequests(inFlight) * k.maxBytesPerRequestOrSession
 		}
-		for _, k := range m.workKinds {
-			inFlight, more := k.inFlight.Load(), max(m.maxLiveBytes-live-rampingUp, 0)/k.bytesPerRequestOrSession
-			k.maxInFlight.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
-			if k.remeasureAtInFlightCount = math.MaxInt64; more >= minSpareRequestsToRemeasure {
-				k.remeasureAtInFlightCount = inFlight + more/2
+		for _, k := range m.admissionLimiters {
+			inFlight, more := k.inFlightCount.Load(), max(m.liveMemoryLimitBytes-live-rampingUp, 0)/k.maxBytesPerRequestOrSession
+			k.maxInFlightThatFitsInMemory.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
+			if k.inFlightCountForNextMemoryCheck = math.MaxInt64; more >= minHeadroomForExtraMemoryCheck {
+				k.inFlightCountForNextMemoryCheck = inFlight + more/2
 			}
 		}
 		m.updateGCLimit(live)
-		if excessBytes := live - m.maxLiveBytes; excessBytes > 0 {
+		if excessBytes := live - m.liveMemoryLimitBytes; excessBytes > 0 {
 			m.shedLoadLocked(excessBytes, work)
 		}
 	}
@@ -208,20 +208,20 @@ func (m *Monitor) measureMemoryLocked() {
 // extra measurement is needed because goroutine stacks grow without triggering
 // a garbage collection. The stacks of 2,000 new tunnels use a third of a small
 // pod's memory.
-const minSpareRequestsToRemeasure = 64
+const minHeadroomForExtraMemoryCheck = 64
 
 // memoryRampUpTime is how long a new request or session may take to reach its
 // full memory use. During that time, the Monitor assumes the worst case and
 // adds the maximum memory use of that request or session to the measured live
 // memory.
-const memoryRampUpTime = time.Second
+const timeToReachPeakRequestMemory = time.Second
 
 // recentlyStartedCount estimates how many of the given number of in-flight
 // requests or sessions are too new to have reached their full memory use. The
 // caller must hold the Monitor's lock.
-func (k *WorkKind) recentlyStartedCount(inFlight int64) int64 {
-	if now := time.Now(); now.Sub(k.sampledAt) >= memoryRampUpTime {
-		k.olderInFlightSample, k.newerInFlightSample, k.sampledAt = k.newerInFlightSample, inFlight, now
+func (k *AdmissionLimiter) estimateNewlyStartedRequests(inFlight int64) int64 {
+	if now := time.Now(); now.Sub(k.inFlightCountSampledAt) >= timeToReachPeakRequestMemory {
+		k.olderInFlightSample, k.newerInFlightSample, k.inFlightCountSampledAt = k.newerInFlightSample, inFlight, now
 	}
 	return max(inFlight-k.olderInFlightSample, 0)
 }
@@ -230,14 +230,14 @@ func (k *WorkKind) recentlyStartedCount(inFlight int64) int64 {
 // number of live bytes.
 func (m *Monitor) updateGCLimit(live int64) {
 	limit := int64(gcLimitFraction * float64(m.opts.LimitBytes))
-	if live > m.maxLiveBytes {
+	if live > m.liveMemoryLimitBytes {
 		limit = m.opts.LimitBytes
 	}
-	if m.gcLimit.Swap(limit) != limit {
+	if m.gcMemoryLimitBytes.Swap(limit) != limit {
 		go func() { // SetMemoryLimit waits for a running GC
 			m.gcLimitMu.Lock()
 			defer m.gcLimitMu.Unlock()
-			debug.SetMemoryLimit(m.gcLimit.Load())
+			debug.SetMemoryLimit(m.gcMemoryLimitBytes.Load())
 		}()
 	}
 }
@@ -251,14 +251,14 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	}
 	// Shed only a fraction at a time, because freed memory shows up only in a
 	// later measurement.
-	n := min(excessBytes/m.workKinds[0].bytesPerRequestOrSession+1, work/20,
+	n := min(excessBytes/m.admissionLimiters[0].maxBytesPerRequestOrSession+1, work/20,
 		work-m.opts.LimitBytes/bytesPerGuaranteedRequest)
-	if n <= 0 || m.isSheddingLoad || m.opts.FairShare == nil {
+	if n <= 0 || m.isSheddingLoad || m.opts.TunnelEvictor == nil {
 		return
 	}
 	m.isSheddingLoad = true
 	go func() {
-		m.opts.FairShare.shedTunnels(n)
+		m.opts.TunnelEvictor.shedTunnels(n)
 		m.mu.Lock()
 		m.isSheddingLoad = false
 		m.mu.Unlock()
@@ -268,7 +268,7 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 // inFlightRecheckInterval is how often the Monitor repeats its call of
 // Options.OnInFlightCountChange after that callback has requested updates on a
 // falling number of in-flight requests and sessions.
-const inFlightRecheckInterval = time.Second
+const inFlightCountReportInterval = time.Second
 
 // reportInFlightCountLocked passes the total number of in-flight requests and
 // sessions to Options.OnInFlightCountChange. For each [WorkKind], it also
@@ -276,20 +276,20 @@ const inFlightRecheckInterval = time.Second
 // caller must hold m.mu.
 func (m *Monitor) reportInFlightCountLocked() {
 	work := int64(0)
-	for _, k := range m.workKinds {
-		work += k.inFlight.Load()
+	for _, k := range m.admissionLimiters {
+		work += k.inFlightCount.Load()
 	}
 	upTo, usual := m.opts.OnInFlightCountChange(work)
-	for _, k := range m.workKinds {
-		k.maxInFlightWithoutMeasuring.Store(min(k.maxInFlight.Load(), k.remeasureAtInFlightCount,
-			k.inFlight.Load()+upTo-work))
+	for _, k := range m.admissionLimiters {
+		k.fastPathInFlightLimit.Store(min(k.maxInFlightThatFitsInMemory.Load(), k.inFlightCountForNextMemoryCheck,
+			k.inFlightCount.Load()+upTo-work))
 	}
-	if !usual && !m.inFlightCallbackScheduled {
-		m.inFlightCallbackScheduled = true
-		time.AfterFunc(inFlightRecheckInterval, func() {
+	if !usual && !m.inFlightCountReportScheduled {
+		m.inFlightCountReportScheduled = true
+		time.AfterFunc(inFlightCountReportInterval, func() {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			m.inFlightCallbackScheduled = false
+			m.inFlightCountReportScheduled = false
 			m.reportInFlightCountLocked()
 		})
 	}
@@ -298,24 +298,24 @@ func (m *Monitor) reportInFlightCountLocked() {
 // Admit reports whether there is enough memory for a request or session that
 // has just started. n is the number of this kind in flight, including the new
 // one. The address is the remote address of the connection that it arrived on.
-func (k *WorkKind) Admit(n int64, client netip.AddrPort) bool {
-	return k == nil || n <= k.maxInFlightWithoutMeasuring.Load() || k.admitSlowPath(client)
+func (k *AdmissionLimiter) AdmitIfMemoryAvailable(n int64, client netip.AddrPort) bool {
+	return k == nil || n <= k.fastPathInFlightLimit.Load() || k.admitAfterCheckingMemory(client)
 }
 
 // forcedGCDelayFactor sets the minimum time between forced garbage collections,
 // as a multiple of the duration of the last one.
-const forcedGCDelayFactor = 20
+const forcedGCIntervalToDurationRatio = 20
 
 // admitSlowPath reports whether there is enough memory for a new request or
 // session, when the in-flight count alone is not conclusive. If memory is
 // exhausted, one caller forces a garbage collection. Concurrent callers do not
 // wait for that collection, because waiting requests would use more memory than
 // it frees.
-func (k *WorkKind) admitSlowPath(client netip.AddrPort) bool {
-	m := k.monitor
-	if k.fitsInMemory() {
+func (k *AdmissionLimiter) admitAfterCheckingMemory(client netip.AddrPort) bool {
+	m := k.memoryMonitor
+	if k.inFlightCountFitsInMemory() {
 		if m.mu.TryLock() { // else another goroutine is doing this
-			if k.inFlight.Load() > k.remeasureAtInFlightCount {
+			if k.inFlightCount.Load() > k.inFlightCountForNextMemoryCheck {
 				m.measureMemoryLocked()
 			} else {
 				m.reportInFlightCountLocked()
@@ -324,12 +324,14 @@ func (k *WorkKind) admitSlowPath(client netip.AddrPort) bool {
 		}
 		return true
 	}
-	return m.tryForceGC() && k.fitsInMemory() || m.opts.FairShare != nil && m.opts.FairShare.EvictTunnelFor(client)
+	return m.tryForceGC() && k.inFlightCountFitsInMemory() || m.opts.TunnelEvictor != nil && m.opts.TunnelEvictor.EvictTunnelFor(client)
 }
 
 // fitsInMemory reports whether the number of in-flight requests or sessions of
 // this kind is within the maximum that fits in memory.
-func (k *WorkKind) fitsInMemory() bool { return k.inFlight.Load() <= k.maxInFlight.Load() }
+func (k *AdmissionLimiter) inFlightCountFitsInMemory() bool {
+	return k.inFlightCount.Load() <= k.maxInFlightThatFitsInMemory.Load()
+}
 
 // tryForceGC runs a garbage collection, measures memory again, and returns
 // true. It returns false without collecting if the Monitor is busy or has
@@ -339,7 +341,7 @@ func (m *Monitor) tryForceGC() bool {
 	if !m.mu.TryLock() {
 		return false
 	}
-	if m.forcedGCRunning || began.Sub(m.lastGCAt) <= forcedGCDelayFactor*m.lastGCDuration {
+	if m.forcedGCRunning || began.Sub(m.lastGCAt) <= forcedGCIntervalToDurationRatio*m.lastGCDuration {
 		m.mu.Unlock()
 		return false
 	}

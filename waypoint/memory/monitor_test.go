@@ -13,7 +13,7 @@ import (
 // fakeTunnels simulates a connection with this number of busy tunnels.
 type fakeTunnels int
 
-func (t *fakeTunnels) BusyStreams() (all, stalled int) { return int(*t), 0 }
+func (t *fakeTunnels) CountBusyAndStalledStreams() (all, stalled int) { return int(*t), 0 }
 func (t *fakeTunnels) ShedStream() bool {
 	*t--
 	return *t >= 0
@@ -29,16 +29,16 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	const limit = 512 << 20
 	others := fakeTunnels(0)
-	r := NewMonitor(Options{LimitBytes: limit, FairShare: NewFairShare(func() []Connection {
-		return []Connection{
-			{ClientIdentity: "another", RemoteAddr: netip.MustParseAddrPort("10.0.0.2:1234"), Tunnels: &others},
+	r := NewMonitor(Options{LimitBytes: limit, TunnelEvictor: NewFairShare(func() []HBONEConnection {
+		return []HBONEConnection{
+			{ClientIdentity: "another", RemoteAddr: netip.MustParseAddrPort("10.0.0.2:1234"), TunnelShedder: &others},
 		}
 	})})
 	r.forcedGCRunning = true // disable forced collections
 	var inFlight atomic.Int64
-	k := r.AddWorkKind(32<<10, &inFlight)
+	k := r.NewAdmissionLimiter(32<<10, &inFlight)
 	begin := func() (n int64) {
-		for ; k.Admit(inFlight.Add(1), testClientAddr); n++ {
+		for ; k.AdmitIfMemoryAvailable(inFlight.Add(1), testClientAddr); n++ {
 			if n > limit/(32<<10) {
 				t.Fatal("there is always room")
 			}
@@ -69,8 +69,8 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	inFlight.Store(limit / bytesPerGuaranteedRequest)
 	runtime.KeepAlive(held)
 	others = 10
-	time.Sleep(tunnelRecountInterval)
-	if !k.Admit(inFlight.Add(1), testClientAddr) {
+	time.Sleep(busyTunnelCountInterval)
+	if !k.AdmitIfMemoryAvailable(inFlight.Add(1), testClientAddr) {
 		t.Error("one that others had to make room for is refused")
 	}
 }
@@ -87,13 +87,13 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 		return math.MaxInt64, false
 	}})
 	var requests, sessions atomic.Int64
-	a, b := r.AddWorkKind(1, &requests), r.AddWorkKind(1, &sessions)
+	a, b := r.NewAdmissionLimiter(1, &requests), r.NewAdmissionLimiter(1, &sessions)
 	sessions.Store(5)
-	if !b.Admit(5, testClientAddr) {
+	if !b.AdmitIfMemoryAvailable(5, testClientAddr) {
 		t.Error("refused")
 	}
 	for range 20 {
-		if !a.Admit(requests.Add(1), testClientAddr) {
+		if !a.AdmitIfMemoryAvailable(requests.Add(1), testClientAddr) {
 			t.Fatal("refused")
 		}
 	}
@@ -104,8 +104,8 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 		t.Errorf("told of %v", reported)
 	}
 	r.mu.Unlock()
-	var none *WorkKind
-	if !none.Admit(1<<40, testClientAddr) {
+	var none *AdmissionLimiter
+	if !none.AdmitIfMemoryAvailable(1<<40, testClientAddr) {
 		t.Error("refused by nobody")
 	}
 }

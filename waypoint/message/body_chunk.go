@@ -54,7 +54,7 @@ func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
 // returns them as a Chunk, without copying. It returns false if the reader is
 // nil, cannot provide the bytes without copying, or fails. The caller must then
 // use Read, which also reports the error.
-func ReadChunkZeroCopy(from BlockReader, limit int64) (Chunk, bool) {
+func ReadChunkZeroCopy(from ZeroCopyReader, limit int64) (Chunk, bool) {
 	if from != nil {
 		if b, err := from.ReadBlock(limit); err == nil && b != nil {
 			return Chunk{Bytes: b.Bytes(), zeroCopyBlock: b}, true

@@ -7,7 +7,7 @@ import "io"
 //
 // One goroutine may read while another writes. Close and Reset may be called
 // from any goroutine.
-type Conn interface {
+type TransportConn interface {
 	io.Reader
 	io.Writer
 
@@ -53,7 +53,7 @@ type Block interface {
 
 // A BlockReader is a [Conn] or [Stream] that can return received bytes without
 // copying them.
-type BlockReader interface {
+type ZeroCopyReader interface {
 	// ReadBlock blocks like Read and returns the next received bytes, at most
 	// limit of them. If it returns a nil Block and a nil error, the caller must
 	// use Read for the next bytes. That Read blocks no longer than ReadBlock
@@ -72,7 +72,7 @@ type BlockWriter interface {
 // A FramedWriter is a [Conn] that can write part of a body together with its
 // framing, such as a chunk-size line and the trailing CRLF. If the connection
 // itself uses frames, everything is sent in one frame when it fits.
-type FramedWriter interface {
+type PrefixSuffixWriter interface {
 	// WriteFramed writes before, p and after, any of which may be empty. If b
 	// is not nil, p holds the bytes of b, and WriteFramed takes ownership of b,
 	// even if it fails.

@@ -12,7 +12,7 @@ import (
 func (h *Head) Cookie(name string) (value string, more, ok bool) {
 	for i := range h.Fields.Len() {
 		f := h.Fields.At(i)
-		if f.ID != header.Cookie {
+		if f.WellKnownID != header.Cookie {
 			continue
 		}
 		for rest := f.Value; rest != ""; {
@@ -40,7 +40,7 @@ func (h *Head) Cookie(name string) (value string, more, ok bool) {
 func (h *Head) DelCookie(name string) {
 	for i := range h.Fields.Len() {
 		f := h.Fields.At(i)
-		if f.ID != header.Cookie {
+		if f.WellKnownID != header.Cookie {
 			continue
 		}
 		var left []string
@@ -51,5 +51,5 @@ func (h *Head) DelCookie(name string) {
 		}
 		f.Value = strings.Join(left, "; ")
 	}
-	h.Fields.DelFunc(func(f *header.Field) bool { return f.ID == header.Cookie && f.Value == "" })
+	h.Fields.DelFunc(func(f *header.Field) bool { return f.WellKnownID == header.Cookie && f.Value == "" })
 }

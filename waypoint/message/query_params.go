@@ -47,7 +47,7 @@ func (h *Head) DelQueryParam(name string) {
 }
 
 // IdentityDecode returns s unchanged. It is a decoder for [Head.QueryParam].
-func IdentityDecode(s string) string { return s }
+func NoopQueryDecoder(s string) string { return s }
 
 // PercentDecode decodes the %XX escapes in s. As in Envoy, everything else,
 // including "+", is left unchanged.

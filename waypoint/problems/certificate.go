@@ -17,24 +17,24 @@ import (
 // not been renewed. The certificate is normally renewed at about half of its
 // lifetime.
 type CertificateMonitor struct {
-	Store          *identity.Store
+	Store          *identity.SecretStore
 	ProxyStartTime time.Time // when the waypoint started
 }
 
 // renewalWarningLifetimeDivisor determines when a certificate that has not been
 // renewed is first reported as a problem. That happens when its remaining
 // validity falls to its lifetime divided by this number.
-const renewalWarningLifetimeDivisor = 4
+const certLifetimeDivisorForWarning = 4
 
 // notReadyLeadTimeBeforeExpiry is how long before its certificate expires a pod
 // reports that it is not ready. Kubernetes takes a minute to notice, because
 // Istio's waypoint template probes every 15 s and requires four failures. For a
 // short-lived certificate, a tenth of the lifetime is used instead.
-const notReadyLeadTimeBeforeExpiry = 75 * time.Second
+const failReadinessBeforeCertExpiry = 75 * time.Second
 
 // maxCertBackdating is how far a CA may backdate a certificate to tolerate
 // clock skew. istiod backdates by two minutes.
-const maxCertBackdating = 2*time.Minute + 10*time.Second
+const maxNotBeforeBackdating = 2*time.Minute + 10*time.Second
 
 // A validityPeriod is the period during which a certificate is valid.
 type validityPeriod struct{ notBefore, notAfter time.Time }
@@ -43,8 +43,8 @@ func (v *validityPeriod) lifetime() time.Duration { return v.notAfter.Sub(v.notB
 
 // podNotReadyTime returns the time at which the pod stops being ready unless
 // the certificate is renewed.
-func (v *validityPeriod) podNotReadyTime() time.Time {
-	return v.notAfter.Add(-min(notReadyLeadTimeBeforeExpiry, v.lifetime()/10))
+func (v *validityPeriod) whenReadinessStartsFailing() time.Time {
+	return v.notAfter.Add(-min(failReadinessBeforeCertExpiry, v.lifetime()/10))
 }
 
 // currentValidity returns the validity period of the workload certificate. If
@@ -60,7 +60,7 @@ func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) 
 	if len(secret.Chain) > 0 {
 		v = &validityPeriod{secret.Chain[0].NotBefore, secret.Chain[0].NotAfter}
 		if received := secret.LastUpdated; received.After(v.notBefore) &&
-			received.Sub(v.notBefore) <= maxCertBackdating {
+			received.Sub(v.notBefore) <= maxNotBeforeBackdating {
 			v.notBefore = received
 		}
 	}
@@ -70,7 +70,7 @@ func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) 
 // CheckExpiry returns an error if the workload certificate has expired or is
 // about to, so that clients will reject it.
 func (c *CertificateMonitor) CheckExpiry() error {
-	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.podNotReadyTime()) {
+	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.whenReadinessStartsFailing()) {
 		return fmt.Errorf("the workload certificate expires at %s and has not been renewed",
 			v.notAfter.Format(time.RFC3339))
 	}
@@ -80,14 +80,14 @@ func (c *CertificateMonitor) CheckExpiry() error {
 // Problems implements [Source].
 func (c *CertificateMonitor) Problems() []Problem {
 	p := Problem{
-		Kind: CertificateUnavailable, ServingState: ServesAll,
+		Kind: CertificateUnavailable, TrafficImpact: ServesAll,
 		Hint: "Check the logs of istiod, or of the CA set in MeshConfig, for errors about this pod.",
 	}
 	v, cause := c.currentValidity()
 	now := time.Now()
 	if v == nil {
-		p.BecomesProblemAt = c.ProxyStartTime.Add(istiodUnreachableGracePeriod)
-		p.Reason, p.ServingState, p.Since = "no workload certificate has been issued, so clients cannot connect",
+		p.ReportAfter = c.ProxyStartTime.Add(istiodUnreachableGracePeriod)
+		p.Reason, p.TrafficImpact, p.Since = "no workload certificate has been issued, so clients cannot connect",
 			ServesNone, c.ProxyStartTime
 		if cause != nil {
 			p.Error = cause.Error()
@@ -95,15 +95,15 @@ func (c *CertificateMonitor) Problems() []Problem {
 		return []Problem{p}
 	}
 	expiry := v.notAfter.Format(time.RFC3339)
-	switch begin := v.notAfter.Add(-v.lifetime() / renewalWarningLifetimeDivisor); {
+	switch begin := v.notAfter.Add(-v.lifetime() / certLifetimeDivisorForWarning); {
 	case now.After(v.notAfter):
-		p.Reason, p.ServingState, p.Since = "the workload certificate expired at "+expiry+
+		p.Reason, p.TrafficImpact, p.Since = "the workload certificate expired at "+expiry+
 			" and has not been renewed; clients reject it", ServesNone, v.notAfter
-	case now.After(v.podNotReadyTime()):
-		p.Reason, p.ServingState, p.Since = "the workload certificate has not been renewed and expires at "+expiry+
-			"; the pod is no longer ready", ServesNone, v.podNotReadyTime()
+	case now.After(v.whenReadinessStartsFailing()):
+		p.Reason, p.TrafficImpact, p.Since = "the workload certificate has not been renewed and expires at "+expiry+
+			"; the pod is no longer ready", ServesNone, v.whenReadinessStartsFailing()
 	default:
-		p.Reason, p.Since, p.BecomesProblemAt = "the workload certificate has not been renewed; clients "+
+		p.Reason, p.Since, p.ReportAfter = "the workload certificate has not been renewed; clients "+
 			"will reject it "+
 			"after it expires at "+expiry, begin, begin
 	}
@@ -118,7 +118,7 @@ const handshakeFailureTTL = 5 * time.Minute
 // as happens when some peers still use the old root after the mesh's CA has
 // changed. Other failures, such as those caused by port scanners, are ignored.
 type HandshakeMonitor struct {
-	Notifier Notifier
+	ProblemNotifier Notifier
 
 	mu                   sync.Mutex
 	clientCertRejections handshakeFailures // the waypoint rejected a client
@@ -157,7 +157,7 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	}
 	r.lastAt, r.lastErr, r.count = now, err, r.count+1
 	r.lastClient, _, _ = net.SplitHostPort(remote.String())
-	h.Notifier.Notify()
+	h.ProblemNotifier.Notify()
 }
 
 // Problems implements [Source].
@@ -175,7 +175,7 @@ func (r *handshakeFailures) toProblems(reason string) []Problem {
 	}
 	return []Problem{{
 		Kind: CertificateRejected, Reason: reason, Error: r.lastErr.Error(), AffectedScope: "client " + r.lastClient,
-		ServingState: ServesNone, Since: r.firstAt,
+		TrafficImpact: ServesNone, Since: r.firstAt,
 		Hint: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one " +
 			"with the older root (" + strconv.Itoa(r.count) + " connections have failed so far).",
 	}}

@@ -14,7 +14,7 @@ const istiodUnreachableGracePeriod = 5 * time.Second
 // IstiodSource returns a [Source] that reports a problem while the given xDS
 // client cannot reach istiod. The time argument is the waypoint's start time.
 // The callback reports whether the waypoint has a configuration to serve.
-func IstiodSource(client *xdsclient.Client, started time.Time, serving func() bool) Source {
+func NewIstiodReachabilityCheck(client *xdsclient.Client, started time.Time, serving func() bool) CheckFunc {
 	return func() []Problem {
 		st := client.Status()
 		since := cmp.Or(st.Since, started)
@@ -28,8 +28,8 @@ func IstiodSource(client *xdsclient.Client, started time.Time, serving func() bo
 		return []Problem{{
 			Kind:   IstiodUnreachable,
 			Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied",
-			Error:  st.LastError, ServingState: serves, Since: since,
-			BecomesProblemAt: since.Add(istiodUnreachableGracePeriod),
+			Error:  st.LastError, TrafficImpact: serves, Since: since,
+			ReportAfter: since.Add(istiodUnreachableGracePeriod),
 			Hint: "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also " +
 				"check istiod's logs for errors about this pod.",
 		}}

@@ -36,7 +36,7 @@ const (
 
 // Run logs problems until ctx is canceled. Each problem is logged within a
 // second after it begins or ends.
-func (l *List) Run(ctx context.Context) error {
+func (l *Tracker) Run(ctx context.Context) error {
 	var last time.Time
 	for {
 		select {
@@ -59,7 +59,7 @@ func (l *List) Run(ctx context.Context) error {
 
 // waitForEvent blocks until the list is notified, the given time is reached, or
 // ctx is canceled. A zero time is ignored.
-func (l *List) waitForEvent(ctx context.Context, due time.Time) {
+func (l *Tracker) waitForEvent(ctx context.Context, due time.Time) {
 	var alarm <-chan time.Time
 	if !due.IsZero() {
 		// Wake up at least once a minute, because certificates expire by the

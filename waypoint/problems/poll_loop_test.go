@@ -62,8 +62,8 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 		}
 		after(time.Hour, 11, "")
 
-		set(Problem{Kind: CertificateUnavailable, Reason: "ends", BecomesProblemAt: time.Now().Add(time.Hour)}, Problem{
-			Kind: IstiodUnreachable, Reason: "away", BecomesProblemAt: time.Now().Add(5 * time.Second),
+		set(Problem{Kind: CertificateUnavailable, Reason: "ends", ReportAfter: time.Now().Add(time.Hour)}, Problem{
+			Kind: IstiodUnreachable, Reason: "away", ReportAfter: time.Now().Add(5 * time.Second),
 		})
 		notifier.Notify()
 		after(4*time.Second, 1, "")

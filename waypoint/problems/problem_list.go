@@ -20,27 +20,27 @@ import (
 
 // A Kind is a category of problem. Its string value appears in metrics and
 // JSON.
-type Kind string
+type Category string
 
 // The kinds of problems.
 const (
-	IstiodUnreachable      Kind = "istiod_away"        // no configuration updates arrive
-	CertificateUnavailable Kind = "certificate"        // missing, or expiring without renewal
-	CertificateRejected    Kind = "clients_refused"    // by the waypoint or by its clients
-	ServiceDown            Kind = "service_down"       // a service that filters call is down
-	PortClosed             Kind = "port_closed"        // a port cannot be opened
-	ConfigFailsClosed      Kind = "config_refused"     // invalid or unsupported; requests fail
-	ConfigStale            Kind = "config_behind"      // invalid or unsupported; last good is used
-	ConfigPartlySupported  Kind = "config_not_exactly" // applied, but not exactly as specified
+	IstiodUnreachable      Category = "istiod_away"        // no configuration updates arrive
+	CertificateUnavailable Category = "certificate"        // missing, or expiring without renewal
+	CertificateRejected    Category = "clients_refused"    // by the waypoint or by its clients
+	ServiceDown            Category = "service_down"       // a service that filters call is down
+	PortClosed             Category = "port_closed"        // a port cannot be opened
+	ConfigFailsClosed      Category = "config_refused"     // invalid or unsupported; requests fail
+	ConfigStale            Category = "config_behind"      // invalid or unsupported; last good is used
+	ConfigPartlySupported  Category = "config_not_exactly" // applied, but not exactly as specified
 )
 
 // AllKinds lists every [Kind].
-var AllKinds = []Kind{
+var AllKinds = []Category{
 	IstiodUnreachable, CertificateUnavailable, CertificateRejected, ServiceDown, PortClosed, ConfigFailsClosed,
 	ConfigStale, ConfigPartlySupported,
 }
 
-var logMessagesByKind = map[Kind]string{
+var logMessagesByKind = map[Category]string{
 	IstiodUnreachable:      "istiod is unreachable",
 	CertificateUnavailable: "workload certificate is missing or has not been renewed",
 	CertificateRejected:    "connections are failing certificate verification",
@@ -53,18 +53,18 @@ var logMessagesByKind = map[Kind]string{
 
 // A ServingState describes how the affected traffic is served while a problem
 // lasts.
-type ServingState string
+type TrafficImpact string
 
 // The serving states.
 const (
-	ServesAll            ServingState = "everything"
-	ServesLastGoodConfig ServingState = "last_good" // with the last valid configuration
-	ServesNone           ServingState = "nobody"
+	ServesAll            TrafficImpact = "everything"
+	ServesLastGoodConfig TrafficImpact = "last_good" // with the last valid configuration
+	ServesNone           TrafficImpact = "nobody"
 )
 
 // A Problem is an ongoing fault of the waypoint.
 type Problem struct {
-	Kind Kind `json:"kind"`
+	Kind Category `json:"kind"`
 	// Reason describes the problem in one sentence. Hint suggests what to check
 	// or do, and is empty if Reason already makes that clear.
 	Reason string `json:"reason"`
@@ -74,15 +74,15 @@ type Problem struct {
 	Error string `json:"error,omitempty"`
 	// AffectedScope names the affected clients or part of the configuration. It
 	// is empty if the whole waypoint is affected.
-	AffectedScope string       `json:"affects,omitempty"`
-	ServingState  ServingState `json:"serves"`
+	AffectedScope string        `json:"affects,omitempty"`
+	TrafficImpact TrafficImpact `json:"serves"`
 	// Since is the time at which the problem began. If a source leaves it zero,
 	// the [List] fills it in.
 	Since time.Time `json:"since"`
 	// BecomesProblemAt is the time at which the condition becomes a problem if
 	// it persists. It is not reported before then. The zero value means
 	// immediately.
-	BecomesProblemAt time.Time `json:"-"`
+	ReportAfter time.Time `json:"-"`
 }
 
 // A Source is a function that checks one component of the waypoint and returns
@@ -90,15 +90,15 @@ type Problem struct {
 // they persist (see [Problem.BecomesProblemAt]). When a problem begins that was
 // not announced in this way, the component must signal the [Notifier] of the
 // [List].
-type Source func() []Problem
+type CheckFunc func() []Problem
 
 // A List tracks the waypoint's ongoing problems, such as an unreachable istiod,
 // by polling a set of [Source] functions. Its methods may be called from any
 // goroutine.
-type List struct {
+type Tracker struct {
 	log      *slog.Logger
 	notifier Notifier
-	sources  []Source
+	sources  []CheckFunc
 
 	mu             sync.Mutex
 	firstSeen      map[problemKey]time.Time
@@ -108,18 +108,18 @@ type List struct {
 // A problemKey identifies a [Problem], so that it is recognized when a later
 // check reports it again.
 type problemKey struct {
-	kind                  Kind
+	kind                  Category
 	reason, affectedScope string
 }
 
 // New returns a List that gets its problems from the given [Source] functions,
 // which it may call from any goroutine. The notifier wakes [List.Run].
-func New(log *slog.Logger, notifier Notifier, sources ...Source) *List {
-	return &List{log: log, notifier: notifier, sources: sources}
+func New(log *slog.Logger, notifier Notifier, sources ...CheckFunc) *Tracker {
+	return &Tracker{log: log, notifier: notifier, sources: sources}
 }
 
 // Current returns the active problems, oldest first.
-func (l *List) Current() []Problem {
+func (l *Tracker) Current() []Problem {
 	all, _ := l.pollSources()
 	return all
 }
@@ -127,14 +127,14 @@ func (l *List) Current() []Problem {
 // pollSources calls every [Source] and returns the active problems, oldest
 // first. It also returns the earliest time at which a reported condition will
 // become a problem, or the zero time if there is no such condition.
-func (l *List) pollSources() (all []Problem, due time.Time) {
+func (l *Tracker) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
 	for _, source := range l.sources {
 		for _, p := range source() {
-			if !p.BecomesProblemAt.After(time.Now()) {
+			if !p.ReportAfter.After(time.Now()) {
 				all = append(all, p)
-			} else if due.IsZero() || p.BecomesProblemAt.Before(due) {
-				due = p.BecomesProblemAt
+			} else if due.IsZero() || p.ReportAfter.Before(due) {
+				due = p.ReportAfter
 			}
 		}
 	}
@@ -167,12 +167,12 @@ func (l *List) pollSources() (all []Problem, due time.Time) {
 // LogChanges logs the problems that have begun or been resolved since the last
 // call. Problems with the same reason share one line, even if they affect
 // different parts of the configuration.
-func (l *List) LogChanges() { l.logChanges(l.Current()) }
+func (l *Tracker) LogChanges() { l.logChanges(l.Current()) }
 
-func (l *List) logChanges(all []Problem) {
+func (l *Tracker) logChanges(all []Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	parts, last := map[problemKey]int{}, map[Kind]bool{}
+	parts, last := map[problemKey]int{}, map[Category]bool{}
 	for i := range all {
 		parts[problemKey{kind: all[i].Kind, reason: all[i].Reason}]++
 		last[all[i].Kind] = true
@@ -185,7 +185,7 @@ func (l *List) logChanges(all []Problem) {
 			continue
 		}
 		parts[id] = 0 // one line covers all parts
-		p.writeLog(l.log, n)
+		p.logProblem(l.log, n)
 	}
 	for id := range l.loggedProblems {
 		if !last[id.kind] {
@@ -199,9 +199,9 @@ func (l *List) logChanges(all []Problem) {
 	}
 }
 
-func (p *Problem) writeLog(log *slog.Logger, parts int) {
+func (p *Problem) logProblem(log *slog.Logger, parts int) {
 	level := slog.LevelWarn
-	if p.ServingState == ServesNone && p.Kind != ConfigFailsClosed {
+	if p.TrafficImpact == ServesNone && p.Kind != ConfigFailsClosed {
 		level = slog.LevelError
 	}
 	attrs := []slog.Attr{slog.String("problem", string(p.Kind)), slog.String("why", p.Reason)}
@@ -218,5 +218,5 @@ func (p *Problem) writeLog(log *slog.Logger, parts int) {
 		attrs = append(attrs, slog.Int("parts", parts))
 	}
 	log.LogAttrs(context.Background(), level, logMessagesByKind[p.Kind],
-		append(attrs, slog.String("serves", string(p.ServingState)))...)
+		append(attrs, slog.String("serves", string(p.TrafficImpact)))...)
 }

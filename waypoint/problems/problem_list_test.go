@@ -34,13 +34,13 @@ func TestListLogsEachReasonOnce(t *testing.T) {
 		}
 		wantLogged(0)
 		now = []Problem{
-			{Kind: ConfigFailsClosed, Reason: "no such filter", AffectedScope: "a", ServingState: ServesNone},
-			{Kind: ConfigFailsClosed, Reason: "no such filter", AffectedScope: "b", ServingState: ServesNone},
+			{Kind: ConfigFailsClosed, Reason: "no such filter", AffectedScope: "a", TrafficImpact: ServesNone},
+			{Kind: ConfigFailsClosed, Reason: "no such filter", AffectedScope: "b", TrafficImpact: ServesNone},
 		}
 		wantLogged(1, "fail closed", `why="no such filter"`, "parts=2")
 		began := time.Now()
 		time.Sleep(time.Minute)
-		now = append(now, Problem{Kind: IstiodUnreachable, Reason: "away", ServingState: ServesLastGoodConfig})
+		now = append(now, Problem{Kind: IstiodUnreachable, Reason: "away", TrafficImpact: ServesLastGoodConfig})
 		wantLogged(1, "istiod is unreachable")
 		if all := l.Current(); len(all) != 3 || !all[0].Since.Equal(began) ||
 			!all[2].Since.Equal(began.Add(time.Minute)) {

@@ -21,13 +21,13 @@ type Metric struct {
 // [Metric.Labels].
 type EmitFunc func(value float64, labels ...string)
 
-type number interface {
+type metricValue interface {
 	~int | ~int64 | ~uint64 | ~float64
 }
 
 // Counter returns a Prometheus counter without labels. The callback provides
 // its current value.
-func Counter[N number](name string, value func() N, help string) Metric {
+func Counter[N metricValue](name string, value func() N, help string) Metric {
 	return Metric{
 		Name: name, Help: help, Type: prometheus.CounterValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
 	}
@@ -35,7 +35,7 @@ func Counter[N number](name string, value func() N, help string) Metric {
 
 // Gauge returns a Prometheus gauge without labels. The callback provides its
 // current value.
-func Gauge[N number](name string, value func() N, help string) Metric {
+func Gauge[N metricValue](name string, value func() N, help string) Metric {
 	return Metric{
 		Name: name, Help: help, Type: prometheus.GaugeValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
 	}

@@ -38,16 +38,16 @@ import (
 
 // Options holds the dependencies of an [Updater].
 type Options struct {
-	Compiler     config.Options
-	Secrets      *identity.Store
-	ActiveConfig *atomic.Pointer[compiled.Config]
+	CompilerOptions config.Options
+	Secrets         *identity.SecretStore
+	ActiveConfig    *atomic.Pointer[compiled.Config]
 	// ApplyWorkloads handles workload discovery (WDS) updates.
 	ApplyWorkloads func(*xdsclient.Update) []xdsclient.Rejection
 	// ActivateConfig makes p the active Config. clusters names the clusters
 	// that may differ from the previous Config. The returned error identifies a
 	// port that could not be bound.
 	ActivateConfig  func(p *compiled.Config, clusters iter.Seq[string]) error
-	MemoryReclaimer *memory.Reclaimer
+	MemoryReclaimer *memory.FreeMemoryReleaser
 	ProblemNotifier problems.Notifier // signaled when [Updater.Problems] may have changed
 	Log             *slog.Logger
 }
@@ -58,7 +58,7 @@ type Options struct {
 // each update, so that the response to istiod can report unsupported
 // configuration. [Updater.Run] runs in a separate goroutine. It compiles when
 // endpoints or secrets arrive, and activates the result.
-type Updater struct {
+type ConfigUpdater struct {
 	Options
 	XDS *xdsclient.Client // must be set before Run
 
@@ -68,13 +68,13 @@ type Updater struct {
 	LastCompileNanos       atomic.Int64 // duration of the last compilation
 	LastActivatedUnixNanos atomic.Int64 // Unix nanoseconds; 0 before the first
 
-	compiler        *config.Compiler
-	resourceChecker *config.ResourceValidator // used only by Apply
-	wakeup          problems.Notifier         // wakes Run when an update arrives
+	compiler          *config.Compiler
+	resourceValidator *config.ResourceValidator // used only by Apply
+	updateNotifier    problems.Notifier         // wakes Run when an update arrives
 
 	mu             sync.Mutex
 	resources      config.Resources
-	pendingChanges config.ResourceChanges // since the last compilation
+	pendingChanges config.ChangedResourceNames // since the last compilation
 	latestConfig   *compiled.Config
 	// recompiledClusters holds the clusters touched by compilations that Run
 	// has not seen yet.
@@ -83,12 +83,12 @@ type Updater struct {
 
 	// unsupportedConfigReport holds the faults of the active Config, as of the
 	// last activeConfigReport call while that Config was the newest.
-	unsupportedConfigReport *config.Report
+	unsupportedConfigReport *config.UnsupportedConfigReport
 
 	// clustersChangedSinceActivation holds the clusters that may differ from
 	// the active Config or have been removed. Only Run uses it.
 	clustersChangedSinceActivation map[string]bool
-	emptyConfigDelayer             emptyConfigDelayer
+	emptyConfigGuard               emptyConfigGuard
 	receivedBytes                  atomic.Int64 // since the last activation
 	bindErr                        atomic.Pointer[error]
 }
@@ -98,19 +98,19 @@ type Updater struct {
 const secretRetentionDelay = 5 * time.Second
 
 // New returns an Updater that has no configuration yet.
-func New(o Options) *Updater {
-	return &Updater{
-		Options: o, unsupportedConfigReport: &config.Report{}, compiler: config.New(o.Compiler),
-		resourceChecker: config.NewResourceValidator(),
-		pendingChanges:  config.ResourceChanges{}, wakeup: problems.NewNotifier(),
+func New(o Options) *ConfigUpdater {
+	return &ConfigUpdater{
+		Options: o, unsupportedConfigReport: &config.UnsupportedConfigReport{}, compiler: config.New(o.CompilerOptions),
+		resourceValidator: config.NewResourceValidator(),
+		pendingChanges:    config.ChangedResourceNames{}, updateNotifier: problems.NewNotifier(),
 		recompiledClusters: map[string]bool{}, clustersChangedSinceActivation: map[string]bool{},
-		emptyConfigDelayer: emptyConfigDelayer{log: o.Log, delay: emptyConfigDelay},
+		emptyConfigGuard: emptyConfigGuard{log: o.Log, delay: delayBeforeApplyingEmptyConfig},
 	}
 }
 
 // Apply implements [xdsclient.Handler]. It validates and stores the resources
 // in up, and returns a rejection for each validation error.
-func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
+func (u *ConfigUpdater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	switch up.TypeURL {
 	case xdsclient.TypeWorkload:
 		return u.ApplyWorkloads(up)
@@ -121,9 +121,9 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	good := config.ResourceSet{}
 	for _, r := range up.Changed {
 		u.receivedBytes.Add(int64(r.Len()))
-		accepted, invalid := u.resourceChecker.ValidateUpdate(up.TypeURL, r.Name,
-			config.Resource{Serialized: r.Value, SerializedFields: r.Fields},
-			u.acceptedResource(up.TypeURL, r.Name))
+		accepted, invalid := u.resourceValidator.ValidateUpdate(up.TypeURL, r.Name,
+			config.Resource{Serialized: r.Value, SerializedTopLevelFields: r.Fields},
+			u.lastAcceptedXDSResource(up.TypeURL, r.Name))
 		for _, p := range invalid {
 			rejected = append(rejected, r.Reject(p.Field, p.Reason))
 		}
@@ -145,19 +145,19 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 		u.compile()
 	}
 	u.mu.Unlock()
-	u.wakeup.Notify()
+	u.updateNotifier.Notify()
 	return rejected
 }
 
 // acceptedResource returns the last accepted version of the named resource, or
 // the zero Resource if there is none.
-func (u *Updater) acceptedResource(typeURL, name string) config.Resource {
+func (u *ConfigUpdater) lastAcceptedXDSResource(typeURL, name string) config.Resource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.resources.ByType(typeURL, false)[name]
 }
 
-func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
+func (u *ConfigUpdater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 	var rejected []xdsclient.Rejection
 	for _, r := range up.Changed {
 		m, err := r.Message()
@@ -175,24 +175,24 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 	for _, name := range up.Removed {
 		u.Secrets.MarkXDSSecretRemoved(name)
 	}
-	u.wakeup.Notify()
+	u.updateNotifier.Notify()
 	return rejected
 }
 
 // RecompileForFilterChange schedules a recompilation because something that a
 // filter was waiting for, such as a Wasm module, has changed. It may be called
 // from any goroutine.
-func (u *Updater) RecompileForFilterChange() {
+func (u *ConfigUpdater) ScheduleRecompile() {
 	u.mu.Lock()
 	u.pendingChanges[xdsclient.TypeExtensionConfig] = append(u.pendingChanges[xdsclient.TypeExtensionConfig], "")
 	u.mu.Unlock()
-	u.wakeup.Notify()
+	u.updateNotifier.Notify()
 }
 
 // Run compiles and activates configuration changes until ctx is canceled.
-func (u *Updater) Run(ctx context.Context) error {
+func (u *ConfigUpdater) Run(ctx context.Context) error {
 	// Readiness and warming clusters may depend on a secret.
-	cancel := u.Secrets.Subscribe(func(string) { u.forceCompile.Store(true); u.wakeup.Notify() })
+	cancel := u.Secrets.Subscribe(func(string) { u.forceCompile.Store(true); u.updateNotifier.Notify() })
 	defer cancel()
 	var emptyDelayOver, waitOver <-chan time.Time
 	for {
@@ -201,14 +201,14 @@ func (u *Updater) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-u.wakeup:
+		case <-u.updateNotifier:
 		case <-emptyDelayOver:
 		case <-waitOver:
 			u.forceCompile.Store(true)
 		}
-		p := u.compileLatest()
-		waitOver = u.nextWarmingTimeout()
-		if wait := u.emptyConfigDelayer.remainingDelay(u.ActiveConfig.Load(), p, u.XDS.Status().Streams); wait > 0 {
+		p := u.compilePendingXDSChanges()
+		waitOver = u.nextWarmingDeadlineChan()
+		if wait := u.emptyConfigGuard.timeUntilConfigMayApply(u.ActiveConfig.Load(), p, u.XDS.Status().Streams); wait > 0 {
 			emptyDelayOver = time.After(wait)
 			continue
 		}
@@ -221,7 +221,7 @@ func (u *Updater) Run(ctx context.Context) error {
 // compileLatest compiles any pending xDS changes and returns the newest Config.
 // It records the names of the recompiled clusters, so that they are updated
 // when that Config is activated.
-func (u *Updater) compileLatest() *compiled.Config {
+func (u *ConfigUpdater) compilePendingXDSChanges() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.compile()
@@ -233,7 +233,7 @@ func (u *Updater) compileLatest() *compiled.Config {
 // nextWarmingTimeout returns a channel that fires at the next deadline of a
 // warming cluster or filter chain, which is one that is waiting for an xDS
 // resource. It returns nil if nothing is warming.
-func (u *Updater) nextWarmingTimeout() <-chan time.Time {
+func (u *ConfigUpdater) nextWarmingDeadlineChan() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if next := u.compiler.NextResourceWaitDeadline(); !next.IsZero() {
@@ -246,18 +246,18 @@ func (u *Updater) nextWarmingTimeout() <-chan time.Time {
 // returns the newest Config. The caller must hold u.mu. Compiling one endpoint
 // change takes milliseconds, so holding the lock does not noticeably delay the
 // response to the next push.
-func (u *Updater) compile() *compiled.Config {
+func (u *ConfigUpdater) compile() *compiled.Config {
 	changes := u.pendingChanges
 	if !u.forceCompile.Swap(false) && changes.Len() == 0 && u.latestConfig != nil {
 		return u.latestConfig
 	}
-	u.pendingChanges = config.ResourceChanges{}
+	u.pendingChanges = config.ChangedResourceNames{}
 	began := time.Now()
-	p := u.compiler.CompileChanged(u.resources, changes)
+	p := u.compiler.CompileIncrementally(u.resources, changes)
 	u.CompileCount.Add(1)
 	u.LastCompileNanos.Store(int64(time.Since(began)))
 	u.latestConfig = p
-	for _, name := range u.compiler.PossiblyChangedClusters() {
+	for _, name := range u.compiler.RecompiledClusterNames() {
 		u.recompiledClusters[name] = true
 	}
 	if len(changes[config.TypeEndpoint]) < changes.Len() { // endpoints refer to no other resources
@@ -269,7 +269,7 @@ func (u *Updater) compile() *compiled.Config {
 // updateSubscriptions subscribes to the endpoints, extension configs, routes
 // and secrets that the compiled configuration refers to. The caller must hold
 // u.mu.
-func (u *Updater) updateSubscriptions() {
+func (u *ConfigUpdater) updateSubscriptions() {
 	added, removed := u.compiler.EDSChanges()
 	// If the cluster returns, it must wait for a new assignment.
 	for _, name := range removed {
@@ -281,8 +281,8 @@ func (u *Updater) updateSubscriptions() {
 	u.setSubscription(xdsclient.TypeRoute, u.compiler.RDSNames())
 	var ads []string
 	for _, sec := range u.compiler.SecretNames() {
-		u.Secrets.RequireSecret(sec.Name)
-		if sec.ADS {
+		u.Secrets.MarkSecretRequired(sec.Name)
+		if sec.ServedByIstiod {
 			ads = append(ads, sec.Name)
 		}
 	}
@@ -293,7 +293,7 @@ func (u *Updater) updateSubscriptions() {
 // given sorted names, and discards the stored copies of all others. istiod does
 // not report the deletion of a resource without a subscription, so a stale copy
 // would take effect if its name were used again.
-func (u *Updater) setSubscription(typeURL string, names []string) {
+func (u *ConfigUpdater) setSubscription(typeURL string, names []string) {
 	u.XDS.SetNames(typeURL, names...)
 	maps.DeleteFunc(u.resources.ByType(typeURL, false), func(name string, _ config.Resource) bool {
 		_, subscribed := slices.BinarySearch(names, name)
@@ -304,7 +304,7 @@ func (u *Updater) setSubscription(typeURL string, names []string) {
 // isInitialConfigComplete reports whether p is complete enough to become the
 // proxy's first active configuration. Like Envoy, the proxy waits indefinitely
 // for its first listeners, clusters and endpoints.
-func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
+func (u *ConfigUpdater) isInitialConfigComplete(p *compiled.Config) bool {
 	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
 	if len(p.Listeners) == 0 || !hasClusters || len(p.WarmingChains) > 0 {
 		return false
@@ -317,19 +317,19 @@ func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
 	return true
 }
 
-func (u *Updater) activateConfig(p *compiled.Config) {
+func (u *ConfigUpdater) activateConfig(p *compiled.Config) {
 	err := u.ActivateConfig(p, maps.Keys(u.clustersChangedSinceActivation))
 	u.clustersChangedSinceActivation = map[string]bool{}
 	u.bindErr.Store(&err)
 	// Readiness depends on this, so set it only after the ports are open.
 	u.LastActivatedUnixNanos.Store(time.Now().UnixNano())
-	u.MemoryReclaimer.RecordConfigLoad(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
+	u.MemoryReclaimer.NotifyConfigApplied(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
 	time.AfterFunc(secretRetentionDelay, u.pruneSecrets)
 }
 
 // pruneSecrets removes the secrets that the active configuration does not refer
 // to.
-func (u *Updater) pruneSecrets() {
+func (u *ConfigUpdater) pruneSecrets() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.latestConfig != u.ActiveConfig.Load() {
@@ -344,7 +344,7 @@ func (u *Updater) pruneSecrets() {
 
 // BindError returns the error for a port of the active configuration that could
 // not be bound, or nil if all ports are open.
-func (u *Updater) BindError() error {
+func (u *ConfigUpdater) BindError() error {
 	if e := u.bindErr.Load(); e != nil {
 		return *e
 	}
@@ -353,7 +353,7 @@ func (u *Updater) BindError() error {
 
 // UnsupportedConfigReport returns the unsupported-configuration report for the
 // most recently compiled configuration.
-func (u *Updater) UnsupportedConfigReport() *config.Report {
+func (u *ConfigUpdater) UnsupportedConfigReport() *config.UnsupportedConfigReport {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.compiler.Report()

@@ -46,7 +46,7 @@ func edsClusterJSON(name, fields string) string {
 // A testUpdater is a running Updater whose xDS client never connects. The test
 // delivers the updates.
 type testUpdater struct {
-	*Updater
+	*ConfigUpdater
 	t *testing.T
 
 	changedClusters []string // passed to the last call of ActivateConfig
@@ -57,9 +57,9 @@ type testUpdater struct {
 func withUpdater(t *testing.T, test func(*testing.T, *testUpdater)) {
 	synctest.Test(t, func(t *testing.T) {
 		u := &testUpdater{t: t}
-		u.Updater = New(Options{
+		u.ConfigUpdater = New(Options{
 			Secrets: identity.NewStore(identity.StoreOptions{}), ActiveConfig: &atomic.Pointer[compiled.Config]{},
-			MemoryReclaimer: &memory.Reclaimer{}, ProblemNotifier: problems.NewNotifier(),
+			MemoryReclaimer: &memory.FreeMemoryReleaser{}, ProblemNotifier: problems.NewNotifier(),
 			Log: slog.New(slog.DiscardHandler),
 			ActivateConfig: func(p *compiled.Config, clusters iter.Seq[string]) error {
 				u.ActiveConfig.Store(p)
@@ -71,7 +71,7 @@ func withUpdater(t *testing.T, test func(*testing.T, *testUpdater)) {
 		u.ActiveConfig.Store(&compiled.Config{})
 		u.XDS = testutil.Must(xdsclient.New(xdsclient.Config{
 			Target: "127.0.0.1:0", Plaintext: true, Node: &corev3.Node{Id: "waypoint"},
-		}, u.Updater))
+		}, u.ConfigUpdater))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go func() { _ = u.Run(ctx) }() // always returns nil
@@ -83,7 +83,7 @@ func withUpdater(t *testing.T, test func(*testing.T, *testUpdater)) {
 // rejections.
 func (u *testUpdater) pushResource(typeURL, name, text string) []xdsclient.Rejection {
 	u.t.Helper()
-	m := config.NewMessage(typeURL)
+	m := config.NewProtoForTypeURL(typeURL)
 	testutil.NoError(u.t, protojson.Unmarshal([]byte(text), m))
 	defer synctest.Wait()
 	return u.Apply(&xdsclient.Update{TypeURL: typeURL, Changed: []*xdsclient.Resource{
@@ -171,7 +171,7 @@ func TestEmptyConfigIsAppliedAfterDelay(t *testing.T) {
 		for _, step := range []struct {
 			wait time.Duration
 			want int
-		}{{emptyConfigDelay - time.Second, 1}, {time.Second, 0}} {
+		}{{delayBeforeApplyingEmptyConfig - time.Second, 1}, {time.Second, 0}} {
 			time.Sleep(step.wait)
 			synctest.Wait()
 			listeners, nacks := len(u.ActiveConfig.Load().Listeners), u.Behind(xdsclient.TypeListener)

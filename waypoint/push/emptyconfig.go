@@ -14,7 +14,7 @@ import (
 // emptyConfigDelay is how long an empty configuration is held back. An istiod
 // that has lost its view of the cluster usually recovers within a minute or
 // two. If the Gateway was really deleted, its pods are deleted too.
-const emptyConfigDelay = 3 * time.Minute
+const delayBeforeApplyingEmptyConfig = 3 * time.Minute
 
 // An emptyConfigDelayer delays a configuration that would leave the waypoint
 // with no listeners or no clusters. For a serving pod, such a configuration is
@@ -23,23 +23,23 @@ const emptyConfigDelay = 3 * time.Minute
 //
 // The empty configuration is applied after a delay, or as soon as istiod
 // repeats it on another xDS stream.
-type emptyConfigDelayer struct {
+type emptyConfigGuard struct {
 	log   *slog.Logger
 	delay time.Duration
 
-	mu                   sync.Mutex
-	delayedConfig        config.UnappliedResource // zero if nothing is delayed
-	deadline             time.Time
-	xdsStreamNumber      uint64 // the stream that delivered it
-	confirmedOnNewStream bool   // repeated on another stream
+	mu                       sync.Mutex
+	delayedConfigDescription config.UnappliedResource // zero if nothing is delayed
+	applyEmptyConfigAt       time.Time
+	xdsStreamNumber          uint64 // the stream that delivered it
+	repeatedOnNewXDSStream   bool   // repeated on another stream
 }
 
 // detectEmptyConfig reports whether nextConfig removes every listener or every
 // cluster of activeConfig, and returns a description of the removal.
-func detectEmptyConfig(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
+func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
 		return config.UnappliedResource{
-			Resource: "every " + removed, Reason: "istiod removed every " + removed, UsesLastGood: true, TypeURL: url,
+			Resource: "every " + removed, Reason: "istiod removed every " + removed, ServesLastGoodVersion: true, TypeURL: url,
 		}, true
 	}
 	switch {
@@ -54,25 +54,25 @@ func detectEmptyConfig(activeConfig, nextConfig *compiled.Config) (config.Unappl
 // remainingDelay returns how long nextConfig must still wait, or 0 if it may
 // replace activeConfig now. It starts the delay when it first sees an empty
 // configuration. The argument stream is the number of the current xDS stream.
-func (w *emptyConfigDelayer) remainingDelay(activeConfig, nextConfig *compiled.Config, stream uint64) time.Duration {
-	removed, empty := detectEmptyConfig(activeConfig, nextConfig)
+func (w *emptyConfigGuard) timeUntilConfigMayApply(activeConfig, nextConfig *compiled.Config, stream uint64) time.Duration {
+	removed, empty := removesAllListenersOrClusters(activeConfig, nextConfig)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	began := w.delayedConfig.Resource != ""
+	began := w.delayedConfigDescription.Resource != ""
 	switch {
 	case !empty:
-		w.delayedConfig = config.UnappliedResource{}
+		w.delayedConfigDescription = config.UnappliedResource{}
 		return 0
 	case !began:
-		w.deadline, w.xdsStreamNumber, w.confirmedOnNewStream = time.Now().Add(w.delay), stream, false
-	case w.confirmedOnNewStream || !time.Now().Before(w.deadline):
+		w.applyEmptyConfigAt, w.xdsStreamNumber, w.repeatedOnNewXDSStream = time.Now().Add(w.delay), stream, false
+	case w.repeatedOnNewXDSStream || !time.Now().Before(w.applyEmptyConfigAt):
 		w.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
-			"confirmed", w.confirmedOnNewStream)
-		w.delayedConfig = config.UnappliedResource{}
+			"confirmed", w.repeatedOnNewXDSStream)
+		w.delayedConfigDescription = config.UnappliedResource{}
 		return 0
 	}
-	w.delayedConfig = removed
-	return max(time.Until(w.deadline), time.Millisecond)
+	w.delayedConfigDescription = removed
+	return max(time.Until(w.applyEmptyConfigAt), time.Millisecond)
 }
 
 // confirmEmptyConfig checks an xDS response while an empty configuration is
@@ -80,30 +80,30 @@ func (w *emptyConfigDelayer) remainingDelay(activeConfig, nextConfig *compiled.C
 // configuration, which istiod does by sending it again on a new xDS stream.
 // nextConfig is the configuration that results from the response, and stream is
 // the sequence number of the xDS stream.
-func (w *emptyConfigDelayer) confirmEmptyConfig(
+func (w *emptyConfigGuard) confirmEmptyConfig(
 	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
 ) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayedConfig.TypeURL != typeURL || w.delayedConfig.Resource == "" || w.confirmedOnNewStream ||
+	if w.delayedConfigDescription.TypeURL != typeURL || w.delayedConfigDescription.Resource == "" || w.repeatedOnNewXDSStream ||
 		stream == w.xdsStreamNumber {
 		return false
 	}
-	removed, empty := detectEmptyConfig(activeConfig, nextConfig)
-	w.confirmedOnNewStream = empty && removed.TypeURL == typeURL
-	return w.confirmedOnNewStream
+	removed, empty := removesAllListenersOrClusters(activeConfig, nextConfig)
+	w.repeatedOnNewXDSStream = empty && removed.TypeURL == typeURL
+	return w.repeatedOnNewXDSStream
 }
 
 // unappliedResources returns a description of the delayed empty configuration,
 // or nil if there is none.
-func (w *emptyConfigDelayer) unappliedResources() []config.UnappliedResource {
+func (w *emptyConfigGuard) describeDelayedConfig() []config.UnappliedResource {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayedConfig.Resource == "" {
+	if w.delayedConfigDescription.Resource == "" {
 		return nil
 	}
-	held := w.delayedConfig
+	held := w.delayedConfigDescription
 	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again "+
-		"after a reconnect", held.Reason, w.deadline.Format(time.RFC3339))
+		"after a reconnect", held.Reason, w.applyEmptyConfigAt.Format(time.RFC3339))
 	return []config.UnappliedResource{held}
 }

@@ -23,13 +23,13 @@ const maxConfigPartsListedInNACK = 5
 //
 // It does not report to istiod a feature that is merely unsupported here, if
 // the Service that uses it never had a working configuration.
-func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
+func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	u.mu.Lock()
 	latest := u.latestConfig
 	u.mu.Unlock()
 	if latest != nil &&
-		u.emptyConfigDelayer.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
-		u.wakeup.Notify()
+		u.emptyConfigGuard.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
+		u.updateNotifier.Notify()
 	}
 	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
 		return nil // other types are reported through these two
@@ -37,12 +37,12 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	type reason struct{ name, details string }
 	parts := map[reason]int{}    // number of parts per reason
 	outIndex := map[reason]int{} // index in out per reason
-	for _, x := range append(u.emptyConfigDelayer.unappliedResources(), u.latestUnappliedResources()...) {
-		if x.TypeURL != typeURL || !x.UsesLastGood && !x.NotifyIstiod {
+	for _, x := range append(u.emptyConfigGuard.describeDelayedConfig(), u.unappliedInLastCompilation()...) {
+		if x.TypeURL != typeURL || !x.ServesLastGoodVersion && !x.NotifyIstiod {
 			continue
 		}
 		details := x.Reason + " (it fails closed)"
-		if x.UsesLastGood {
+		if x.ServesLastGoodVersion {
 			details = x.Reason + " (the last valid version stays active)"
 		}
 		key := reason{x.Name, x.Reason}
@@ -64,42 +64,42 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 
 // latestUnappliedResources returns the parts of the most recently compiled
 // configuration that could not be applied.
-func (u *Updater) latestUnappliedResources() []config.UnappliedResource {
+func (u *ConfigUpdater) unappliedInLastCompilation() []config.UnappliedResource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.compiler.ProblemsOnlyReport().UnappliedResources
+	return u.compiler.ReportConfigProblems().UnappliedResources
 }
 
 // Problems implements [problems.Source]. It returns the configuration that is
 // not applied or is applied only approximately, and any failure to bind a port.
-func (u *Updater) Problems() (all []problems.Problem) {
+func (u *ConfigUpdater) Problems() (all []problems.Problem) {
 	if err := u.BindError(); err != nil {
 		all = append(all, problems.Problem{
-			Kind: problems.PortClosed, Reason: err.Error(), ServingState: problems.ServesNone,
+			Kind: problems.PortClosed, Reason: err.Error(), TrafficImpact: problems.ServesNone,
 		})
 	}
-	for _, b := range u.unappliedResources() {
+	for _, b := range u.allUnappliedXDSResources() {
 		p := problems.Problem{
 			Kind: problems.ConfigFailsClosed, Reason: b.Reason, Hint: troubleshootingHint(&b),
 			AffectedScope: b.Resource,
-			ServingState:  problems.ServesNone,
+			TrafficImpact: problems.ServesNone,
 		}
-		if b.UsesLastGood {
-			p.Kind, p.ServingState = problems.ConfigStale, problems.ServesLastGoodConfig
+		if b.ServesLastGoodVersion {
+			p.Kind, p.TrafficImpact = problems.ConfigStale, problems.ServesLastGoodConfig
 		}
 		all = append(all, p)
 	}
 	report := u.activeConfigReport()
 	inexact := func(reason, part string) {
 		all = append(all, problems.Problem{
-			Kind: problems.ConfigPartlySupported, Reason: reason, AffectedScope: part, ServingState: problems.ServesAll,
+			Kind: problems.ConfigPartlySupported, Reason: reason, AffectedScope: part, TrafficImpact: problems.ServesAll,
 		})
 	}
 	noted := map[string]bool{} // one note can apply to every Service
 	for _, n := range report.Notes {
 		if !noted[n.Text] {
 			noted[n.Text] = true
-			inexact(n.Text, n.Resource)
+			inexact(n.Text, n.ResourceKindAndName)
 		}
 	}
 	for _, e := range report.UnsupportedFields {
@@ -133,11 +133,11 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 // active, it returns the result of its previous call. That result is at most a
 // second older than the newer configuration, because this method is polled
 // every second.
-func (u *Updater) activeConfigReport() *config.Report {
+func (u *ConfigUpdater) activeConfigReport() *config.UnsupportedConfigReport {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.latestConfig == u.ActiveConfig.Load() {
-		u.unsupportedConfigReport = u.compiler.ProblemsOnlyReport()
+		u.unsupportedConfigReport = u.compiler.ReportConfigProblems()
 	}
 	return u.unsupportedConfigReport
 }
@@ -145,8 +145,8 @@ func (u *Updater) activeConfigReport() *config.Report {
 // unappliedResources returns all configuration from istiod that is not active:
 // a delayed empty configuration, parts that fail closed or use their last good
 // version, and resources that were rejected entirely.
-func (u *Updater) unappliedResources() []config.UnappliedResource {
-	out := append(u.emptyConfigDelayer.unappliedResources(), u.activeConfigReport().UnappliedResources...)
+func (u *ConfigUpdater) allUnappliedXDSResources() []config.UnappliedResource {
+	out := append(u.emptyConfigGuard.describeDelayedConfig(), u.activeConfigReport().UnappliedResources...)
 	for _, url := range u.XDS.Types() {
 		// This runs after every push, so avoid scanning many resources.
 		if u.XDS.Stats(url).Rejected == 0 {
@@ -155,7 +155,7 @@ func (u *Updater) unappliedResources() []config.UnappliedResource {
 		for _, e := range u.XDS.Failures(url) {
 			out = append(out, config.UnappliedResource{
 				Resource: url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name, Reason: e.Failure.Details,
-				UsesLastGood: e.Accepted != nil,
+				ServesLastGoodVersion: e.Accepted != nil,
 			})
 		}
 	}

@@ -8,64 +8,64 @@ import (
 
 // A FilterConfigKey identifies the configuration of a filter. Filters with
 // equal keys behave alike.
-type FilterConfigKey [16]byte
+type FilterConfigHash [16]byte
 
 // AccessFilters lists the HTTP filters or network filters of a filter chain
 // that affect whether a request or connection is allowed. After a configuration
 // push, the old and the new list are compared to decide whether open requests
 // may continue. The list is immutable once built. A nil *AccessFilters is an
 // empty list.
-type AccessFilters struct {
-	nonRBACFilters []nonRBACFilter
-	rbacFilters    []rbacPolicy
+type AccessControlFilters struct {
+	nonRBACFilters         []nonRepeatableFilter
+	reevaluableRBACFilters []rbacFilterEntry
 }
 
 // A nonRBACFilter is a filter that can reject a request or change its
 // attributes. Unlike an RBAC filter, it cannot be run again on a request that
 // is already in flight.
-type nonRBACFilter struct {
-	configKey FilterConfigKey
+type nonRepeatableFilter struct {
+	configHash FilterConfigHash
 	// canReject is true if the filter can reject a request, or if its output
 	// reaches a filter that can.
-	canReject bool
+	canCauseRequestDenial bool
 }
 
-type rbacPolicy struct {
-	configKey FilterConfigKey
-	filter    filter.Policy
+type rbacFilterEntry struct {
+	configHash FilterConfigHash
+	filter     filter.ReevaluablePolicy
 	// precedingFilterCount is the number of stages that run before the policy.
-	precedingFilterCount int
+	nonRBACFiltersBefore int
 }
 
 // AddRejectingFilter appends a filter that can reject a request, such as
 // ext_authz, to the list.
-func (p *AccessFilters) AddRejectingFilter(key FilterConfigKey) {
-	p.AddMutatingFilter(key)
+func (p *AccessControlFilters) AddRejectingFilter(key FilterConfigHash) {
+	p.AddRequestMutatingFilter(key)
 	for i := range p.nonRBACFilters {
-		p.nonRBACFilters[i].canReject = true
+		p.nonRBACFilters[i].canCauseRequestDenial = true
 	}
 }
 
 // AddMutatingFilter appends a filter to the list that changes a request's
 // attributes but never rejects the request.
-func (p *AccessFilters) AddMutatingFilter(key FilterConfigKey) {
-	p.nonRBACFilters = append(p.nonRBACFilters, nonRBACFilter{configKey: key})
+func (p *AccessControlFilters) AddRequestMutatingFilter(key FilterConfigHash) {
+	p.nonRBACFilters = append(p.nonRBACFilters, nonRepeatableFilter{configHash: key})
 }
 
 // AddPolicy appends an RBAC filter.
-func (p *AccessFilters) AddPolicy(key FilterConfigKey, f filter.Policy) {
-	p.rbacFilters = append(p.rbacFilters, rbacPolicy{key, f, len(p.nonRBACFilters)})
+func (p *AccessControlFilters) AddRBACFilter(key FilterConfigHash, f filter.ReevaluablePolicy) {
+	p.reevaluableRBACFilters = append(p.reevaluableRBACFilters, rbacFilterEntry{key, f, len(p.nonRBACFilters)})
 }
 
 // HaveSameNonRBACFilters reports whether the lists a and b have the same
 // filters in the same order, ignoring RBAC filters.
-func HaveSameNonRBACFilters(a, b *AccessFilters) bool {
-	return slices.Equal(a.orEmpty().nonRBACFilters, b.orEmpty().nonRBACFilters)
+func FiltersEqualIgnoringRBAC(a, b *AccessControlFilters) bool {
+	return slices.Equal(a.emptyIfNil().nonRBACFilters, b.emptyIfNil().nonRBACFilters)
 }
 
-func (p *AccessFilters) orEmpty() *AccessFilters {
+func (p *AccessControlFilters) emptyIfNil() *AccessControlFilters {
 	if p == nil {
-		return &AccessFilters{}
+		return &AccessControlFilters{}
 	}
 	return p
 }
@@ -73,8 +73,8 @@ func (p *AccessFilters) orEmpty() *AccessFilters {
 // CheckConnection decides whether an open connection is kept, drained or denied
 // after a configuration push. It compares the network filters that originally
 // allowed the connection with the current ones.
-func CheckConnection(old, current *AccessFilters, c *filter.Conn) Result {
-	return recheckAgainstNewFilters(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
+func CheckConnection(old, current *AccessControlFilters, c *filter.Conn) Decision {
+	return recheckAgainstNewFilters(old, current, func(p filter.ReevaluablePolicy, _ int, stale bool) (*filter.Denial, bool) {
 		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
 	})
 }
@@ -84,49 +84,49 @@ func CheckConnection(old, current *AccessFilters, c *filter.Conn) Result {
 // those after that many non-RBAC filters of the old configuration had run. The
 // argument stale is true if the new configuration's filters might have produced
 // different attributes.
-type policyEvaluator func(p filter.Policy, stages int, stale bool) (denial *filter.Denial, certain bool)
+type reevaluateRBACFunc func(p filter.ReevaluablePolicy, stages int, stale bool) (denial *filter.Denial, certain bool)
 
 // recheckAgainstNewFilters decides whether a request or connection is kept,
 // drained or denied after its filters have changed. It looks for each current
 // non-RBAC filter among the old filters, in order. It evaluates the current
 // RBAC filters with the callback.
-func recheckAgainstNewFilters(old, current *AccessFilters, evaluate policyEvaluator) (result Result) {
+func recheckAgainstNewFilters(old, current *AccessControlFilters, evaluate reevaluateRBACFunc) (result Decision) {
 	if old == current {
 		return result
 	}
-	old, current = old.orEmpty(), current.orEmpty()
+	old, current = old.emptyIfNil(), current.emptyIfNil()
 	// passed counts the old stages up to the last match.
 	passed, stale := 0, false
-	policies := current.rbacFilters
+	policies := current.reevaluableRBACFilters
 	for position := 0; ; position++ {
-		for ; len(policies) > 0 && policies[0].precedingFilterCount == position; policies = policies[1:] {
-			if !stale && old.hasPolicy(policies[0].configKey, position) {
+		for ; len(policies) > 0 && policies[0].nonRBACFiltersBefore == position; policies = policies[1:] {
+			if !stale && old.hasRBACFilterAtPosition(policies[0].configHash, position) {
 				continue
 			}
 			switch denial, certain := evaluate(policies[0].filter, passed, stale); {
 			case !certain:
 				result.Action = Drain
 			case denial != nil:
-				return Result{Action: Deny, Denial: denial}
+				return Decision{Action: Deny, PolicyDenial: denial}
 			}
 		}
 		if position == len(current.nonRBACFilters) {
 			return result
 		}
 		next := current.nonRBACFilters[position]
-		skipped := slices.IndexFunc(old.nonRBACFilters[passed:], func(s nonRBACFilter) bool {
-			return s.configKey == next.configKey
+		skipped := slices.IndexFunc(old.nonRBACFilters[passed:], func(s nonRepeatableFilter) bool {
+			return s.configHash == next.configHash
 		})
 		passed += skipped + 1
 		stale = stale || skipped != 0
-		if skipped < 0 && next.canReject {
+		if skipped < 0 && next.canCauseRequestDenial {
 			result.Action = Drain
 		}
 	}
 }
 
-func (p *AccessFilters) hasPolicy(key FilterConfigKey, position int) bool {
-	return slices.ContainsFunc(p.rbacFilters, func(q rbacPolicy) bool {
-		return q.configKey == key && q.precedingFilterCount == position
+func (p *AccessControlFilters) hasRBACFilterAtPosition(key FilterConfigHash, position int) bool {
+	return slices.ContainsFunc(p.reevaluableRBACFilters, func(q rbacFilterEntry) bool {
+		return q.configHash == key && q.nonRBACFiltersBefore == position
 	})
 }

@@ -19,15 +19,15 @@ func (denyPathPolicy) WritesRequestMetadata() bool       { return false }
 func (denyUserHeaderPolicy) WritesRequestMetadata() bool { return false }
 
 func (p denyPathPolicy) Reevaluate(x *filter.Exchange, _ bool) (*filter.Denial, bool) {
-	return denyIf(x.Request.Path == string(p)), true
+	return denialOrNil(x.Request.Path == string(p)), true
 }
 
 func (p denyUserHeaderPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial, bool) {
 	user, _ := x.Request.Get("x-user")
-	return denyIf(user == string(p)), !stale
+	return denialOrNil(user == string(p)), !stale
 }
 
-func denyIf(denied bool) *filter.Denial {
+func denialOrNil(denied bool) *filter.Denial {
 	if denied {
 		return &filter.Denial{}
 	}
@@ -39,28 +39,28 @@ func denyIf(denied bool) *filter.Denial {
 // the string, guard:NAME is a filter that can reject requests, user:VALUE and
 // path:VALUE modify the request, and deny-user:VALUE and deny-path:VALUE are
 // RBAC policies.
-func buildFiltersAndRunRequest(filters string) (*AccessFilters, *RequestSnapshots) {
-	plan, snapshots := new(AccessFilters), new(RequestSnapshots)
+func buildFiltersAndRunRequest(filters string) (*AccessControlFilters, *SavedRequestAttributes) {
+	plan, snapshots := new(AccessControlFilters), new(SavedRequestAttributes)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}
-	x.Request.Fields.SetByName("x-user", "ann")
+	x.Request.Fields.SetByLowercaseName("x-user", "ann")
 	snapshots.Save(x)
 	for spec := range strings.FieldsSeq(filters) {
-		var key FilterConfigKey
+		var key FilterConfigHash
 		copy(key[:], spec)
 		switch kind, value, _ := strings.Cut(spec, ":"); kind {
 		case "deny-user":
-			plan.AddPolicy(key, denyUserHeaderPolicy(value))
+			plan.AddRBACFilter(key, denyUserHeaderPolicy(value))
 			continue
 		case "deny-path":
-			plan.AddPolicy(key, denyPathPolicy(value))
+			plan.AddRBACFilter(key, denyPathPolicy(value))
 			continue
 		case "guard":
 			plan.AddRejectingFilter(key)
 		case "user":
-			plan.AddMutatingFilter(key)
-			x.Request.Fields.SetByName("x-user", value)
+			plan.AddRequestMutatingFilter(key)
+			x.Request.Fields.SetByLowercaseName("x-user", value)
 		case "path":
-			plan.AddMutatingFilter(key)
+			plan.AddRequestMutatingFilter(key)
 			x.Request.Path = value
 		}
 		snapshots.Save(x)
@@ -71,7 +71,7 @@ func buildFiltersAndRunRequest(filters string) (*AccessFilters, *RequestSnapshot
 func TestRecheckKeepsDrainsOrDeniesRequest(t *testing.T) {
 	for _, c := range []struct {
 		old, current string
-		want         Action
+		want         KeepDrainOrDeny
 	}{
 		{"", "deny-path:/b", Keep},
 		{"", "deny-path:/a", Deny},
@@ -103,9 +103,9 @@ func TestRecheckKeepsDrainsOrDeniesRequest(t *testing.T) {
 		old, snapshots := buildFiltersAndRunRequest(c.old)
 		current, _ := buildFiltersAndRunRequest(c.current)
 		clone := snapshots.Clone()
-		for name, s := range map[string]*RequestSnapshots{"snapshots": snapshots, "clone": &clone} {
-			if got := CheckRequest(old, current, s, ImmutableRequestAttributes{}); got.Action != c.want ||
-				(got.Denial != nil) != (c.want == Deny) {
+		for name, s := range map[string]*SavedRequestAttributes{"snapshots": snapshots, "clone": &clone} {
+			if got := CheckRequest(old, current, s, AttributesUnchangedByFilters{}); got.Action != c.want ||
+				(got.PolicyDenial != nil) != (c.want == Deny) {
 				t.Errorf("%q to %q (%s): got %+v, want action %d", c.old, c.current, name, got, c.want)
 			}
 		}
@@ -118,12 +118,12 @@ func TestResetClearsSnapshots(t *testing.T) {
 	x := &filter.Exchange{Request: &message.Head{Path: "/secret"}}
 	x.Metadata.SetString("jwt", "sub", "ann")
 	x.State.Set("key", "value", filter.NotSharedWithUpstream)
-	var s RequestSnapshots
+	var s SavedRequestAttributes
 	s.Save(x)
 	saved := &s.snapshots[0]
 	s.Reset()
 	if _, ok := saved.filterState.Get("key"); ok || len(s.snapshots) != 0 || saved.head.Path != "" ||
-		saved.metadata.Get("jwt", "sub") != nil {
+		saved.dynamicMetadata.Get("jwt", "sub") != nil {
 		t.Errorf("after Reset, the snapshot is %+v", saved)
 	}
 }

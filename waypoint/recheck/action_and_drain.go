@@ -9,11 +9,11 @@ import (
 
 // An Action specifies whether an open request or connection is kept, drained or
 // denied after a configuration push. A greater value is more severe.
-type Action uint8
+type KeepDrainOrDeny uint8
 
 const (
 	// Keep means that the push does not affect the request or connection.
-	Keep Action = iota
+	Keep KeepDrainOrDeny = iota
 	// Drain means that the new configuration might not admit the request or
 	// connection. It may continue for the drain time.
 	Drain
@@ -23,15 +23,15 @@ const (
 
 // A Result is the outcome of checking an open request or connection against a
 // new configuration. The zero value is [Keep].
-type Result struct {
-	Action Action
+type Decision struct {
+	Action KeepDrainOrDeny
 	// Denial describes the policy's decision. It is set only for [Deny].
-	Denial *filter.Denial
+	PolicyDenial *filter.Denial
 }
 
 // MoreSevere returns the more severe of two results, or r if they are equally
 // severe.
-func (r Result) MoreSevere(other Result) Result {
+func (r Decision) StricterOf(other Decision) Decision {
 	if other.Action > r.Action {
 		return other
 	}
@@ -52,7 +52,7 @@ type DrainTimer struct{ timer *time.Timer }
 // Start calls f in its own goroutine after drainTime, or after
 // [DefaultDrainTime] if drainTime is zero. It does nothing if the timer is
 // already started, so later pushes do not extend the drain.
-func (t *DrainTimer) Start(drainTime time.Duration, f func()) {
+func (t *DrainTimer) StartIfNotRunning(drainTime time.Duration, f func()) {
 	if t.timer == nil {
 		t.timer = time.AfterFunc(cmp.Or(drainTime, DefaultDrainTime), f)
 	}

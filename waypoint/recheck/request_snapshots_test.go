@@ -9,9 +9,9 @@ import (
 )
 
 func TestSnapshotCacheSharesOnlyEqualSnapshots(t *testing.T) {
-	save := func(edit func(*filter.Exchange)) *recheck.RequestSnapshots {
+	save := func(edit func(*filter.Exchange)) *recheck.SavedRequestAttributes {
 		x := &filter.Exchange{Request: &message.Head{Method: "CONNECT", Authority: "10.96.0.1:80"}}
-		var s recheck.RequestSnapshots
+		var s recheck.SavedRequestAttributes
 		s.Save(x)
 		edit(x)
 		s.Save(x)
@@ -24,12 +24,12 @@ func TestSnapshotCacheSharesOnlyEqualSnapshots(t *testing.T) {
 		"state":     func(x *filter.Exchange) { x.State.Set("key", "value", filter.NotSharedWithUpstream) },
 		"metadata":  func(x *filter.Exchange) { x.Metadata.SetString("namespace", "key", "value") },
 	} {
-		var cache recheck.SnapshotCache
-		first := cache.Clone(1, save(unchanged))
-		if cache.Clone(1, save(unchanged)) != first {
+		var cache recheck.ConnectAttributesCache
+		first := cache.CloneOrReuseEqual(1, save(unchanged))
+		if cache.CloneOrReuseEqual(1, save(unchanged)) != first {
 			t.Error("equal snapshots are not shared")
 		}
-		if cache.Clone(1, save(edit)) == first {
+		if cache.CloneOrReuseEqual(1, save(edit)) == first {
 			t.Errorf("snapshots with a different %s are shared", name)
 		}
 	}

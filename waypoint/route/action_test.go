@@ -103,7 +103,7 @@ func TestMostSpecificMirrorsApply(t *testing.T) {
 	}
 }
 
-func TestUnknownDenominatorMeansHundred(t *testing.T) {
+func TestUnknownFractionDenominatorDefaultsTo100(t *testing.T) {
 	for _, denominator := range []string{"3", "-1"} {
 		cfg, _, err := compileYAML(t,
 			`{request_mirror_policies: [{cluster: m, runtime_fraction: {default_value: {numerator: 5, denominator: `+
@@ -179,12 +179,12 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 
 // TestCombinedHashIsRotated verifies that no bit of one hash policy's result is
 // lost when it is combined with the result of the next hash policy.
-func TestCombinedHashIsRotated(t *testing.T) {
+func TestCombiningHashPoliciesLosesNoBits(t *testing.T) {
 	f := compileOneRoute(t,
 		`route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
 	for _, v := range strings.Split("abcdefgh", "") {
 		sum := xxhash.Sum64String(v)
-		if got, _ := f.Hash(newRequest("h", "/", "x-a", v), netip.Addr{}, generateNoCookie); got != (sum<<1|sum>>63)^sum {
+		if got, _ := f.Hash(newRequest("h", "/", "x-a", v), netip.Addr{}, emptyCookieGenerator); got != (sum<<1|sum>>63)^sum {
 			t.Errorf("%s: %x", v, got)
 		}
 	}
@@ -222,7 +222,7 @@ func TestResponseHeaderMutationsAreDetected(t *testing.T) {
 // TestApplyResponseRestoresRecord verifies that %OPERATOR% values in added
 // response headers can read the current response, and that the request's
 // telemetry record is unchanged afterward.
-func TestApplyResponseRestoresRecord(t *testing.T) {
+func TestAddingResponseHeadersLeavesTelemetryUnchanged(t *testing.T) {
 	r := compileOneRoute(t,
 		`response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)
 	h, before := &message.Head{Status: 201}, &message.Head{Status: 100}

@@ -281,7 +281,7 @@ func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path stri
 // ignore also makes the affected routes fail closed. It does not descend into
 // virtual hosts and routes, which are checked separately.
 func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
-	all, table := m.Descriptor().Fields(), xdsfields.Load()
+	all, table := m.Descriptor().Fields(), xdsfields.LoadFieldSupportTable()
 	for i := range all.Len() {
 		f := all.Get(i)
 		if !m.Has(f) {
@@ -289,13 +289,13 @@ func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 		}
 		fieldPath, rule := joinFieldPath(path, string(f.Name())), table.RuleForField(f)
 		switch {
-		case rule.Class == xdsfields.FailClosed && rule.FailsClosedInCompiler:
+		case rule.Class == xdsfields.FailClosed && rule.CompilerHandlesFailClosed:
 			// Other such fields fail the whole chain.
 			c.warnIgnoredField(fieldPath, "is not supported; matching requests are rejected")
 			c.failRouteClosed(errors.New(fieldPath + " is not supported"))
 		case rule.Class == xdsfields.IgnoredAndReported:
 			c.warnIgnoredField(fieldPath, "is not supported and is ignored")
-		case rule.Class != xdsfields.Supported || rule.CoversSubfields, f.Name() == "virtual_hosts",
+		case rule.Class != xdsfields.Supported || rule.AppliesToNestedFields, f.Name() == "virtual_hosts",
 			f.Name() == "routes", f.IsMap(), !isRouteMessage(f.Message()):
 		case f.IsList():
 			list := m.Get(f).List()

@@ -28,7 +28,7 @@ func (c *compiler) compileRouteAction(
 ) (f *Forward, err error) {
 	f = &Forward{
 		NotFoundStatus: 503, Timeout: xdsvalue.DurationOr(a.GetTimeout(), defaultTimeout),
-		PrefixRewrite: a.GetPrefixRewrite(), match: m,
+		PrefixRewrite: a.GetPrefixRewrite(), matchForPrefixRewrite: m,
 		AppendXFH: a.GetAppendXForwardedHost(),
 	}
 	switch a.GetClusterNotFoundResponseCode() {
@@ -243,7 +243,7 @@ func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Ma
 	r := &Redirect{
 		Status: 301, HTTPS: a.GetHttpsRedirect(), Scheme: a.GetSchemeRedirect(), Host: a.GetHostRedirect(),
 		Port: a.GetPortRedirect(),
-		Path: a.GetPathRedirect(), PrefixRewrite: a.GetPrefixRewrite(), StripQuery: a.GetStripQuery(), match: m,
+		Path: a.GetPathRedirect(), PrefixRewrite: a.GetPrefixRewrite(), StripQuery: a.GetStripQuery(), matchForPrefixRewrite: m,
 	}
 	switch a.GetResponseCode() {
 	case routev3.RedirectAction_FOUND:

@@ -85,9 +85,9 @@ func compileHeaderMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
 	h.Invert, h.TreatMissingAsEmpty = m.GetInvertMatch(), m.GetTreatMissingHeaderAsEmpty()
 	switch s := m.GetHeaderMatchSpecifier().(type) {
 	case nil: // a bare name tests for presence
-		h.wantPresent = new(true)
+		h.presentMatch = new(true)
 	case *routev3.HeaderMatcher_PresentMatch:
-		h.wantPresent = new(s.PresentMatch)
+		h.presentMatch = new(s.PresentMatch)
 	case *routev3.HeaderMatcher_RangeMatch:
 		h.intRange = s.RangeMatch
 	case *routev3.HeaderMatcher_ExactMatch:

@@ -102,13 +102,13 @@ func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimi
 		r.actions = append(r.actions, action)
 	}
 	var err error
-	r.limitOverride, err = compileLimitOverride(l.GetLimit())
+	r.limitOverrideForRequest, err = compileLimitOverride(l.GetLimit())
 	return r, wrapFieldError("limit", err)
 }
 
 // compileRateLimitAction compiles one rate limit action into a function that
 // produces a descriptor entry.
-func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Action) (rateLimitAction, error) {
+func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Action) (descriptorEntryFunc, error) {
 	switch a := a.GetActionSpecifier().(type) {
 	case *routev3.RateLimit_Action_SourceCluster_:
 		e := DescriptorEntry{"source_cluster", c.opt.NodeCluster}
@@ -120,14 +120,14 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 			a.RequestHeaders.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, ok := x.Request.Get(name)
-			return optionalDescriptorEntry(key, v, ok, skip)
+			return descriptorEntryIfPresent(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_QueryParameters_:
 		name, key, skip := a.QueryParameters.GetQueryParameterName(), a.QueryParameters.GetDescriptorKey(),
 			a.QueryParameters.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, _, ok := x.Request.QueryParam(name, message.PercentDecode)
-			return optionalDescriptorEntry(key, v, ok, skip)
+			return descriptorEntryIfPresent(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_RemoteAddress_:
 		return remoteAddressAction, nil
@@ -149,14 +149,14 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 	case *routev3.RateLimit_Action_HeaderValueMatch_:
 		m := a.HeaderValueMatch
 		headers, err := compileRepeatedField("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
-		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(),
+		return newConditionalRateLimitAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(),
 			m.GetExpectMatch(),
 			headers, (*HeaderMatch).Match), err
 	case *routev3.RateLimit_Action_QueryParameterValueMatch_:
 		m := a.QueryParameterValueMatch
 		query, err := compileRepeatedField("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
 			compileQueryMatch)
-		return newValueMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(),
+		return newConditionalRateLimitAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(),
 			m.GetExpectMatch(),
 			query, (*QueryMatch).matchDecoded), err
 	case *routev3.RateLimit_Action_RemoteAddressMatch_:
@@ -167,11 +167,11 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 
 func newMetadataAction(
 	key string, at *metadatav3.MetadataKey, defaultValue string, fromRoute, skip bool,
-) rateLimitAction {
+) descriptorEntryFunc {
 	find := newMetadataLookup(at, fromRoute)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		v := cmp.Or(find(x).GetStringValue(), defaultValue)
-		return optionalDescriptorEntry(key, v, v != "", skip)
+		return descriptorEntryIfPresent(key, v, v != "", skip)
 	}
 }
 
@@ -197,9 +197,9 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 // entry key=value for requests that match all the given conditions. If the
 // argument expect, the action's expect_match field, is false, the entry is
 // produced for the requests that do not match instead.
-func newValueMatchAction[C any](
+func newConditionalRateLimitAction[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
-) rateLimitAction {
+) descriptorEntryFunc {
 	e, expected := DescriptorEntry{key, value}, xdsvalue.ValueOr(expect, true)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		for i := range conditions {
@@ -213,7 +213,7 @@ func newValueMatchAction[C any](
 
 func (c *compiler) compileAddressMatchAction(
 	path string, m *routev3.RateLimit_Action_RemoteAddressMatch,
-) (rateLimitAction, error) {
+) (descriptorEntryFunc, error) {
 	ranges, err := compileRepeatedField("remote_address_match.address_matcher.ranges",
 		m.GetAddressMatcher().GetRanges(),
 		func(r *xdscorev3.CidrRange) (netip.Prefix, error) {
@@ -233,7 +233,7 @@ func (c *compiler) compileAddressMatchAction(
 	key, defaultValue, invert := cmp.Or(m.GetDescriptorKey(), "remote_address_match"), m.GetDefaultValue(),
 		m.GetAddressMatcher().GetInvertMatch()
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
-		a := remoteAddress(x)
+		a := downstreamClientIP(x)
 		if slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) }) == invert {
 			return DescriptorEntry{}, false
 		}
@@ -268,21 +268,21 @@ func compileLimitOverride(o *routev3.RateLimit_Override) (func(*filter.Exchange)
 }
 
 // compileHitsAddend compiles hits_addend. It returns nil if h is nil.
-func (c *compiler) compileHitsAddend(h *routev3.RateLimit_HitsAddend) (*hitsAddend, error) {
+func (c *compiler) compileHitsAddend(h *routev3.RateLimit_HitsAddend) (*rateLimitRequestCost, error) {
 	if h == nil {
 		return nil, nil
 	}
 	if (h.GetNumber() != nil) == (h.GetFormat() != "") {
 		return nil, errors.New("either number or format must be set")
 	}
-	out := &hitsAddend{fixedHits: h.GetNumber().GetValue(), negative: h.GetIsNegativeHits()}
+	out := &rateLimitRequestCost{fixedCost: h.GetNumber().GetValue(), isNegativeCost: h.GetIsNegativeHits()}
 	if h.GetFormat() != "" {
 		o := c.opt.Format
 		// Treat an unsupported operator as an error, because a missing count
 		// would disable the limit.
 		o.Report = nil
 		var err error
-		if out.format, err = format.Compile(h.GetFormat(), o); err != nil {
+		if out.costFormatString, err = format.Compile(h.GetFormat(), o); err != nil {
 			return nil, wrapFieldError("format", fmt.Errorf("%w (%w)", err, errUnsupported))
 		}
 	}

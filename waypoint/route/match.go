@@ -84,7 +84,7 @@ func (m *Match) matches(r *Request, path string) bool {
 		}
 	}
 	for i := range m.Query {
-		if !m.Query[i].match(h, message.IdentityDecode) {
+		if !m.Query[i].match(h, message.NoopQueryDecoder) {
 			return false
 		}
 	}

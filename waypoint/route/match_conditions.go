@@ -18,7 +18,7 @@ type HeaderMatch struct {
 	TreatMissingAsEmpty bool
 
 	matchesJoinedValues bool               // see [authz.OneLine]
-	wantPresent         *bool              // non-nil for a presence match
+	presentMatch        *bool              // non-nil for a presence match
 	intRange            *typev3.Int64Range // non-nil for a range match
 	valueMatcher        stringMatcher
 }
@@ -39,8 +39,8 @@ func newHeaderMatch(name string) HeaderMatch {
 // set.
 func (m *HeaderMatch) Match(h *message.Head) bool {
 	v, ok := m.nthValue(h, 0)
-	if m.wantPresent != nil {
-		return ((ok || m.TreatMissingAsEmpty) == *m.wantPresent) != m.Invert
+	if m.presentMatch != nil {
+		return ((ok || m.TreatMissingAsEmpty) == *m.presentMatch) != m.Invert
 	}
 	if !ok {
 		return m.TreatMissingAsEmpty && m.matchesValue("") != m.Invert

@@ -25,9 +25,9 @@ type RateLimit struct {
 	// limit.
 	HeaderMode LimitHeaderMode
 
-	actions       []rateLimitAction
-	limitOverride func(x *filter.Exchange) *LimitOverride // may be nil
-	hitsAddend    *hitsAddend                             // nil means one hit
+	actions                 []descriptorEntryFunc
+	limitOverrideForRequest func(x *filter.Exchange) *LimitOverride // may be nil
+	hitsAddend              *rateLimitRequestCost                   // nil means one hit
 }
 
 // LimitHeaderMode is x_ratelimit_option, which controls the x-ratelimit
@@ -105,15 +105,15 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 			d.Entries = append(d.Entries, e)
 		}
 	}
-	if l.limitOverride != nil {
-		d.Limit = l.limitOverride(x)
+	if l.limitOverrideForRequest != nil {
+		d.Limit = l.limitOverrideForRequest(x)
 	}
 	if l.hitsAddend != nil {
 		n, ok := l.hitsAddend.evaluate(x)
 		if !ok {
 			return list
 		}
-		d.Hits, d.HasHits, d.NegativeHits = n, true, l.hitsAddend.negative
+		d.Hits, d.HasHits, d.NegativeHits = n, true, l.hitsAddend.isNegativeCost
 	}
 	return append(list, d)
 }
@@ -121,23 +121,23 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 // A rateLimitAction produces one descriptor entry for a request. An entry with
 // an empty key is omitted. If the action returns false, the whole descriptor is
 // dropped.
-type rateLimitAction func(x *filter.Exchange) (DescriptorEntry, bool)
+type descriptorEntryFunc func(x *filter.Exchange) (DescriptorEntry, bool)
 
 // hitsAddend is a compiled hits_addend, which sets the cost of a request.
-type hitsAddend struct {
-	fixedHits uint64
-	format    *format.Format // if nil, fixed is used
-	negative  bool
+type rateLimitRequestCost struct {
+	fixedCost        uint64
+	costFormatString *format.Format // if nil, fixed is used
+	isNegativeCost   bool
 }
 
 // maxHitsAddend is the maximum cost of one request, as in Envoy.
 const maxHitsAddend = 1_000_000_000
 
-func (h *hitsAddend) evaluate(x *filter.Exchange) (uint64, bool) {
-	if h.format == nil {
-		return h.fixedHits, true
+func (h *rateLimitRequestCost) evaluate(x *filter.Exchange) (uint64, bool) {
+	if h.costFormatString == nil {
+		return h.fixedCost, true
 	}
-	v, _ := h.format.Value(x.Record)
+	v, _ := h.costFormatString.Value(x.Record)
 	n, err := strconv.ParseFloat(v, 64)
 	if err != nil || !(n >= 0 && n <= maxHitsAddend) {
 		return 0, false
@@ -157,16 +157,18 @@ func destinationClusterAction(x *filter.Exchange) (DescriptorEntry, bool) {
 
 // remoteAddress returns the client's address, which may have been taken from
 // x-forwarded-for.
-func remoteAddress(x *filter.Exchange) netip.Addr { return x.Record.DownstreamRemote.Addr().Unmap() }
+func downstreamClientIP(x *filter.Exchange) netip.Addr {
+	return x.Record.DownstreamRemote.Addr().Unmap()
+}
 
 func remoteAddressAction(x *filter.Exchange) (DescriptorEntry, bool) {
-	a := remoteAddress(x)
+	a := downstreamClientIP(x)
 	return DescriptorEntry{"remote_address", a.String()}, a.IsValid()
 }
 
-func newMaskedAddressAction(v4, v6 int) rateLimitAction {
+func newMaskedAddressAction(v4, v6 int) descriptorEntryFunc {
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
-		a := remoteAddress(x)
+		a := downstreamClientIP(x)
 		bits := v6
 		if a.Is4() {
 			bits = v4
@@ -180,7 +182,7 @@ func newMaskedAddressAction(v4, v6 int) rateLimitAction {
 // may be missing from the request. If the value is missing, the last argument
 // decides the result: true omits only this entry, and false drops the whole
 // descriptor.
-func optionalDescriptorEntry(key, value string, present, skip bool) (DescriptorEntry, bool) {
+func descriptorEntryIfPresent(key, value string, present, skip bool) (DescriptorEntry, bool) {
 	if !present {
 		return DescriptorEntry{}, skip
 	}

@@ -51,7 +51,7 @@ func newRoutedExchange(t *testing.T, r *Route) *filter.Exchange {
 		t.Fatal(err)
 	}
 	x.Metadata.Set("limits", "of", structpb.NewStructValue(limit))
-	life := filtertest.CallbacksOf(x)
+	life := filtertest.FakeCallbacksOf(x)
 	life.MatchedRoute, life.Cluster = r, "c"
 	return x
 }
@@ -174,7 +174,7 @@ func TestDescriptorEdgeCases(t *testing.T) {
 		return func(x *filter.Exchange) { x.Record.DownstreamRemote, _ = netip.ParseAddrPort(a) }
 	}
 	to := func(r any) func(*filter.Exchange) {
-		return func(x *filter.Exchange) { filtertest.CallbacksOf(x).MatchedRoute = r }
+		return func(x *filter.Exchange) { filtertest.FakeCallbacksOf(x).MatchedRoute = r }
 	}
 	same := func(*filter.Exchange) {}
 	for i, c := range []struct {
@@ -238,7 +238,7 @@ func TestMaximumHitsAddendIsAccepted(t *testing.T) {
 // TestUnsupportedHitsOperatorIsAnError verifies that an unsupported operator in
 // hits_addend is an error even if a Report callback is set, because a missing
 // count would disable the limit.
-func TestUnsupportedHitsOperatorIsAnError(t *testing.T) {
+func TestUnsupportedFormatOperatorInHitsAddendIsRejected(t *testing.T) {
 	l := filtertest.ParseJSON(t, &routev3.RateLimit{},
 		`{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
 	if _, _, err := CompileRateLimits([]*routev3.RateLimit{l},

@@ -29,7 +29,7 @@ func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *tele
 			h.Authority = choice.HostRewrite
 		}
 	}
-	for _, l := range r.headerMutationOrder() {
+	for _, l := range r.headerSettingsInApplyOrder() {
 		l.RequestHeaders.Apply(h, rec)
 	}
 	if r.Forward != nil {
@@ -51,7 +51,7 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 	if choice != nil {
 		choice.ResponseHeaders.Apply(h, rec)
 	}
-	for _, l := range r.headerMutationOrder() {
+	for _, l := range r.headerSettingsInApplyOrder() {
 		l.ResponseHeaders.Apply(h, rec)
 	}
 }
@@ -59,8 +59,8 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 // headerMutationOrder returns the header settings of the route, its virtual
 // host and its route configuration, in the order in which they are applied. The
 // last one takes precedence.
-func (r *Route) headerMutationOrder() [3]*Scope {
-	l := r.scopes()
+func (r *Route) headerSettingsInApplyOrder() [3]*Scope {
+	l := r.routeVHostAndGlobalSettings()
 	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {
 		l[0], l[2] = l[2], l[0]
 	}
@@ -108,7 +108,7 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 	if f.PathFormat != nil {
 		path, ok = applyPathFormat(h.Path, f.PathFormat, rec)
 	} else {
-		path, ok = applyPathRewrite(h.Path, f.PrefixRewrite, f.match, f.RegexRewrite)
+		path, ok = applyPathRewrite(h.Path, f.PrefixRewrite, f.matchForPrefixRewrite, f.RegexRewrite)
 	}
 	if !ok {
 		return
@@ -198,7 +198,7 @@ func (r *Redirect) locationPath(path string) string {
 		if ok && !ownQuery {
 			path += "?" + query
 		}
-	} else if p, ok := applyPathRewrite(path, r.PrefixRewrite, r.match, r.RegexRewrite); ok {
+	} else if p, ok := applyPathRewrite(path, r.PrefixRewrite, r.matchForPrefixRewrite, r.RegexRewrite); ok {
 		path = p
 	}
 	path = ensureLeadingSlash(path)

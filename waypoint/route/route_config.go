@@ -66,7 +66,7 @@ type VirtualHost struct {
 	// states whether the previous attempt timed out.
 	SendTimeoutRetryHeader bool
 
-	routeIndex *routeIndex // nil if there are few routes
+	routeIndex *candidateRouteIndex // nil if there are few routes
 	// tlsRedirect is the route for requests that did not arrive over TLS
 	// (require_tls). It is nil if TLS is not required.
 	tlsRedirect *Route
@@ -109,7 +109,7 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 			return c
 		}
 	}
-	for _, l := range r.scopes() {
+	for _, l := range r.routeVHostAndGlobalSettings() {
 		if c, ok := l.FilterConfigs[name]; ok {
 			return c
 		}
@@ -122,13 +122,13 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 // virtual host, route, weighted cluster. If the request has no route yet, this
 // call selects one.
 func FilterConfigs(x *filter.Exchange, name string) (all []any) {
-	nearest := x.PerRoute(name)
+	nearest := x.PerRouteFilterConfig(name)
 	if nearest == nil {
 		return nil
 	}
 	to, _ := x.Route()
 	if r, ok := to.(*Route); ok && r != nil && r.VirtualHost != nil {
-		l := r.scopes()
+		l := r.routeVHostAndGlobalSettings()
 		for _, l := range slices.Backward(l[:]) {
 			if c, ok := l.FilterConfigs[name]; ok {
 				all = append(all, c)
@@ -143,7 +143,7 @@ func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 
 // scopes returns the header and per-filter settings of the route, its virtual
 // host and its route configuration, in that order.
-func (r *Route) scopes() [3]*Scope {
+func (r *Route) routeVHostAndGlobalSettings() [3]*Scope {
 	return [...]*Scope{&r.Scope, &r.VirtualHost.Scope, &r.VirtualHost.Config.Scope}
 }
 
@@ -202,7 +202,7 @@ type Forward struct {
 	RateLimits        []RateLimit
 	IncludeHostLimits bool
 
-	match *Match // determines the prefix to rewrite
+	matchForPrefixRewrite *Match // determines the prefix to rewrite
 }
 
 // A WeightedCluster is one destination cluster of a [Forward].
@@ -227,7 +227,7 @@ type Redirect struct {
 	RegexRewrite  *RegexRewrite
 	StripQuery    bool
 
-	match *Match // determines the prefix to rewrite
+	matchForPrefixRewrite *Match // determines the prefix to rewrite
 }
 
 // DirectResponse is a compiled DirectResponseAction, which responds without

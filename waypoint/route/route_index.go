@@ -16,9 +16,9 @@ import (
 // Each route is indexed by one fixed string that a matching request must have
 // as the value or prefix of its path, a header or a query parameter. If there
 // are several, the string that the fewest routes share is used.
-type routeIndex struct {
+type candidateRouteIndex struct {
 	routes           []*Route
-	attributeIndexes []attributeIndex
+	attributeIndexes []routesByRequestAttribute
 	unindexedRoutes  []int32 // routes that are always tried
 }
 
@@ -33,75 +33,75 @@ const (
 
 // An attributeKind identifies the part of a request by which a route is
 // indexed: the path, a header or a query parameter.
-type attributeKind uint8
+type requestAttributeKind uint8
 
 const (
-	attrPath attributeKind = iota
+	attrPath requestAttributeKind = iota
 	attrHeader
 	attrQuery
 )
 
 // An indexKey is a fixed string that a request's path, header or query
 // parameter must equal or start with for a route to match.
-type indexKey struct {
-	kind              attributeKind
+type requiredRequestValue struct {
+	kind              requestAttributeKind
 	headerOrQueryName string // header or query parameter name
-	isExactMatch      bool   // false if literal is only a prefix
-	literal           string
+	mustMatchExactly  bool   // false if literal is only a prefix
+	valueOrPrefix     string
 }
 
 // An attributeIndex indexes routes by a fixed string that they require in one
 // request attribute, such as the path or a particular header. The key is a
 // case-insensitive hash of the string. A hash collision only causes an extra
 // route to be tried.
-type attributeIndex struct {
-	kind              attributeKind
-	headerReader      HeaderMatch // reads the header's values
+type routesByRequestAttribute struct {
+	kind              requestAttributeKind
+	headerValueGetter HeaderMatch // reads the header's values
 	headerOrQueryName string
 
-	routesByExactValue, routesByPrefix routesByLiteral
+	routesByExactValue, routesByPrefix routesByMatchString
 }
 
 // A routesByLiteral finds routes by a fixed string that they match on. It maps
 // the hash of each string to positions in the route list, and records which
 // string lengths occur.
-type routesByLiteral struct {
-	sortedLiteralLengths []int // ascending
-	routesByHash         map[uint64][]int32
+type routesByMatchString struct {
+	sortedStringLengths        []int // ascending
+	routePositionsByStringHash map[uint64][]int32
 }
 
-func newRouteIndex(routes []*Route) *routeIndex {
+func newRouteIndex(routes []*Route) *candidateRouteIndex {
 	if len(routes) < minRoutesForIndexing {
 		return nil
 	}
-	count := map[indexKey]int{}
+	count := map[requiredRequestValue]int{}
 	for _, r := range routes {
 		for _, k := range r.Match.indexKeys() {
 			count[k]++
 		}
 	}
-	x := &routeIndex{routes: routes}
+	x := &candidateRouteIndex{routes: routes}
 	for i, r := range routes {
 		keys := r.Match.indexKeys()
 		if len(keys) == 0 {
 			x.unindexedRoutes = append(x.unindexedRoutes, int32(i))
 			continue
 		}
-		rarest := slices.MinFunc(keys, func(a, b indexKey) int {
-			return cmp.Or(cmp.Compare(count[a], count[b]), cmp.Compare(len(b.literal), len(a.literal)))
+		rarest := slices.MinFunc(keys, func(a, b requiredRequestValue) int {
+			return cmp.Or(cmp.Compare(count[a], count[b]), cmp.Compare(len(b.valueOrPrefix), len(a.valueOrPrefix)))
 		})
-		if p := x.attributeFor(rarest); p == nil {
+		if p := x.getOrCreateAttributeIndex(rarest); p == nil {
 			x.unindexedRoutes = append(x.unindexedRoutes, int32(i))
-		} else if rarest.isExactMatch {
-			p.routesByExactValue.add(rarest.literal, int32(i))
+		} else if rarest.mustMatchExactly {
+			p.routesByExactValue.add(rarest.valueOrPrefix, int32(i))
 		} else {
-			p.routesByPrefix.add(rarest.literal, int32(i))
+			p.routesByPrefix.add(rarest.valueOrPrefix, int32(i))
 		}
 	}
 	return x
 }
 
-func (x *routeIndex) attributeFor(k indexKey) *attributeIndex {
+func (x *candidateRouteIndex) getOrCreateAttributeIndex(k requiredRequestValue) *routesByRequestAttribute {
 	for i := range x.attributeIndexes {
 		if p := &x.attributeIndexes[i]; p.kind == k.kind && p.headerOrQueryName == k.headerOrQueryName {
 			return p
@@ -111,18 +111,18 @@ func (x *routeIndex) attributeFor(k indexKey) *attributeIndex {
 		return nil
 	}
 	x.attributeIndexes = append(x.attributeIndexes,
-		attributeIndex{
-			kind: k.kind, headerOrQueryName: k.headerOrQueryName, headerReader: newHeaderMatch(k.headerOrQueryName),
+		routesByRequestAttribute{
+			kind: k.kind, headerOrQueryName: k.headerOrQueryName, headerValueGetter: newHeaderMatch(k.headerOrQueryName),
 		})
 	return &x.attributeIndexes[len(x.attributeIndexes)-1]
 }
 
 // indexKeys returns the fixed strings that a request's path, headers or query
 // parameters must equal or start with to satisfy m.
-func (m *Match) indexKeys() (all []indexKey) {
-	add := func(kind attributeKind, name string, t *stringMatcher) {
+func (m *Match) indexKeys() (all []requiredRequestValue) {
+	add := func(kind requestAttributeKind, name string, t *stringMatcher) {
 		if t.requiredPrefix != "" {
-			all = append(all, indexKey{kind, name, t.isExactMatch, t.requiredPrefix})
+			all = append(all, requiredRequestValue{kind, name, t.isExactMatch, t.requiredPrefix})
 		}
 	}
 	switch m.Kind {
@@ -132,7 +132,7 @@ func (m *Match) indexKeys() (all []indexKey) {
 		add(attrPath, "", &m.regex)
 	}
 	for i := range m.Headers {
-		if h := &m.Headers[i]; h.wantPresent == nil && h.intRange == nil && !h.Invert {
+		if h := &m.Headers[i]; h.presentMatch == nil && h.intRange == nil && !h.Invert {
 			add(attrHeader, h.Name, &h.valueMatcher)
 		}
 	}
@@ -153,23 +153,23 @@ const (
 
 func hashByte(hash uint64, c byte) uint64 { return (hash ^ uint64(lowerASCII(c))) * fnvPrime }
 
-func (t *routesByLiteral) add(text string, route int32) {
-	if i, found := slices.BinarySearch(t.sortedLiteralLengths, len(text)); !found {
-		t.sortedLiteralLengths = slices.Insert(t.sortedLiteralLengths, i, len(text))
+func (t *routesByMatchString) add(text string, route int32) {
+	if i, found := slices.BinarySearch(t.sortedStringLengths, len(text)); !found {
+		t.sortedStringLengths = slices.Insert(t.sortedStringLengths, i, len(text))
 	}
-	if t.routesByHash == nil {
-		t.routesByHash = map[uint64][]int32{}
+	if t.routePositionsByStringHash == nil {
+		t.routePositionsByStringHash = map[uint64][]int32{}
 	}
 	hash := uint64(fnvOffset)
 	for i := range len(text) {
 		hash = hashByte(hash, text[i])
 	}
-	t.routesByHash[hash] = append(t.routesByHash[hash], route)
+	t.routePositionsByStringHash[hash] = append(t.routePositionsByStringHash[hash], route)
 }
 
 // find returns the first route that matches r, or nil if there is none. path is
 // the request's path without its query.
-func (x *routeIndex) find(r *Request, path string) *Route {
+func (x *candidateRouteIndex) find(r *Request, path string) *Route {
 	var memory [16][]int32
 	lists := append(memory[:0], x.unindexedRoutes)
 	for i := range x.attributeIndexes {
@@ -196,26 +196,26 @@ func (x *routeIndex) find(r *Request, path string) *Route {
 // appendCandidates finds the routes that may match the request, judging only by
 // the path, header or query parameter that p indexes. It appends their
 // positions in the route list to the last argument and returns the result.
-func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists [][]int32) [][]int32 {
+func (p *routesByRequestAttribute) appendCandidates(h *message.Head, path string, lists [][]int32) [][]int32 {
 	switch p.kind {
 	case attrPath:
-		return p.appendCandidatesForValue(path, lists)
+		return p.appendCandidateRoutes(path, lists)
 	case attrQuery:
-		v, _, _ := h.QueryParam(p.headerOrQueryName, message.IdentityDecode)
-		return p.appendCandidatesForValue(v, lists)
+		v, _, _ := h.QueryParam(p.headerOrQueryName, message.NoopQueryDecoder)
+		return p.appendCandidateRoutes(v, lists)
 	}
-	v, ok := p.headerReader.nthValue(h, 0)
+	v, ok := p.headerValueGetter.nthValue(h, 0)
 	if !ok {
 		return lists
 	}
-	next, more := p.headerReader.nthValue(h, 1)
-	if more && p.headerReader.matchesJoinedValues {
-		return p.appendCandidatesForValue(p.headerReader.joinedValues(h), lists)
+	next, more := p.headerValueGetter.nthValue(h, 1)
+	if more && p.headerValueGetter.matchesJoinedValues {
+		return p.appendCandidateRoutes(p.headerValueGetter.joinedValues(h), lists)
 	}
-	lists = p.appendCandidatesForValue(v, lists)
+	lists = p.appendCandidateRoutes(v, lists)
 	for i := 2; more; i++ {
-		lists = p.appendCandidatesForValue(next, lists)
-		next, more = p.headerReader.nthValue(h, i)
+		lists = p.appendCandidateRoutes(next, lists)
+		next, more = p.headerValueGetter.nthValue(h, i)
 	}
 	return lists
 }
@@ -224,9 +224,9 @@ func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists []
 // by a prefix of v. It appends their positions in the route list to the last
 // argument and returns the result. It reads no more of v than the length of the
 // longest indexed string.
-func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][]int32 {
-	_, known := slices.BinarySearch(p.routesByExactValue.sortedLiteralLengths, len(v))
-	lengths := p.routesByPrefix.sortedLiteralLengths
+func (p *routesByRequestAttribute) appendCandidateRoutes(v string, lists [][]int32) [][]int32 {
+	_, known := slices.BinarySearch(p.routesByExactValue.sortedStringLengths, len(v))
+	lengths := p.routesByPrefix.sortedStringLengths
 	if !known && len(lengths) == 0 {
 		return lists
 	}
@@ -235,7 +235,7 @@ func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][
 		hash = hashByte(hash, v[i])
 		if len(lengths) > 0 && lengths[0] == i+1 {
 			lengths = lengths[1:]
-			if l := p.routesByPrefix.routesByHash[hash]; l != nil {
+			if l := p.routesByPrefix.routePositionsByStringHash[hash]; l != nil {
 				lists = append(lists, l)
 			}
 			if len(lengths) == 0 && !known {
@@ -243,7 +243,7 @@ func (p *attributeIndex) appendCandidatesForValue(v string, lists [][]int32) [][
 			}
 		}
 	}
-	if l := p.routesByExactValue.routesByHash[hash]; known && l != nil {
+	if l := p.routesByExactValue.routePositionsByStringHash[hash]; known && l != nil {
 		lists = append(lists, l)
 	}
 	return lists

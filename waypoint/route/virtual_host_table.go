@@ -13,10 +13,10 @@ import (
 // domain, then the longest suffix wildcard ("*.a"), then the longest prefix
 // wildcard ("a.*"), and finally "*". A wildcard matches at least one character.
 type virtualHostTable struct {
-	byExactDomain   map[string]*VirtualHost
-	suffixWildcards []sameLengthWildcards // by length, longest first
-	prefixWildcards []sameLengthWildcards
-	catchAll        *VirtualHost
+	byExactDomain         map[string]*VirtualHost
+	suffixWildcards       []wildcardDomainGroup // by length, longest first
+	prefixWildcardDomains []wildcardDomainGroup
+	catchAll              *VirtualHost
 	// ignorePort is ignore_port_in_host_matching. If it is false, "a:80" and
 	// "a" are different hosts.
 	ignorePort bool
@@ -27,9 +27,9 @@ type virtualHostTable struct {
 
 // A sameLengthWildcards holds the wildcard domains whose fixed part has a given
 // length.
-type sameLengthWildcards struct {
-	fixedPartLength  int
-	hostsByFixedPart map[string]*VirtualHost
+type wildcardDomainGroup struct {
+	domainLenWithoutWildcard     int
+	hostsByDomainWithoutWildcard map[string]*VirtualHost
 }
 
 // add maps domain to the virtual host v. It returns an error if the domain is
@@ -44,9 +44,9 @@ func (t *virtualHostTable) add(domain string, v *VirtualHost) error {
 		}
 		t.catchAll = v
 	case strings.HasPrefix(d, "*"):
-		t.suffixWildcards, ok = addWildcard(t.suffixWildcards, d[1:], v)
+		t.suffixWildcards, ok = addWildcardDomain(t.suffixWildcards, d[1:], v)
 	case strings.HasSuffix(d, "*"):
-		t.prefixWildcards, ok = addWildcard(t.prefixWildcards, d[:len(d)-1], v)
+		t.prefixWildcardDomains, ok = addWildcardDomain(t.prefixWildcardDomains, d[:len(d)-1], v)
 	default:
 		if t.byExactDomain == nil {
 			t.byExactDomain = map[string]*VirtualHost{}
@@ -61,22 +61,22 @@ func (t *virtualHostTable) add(domain string, v *VirtualHost) error {
 	return nil
 }
 
-func addWildcard(list []sameLengthWildcards, fixed string, v *VirtualHost) ([]sameLengthWildcards, bool) {
-	longestFirst := func(w sameLengthWildcards, length int) int { return cmp.Compare(length, w.fixedPartLength) }
+func addWildcardDomain(list []wildcardDomainGroup, fixed string, v *VirtualHost) ([]wildcardDomainGroup, bool) {
+	longestFirst := func(w wildcardDomainGroup, length int) int { return cmp.Compare(length, w.domainLenWithoutWildcard) }
 	i, ok := slices.BinarySearchFunc(list, len(fixed), longestFirst)
 	if !ok {
-		list = slices.Insert(list, i, sameLengthWildcards{len(fixed), map[string]*VirtualHost{}})
+		list = slices.Insert(list, i, wildcardDomainGroup{len(fixed), map[string]*VirtualHost{}})
 	}
-	if list[i].hostsByFixedPart[fixed] != nil {
+	if list[i].hostsByDomainWithoutWildcard[fixed] != nil {
 		return list, false
 	}
-	list[i].hostsByFixedPart[fixed] = v
+	list[i].hostsByDomainWithoutWildcard[fixed] = v
 	return list, true
 }
 
 // find returns the virtual host for the request h, or nil if no domain matches.
 func (t *virtualHostTable) find(h *message.Head) *VirtualHost {
-	if len(t.byExactDomain) == 0 && len(t.suffixWildcards) == 0 && len(t.prefixWildcards) == 0 {
+	if len(t.byExactDomain) == 0 && len(t.suffixWildcards) == 0 && len(t.prefixWildcardDomains) == 0 {
 		return t.catchAll // always the case for istiod's waypoint routes
 	}
 	name := h.Authority
@@ -100,15 +100,15 @@ func (t *virtualHostTable) find(h *message.Head) *VirtualHost {
 		return v
 	}
 	for _, w := range t.suffixWildcards {
-		if w.fixedPartLength < len(host) {
-			if v := w.hostsByFixedPart[string(host[len(host)-w.fixedPartLength:])]; v != nil {
+		if w.domainLenWithoutWildcard < len(host) {
+			if v := w.hostsByDomainWithoutWildcard[string(host[len(host)-w.domainLenWithoutWildcard:])]; v != nil {
 				return v
 			}
 		}
 	}
-	for _, w := range t.prefixWildcards {
-		if w.fixedPartLength < len(host) {
-			if v := w.hostsByFixedPart[string(host[:w.fixedPartLength])]; v != nil {
+	for _, w := range t.prefixWildcardDomains {
+		if w.domainLenWithoutWildcard < len(host) {
+			if v := w.hostsByDomainWithoutWildcard[string(host[:w.domainLenWithoutWildcard])]; v != nil {
 				return v
 			}
 		}

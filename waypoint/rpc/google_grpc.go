@@ -16,7 +16,7 @@ import (
 // newGoogleGRPCService compiles a google_grpc service. As in Envoy, such a
 // service is dialed directly by its address like an ordinary gRPC client would.
 // The call bypasses the mesh and does not use the waypoint's identity.
-func newGoogleGRPCService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
+func newGoogleGRPCService(g *corev3.GrpcService_GoogleGrpc) (*GRPCService, error) {
 	switch {
 	case g.GetChannelCredentials() != nil, len(g.GetChannelCredentialsPlugin()) > 0:
 		return nil, errors.New("channel_credentials: not supported; use envoy_grpc with a cluster that has TLS")
@@ -27,7 +27,7 @@ func newGoogleGRPCService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	if !ok {
 		return nil, fmt.Errorf("target_uri %q: must contain host:port, as in dns:///opa:9191", g.GetTargetUri())
 	}
-	return &Service{Cluster: authority, Authority: authority, DirectTarget: &to}, nil
+	return &GRPCService{Cluster: authority, Authority: authority, DirectTarget: &to}, nil
 }
 
 // parseTarget parses a gRPC target URI. It accepts the forms in gRPC's naming
@@ -55,7 +55,7 @@ func parseTarget(uri string) (authority string, to cluster.GoogleGRPCTarget, ok 
 }
 
 // resolveCluster returns the cluster that carries the calls to s.
-func (s *Service) resolveCluster(clusters *cluster.Manager) (*cluster.Cluster, error) {
+func (s *GRPCService) resolveCluster(clusters *cluster.Manager) (*cluster.Cluster, error) {
 	if s.DirectTarget != nil {
 		return clusters.GoogleGRPCCluster(s.Cluster, *s.DirectTarget), nil
 	}

@@ -13,7 +13,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-func compileGoogleGRPC(t *testing.T, uri, more string) (*Service, error) {
+func compileGoogleGRPC(t *testing.T, uri, more string) (*GRPCService, error) {
 	t.Helper()
 	g := &corev3.GrpcService{}
 	if err := protojson.Unmarshal(fmt.Appendf(nil, `{"google_grpc": {"target_uri": %q %s}}`, uri, more),
@@ -83,7 +83,7 @@ func TestDirectCallNeedsNoCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	response := &wrapperspb.StringValue{}
-	if err := s.WithMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil); err != nil ||
+	if err := s.WithInitialMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil); err != nil ||
 		response.GetValue() != "a" {
 		t.Errorf("%v, %v", response, err)
 	}

@@ -35,7 +35,7 @@ import (
 const maxMessageSize = 4 << 20
 
 // A Service is a compiled grpc_service. It is immutable.
-type Service struct {
+type GRPCService struct {
 	Cluster   string // only a name for logs if DirectTarget is set
 	Authority string
 	// DirectTarget is set if the service is configured by address
@@ -43,13 +43,13 @@ type Service struct {
 	DirectTarget *cluster.GoogleGRPCTarget
 	// Metadata holds the headers that are sent with each call, as alternating
 	// names and values.
-	Metadata []string
+	InitialMetadataPairs []string
 }
 
 // NewService compiles g. It ignores the timeout, which the caller must apply.
-func NewService(g *corev3.GrpcService) (*Service, error) {
+func NewService(g *corev3.GrpcService) (*GRPCService, error) {
 	e := g.GetEnvoyGrpc()
-	s := &Service{Cluster: e.GetClusterName(), Authority: e.GetAuthority()}
+	s := &GRPCService{Cluster: e.GetClusterName(), Authority: e.GetAuthority()}
 	if e == nil {
 		var err error
 		if s, err = newGoogleGRPCService(g.GetGoogleGrpc()); err != nil {
@@ -65,7 +65,7 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 		if h.GetKey() == "" || h.GetKey()[0] == ':' || strings.ContainsAny(h.GetValue(), "\r\n\x00") {
 			return nil, fmt.Errorf("initial_metadata %q: invalid header name or value", h.GetKey())
 		}
-		s.Metadata = append(s.Metadata, strings.ToLower(h.GetKey()), h.GetValue())
+		s.InitialMetadataPairs = append(s.InitialMetadataPairs, strings.ToLower(h.GetKey()), h.GetValue())
 	}
 	return s, nil
 }
@@ -73,18 +73,18 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 // WithMetadata returns a copy of s with additional metadata, given as
 // alternating names and values. A new entry replaces existing entries with the
 // same name.
-func (s *Service) WithMetadata(metadata []string) *Service {
-	out := &Service{Cluster: s.Cluster, Authority: s.Authority, DirectTarget: s.DirectTarget}
-	for i := 0; i+1 < len(s.Metadata); i += 2 {
+func (s *GRPCService) WithInitialMetadata(metadata []string) *GRPCService {
+	out := &GRPCService{Cluster: s.Cluster, Authority: s.Authority, DirectTarget: s.DirectTarget}
+	for i := 0; i+1 < len(s.InitialMetadataPairs); i += 2 {
 		replaced := false
 		for k := 0; k < len(metadata); k += 2 {
-			replaced = replaced || metadata[k] == s.Metadata[i]
+			replaced = replaced || metadata[k] == s.InitialMetadataPairs[i]
 		}
 		if !replaced {
-			out.Metadata = append(out.Metadata, s.Metadata[i], s.Metadata[i+1])
+			out.InitialMetadataPairs = append(out.InitialMetadataPairs, s.InitialMetadataPairs[i], s.InitialMetadataPairs[i+1])
 		}
 	}
-	out.Metadata = append(out.Metadata, metadata...)
+	out.InitialMetadataPairs = append(out.InitialMetadataPairs, metadata...)
 	return out
 }
 
@@ -103,7 +103,7 @@ func (e *StatusError) Error() string { return fmt.Sprintf("gRPC status %d: %s", 
 //
 // trace, if non-nil, is called to add tracing headers to the request. Call is
 // safe for concurrent use.
-func (s *Service) Call(
+func (s *GRPCService) Call(
 	ctx context.Context, clusters *cluster.Manager, method string, in, out proto.Message, trace func(*message.Head),
 ) error {
 	return retryIfUnprocessed(ctx, func() error {
@@ -132,7 +132,7 @@ func (s *Service) Call(
 // closing the connection.
 func retryIfUnprocessed(ctx context.Context, call func() error) error {
 	err := call()
-	if IsUnprocessed(err) && ctx.Err() == nil {
+	if IsUnprocessedCallError(err) && ctx.Err() == nil {
 		err = call()
 	}
 	return err
@@ -151,7 +151,7 @@ func findCluster(clusters *cluster.Manager, name string) (*cluster.Cluster, erro
 
 // IsUnprocessed reports whether err means that the service did not process the
 // call because it was closing the connection. Such a call is safe to retry.
-func IsUnprocessed(err error) bool {
+func IsUnprocessedCallError(err error) bool {
 	reset, ok := errors.AsType[*message.ResetError](err)
 	return ok && reset.IsRefusedStream()
 }
@@ -171,9 +171,9 @@ func wrapCallError(ctx context.Context, name string, err error) error {
 // A leasedStream is a stream that one HTTP or gRPC call has borrowed from a
 // cluster's connection pool. If the call's context is canceled before the
 // stream is returned, the stream is reset.
-type leasedStream struct {
+type pooledUpstreamStream struct {
 	ctx                     context.Context //nolint:containedctx // the call's context
-	lease                   cluster.StreamLease
+	lease                   cluster.ReservedUpstreamStream
 	stopCancelOnContextDone func() bool
 
 	mu       sync.Mutex // held while cancel resets the stream
@@ -182,18 +182,18 @@ type leasedStream struct {
 
 // leaseStream picks an endpoint of the cluster c and borrows a stream from its
 // connection pool for the request req.
-func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*leasedStream, error) {
+func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*pooledUpstreamStream, error) {
 	lease, err := c.AcquireUpstreamStream(ctx, &cluster.PickContext{DynamicDNSHost: req.Authority}, v,
-		c.ReuseConstraintForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
+		c.SNIAndClientPoolKeyForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
 	if err != nil {
 		return nil, err
 	}
-	l := &leasedStream{ctx: ctx, lease: lease}
+	l := &pooledUpstreamStream{ctx: ctx, lease: lease}
 	l.stopCancelOnContextDone = context.AfterFunc(ctx, l.cancel)
 	return l, nil
 }
 
-func (l *leasedStream) cancel() {
+func (l *pooledUpstreamStream) cancel() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.released {
@@ -203,7 +203,7 @@ func (l *leasedStream) cancel() {
 
 // release returns the stream to its pool, and records the call's result err in
 // the endpoint's statistics and outlier detection.
-func (l *leasedStream) release(err error) {
+func (l *pooledUpstreamStream) release(err error) {
 	l.stopCancelOnContextDone()
 	l.mu.Lock() // cancel may already be running
 	l.released = true
@@ -213,15 +213,15 @@ func (l *leasedStream) release(err error) {
 	defer l.lease.Release()
 	switch _, hasStatus := errors.AsType[*StatusError](err); {
 	case err == nil, hasStatus:
-		host.MarkAlive()
-		host.ReportOutcome(cluster.OutcomeSucceeded)
+		host.RecordResponseForLivenessCheck()
+		host.ReportToOutlierDetection(cluster.OutcomeSucceeded)
 		host.Stats.RequestsSuccess.Add(1)
 	case errors.Is(context.Cause(l.ctx), context.DeadlineExceeded):
-		host.ReportOutcome(cluster.OutcomeTimedOut)
+		host.ReportToOutlierDetection(cluster.OutcomeTimedOut)
 		host.Stats.RequestsTimeout.Add(1)
 	case l.ctx.Err() == nil:
-		host.MarkAlive()
-		host.ReportOutcome(cluster.OutcomeConnectFailed)
+		host.RecordResponseForLivenessCheck()
+		host.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
 		host.Stats.RequestsError.Add(1)
 	}
 	if err != nil {
@@ -249,14 +249,14 @@ func encodeMessage(buf []byte, m proto.Message) ([]byte, error) {
 
 // sendHeadersAndFirstMessage sends the headers of a gRPC call and its first
 // encoded message, if any.
-func (s *Service) sendHeadersAndFirstMessage(up message.Stream, h *message.Head, body []byte) error {
+func (s *GRPCService) sendHeadersAndFirstMessage(up message.Stream, h *message.Head, body []byte) error {
 	if up.Version() != message.HTTP2 {
 		return errors.New("gRPC requires HTTP/2; set http2_protocol_options on the cluster")
 	}
 	h.Fields.AppendByID(header.ContentType, "application/grpc")
 	h.Fields.Append("te", "trailers")
-	for i := 0; i < len(s.Metadata); i += 2 {
-		h.Fields.Append(s.Metadata[i], s.Metadata[i+1])
+	for i := 0; i < len(s.InitialMetadataPairs); i += 2 {
+		h.Fields.Append(s.InitialMetadataPairs[i], s.InitialMetadataPairs[i+1])
 	}
 	if err := up.WriteHead(h, false); err != nil {
 		return err

@@ -119,7 +119,7 @@ func newClusterManager(t *testing.T, address string, o cluster.Options, more ...
 
 func callService(ctx context.Context, m *cluster.Manager) (string, error) {
 	response := &wrapperspb.StringValue{}
-	err := (&Service{Cluster: "service", Authority: "service"}).Call(ctx, m, "/a.B/C",
+	err := (&GRPCService{Cluster: "service", Authority: "service"}).Call(ctx, m, "/a.B/C",
 		wrapperspb.String("q"), response, nil)
 	return response.GetValue(), err
 }
@@ -150,7 +150,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 	for name, silent := range map[string]string{"dead": deadAddress, "hangs": hangs.Addr().String()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := newClusterManager(t, (&fakeService{}).serve(t), cluster.Options{Dialer: &deadNodeDialer{}}, silent)
+			m := newClusterManager(t, (&fakeService{}).serve(t), cluster.Options{Dialer: &hangingDialer{}}, silent)
 			c := m.Get("service")
 			testutil.WaitFor(t, "calls to avoid the endpoint", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -158,7 +158,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 				_, _ = callService(ctx, m)
 				// A stall of this machine can make the healthy endpoint look
 				// unresponsive too, until a probe has reached it.
-				return c.Hosts()[0].IsSkippedByLB() && !c.Hosts()[1].IsSkippedByLB()
+				return c.Hosts()[0].IsExcludedFromLoadBalancing() && !c.Hosts()[1].IsExcludedFromLoadBalancing()
 			})
 			for range 100 {
 				if h, err := c.PickHost(&cluster.PickContext{}); err != nil || h != c.Hosts()[1] {
@@ -172,9 +172,9 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 const deadAddress = "192.0.2.1:80"
 
 // A deadNodeDialer blocks on dials to deadAddress, as if that node had died.
-type deadNodeDialer struct{ net.Dialer }
+type hangingDialer struct{ net.Dialer }
 
-func (d *deadNodeDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+func (d *hangingDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	if address == deadAddress {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -246,8 +246,8 @@ func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 // TestWithMetadataReplacesByName verifies that an entry is replaced only by one
 // with the same name, and not by a value that equals its name.
 func TestWithMetadataReplacesByName(t *testing.T) {
-	s := &Service{Metadata: []string{"tenant", "a", "token", "b"}}
-	if got := s.WithMetadata([]string{"key", "token", "tenant", "c"}).Metadata; !slices.Equal(got,
+	s := &GRPCService{InitialMetadataPairs: []string{"tenant", "a", "token", "b"}}
+	if got := s.WithInitialMetadata([]string{"key", "token", "tenant", "c"}).InitialMetadataPairs; !slices.Equal(got,
 		[]string{"token", "b", "key", "token", "tenant", "c"}) {
 		t.Errorf("%q", got)
 	}

@@ -22,9 +22,9 @@ type Stream struct {
 	// MessageLimit restricts each received message. It may be set before the
 	// first Receive. If MessageLimit.Bytes is 0, gRPC's usual limit of 4 MiB
 	// applies.
-	MessageLimit BodyLimit
+	MessageLimit ResponseBodyLimit
 
-	pooledStream     *leasedStream
+	pooledStream     *pooledUpstreamStream
 	cluster          string
 	responseHeaders  *message.Head // nil until they have arrived
 	sendBuf, recvBuf []byte
@@ -35,7 +35,7 @@ type Stream struct {
 // and sends firstMessage unless it is nil. It does not wait for the response
 // headers. The call is canceled when ctx is done. The callback trace, if
 // non-nil, adds tracing headers as in [Service.Call].
-func (s *Service) Open(
+func (s *GRPCService) Open(
 	ctx context.Context, clusters *cluster.Manager, method string, firstMessage proto.Message,
 	trace func(*message.Head),
 ) (*Stream, error) {

@@ -26,7 +26,7 @@ var (
 )
 
 // BodyLimit restricts the response body that DoHTTPWithLimit buffers.
-type BodyLimit struct {
+type ResponseBodyLimit struct {
 	// MaxBytes is the maximum size. A larger body results in
 	// ErrResponseTooLarge.
 	MaxBytes int
@@ -36,7 +36,7 @@ type BodyLimit struct {
 }
 
 // readAll reads r to its end, subject to the limit l.
-func (l BodyLimit) readAll(r io.Reader) ([]byte, error) {
+func (l ResponseBodyLimit) readAll(r io.Reader) ([]byte, error) {
 	var body []byte
 	for {
 		if len(body) == cap(body) {
@@ -86,13 +86,13 @@ func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 func DoHTTP(
 	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte,
 ) (resp *message.Head, respBody []byte, err error) {
-	return DoHTTPWithLimit(ctx, clusters, name, req, body, BodyLimit{MaxBytes: maxHTTPBodySize})
+	return DoHTTPWithLimit(ctx, clusters, name, req, body, ResponseBodyLimit{MaxBytes: maxHTTPBodySize})
 }
 
 // DoHTTPWithLimit is like [DoHTTP], but applies the caller's size limit to the
 // response body.
 func DoHTTPWithLimit(
-	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte, limit BodyLimit,
+	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte, limit ResponseBodyLimit,
 ) (resp *message.Head, respBody []byte, err error) {
 	resp = &message.Head{}
 	c, err := findCluster(clusters, name)
@@ -113,7 +113,7 @@ func DoHTTPWithLimit(
 
 // roundTrip sends a request on the upstream stream, reads the response headers
 // into resp, and returns the response body.
-func roundTrip(up message.Stream, req *message.Head, body []byte, resp *message.Head, limit BodyLimit) ([]byte, error) {
+func roundTrip(up message.Stream, req *message.Head, body []byte, resp *message.Head, limit ResponseBodyLimit) ([]byte, error) {
 	req.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
 	err := up.WriteHead(req, len(body) == 0)
 	if err == nil && len(body) > 0 {

@@ -131,8 +131,8 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 // connection.
 func parseServerName(message []byte) (name string, ok bool) {
 	b := tlsFieldReader(message)
-	version := b.take(2)
-	b.take(32) // random
+	version := b.readBytes(2)
+	b.readBytes(32) // random
 	session := b.takeLengthPrefixed(1)
 	ciphers := b.takeLengthPrefixed(2)
 	compressions := b.takeLengthPrefixed(1)
@@ -149,7 +149,7 @@ func parseServerName(message []byte) (name string, ok bool) {
 	}
 	var seen []uint16
 	for len(extensions) > 0 {
-		number := extensions.take(2)
+		number := extensions.readBytes(2)
 		data := extensions.takeLengthPrefixed(2)
 		if extensions == nil {
 			return "", false
@@ -174,20 +174,20 @@ func parseServerName(message []byte) (name string, ok bool) {
 // be a list of exactly one host name.
 func parseSNIExtension(b tlsFieldReader) (string, bool) {
 	list := b.takeLengthPrefixed(2)
-	kind := list.take(1)
+	kind := list.readBytes(1)
 	name := list.takeLengthPrefixed(2)
 	if b == nil || list == nil || len(b)+len(list) > 0 || kind[0] != 0 || len(name) == 0 || len(name) > 255 ||
 		slices.Contains(name, 0) {
 		return "", false
 	}
-	return LowerServerName(string(name)), true
+	return LowercaseSNI(string(name)), true
 }
 
 // LowerServerName converts the ASCII letters in name to lower case, as Envoy
 // does, and leaves all other bytes unchanged. Unicode case mapping would turn
 // the Kelvin sign into "k", which would let a client send a name that a policy
 // mistakes for another.
-func LowerServerName(name string) string {
+func LowercaseSNI(name string) string {
 	b := []byte(name)
 	for i, c := range b {
 		if 'A' <= c && c <= 'Z' {
@@ -203,7 +203,7 @@ func LowerServerName(name string) string {
 // but not nil.
 type tlsFieldReader []byte
 
-func (f *tlsFieldReader) take(n int) tlsFieldReader {
+func (f *tlsFieldReader) readBytes(n int) tlsFieldReader {
 	if *f == nil || len(*f) < n {
 		*f = nil
 		return nil
@@ -217,8 +217,8 @@ func (f *tlsFieldReader) take(n int) tlsFieldReader {
 // size bytes, and returns its contents.
 func (f *tlsFieldReader) takeLengthPrefixed(size int) tlsFieldReader {
 	n := 0
-	for _, c := range f.take(size) {
+	for _, c := range f.readBytes(size) {
 		n = n<<8 | int(c)
 	}
-	return f.take(n)
+	return f.readBytes(n)
 }

@@ -298,7 +298,7 @@ func FuzzHello(f *testing.F) {
 		err = tls.Server(&replayConn{r: bytes.NewReader(in)},
 			&tls.Config{MinVersion: tls.VersionTLS12,
 				GetConfigForClient: func(i *tls.ClientHelloInfo) (*tls.Config, error) {
-					if name := LowerServerName(i.ServerName); whole.DetectionResult != TLS || whole.ServerName != name {
+					if name := LowercaseSNI(i.ServerName); whole.DetectionResult != TLS || whole.ServerName != name {
 						t.Errorf("Go's server is asked for %q, we saw %+v", name, whole)
 					}
 					return nil, understood

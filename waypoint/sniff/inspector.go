@@ -14,7 +14,7 @@ var ErrTimeout = errors.New("timed out waiting for enough client data to detect 
 // An Inspector reads and retains the first bytes of a connection, to detect its
 // protocol and TLS server name. It is not safe for concurrent use.
 type Inspector struct {
-	conn        message.Conn
+	conn        message.TransportConn
 	deadline    time.Time // zero for no limit
 	buf         []byte
 	helloParser helloParser
@@ -23,7 +23,7 @@ type Inspector struct {
 // NewInspector returns an Inspector for conn. timeout limits the total time
 // spent waiting for the client (listener_filters_timeout), and 0 means no
 // limit.
-func NewInspector(conn message.Conn, timeout time.Duration) *Inspector {
+func NewInspector(conn message.TransportConn, timeout time.Duration) *Inspector {
 	o := &Inspector{conn: conn}
 	o.SetTimeout(timeout)
 	return o
@@ -63,7 +63,7 @@ const firstReadSize = 64
 // and stays usable if the timeout expires.
 type timeoutWaitingConn interface {
 	// AwaitFor waits until Read would not block, and returns false after d.
-	AwaitFor(d time.Duration) bool
+	WaitReadableWithTimeout(d time.Duration) bool
 }
 
 // readMore reads more bytes from the connection. It returns an error only if it
@@ -74,7 +74,7 @@ func (o *Inspector) readMore() error {
 		copy(grown, o.buf)
 		o.buf = grown
 	}
-	if p, ok := o.conn.(timeoutWaitingConn); ok && !o.deadline.IsZero() && !p.AwaitFor(time.Until(o.deadline)) {
+	if p, ok := o.conn.(timeoutWaitingConn); ok && !o.deadline.IsZero() && !p.WaitReadableWithTimeout(time.Until(o.deadline)) {
 		return ErrTimeout
 	}
 	n, err := o.conn.Read(o.buf[len(o.buf):cap(o.buf)])

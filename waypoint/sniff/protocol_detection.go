@@ -99,7 +99,7 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	switch {
 	case len(words) < 2:
 		return compiled.UnknownProtocol, true
-	case isNonHTTP11Version(words[len(words)-1]):
+	case isHTTPVersionOtherThan11(words[len(words)-1]):
 		return compiled.HTTP10, true
 	case len(words[len(words)-1]) >= 5 && bytes.EqualFold(words[len(words)-1][:5], []byte("HTTP/")):
 		return compiled.HTTP11, true
@@ -110,7 +110,7 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 }
 
 // isNonHTTP11Version reports whether w is an HTTP version other than HTTP/1.1.
-func isNonHTTP11Version(w []byte) bool {
+func isHTTPVersionOtherThan11(w []byte) bool {
 	_, _, ok := http.ParseHTTPVersion(string(w))
 	return ok && string(w) != "HTTP/1.1"
 }

@@ -16,9 +16,9 @@ import (
 // A chunkedConn returns fixed input in reads of at most readSize bytes, and
 // then EOF.
 type chunkedConn struct {
-	message.Conn // nil; only Read is called
-	r            *bytes.Reader
-	readSize     int
+	message.TransportConn // nil; only Read is called
+	r                     *bytes.Reader
+	readSize              int
 }
 
 func (c *chunkedConn) Read(p []byte) (int, error) { return c.r.Read(p[:min(len(p), c.readSize)]) }

@@ -6,7 +6,7 @@ func TestLowerServerNameIsASCIIOnly(t *testing.T) {
 	for name, want := range map[string]string{
 		"": "", "Shop.Example": "shop.example", "\u212aube": "\u212aube", "A\xff": "a\xff",
 	} {
-		if got := LowerServerName(name); got != want {
+		if got := LowercaseSNI(name); got != want {
 			t.Errorf("%q: %q, want %q", name, got, want)
 		}
 	}

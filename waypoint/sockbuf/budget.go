@@ -38,17 +38,17 @@ const (
 // transferring data. The total can exceed the limit by 16 KiB or four TCP
 // segments per buffer, whichever is more. A Budget is safe for concurrent use.
 type Budget struct {
-	limit func() int64
+	limitBytesFunc func() int64
 
-	mu                sync.Mutex
-	activeBufferSizes map[*Buffer]int64 // size of each counted buffer
-	totalBytes        int64
-	lastIdleSweep     time.Time
+	mu                     sync.Mutex
+	activeBufferSizes      map[*Buffer]int64 // size of each counted buffer
+	totalSocketBufferBytes int64
+	lastIdleSweep          time.Time
 }
 
 // NewBudget returns a budget of limit() bytes. The limit may change over time.
 func NewBudget(limit func() int64) *Budget {
-	return &Budget{limit: limit, activeBufferSizes: map[*Buffer]int64{}}
+	return &Budget{limitBytesFunc: limit, activeBufferSizes: map[*Buffer]int64{}}
 }
 
 // TotalBytes returns the total size, in bytes, of the buffers that count
@@ -56,15 +56,15 @@ func NewBudget(limit func() int64) *Budget {
 func (b *Budget) TotalBytes() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.totalBytes
+	return b.totalSocketBufferBytes
 }
 
 // A Direction selects the receive buffer or the send buffer of a socket.
-type Direction uint8
+type ReceiveOrSend uint8
 
 // The directions of a socket buffer.
 const (
-	Receive Direction = iota
+	Receive ReceiveOrSend = iota
 	Send
 )
 
@@ -75,8 +75,8 @@ type Buffer struct {
 	kernel kernelBuffer
 
 	// Only the goroutine that calls RecordTransfer uses these fields.
-	bytesUntilSizeCheck int
-	autotuneOff         bool
+	bytesUntilNextResizeCheck int
+	autotuneOff               bool
 
 	// These fields are guarded by budget.mu.
 	lastSizeCheck time.Time
@@ -99,29 +99,29 @@ type kernelBuffer interface {
 
 // Track starts tracking one buffer of a socket. It returns nil if b is nil or
 // the operating system is not Linux.
-func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
+func (b *Budget) Track(socket syscall.RawConn, d ReceiveOrSend) *Buffer {
 	kernel := newKernelBuffer(socket, d)
 	if b == nil || kernel == nil {
 		return nil
 	}
-	return &Buffer{budget: b, kernel: kernel, bytesUntilSizeCheck: bytesBeforeFirstSizeCheck}
+	return &Buffer{budget: b, kernel: kernel, bytesUntilNextResizeCheck: bytesBeforeFirstSizeCheck}
 }
 
 // RecordTransfer records that n bytes were read from or written to the socket,
 // and periodically adjusts the buffer's size to the budget. Calls for one
 // Buffer must not overlap.
-func (f *Buffer) RecordTransfer(n int) {
+func (f *Buffer) CountBytesAndMaybeResize(n int) {
 	if f == nil {
 		return
 	}
-	if f.bytesUntilSizeCheck -= n; f.bytesUntilSizeCheck <= 0 {
-		f.resizeIfNeeded()
+	if f.bytesUntilNextResizeCheck -= n; f.bytesUntilNextResizeCheck <= 0 {
+		f.resizeToFitMemoryBudget()
 	}
 }
 
 // resizeIfNeeded shrinks the buffer if the budget requires it, and lets it grow
 // again when the budget allows.
-func (f *Buffer) resizeIfNeeded() {
+func (f *Buffer) resizeToFitMemoryBudget() {
 	size := f.kernel.size()
 	allowed, scarce := f.budget.accountBufferSize(f, size, max(minBufferSize, minSegmentsPerBuffer*f.kernel.segmentSize()))
 	switch {
@@ -134,7 +134,7 @@ func (f *Buffer) resizeIfNeeded() {
 		}
 	}
 	// A small buffer is checked often, so that it recovers when memory is free.
-	f.bytesUntilSizeCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstSizeCheck), maxBytesBetweenSizeChecks))
+	f.bytesUntilNextResizeCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstSizeCheck), maxBytesBetweenSizeChecks))
 }
 
 // accountBufferSize records the current size of the socket buffer f in the
@@ -147,21 +147,21 @@ func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64,
 	if f.closed {
 		return size, false
 	}
-	now, limit := time.Now(), b.limit()
+	now, limit := time.Now(), b.limitBytesFunc()
 	f.lastSizeCheck = now
 	// A buffer can double before its next check, so there must be room for
 	// that.
-	if b.totalBytes-b.activeBufferSizes[f]+2*size > limit {
+	if b.totalSocketBufferBytes-b.activeBufferSizes[f]+2*size > limit {
 		b.sweepIdleBuffersLocked(now)
 	}
-	others := b.totalBytes - b.activeBufferSizes[f]
+	others := b.totalSocketBufferBytes - b.activeBufferSizes[f]
 	b.activeBufferSizes[f] = size
 	allowed, scarce = limit-others, others+2*size > limit
 	if scarce {
 		allowed = max(min(allowed, limit/int64(len(b.activeBufferSizes)))&^(minBufferSize-1), floor)
 		b.activeBufferSizes[f] = allowed
 	}
-	b.totalBytes = others + b.activeBufferSizes[f]
+	b.totalSocketBufferBytes = others + b.activeBufferSizes[f]
 	return allowed, scarce
 }
 
@@ -175,7 +175,7 @@ func (b *Budget) sweepIdleBuffersLocked(now time.Time) {
 	b.lastIdleSweep = now
 	for f, size := range b.activeBufferSizes {
 		if now.Sub(f.lastSizeCheck) >= idleSweepInterval && f.kernel.isEmpty() {
-			b.totalBytes -= size
+			b.totalSocketBufferBytes -= size
 			delete(b.activeBufferSizes, f)
 		}
 	}
@@ -191,6 +191,6 @@ func (f *Buffer) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f.closed = true
-	b.totalBytes -= b.activeBufferSizes[f]
+	b.totalSocketBufferBytes -= b.activeBufferSizes[f]
 	delete(b.activeBufferSizes, f)
 }

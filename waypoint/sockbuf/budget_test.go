@@ -19,9 +19,9 @@ func (k *fakeBuffer) isEmpty() bool          { return k.empty }
 func (k *fakeBuffer) setSize(bytes int64)    { k.sizeBytes, k.autotuningDisabled = bytes, true }
 func (k *fakeBuffer) enableAutotuning() bool { k.autotuningDisabled = false; return true }
 
-func (k *fakeBuffer) transfer(f *Buffer) {
+func (k *fakeBuffer) simulateAutotunedTransfer(f *Buffer) {
 	for range 10 {
-		if f.RecordTransfer(maxBytesBetweenSizeChecks); !k.autotuningDisabled {
+		if f.CountBytesAndMaybeResize(maxBytesBetweenSizeChecks); !k.autotuningDisabled {
 			k.sizeBytes = min(2*k.sizeBytes, 4<<20)
 		}
 	}
@@ -29,8 +29,8 @@ func (k *fakeBuffer) transfer(f *Buffer) {
 
 func newTrackedFakeBuffer(b *Budget) (*Buffer, *fakeBuffer) {
 	k := &fakeBuffer{sizeBytes: 128 << 10}
-	f := &Buffer{budget: b, kernel: k, bytesUntilSizeCheck: bytesBeforeFirstSizeCheck}
-	k.transfer(f)
+	f := &Buffer{budget: b, kernel: k, bytesUntilNextResizeCheck: bytesBeforeFirstSizeCheck}
+	k.simulateAutotunedTransfer(f)
 	return f, k
 }
 
@@ -38,7 +38,7 @@ const testLimit = 16 << 20
 
 func newTestBudget() *Budget { return NewBudget(func() int64 { return testLimit }) }
 
-func TestFewSocketsKeepAutomaticTuning(t *testing.T) {
+func TestKernelAutotuningStaysOnWithFewSockets(t *testing.T) {
 	b := newTestBudget()
 	for i := range 3 {
 		if _, k := newTrackedFakeBuffer(b); k.autotuningDisabled || k.sizeBytes != 4<<20 {
@@ -63,11 +63,11 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 	for _, f := range buffers {
 		f.Close()
 	}
-	if k.transfer(last); k.autotuningDisabled || k.sizeBytes != 4<<20 {
+	if k.simulateAutotunedTransfer(last); k.autotuningDisabled || k.sizeBytes != 4<<20 {
 		t.Errorf("the remaining buffer is %+v, want 4 MiB with automatic tuning", k)
 	}
 	last.Close()
-	if last.RecordTransfer(maxBytesBetweenSizeChecks); b.TotalBytes() != 0 {
+	if last.CountBytesAndMaybeResize(maxBytesBetweenSizeChecks); b.TotalBytes() != 0 {
 		t.Errorf("%d bytes are counted after all sockets were closed", b.TotalBytes())
 	}
 }

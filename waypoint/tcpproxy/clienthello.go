@@ -16,14 +16,14 @@ import (
 // [sniff.Inspector].
 func (s *Session) EnableHelloInspection(timeout time.Duration) {
 	if timeout <= 0 {
-		timeout = unlimitedHelloTimeout
+		timeout = clientHelloTimeoutIfDisabled
 	}
 	s.clientHelloTimeout = timeout
 }
 
 // unlimitedHelloTimeout is the timeout for reading a TLS ClientHello if
 // listener_filters_timeout is 0, which means no limit.
-const unlimitedHelloTimeout = 24 * time.Hour
+const clientHelloTimeoutIfDisabled = 24 * time.Hour
 
 // inspectClientHello reads the server name from the client's TLS ClientHello
 // before the ClientHello is forwarded. The upstream server may send data in the
@@ -51,10 +51,10 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	s.connInfo.RequestedServerName, s.connInfo.UnreadableClientHello = h.ServerName,
 		h.DetectionResult == sniff.UnreadableHello
 	s.recheckMu.Unlock()
-	chain, _ := s.chainResolver.Current()
+	chain, _ := s.chainResolver.ChainAndRecheckResult()
 	if validateTCPChain(chain) != nil || !chain.ReadsServerName {
 		// It still applies while the session drains.
-		chain = s.admittingFilterChain
+		chain = s.chainThatAllowedSession
 	}
 	if !chain.ReadsServerName {
 		return
@@ -62,7 +62,7 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	if d := s.runFilters(chain); d != nil {
 		ended := *d
 		s.recheckMu.Lock()
-		ended.Authz = s.connInfo.LastAuthzDecision
+		ended.AuthzDecision = s.connInfo.LastAuthzDecision
 		s.recheckMu.Unlock()
 		s.abort(&ended)
 	}

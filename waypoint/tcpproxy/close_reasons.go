@@ -67,7 +67,7 @@ var (
 // chain is not a TCP chain.
 func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 	r := &s.telemetryRecord
-	c := diagnosis.FailureContext{
+	c := diagnosis.FailedRequestInfo{
 		Cause: d.Cause, TelemetryRecord: r, DetailMessage: d.Reason, Err: s.connectErr, Host: s.failedHost,
 		TunnelDst: s.connInfo.LocalAddr,
 	}
@@ -79,13 +79,13 @@ func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 		case failures.CircuitBreaker:
 			c.LimitSettingName = diagnosis.MaxConnectionsSetting
 		case failures.IdleTimeout:
-			c.Timeout, c.LimitSettingName = tcp.IdleTimeout, "connectionPool.tcp.idleTimeout"
+			c.ExpiredTimeout, c.LimitSettingName = tcp.IdleTimeout, "connectionPool.tcp.idleTimeout"
 		case failures.DurationLimit:
-			c.Timeout, c.LimitSettingName = tcp.MaxDuration, "connectionPool.tcp.maxConnectionDuration"
+			c.ExpiredTimeout, c.LimitSettingName = tcp.MaxDuration, "connectionPool.tcp.maxConnectionDuration"
 		}
 	}
 	if d == &reasonDrainTimeExpired {
-		c.Timeout, c.LimitSettingName = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime), recheck.DrainSettingName
+		c.ExpiredTimeout, c.LimitSettingName = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime), recheck.DrainSettingName
 	}
 	s.env.FailureLog.Diagnose(&c)
 }

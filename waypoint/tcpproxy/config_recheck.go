@@ -7,11 +7,11 @@ import (
 )
 
 // A ChainResolver finds the filter chain of a session.
-type ChainResolver interface {
+type FilterChainResolver interface {
 	// Current returns the session's chain in the active configuration, or nil
 	// if there is none, and the recheck result for the session's tunnel. It
 	// does not block.
-	Current() (*compiled.Chain, recheck.Result)
+	ChainAndRecheckResult() (*compiled.Chain, recheck.Decision)
 }
 
 // Recheck applies the active configuration to the session. A session that a
@@ -22,21 +22,21 @@ func (s *Session) Recheck() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	s.mu.Lock()
-	over, way := s.closed, s.connSettingsAtDial
+	over, way := s.closed, s.clusterSettingsVersionAtDial
 	s.mu.Unlock()
 	// Serve rechecks the session after admitting it.
-	if over || s.admittingFilterChain == nil {
+	if over || s.chainThatAllowedSession == nil {
 		return
 	}
-	chain, tunnel := s.chainResolver.Current()
+	chain, tunnel := s.chainResolver.ChainAndRecheckResult()
 	result, reason := s.recheckAgainstChainLocked(chain)
-	switch result = result.MoreSevere(tunnel); {
+	switch result = result.StricterOf(tunnel); {
 	case result.Action == recheck.Deny:
-		s.abort(result.Denial)
-	case !way.AllowsLongLivedStreams():
+		s.abort(result.PolicyDenial)
+	case !way.MeetsCurrentTLSRequirements():
 		s.abort(&reasonUpstreamTLSChanged)
 	case result.Action == recheck.Drain:
-		s.drainTimer.Start(s.env.DrainTime, func() { s.abort(reason) })
+		s.drainTimer.StartIfNotRunning(s.env.DrainTime, func() { s.abort(reason) })
 	default:
 		s.drainTimer.Stop()
 	}
@@ -46,18 +46,18 @@ func (s *Session) Recheck() {
 // denied under the given filter chain, by comparing that chain with the one
 // that originally allowed the session. It also returns the reason to log if the
 // session is still open after the drain time.
-func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
+func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.Decision, reason *filter.Denial) {
 	if d := validateTCPChain(chain); d != nil {
-		return recheck.Result{Action: recheck.Drain}, d
+		return recheck.Decision{Action: recheck.Drain}, d
 	}
 	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
-		return recheck.Result{Action: recheck.Deny, Denial: &reasonUnreadableHello}, nil
+		return recheck.Decision{Action: recheck.Deny, PolicyDenial: &reasonUnreadableHello}, nil
 	}
 	if chain != s.lastRecheckedChain {
-		s.lastRecheckedChain, s.recheckResult = chain,
-			recheck.CheckConnection(s.admittingFilterChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
+		s.lastRecheckedChain, s.decisionAfterConfigPush = chain,
+			recheck.CheckConnection(s.chainThatAllowedSession.NetworkPlan, chain.NetworkPlan, s.connInfo)
 	}
-	return s.recheckResult, &reasonDrainTimeExpired
+	return s.decisionAfterConfigPush, &reasonDrainTimeExpired
 }
 
 // stopDrain stops the drain timer of a session that has ended.

@@ -15,9 +15,11 @@ import (
 // A chainResolverFunc adapts a function that returns a filter chain to
 // [ChainResolver]. It never reports that the enclosing tunnel must be drained
 // or denied.
-type chainResolverFunc func() *compiled.Chain
+type filterChainResolverFunc func() *compiled.Chain
 
-func (f chainResolverFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
+func (f filterChainResolverFunc) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+	return f(), recheck.Decision{}
+}
 
 // fixedDecisionPolicy is an RBAC filter with a constant decision.
 type fixedDecisionPolicy struct{ telemetry.Verdict }
@@ -36,7 +38,7 @@ func (p *fixedDecisionPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial
 		return nil, true
 	}
 	return &filter.Denial{
-		TerminationDetails: "denied", ResponseCodeDetails: p.Policy, Authz: telemetry.Authz{Verdict: &p.Verdict},
+		TerminationDetails: "denied", ResponseCodeDetails: p.Policy, AuthzDecision: telemetry.Authz{Verdict: &p.Verdict},
 	}, true
 }
 
@@ -44,27 +46,27 @@ func (p *fixedDecisionPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial
 // filters. It treats every non-RBAC filter as one that can reject a connection.
 // Two filters count as having the same configuration if they have the same
 // memory address.
-func accessFiltersFor(filters ...filter.Network) *recheck.AccessFilters {
-	plan := new(recheck.AccessFilters)
+func accessFiltersFor(filters ...filter.NetworkFilter) *recheck.AccessControlFilters {
+	plan := new(recheck.AccessControlFilters)
 	for _, f := range filters {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%p", f))
-		if p, ok := f.(filter.Policy); ok {
-			plan.AddPolicy(recheck.FilterConfigKey(sum[:]), p)
+		if p, ok := f.(filter.ReevaluablePolicy); ok {
+			plan.AddRBACFilter(recheck.FilterConfigHash(sum[:]), p)
 		} else {
-			plan.AddRejectingFilter(recheck.FilterConfigKey(sum[:]))
+			plan.AddRejectingFilter(recheck.FilterConfigHash(sum[:]))
 		}
 	}
 	return plan
 }
 
-func TestNewRejectingFilterDrainsSession(t *testing.T) {
-	newGuard := func(m *testMesh) filter.Network {
+func TestPushAddingAccessControlFilterDrainsOpenSession(t *testing.T) {
+	newGuard := func(m *testMesh) filter.NetworkFilter {
 		return new(networkFilterFunc(func(*filter.Conn) *filter.Denial {
 			m.t.Error("a filter ran after the push")
 			return nil
 		}))
 	}
-	push := func(m *testMesh, filters ...filter.Network) {
+	push := func(m *testMesh, filters ...filter.NetworkFilter) {
 		m.setFilters(filters...)
 		m.session.Recheck()
 		time.Sleep(30 * time.Second)

@@ -13,7 +13,7 @@ import (
 // A resetRecorder is a connection that only records the codes with which it is
 // reset.
 type resetRecorder struct {
-	message.Conn
+	message.TransportConn
 	codes []message.ResetCode
 }
 
@@ -22,9 +22,9 @@ func (r *resetRecorder) Reset(c message.ResetCode) { r.codes = append(r.codes, c
 // TestChainRemovedBeforeServe verifies that a session is reset if its chain is
 // removed between the dispatch of the tunnel and the start of the session.
 func TestChainRemovedBeforeServe(t *testing.T) {
-	env := &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
+	env := &SharedSessionState{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	down := &resetRecorder{}
-	env.NewSession(down, &filter.Conn{}, chainResolverFunc(func() *compiled.Chain { return nil })).Serve(nil)
+	env.NewSession(down, &filter.Conn{}, filterChainResolverFunc(func() *compiled.Chain { return nil })).ProxyUntilClosed(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.ActiveSessions.Load() != 0 {
 		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(),
 			env.Stats.ActiveSessions.Load())

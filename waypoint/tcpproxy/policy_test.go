@@ -50,7 +50,7 @@ func TestFiltersRunOncePerSession(t *testing.T) {
 		calls := 0
 		m.tcpProxyConfig.LogDetails = telemetry.WantReasons
 		counter := new(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			if calls++; c.PassedNetworkFilters || c.NeededLogDetails != telemetry.WantReasons {
+			if calls++; c.AllowedByNetworkFilters || c.NeededLogDetails != telemetry.WantReasons {
 				m.t.Errorf("the filter sees %+v", c)
 			}
 			return nil
@@ -88,8 +88,8 @@ func TestDenialDelaysReset(t *testing.T) {
 func TestConfigUpdateDuringDeferredAuthzCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.PendingExternalChecks = append(c.PendingExternalChecks, filter.DeferredExternalCheck{
-				Key: "service", Run: func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
+			c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.DeferredExtAuthzCheck{
+				ServiceAndPolicyKey: "service", CallService: func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
 			})
 			return nil
 		}))
@@ -115,7 +115,7 @@ func clientHelloFor(name string) string {
 // TestLateHelloIsCheckedBeforeForwarding verifies that the ClientHello is
 // inspected as it passes through. A policy on the server name that was added in
 // the meantime must be evaluated before the server receives the ClientHello.
-func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
+func TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy(t *testing.T) {
 	good, bad := clientHelloFor("good.example"), clientHelloFor("bad.example")
 	for name, c := range map[string]struct {
 		within     time.Duration
@@ -203,7 +203,7 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 func TestSessionRejectedWithoutMemory(t *testing.T) {
 	for allowed, log := range map[bool]string{true: "after 0s OM overload, overload", false: "after 0s - denied"} {
 		withTestMesh(t, func(m *testMesh) {
-			m.env.MemoryAdmission = newOutOfMemoryAdmission(&m.env.Stats.ActiveSessions)
+			m.env.SessionMemoryLimiter = newOutOfMemoryLimiter(&m.env.Stats.ActiveSessions)
 			m.setFilters(newFixedDecisionPolicy("all", allowed))
 			m.startSession()
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, log)
@@ -213,14 +213,14 @@ func TestSessionRejectedWithoutMemory(t *testing.T) {
 
 // newOutOfMemoryAdmission returns a [memory.WorkKind] that rejects every
 // session for lack of memory, as long as the simulated clock does not advance.
-func newOutOfMemoryAdmission(inFlight *atomic.Int64) *memory.WorkKind {
+func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)
 	m := memory.NewMonitor(memory.Options{LimitBytes: 64 << 10})
 	var other atomic.Int64
-	first := m.AddWorkKind(1, &other)
+	first := m.NewAdmissionLimiter(1, &other)
 	// This call triggers the garbage collection, so that the next call does
 	// not.
-	first.Admit(other.Add(1), netip.AddrPort{})
-	return m.AddWorkKind(1, inFlight)
+	first.AdmitIfMemoryAvailable(other.Add(1), netip.AddrPort{})
+	return m.NewAdmissionLimiter(1, inFlight)
 }

@@ -46,7 +46,7 @@ import (
 )
 
 // Env holds the dependencies and state that all sessions share.
-type Env struct {
+type SharedSessionState struct {
 	Clusters *cluster.Manager
 	// LookupPeer returns the workload of ep, or nil if it is unknown. peerInfo
 	// is the metadata that the endpoint's proxy sent in its CONNECT response,
@@ -55,7 +55,7 @@ type Env struct {
 	Stats      Stats
 	// MemoryAdmission decides whether there is enough memory for another
 	// session. If it is nil, all sessions are admitted.
-	MemoryAdmission *memory.WorkKind
+	SessionMemoryLimiter *memory.AdmissionLimiter
 	// RouteMetrics counts sessions while the counts are being watched. It may
 	// be nil.
 	RouteMetrics *metrics.Routes
@@ -80,50 +80,50 @@ type Stats struct {
 
 // A Session is one proxied TCP connection.
 type Session struct {
-	env           *Env
-	downstream    message.Conn
+	env           *SharedSessionState
+	downstream    message.TransportConn
 	connInfo      *filter.Conn
-	chainResolver ChainResolver
+	chainResolver FilterChainResolver
 
 	telemetryRecord telemetry.Record
 
-	metadata   logMetadata
-	connectErr error         // why no upstream was reached
-	failedHost *cluster.Host // the host that could not be reached
+	accessLogMetadata logMetadata
+	connectErr        error         // why no upstream was reached
+	failedHost        *cluster.Host // the host that could not be reached
 
 	// recheckMu guards info and the fields in this group. It is taken before
 	// mu.
 	recheckMu sync.Mutex
 	// admittingFilterChain is the chain whose filters allowed the session. It
 	// is nil until they have.
-	admittingFilterChain *compiled.Chain
-	lastRecheckedChain   *compiled.Chain // the chain that result applies to
-	recheckResult        recheck.Result
-	drainTimer           recheck.DrainTimer
+	chainThatAllowedSession *compiled.Chain
+	lastRecheckedChain      *compiled.Chain // the chain that result applies to
+	decisionAfterConfigPush recheck.Decision
+	drainTimer              recheck.DrainTimer
 
 	clientHelloTimeout       time.Duration          // 0 if the ClientHello is not inspected
 	serverName               atomic.Pointer[string] // from the inspected ClientHello
 	bytesReceived, bytesSent atomic.Uint64
 	lastActivityUnixNanos    atomic.Int64 // in Unix nanoseconds
 
-	mu                 sync.Mutex
-	upstream           message.Conn
-	connSettingsAtDial cluster.ConnSettingsVersion // at the time upstream was dialed
-	endReason          *filter.Denial              // nil unless the proxy ended the session
-	closed             bool
+	mu                           sync.Mutex
+	upstream                     message.TransportConn
+	clusterSettingsVersionAtDial cluster.HostDialConfigVersion // at the time upstream was dialed
+	proxyTerminationReason       *filter.Denial                // nil unless the proxy ended the session
+	closed                       bool
 }
 
 // NewSession returns a session for the given downstream tunnel. Call
 // [Session.Serve] to run it.
-func (env *Env) NewSession(down message.Conn, info *filter.Conn, chains ChainResolver) *Session {
+func (env *SharedSessionState) NewSession(down message.TransportConn, info *filter.Conn, chains FilterChainResolver) *Session {
 	return &Session{env: env, downstream: down, connInfo: info, chainResolver: chains}
 }
 
 // Serve runs the session until it ends. o holds the bytes that have already
 // been read from the client, and is nil if there are none.
-func (s *Session) Serve(o *sniff.Inspector) {
+func (s *Session) ProxyUntilClosed(o *sniff.Inspector) {
 	defer s.stopDrain()
-	chain, tunnel := s.chainResolver.Current()
+	chain, tunnel := s.chainResolver.ChainAndRecheckResult()
 	if chain == nil { // removed since the tunnel was dispatched
 		chain = &compiled.Chain{}
 	}
@@ -136,11 +136,11 @@ func (s *Session) Serve(o *sniff.Inspector) {
 	s.connInfo.FillTelemetryRecord(r)
 	s.connInfo.RecordTunnelStart(r)
 
-	d := tunnel.Denial
+	d := tunnel.PolicyDenial
 	if d == nil {
 		d = s.runFilters(chain)
 	}
-	if d == nil && !env.MemoryAdmission.Admit(active, s.connInfo.RemoteAddr) {
+	if d == nil && !env.SessionMemoryLimiter.AdmitIfMemoryAvailable(active, s.connInfo.RemoteAddr) {
 		d = &reasonOverloaded
 	}
 	if d == nil {
@@ -160,9 +160,9 @@ func (s *Session) Serve(o *sniff.Inspector) {
 		s.emitFinalTelemetry(chain)
 		return
 	}
-	r.Source = s.connInfo.Peer // a filter may have set it
-	r.PeerPrincipal, _ = s.connInfo.State.Get(filter.PeerPrincipalKey)
-	r.LocalPrincipal, _ = s.connInfo.State.Get(filter.LocalPrincipalKey)
+	r.Source = s.connInfo.ClientWorkload // a filter may have set it
+	r.PeerPrincipal, _ = s.connInfo.FilterState.Get(filter.PeerPrincipalKey)
+	r.LocalPrincipal, _ = s.connInfo.FilterState.Get(filter.LocalPrincipalKey)
 	// A push may have arrived during the admission.
 	if s.Recheck(); !s.isClosed() {
 		s.run(chain, o)
@@ -197,7 +197,7 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
 		return &reasonUnreadableHello
 	}
-	s.connInfo.LastAuthzDecision, s.connInfo.NeededLogDetails, s.connInfo.PendingExternalChecks = telemetry.Authz{},
+	s.connInfo.LastAuthzDecision, s.connInfo.NeededLogDetails, s.connInfo.PendingExtAuthzChecks = telemetry.Authz{},
 		chain.TCP.LogDetails, nil
 	s.connInfo.Metadata.Reset()
 	for _, f := range chain.NetworkFilters {
@@ -206,8 +206,8 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 		}
 	}
 	// A late server name selected a CUSTOM policy.
-	if s.connInfo.PassedNetworkFilters && len(s.connInfo.PendingExternalChecks) > 0 {
-		s.connInfo.PendingExternalChecks = nil
+	if s.connInfo.AllowedByNetworkFilters && len(s.connInfo.PendingExtAuthzChecks) > 0 {
+		s.connInfo.PendingExtAuthzChecks = nil
 		return &reasonPolicyChanged
 	}
 	return nil
@@ -218,18 +218,18 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 // the session as allowed by chain and returns nil. Otherwise it returns the
 // denial.
 func (s *Session) runExternalAuthzChecks(chain *compiled.Chain) *filter.Denial {
-	checks := s.connInfo.PendingExternalChecks
+	checks := s.connInfo.PendingExtAuthzChecks
 	if len(checks) > 0 {
-		if d := filter.RunDeferredExternalChecks(s.downstream, checks); d != nil {
+		if d := filter.RunDeferredExtAuthzChecks(s.downstream, checks); d != nil {
 			return d
 		}
 	}
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	for _, q := range checks {
-		s.connInfo.PassedExternalCheckKeys = append(s.connInfo.PassedExternalCheckKeys, q.Key)
+		s.connInfo.PassedExtAuthzCheckKeys = append(s.connInfo.PassedExtAuthzCheckKeys, q.ServiceAndPolicyKey)
 	}
-	s.connInfo.PendingExternalChecks, s.connInfo.PassedNetworkFilters, s.admittingFilterChain = nil, true, chain
+	s.connInfo.PendingExtAuthzChecks, s.connInfo.AllowedByNetworkFilters, s.chainThatAllowedSession = nil, true, chain
 	return nil
 }
 
@@ -247,7 +247,7 @@ func (s *Session) abort(reason *filter.Denial) {
 		s.mu.Unlock()
 		return
 	}
-	s.closed, s.endReason = true, reason
+	s.closed, s.proxyTerminationReason = true, reason
 	up := s.upstream
 	s.mu.Unlock()
 	s.downstream.Reset(message.ConnectError)
@@ -287,12 +287,12 @@ func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
 	}
 	defer host.EndTCPSession()
 	s.mu.Lock()
-	s.upstream, s.connSettingsAtDial = up, generation
+	s.upstream, s.clusterSettingsVersionAtDial = up, generation
 	closed := s.closed
 	s.mu.Unlock()
 	// The session ended, or TLS was tightened, while the connection was being
 	// dialed.
-	if closed || !generation.AllowsLongLivedStreams() {
+	if closed || !generation.MeetsCurrentTLSRequirements() {
 		up.Reset(message.Cancel)
 		s.abort(&reasonUpstreamTLSChanged) // no effect if it has already ended
 		return
@@ -314,8 +314,8 @@ func (s *Session) selectCluster(tcp *compiled.TCPProxy) *cluster.Cluster {
 	}
 	cfg := c.Config()
 	r.UpstreamClusterAlt = cfg.AltStatName
-	s.metadata.cluster = cfg.Metadata
-	r.Metadata = &s.metadata
+	s.accessLogMetadata.cluster = cfg.Metadata
+	r.Metadata = &s.accessLogMetadata
 	if cfg.Service.Host != "" {
 		r.Service = &cfg.Service
 	}
@@ -340,7 +340,7 @@ func pickWeightedCluster(tcp *compiled.TCPProxy) (name string) {
 // with the error.
 func (s *Session) connect(
 	tcp *compiled.TCPProxy, c *cluster.Cluster,
-) (message.Conn, cluster.ConnSettingsVersion, *cluster.Host, error) {
+) (message.TransportConn, cluster.HostDialConfigVersion, *cluster.Host, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	s.downstream.OnReset(func(*message.ResetError) { cancel() })
@@ -352,7 +352,7 @@ func (s *Session) connect(
 		pick.Hash, pick.HasHash = route.HashAddress(s.connInfo.RemoteAddr.Addr()), true
 	}
 	var last *cluster.Host
-	var generation cluster.ConnSettingsVersion
+	var generation cluster.HostDialConfigVersion
 	var err error
 	for attempts, moves := max(tcp.ConnectAttempts, 1), 0; attempts > 0; attempts-- {
 		var host *cluster.Host
@@ -366,15 +366,15 @@ func (s *Session) connect(
 		}
 		r.UpstreamHost = host.DisplayName()
 		r.UpstreamAddress = host.Endpoint().Address
-		s.metadata.endpoint = host.Endpoint().Metadata
+		s.accessLogMetadata.endpoint = host.Endpoint().Metadata
 		r.Destination = s.env.LookupPeer(host.Endpoint(), nil)
 		if !host.TryBeginTCPSession() {
 			return nil, generation, nil, cluster.ErrCircuitBreakerOverflow
 		}
-		var up message.Conn
+		var up message.TransportConn
 		r.Timing.PoolWait = telemetry.At(time.Since(r.Start))
-		generation = host.ConnSettingsVersion()
-		if binding := c.ReuseConstraintForTCPSession(s.connInfo.RemoteAddr, s.connInfo.LocalAddr); tcp.Tunnel != nil {
+		generation = host.CurrentDialConfigVersion()
+		if binding := c.SNIAndClientPoolKeyForTCP(s.connInfo.RemoteAddr, s.connInfo.LocalAddr); tcp.Tunnel != nil {
 			up, err = host.OpenForwardProxyTunnel(ctx, binding, tcp.Tunnel)
 		} else {
 			up, err = host.Connect(ctx, binding)
@@ -383,7 +383,7 @@ func (s *Session) connect(
 		if err == nil {
 			r.Timing.ConnectStart, r.Timing.ConnectEnd = r.Timing.PoolWait, r.Timing.PoolReady
 			r.Link = host.NewConnTelemetry(up)
-			host.ReportOutcome(cluster.OutcomeTCPSessionConnected)
+			host.ReportToOutlierDetection(cluster.OutcomeTCPSessionConnected)
 			if peerInfo := hbone.PeerInfoOf(up); peerInfo != nil {
 				r.Destination = s.env.LookupPeer(host.Endpoint(), peerInfo)
 			}
@@ -396,7 +396,7 @@ func (s *Session) connect(
 			continue
 		}
 		if ctx.Err() == nil {
-			host.ReportOutcome(cluster.OutcomeConnectFailed)
+			host.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
 		}
 	}
 	return nil, generation, last, err
@@ -412,7 +412,7 @@ func (s *Session) failConnect(reason *filter.Denial, err error) {
 
 // copyBidirectional copies bytes in both directions until the session ends.
 func (s *Session) copyBidirectional(
-	tcp *compiled.TCPProxy, up message.Conn, o *sniff.Inspector, list sessionReporters,
+	tcp *compiled.TCPProxy, up message.TransportConn, o *sniff.Inspector, list sessionReporters,
 ) {
 	onClientError := func(error) { s.abort(nil) }
 	var clientDone atomic.Bool // the client has finished sending
@@ -463,9 +463,9 @@ func upstreamErrorFlag(err error) telemetry.Flag {
 // prefix to dst, copies from src to dst until src ends, and then half-closes
 // dst. It adds the number of bytes to the given counter, and calls onError if
 // reading from src fails.
-func (s *Session) copyDirection(src, dst message.Conn, prefix []byte, count *atomic.Uint64, onError func(error)) {
+func (s *Session) copyDirection(src, dst message.TransportConn, prefix []byte, count *atomic.Uint64, onError func(error)) {
 	// A BlockReader can be waited on without holding a buffer.
-	blocks, _ := src.(message.BlockReader)
+	blocks, _ := src.(message.ZeroCopyReader)
 	p, err := message.Chunk{Bytes: prefix}, error(nil)
 	for {
 		if n := len(p.Bytes); n > 0 {

@@ -212,9 +212,9 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.enableOutlierDetection(2)
 			m.pushCluster()
 			h := m.env.Clusters.Get("c").Hosts()[0]
-			h.ReportOutcome(cluster.OutcomeConnectFailed)
+			h.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
 			m.startSession()
-			h.ReportOutcome(cluster.OutcomeConnectFailed)
+			h.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
 			ejected(m, 0)
 		},
 		"a silent endpoint takes no attempt": func(m *testMesh) {
@@ -315,8 +315,8 @@ type recordingReporter struct {
 	reports []string
 }
 
-func (r *recordingReporter) Interval() time.Duration { return r.period }
-func (r *recordingReporter) Report(rec *telemetry.Record, p filter.SessionPhase) {
+func (r *recordingReporter) ReportInterval() time.Duration { return r.period }
+func (r *recordingReporter) ReportTCPSession(rec *telemetry.Record, p filter.TCPSessionPhase) {
 	lasted, _ := rec.Duration.Get()
 	r.reports = append(r.reports,
 		fmt.Sprint([]string{"opened", "ongoing", "closed"}[p], " ", lasted, " ", rec.BytesReceived, "/", rec.BytesSent))
@@ -333,14 +333,14 @@ func newTestMetadata(value string) *corev3.Metadata {
 // TestSessionRecordAndReports verifies every field of the telemetry record of a
 // TCP session. It also verifies that the record reaches the network filters
 // that report metrics, the route metrics and the live traffic tap.
-func TestSessionRecordAndReports(t *testing.T) {
+func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		client, verdict := &telemetry.Peer{Name: "client"},
 			telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/all", Allowed: true}}
 		finds := networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.Peer, c.LastAuthzDecision = client, verdict
-			c.State.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotSharedWithUpstream)
-			c.State.Set(filter.LocalPrincipalKey, "spiffe://waypoint", filter.NotSharedWithUpstream)
+			c.ClientWorkload, c.LastAuthzDecision = client, verdict
+			c.FilterState.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotSharedWithUpstream)
+			c.FilterState.Set(filter.LocalPrincipalKey, "spiffe://waypoint", filter.NotSharedWithUpstream)
 			return nil
 		})
 		often := &recordingReporter{networkFilterFunc: finds, period: 2 * time.Second}
@@ -417,7 +417,7 @@ func TestFailuresAreLogged(t *testing.T) {
 // An unwritableConn is a connection on which all writes fail. It counts its
 // resets.
 type unwritableConn struct {
-	message.Conn
+	message.TransportConn
 	resets int
 }
 
@@ -426,12 +426,12 @@ func (*unwritableConn) CloseWrite() error         { return io.ErrClosedPipe }
 func (d *unwritableConn) Reset(message.ResetCode) { d.resets++ }
 
 // A stringConn is a connection that returns a fixed string and then EOF.
-type stringConn struct {
-	message.Conn
+type fixedContentConn struct {
+	message.TransportConn
 	reader *strings.Reader
 }
 
-func (s stringConn) Read(p []byte) (int, error) { return s.reader.Read(p) }
+func (s fixedContentConn) Read(p []byte) (int, error) { return s.reader.Read(p) }
 
 // TestWriteErrorResetsBothSides verifies that a failed write or half-close
 // resets both sides of the session exactly once.
@@ -440,7 +440,7 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 		prefix, text string
 		left         int
 	}{{"first", "second", 6}, {"", strings.Repeat("x", message.LargeChunkSize+1), 1}, {"", "", 0}} {
-		down, up, from := &unwritableConn{}, &unwritableConn{}, stringConn{reader: strings.NewReader(c.text)}
+		down, up, from := &unwritableConn{}, &unwritableConn{}, fixedContentConn{reader: strings.NewReader(c.text)}
 		s := &Session{downstream: down, upstream: up}
 		s.copyDirection(from, up, []byte(c.prefix), &s.bytesReceived, func(err error) {
 			t.Errorf("the other side is blamed: %v", err)
@@ -448,7 +448,7 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
 			t.Errorf("%q: %d and %d resets, %d bytes are left", c.prefix, down.resets, up.resets, from.reader.Len())
 		}
-		if s.abort(&reasonIdleTimeout); down.resets != 1 || s.endReason != nil {
+		if s.abort(&reasonIdleTimeout); down.resets != 1 || s.proxyTerminationReason != nil {
 			t.Error("it ends twice")
 		}
 	}
@@ -456,18 +456,18 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 
 // A closeRecorder is a connection that records whether it has been closed.
 type closeRecorder struct {
-	message.Conn
+	message.TransportConn
 	closed bool
 }
 
-func (c *closeRecorder) Close() error { c.closed = true; return c.Conn.Close() }
+func (c *closeRecorder) Close() error { c.closed = true; return c.TransportConn.Close() }
 
 // TestBothConnectionsAreClosed verifies that both sockets are closed after both
 // sides have finished normally.
 func TestBothConnectionsAreClosed(t *testing.T) {
 	local, client := newPipePair()
 	remote, server := newPipePair()
-	down, up := &closeRecorder{Conn: hbone.FromNetConn(local)}, &closeRecorder{Conn: hbone.FromNetConn(remote)}
+	down, up := &closeRecorder{TransportConn: hbone.FromNetConn(local)}, &closeRecorder{TransportConn: hbone.FromNetConn(remote)}
 	_, _ = client.CloseWrite(), server.CloseWrite()
 	s := &Session{downstream: down}
 	if s.copyBidirectional(&compiled.TCPProxy{}, up, nil, nil); !down.closed || !up.closed {

@@ -13,11 +13,11 @@ import (
 // session. As in Envoy, they also receive a report for a session that was
 // denied or failed to connect. A client that is denied repeatedly therefore
 // appears in istio_tcp_connections_opened_total.
-type sessionReporters []filter.SessionReporter
+type sessionReporters []filter.TCPSessionObserver
 
 func findReporters(chain *compiled.Chain) (list sessionReporters) {
 	for _, f := range chain.NetworkFilters {
-		if r, ok := f.(filter.SessionReporter); ok {
+		if r, ok := f.(filter.TCPSessionObserver); ok {
 			list = append(list, r)
 		}
 	}
@@ -29,7 +29,7 @@ func findReporters(chain *compiled.Chain) (list sessionReporters) {
 func (list sessionReporters) shortestInterval() time.Duration {
 	var shortest time.Duration
 	for _, f := range list {
-		if d := f.Interval(); d > 0 && (shortest == 0 || d < shortest) {
+		if d := f.ReportInterval(); d > 0 && (shortest == 0 || d < shortest) {
 			shortest = d
 		}
 	}
@@ -39,14 +39,14 @@ func (list sessionReporters) shortestInterval() time.Duration {
 // notifyReporters passes the session's current telemetry to each of the given
 // filters. For example, the stats filter updates the TCP metrics, and the
 // connection limit filter stops counting a session that has closed.
-func (s *Session) notifyReporters(list sessionReporters, p filter.SessionPhase) {
+func (s *Session) notifyReporters(list sessionReporters, p filter.TCPSessionPhase) {
 	if len(list) == 0 {
 		return
 	}
 	r := s.telemetryRecord // copy; the session's goroutine owns s.rec
 	s.fillTelemetryRecord(&r)
 	for _, f := range list {
-		f.Report(&r, p)
+		f.ReportTCPSession(&r, p)
 	}
 }
 
@@ -113,7 +113,7 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 	}
 	s.mu.Lock()
 	s.closed = true
-	reason := s.endReason
+	reason := s.proxyTerminationReason
 	s.mu.Unlock()
 	if reason != nil {
 		r.ConnectionTerminationDetails, r.ResponseCodeDetails = reason.TerminationDetails, reason.ResponseCodeDetails
@@ -121,8 +121,8 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 		if reason == &reasonConnectFailure { // all allowed connect attempts failed
 			r.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
 		}
-		if reason.Authz.Verdict != nil {
-			r.Authz = reason.Authz
+		if reason.AuthzDecision.Verdict != nil {
+			r.Authz = reason.AuthzDecision
 		}
 		if reason.Cause != failures.Unknown {
 			s.diagnoseFailure(chain.TCP, reason)

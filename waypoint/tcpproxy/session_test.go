@@ -81,8 +81,10 @@ func (w *echoServerFixture) Connect(*filter.Conn) *filter.Denial {
 	}
 	return nil
 }
-func (w *echoServerFixture) Interval() time.Duration                       { return 25 * time.Second }
-func (w *echoServerFixture) Report(*telemetry.Record, filter.SessionPhase) { w.reportCount++ }
+func (w *echoServerFixture) ReportInterval() time.Duration { return 25 * time.Second }
+func (w *echoServerFixture) ReportTCPSession(*telemetry.Record, filter.TCPSessionPhase) {
+	w.reportCount++
+}
 func (w *echoServerFixture) Log(r *telemetry.Record) {
 	w.lastAccessLogRecord, w.logCount = *r, w.logCount+1
 }
@@ -101,7 +103,7 @@ func newTestCluster(name string, addresses ...string) *compiled.Cluster {
 	return c
 }
 
-func (w *echoServerFixture) newEnv() *Env {
+func (w *echoServerFixture) newEnv() *SharedSessionState {
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: slog.New(slog.DiscardHandler)})
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{
@@ -110,7 +112,7 @@ func (w *echoServerFixture) newEnv() *Env {
 			"full": newTestCluster("full", "10.0.0.1:80"),
 		},
 	})
-	return &Env{Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
+	return &SharedSessionState{Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 }
 
 // TestSessionEndAndLog verifies each way in which a session can end, and the
@@ -207,14 +209,14 @@ func TestSessionEndAndLog(t *testing.T) {
 				m := env.Clusters
 				defer m.Close()
 				m.Get("full").Hosts()[0].TryBeginTCPSession()
-				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.Network{w}, []filter.AccessLog{w}
+				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.NetworkFilter{w}, []filter.AccessLogger{w}
 				local, client := newPipePair()
 				s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
-					chainResolverFunc(func() *compiled.Chain { return tt.chain }))
+					filterChainResolverFunc(func() *compiled.Chain { return tt.chain }))
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
-					s.Serve(nil)
+					s.ProxyUntilClosed(nil)
 				}()
 				if tt.client != nil {
 					tt.client(t, client, w, s)
@@ -292,10 +294,10 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	if err := o.WaitForData(); err != nil {
 		t.Fatal(err)
 	}
-	s := env.NewSession(down, &filter.Conn{}, chainResolverFunc(func() *compiled.Chain {
+	s := env.NewSession(down, &filter.Conn{}, filterChainResolverFunc(func() *compiled.Chain {
 		return &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "c"}}}}
 	}))
-	s.Serve(o)
+	s.ProxyUntilClosed(o)
 	if got := <-received; got != "first second" {
 		t.Errorf("%q", got)
 	}
@@ -311,9 +313,9 @@ type deferredCheckFilter struct {
 
 func (a *deferredCheckFilter) Name() string { return a.name }
 func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
-	if !slices.Contains(c.PassedExternalCheckKeys, a.name) {
-		c.PendingExternalChecks = append(c.PendingExternalChecks,
-			filter.DeferredExternalCheck{Key: a.name, Run: func(context.Context) *filter.Denial {
+	if !slices.Contains(c.PassedExtAuthzCheckKeys, a.name) {
+		c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks,
+			filter.DeferredExtAuthzCheck{ServiceAndPolicyKey: a.name, CallService: func(context.Context) *filter.Denial {
 				a.callCount++
 				return a.denial
 			}})
@@ -330,10 +332,10 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 		env := (&echoServerFixture{}).newEnv()
 		local, _ := newPipePair()
 		first, second := &deferredCheckFilter{name: "first"}, &deferredCheckFilter{name: "second", denial: result}
-		chain := &compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.Network{first, second}}
+		chain := &compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.NetworkFilter{first, second}}
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
-			chainResolverFunc(func() *compiled.Chain { return chain }))
-		s.Serve(nil) // if admitted, it fails with no cluster
+			filterChainResolverFunc(func() *compiled.Chain { return chain }))
+		s.ProxyUntilClosed(nil) // if admitted, it fails with no cluster
 		if begun := env.Stats.Failed.Load() == 1; begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
 			first.callCount != 1 || second.callCount != 1 {
 			t.Errorf("%v: begun %t, asked %d and %d times", result, begun, first.callCount, second.callCount)
@@ -343,7 +345,7 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 				t.Errorf("the same questions once more: %+v", d)
 			}
 			if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{},
-				NetworkFilters: []filter.Network{&deferredCheckFilter{name: "third"}}}); d == nil ||
+				NetworkFilters: []filter.NetworkFilter{&deferredCheckFilter{name: "third"}}}); d == nil ||
 				d.TerminationDetails != "policy_changed" {
 				t.Errorf("a new question: %+v", d)
 			}
@@ -354,9 +356,9 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 
 // TestUnreadableHelloDeniedOnlyBySNIPolicy verifies that an unparsable
 // ClientHello is rejected only if a policy matches on the server name.
-func TestUnreadableHelloDeniedOnlyBySNIPolicy(t *testing.T) {
+func TestInvalidClientHelloRejectedOnlyIfPolicyUsesSNI(t *testing.T) {
 	for _, reads := range []bool{false, true} {
-		s := (&Env{}).NewSession(nil, &filter.Conn{UnreadableClientHello: true}, nil)
+		s := (&SharedSessionState{}).NewSession(nil, &filter.Conn{UnreadableClientHello: true}, nil)
 		if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{}, ReadsServerName: reads}); (d != nil) != reads {
 			t.Errorf("a policy asks for the name: %t, %+v", reads, d)
 		}
@@ -371,13 +373,13 @@ func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 	defer env.Clusters.Close()
 	local, client := newPipePair()
 	go func() { _, _ = client.Write([]byte("word")) }()
-	env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, chainResolverFunc(func() *compiled.Chain {
+	env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, filterChainResolverFunc(func() *compiled.Chain {
 		return &compiled.Chain{
 			TCP: &compiled.TCPProxy{
-				Clusters: []compiled.WeightedCluster{{Name: "breaks"}}, AccessLogs: []filter.AccessLog{w},
+				Clusters: []compiled.WeightedCluster{{Name: "breaks"}}, AccessLogs: []filter.AccessLogger{w},
 			},
 		}
-	})).Serve(nil)
+	})).ProxyUntilClosed(nil)
 	if f := w.lastAccessLogRecord.Failure; f == nil || f.Cause != failures.EndpointReset ||
 		!w.lastAccessLogRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
 		t.Errorf("%+v, flags %v", f, w.lastAccessLogRecord.Flags)

@@ -33,7 +33,7 @@ import (
 // calls startSession.
 type testMesh struct {
 	t                  *testing.T
-	env                *Env
+	env                *SharedSessionState
 	tcpProxyConfig     *compiled.TCPProxy
 	cluster            *compiled.Cluster
 	chain              atomic.Pointer[compiled.Chain]
@@ -56,14 +56,14 @@ type testMesh struct {
 
 // A testPeer is a client or a server that records the data that it receives.
 type testPeer struct {
-	message.Conn
+	message.TransportConn
 	mu              sync.Mutex
 	received        []byte
 	closeReasonText string
 }
 
-func newTestPeer(c message.Conn) *testPeer {
-	p := &testPeer{Conn: c}
+func newTestPeer(c message.TransportConn) *testPeer {
+	p := &testPeer{TransportConn: c}
 	c.OnReset(func(resetErr *message.ResetError) { p.recordEnd(http2.ErrCode(resetErr.Code).String()) })
 	go func() {
 		if _, err := io.Copy(writerFunc(p.recordData), c); err == nil {
@@ -124,14 +124,14 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 		}
 		m.cluster.Endpoints, m.cluster.LB.Policy = []*compiled.Endpoint{newPodEndpoint(1, 0)}, compiled.RoundRobin
 		m.tcpProxyConfig = &compiled.TCPProxy{
-			Clusters: []compiled.WeightedCluster{{Name: "c"}}, AccessLogs: []filter.AccessLog{m},
+			Clusters: []compiled.WeightedCluster{{Name: "c"}}, AccessLogs: []filter.AccessLogger{m},
 		}
 		m.chain.Store(&compiled.Chain{Name: "chain", TCP: m.tcpProxyConfig})
 		m.connInfo = filter.Conn{
 			ID: 7, LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"),
 			RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
 		}
-		m.env = &Env{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}),
+		m.env = &SharedSessionState{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}),
 			LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 				if info != nil {
 					return &telemetry.Peer{Name: info.Baggage}
@@ -160,7 +160,7 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 // newTunnelServer starts an HTTP/2 server that accepts CONNECT requests, and
 // returns a connection to it. delay returns how long to wait before accepting a
 // tunnel, or a negative value to reject it.
-func (m *testMesh) newTunnelServer(delay func(authority string) time.Duration, handle func(message.Conn)) net.Conn {
+func (m *testMesh) newTunnelServer(delay func(authority string) time.Duration, handle func(message.TransportConn)) net.Conn {
 	local, remote := net.Pipe()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -177,7 +177,7 @@ func (m *testMesh) newTunnelServer(delay func(authority string) time.Duration, h
 			h.Fields.AppendByID(header.Baggage, "told")
 			_, _ = s.WriteHead(&h, d < 0), s.Flush() // an early reset surfaces in the tunnel
 			if d >= 0 {
-				handle(s.Tunnel())
+				handle(s.AsTunnelConn())
 				<-m.done // only the session may end the tunnel
 			}
 		}).Serve()
@@ -195,7 +195,7 @@ func (m *testMesh) DialContext(_ context.Context, _, address string) (net.Conn, 
 		defer m.mu.Unlock()
 		m.dialedPods = append(m.dialedPods, authority)
 		return m.tunnelDelays[authority]
-	}, func(c message.Conn) {
+	}, func(c message.TransportConn) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.server = newTestPeer(c)
@@ -214,7 +214,7 @@ func (m *testMesh) pushCluster() {
 }
 
 // setFilters activates a chain with the given network filters, and returns it.
-func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
+func (m *testMesh) setFilters(list ...filter.NetworkFilter) *compiled.Chain {
 	c := &compiled.Chain{
 		Name: "chain", TCP: m.tcpProxyConfig, NetworkFilters: list, NetworkPlan: accessFiltersFor(list...),
 	}
@@ -226,14 +226,14 @@ func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
 // blocked.
 func (m *testMesh) startSession() {
 	m.pushCluster()
-	c := h2.NewClient(m.newTunnelServer(func(string) time.Duration { return 0 }, func(down message.Conn) {
-		m.session = m.env.NewSession(down, &m.connInfo, chainResolverFunc(m.chain.Load))
+	c := h2.NewClient(m.newTunnelServer(func(string) time.Duration { return 0 }, func(down message.TransportConn) {
+		m.session = m.env.NewSession(down, &m.connInfo, filterChainResolverFunc(m.chain.Load))
 		var o *sniff.Inspector
 		if m.clientHelloTimeout != nil {
 			o = sniff.NewInspector(down, time.Millisecond)
 			m.session.EnableHelloInspection(*m.clientHelloTimeout)
 		}
-		m.session.Serve(o)
+		m.session.ProxyUntilClosed(o)
 	}), h2.Options{})
 	go func() { _ = c.Serve() }()
 	s, err := c.Open()
@@ -245,7 +245,7 @@ func (m *testMesh) startSession() {
 	_ = s.WriteHead(&message.Head{Method: "CONNECT", Authority: "a:80"}, false)
 	_ = s.Flush()
 	_, _ = s.ReadHead(&message.Head{})
-	m.client = newTestPeer(s.Tunnel())
+	m.client = newTestPeer(s.AsTunnelConn())
 	synctest.Wait()
 }
 

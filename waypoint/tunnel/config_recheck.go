@@ -11,13 +11,13 @@ import (
 
 // Recheck applies the active configuration to open TCP sessions, in-flight
 // requests and HBONE connections. It runs no filter and calls no service.
-func (s *Server) Recheck() {
+func (s *Server) ApplyConfigToOpenTraffic() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	for session := range s.openTCPSessions.Range {
 		session.(*tcpproxy.Session).Recheck()
 	}
-	s.HTTPEnv.Recheck()
+	s.HTTPEnv.RecheckInFlightRequests()
 	for _, p := range s.boundPorts() {
 		if chain := p.ChainForNewRequest(); chain != nil {
 			p.drainDeadline(chain)
@@ -29,39 +29,39 @@ func (s *Server) Recheck() {
 // A tunnelConfigView describes how one version of the configuration applies to
 // an open tunnel: which filter chains serve it, and whether it must be drained
 // or closed. It is immutable.
-type tunnelConfigView struct {
+type resolvedTunnelConfig struct {
 	config *compiled.Config
 	// connectChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the configuration has none.
 	connectChain, destinationChain *compiled.Chain
 	// recheckResult applies to everything that is in flight in the tunnel.
-	recheckResult recheck.Result
+	inFlightTrafficDecision recheck.Decision
 
 	// The following fields concern new HTTP requests in the tunnel.
 
 	// rejectsNewRequests is true if the tunnel accepts no more requests.
-	rejectsNewRequests bool
+	closedToNewRequests bool
 	// mustRerunNetworkFilters is true if the tunnel must first pass a network
 	// filter that was added or changed.
 	mustRerunNetworkFilters bool
 	// drainDeadline, if not nil, is when the tunnel stops accepting requests
 	// because a guard for CONNECT requests was added or changed.
-	drainDeadline *time.Time
+	stopAcceptingRequestsAt *time.Time
 }
 
 // Current implements [exchange.ChainResolver] and [tcpproxy.ChainResolver].
-func (c *tunneledConn) Current() (*compiled.Chain, recheck.Result) {
-	v := c.currentConfigView()
-	return v.destinationChain, v.recheckResult
+func (c *tunneledConn) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+	v := c.resolveActiveConfig()
+	return v.destinationChain, v.inFlightTrafficDecision
 }
 
 // ForNewRequest implements [exchange.ChainResolver].
 func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
-	v := c.currentConfigView()
+	v := c.resolveActiveConfig()
 	if v.mustRerunNetworkFilters {
 		v = c.rerunNetworkFilters()
 	}
-	if v.rejectsNewRequests || v.drainDeadline != nil && !time.Now().Before(*v.drainDeadline) {
+	if v.closedToNewRequests || v.stopAcceptingRequestsAt != nil && !time.Now().Before(*v.stopAcceptingRequestsAt) {
 		return nil
 	}
 	return v.destinationChain
@@ -70,21 +70,21 @@ func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 // currentConfigView returns the filter chains that serve the tunnel under the
 // active configuration, and whether the tunnel must be drained or closed. It
 // never waits for an external service.
-func (c *tunneledConn) currentConfigView() *tunnelConfigView {
-	if v := c.configView.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
+func (c *tunneledConn) resolveActiveConfig() *resolvedTunnelConfig {
+	if v := c.resolvedConfig.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p, last := c.server.ActiveConfig.Load(), c.configView.Load()
+	p, last := c.server.ActiveConfig.Load(), c.resolvedConfig.Load()
 	if last != nil && last.config == p {
 		return last
 	}
-	v := &c.initialConfigView
+	v := &c.preallocatedResolvedConfig
 	if last != nil {
-		v = new(tunnelConfigView)
+		v = new(resolvedTunnelConfig)
 	}
-	v.connectChain = c.connectRecheckState.ChainResolver.ChainForNewRequest()
+	v.connectChain = c.connectRequestAuthzState.ConnectChainResolver.ChainForNewRequest()
 	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
 		if leaf := d.Lookup(c.authority, c.connInfo.LocalAddr); leaf != nil {
 			v.destinationChain = p.ServingChain(leaf.ForProtocol(c.protocol))
@@ -93,32 +93,32 @@ func (c *tunneledConn) currentConfigView() *tunnelConfigView {
 	if last != nil && last.connectChain == v.connectChain && last.destinationChain == v.destinationChain {
 		*v = *last
 	} else {
-		c.recheckAgainstChainsLocked(v)
+		c.decideDrainOrCloseLocked(v)
 	}
 	v.config = p
-	c.configView.Store(v)
+	c.resolvedConfig.Store(v)
 	return v
 }
 
 // recheckAgainstChainsLocked determines whether the tunnel must be drained or
 // closed, and stores the result in v. It compares the filter chains in v with
 // the filters that originally allowed the tunnel.
-func (c *tunneledConn) recheckAgainstChainsLocked(v *tunnelConfigView) {
+func (c *tunneledConn) decideDrainOrCloseLocked(v *resolvedTunnelConfig) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
-		v.recheckResult, v.rejectsNewRequests = recheck.Result{Action: recheck.Drain}, true
+		v.inFlightTrafficDecision, v.closedToNewRequests = recheck.Decision{Action: recheck.Drain}, true
 		return
 	}
-	network := recheck.CheckConnection(c.connectRecheckState.NetworkFilterPlan, v.connectChain.NetworkPlan, c.connectRecheckState.Conn)
-	if c.mustRecheckNetworkFilters(v) {
-		network = network.MoreSevere(recheck.CheckConnection(c.passedNetworkFilters,
+	network := recheck.CheckConnection(c.connectRequestAuthzState.PassedNetworkFilters, v.connectChain.NetworkPlan, c.connectRequestAuthzState.Conn)
+	if c.checksNetworkFiltersAfterPush(v) {
+		network = network.StricterOf(recheck.CheckConnection(c.networkFiltersThatAllowedConn,
 			v.destinationChain.NetworkPlan, &c.connInfo))
 	}
-	request := c.connectRecheckState.Recheck(v.connectChain.HTTP)
-	v.recheckResult = network.MoreSevere(request)
-	v.rejectsNewRequests = v.recheckResult.Action == recheck.Deny
-	v.mustRerunNetworkFilters = !v.rejectsNewRequests && network.Action == recheck.Drain
+	request := c.connectRequestAuthzState.CheckAgainstNewConfig(v.connectChain.HTTP)
+	v.inFlightTrafficDecision = network.StricterOf(request)
+	v.closedToNewRequests = v.inFlightTrafficDecision.Action == recheck.Deny
+	v.mustRerunNetworkFilters = !v.closedToNewRequests && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
-		v.drainDeadline = new(c.connectRecheckState.ChainResolver.(*listenerPort).drainDeadline(v.connectChain))
+		v.stopAcceptingRequestsAt = new(c.connectRequestAuthzState.ConnectChainResolver.(*listeningSocket).drainDeadline(v.connectChain))
 	}
 }
 
@@ -126,7 +126,7 @@ func (c *tunneledConn) recheckAgainstChainsLocked(v *tunnelConfigView) {
 // network filters in v again after a configuration push. That is the case for a
 // tunnel that carries HTTP. For other tunnels, the TCP session performs the
 // check.
-func (c *tunneledConn) mustRecheckNetworkFilters(v *tunnelConfigView) bool {
+func (c *tunneledConn) checksNetworkFiltersAfterPush(v *resolvedTunnelConfig) bool {
 	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
 		v.destinationChain.ConfigErr == nil
 }
@@ -138,37 +138,37 @@ func (c *tunneledConn) mustRecheckNetworkFilters(v *tunnelConfigView) bool {
 //
 // Only new requests wait here. The filters run on copies of the connection,
 // because in-flight requests are still reading the original.
-func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
+func (c *tunneledConn) rerunNetworkFilters() *resolvedTunnelConfig {
 	c.networkFiltersMu.Lock()
 	defer c.networkFiltersMu.Unlock()
 	for {
-		v := c.currentConfigView()
+		v := c.resolveActiveConfig()
 		if !v.mustRerunNetworkFilters {
 			return v
 		}
-		outer, allowed := runFiltersOnConnCopy(c.connectRecheckState.Conn, c.connectRecheckState.NetworkFilterPlan, v.connectChain)
+		outer, allowed := runNetworkFiltersOnConnCopy(c.connectRequestAuthzState.Conn, c.connectRequestAuthzState.PassedNetworkFilters, v.connectChain)
 		inside := &c.connInfo
-		if allowed && c.mustRecheckNetworkFilters(v) {
-			inside, allowed = runFiltersOnConnCopy(&c.connInfo, c.passedNetworkFilters, v.destinationChain)
+		if allowed && c.checksNetworkFiltersAfterPush(v) {
+			inside, allowed = runNetworkFiltersOnConnCopy(&c.connInfo, c.networkFiltersThatAllowedConn, v.destinationChain)
 		}
-		next := &tunnelConfigView{config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain}
+		next := &resolvedTunnelConfig{config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain}
 		c.mu.Lock()
 		if allowed {
-			c.connectRecheckState.Conn, c.connectRecheckState.NetworkFilterPlan = outer, v.connectChain.NetworkPlan
-			if c.mustRecheckNetworkFilters(v) {
-				c.connInfo.PassedExternalCheckKeys, c.passedNetworkFilters = inside.PassedExternalCheckKeys,
+			c.connectRequestAuthzState.Conn, c.connectRequestAuthzState.PassedNetworkFilters = outer, v.connectChain.NetworkPlan
+			if c.checksNetworkFiltersAfterPush(v) {
+				c.connInfo.PassedExtAuthzCheckKeys, c.networkFiltersThatAllowedConn = inside.PassedExtAuthzCheckKeys,
 					v.destinationChain.NetworkPlan
 			}
-			c.recheckAgainstChainsLocked(next)
-			if !inside.State.Equal(&c.connInfo.State) {
+			c.decideDrainOrCloseLocked(next)
+			if !inside.FilterState.Equal(&c.connInfo.FilterState) {
 				// The client must reconnect before HTTP filters see the new
 				// state.
-				next.recheckResult = next.recheckResult.MoreSevere(recheck.Result{Action: recheck.Drain})
+				next.inFlightTrafficDecision = next.inFlightTrafficDecision.StricterOf(recheck.Decision{Action: recheck.Drain})
 			}
 		} else {
-			next.recheckResult, next.rejectsNewRequests = v.recheckResult, true
+			next.inFlightTrafficDecision, next.closedToNewRequests = v.inFlightTrafficDecision, true
 		}
-		c.configView.Store(next)
+		c.resolvedConfig.Store(next)
 		c.mu.Unlock()
 	}
 }
@@ -177,14 +177,14 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigView {
 // returns the copy and reports whether the filters allow the connection. The
 // second argument lists the filters that have already allowed conn. If chain
 // has the same non-RBAC filters, it runs nothing and returns conn itself.
-func runFiltersOnConnCopy(
-	conn *filter.Conn, passed *recheck.AccessFilters, chain *compiled.Chain,
+func runNetworkFiltersOnConnCopy(
+	conn *filter.Conn, passed *recheck.AccessControlFilters, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {
-	if recheck.HaveSameNonRBACFilters(passed, chain.NetworkPlan) {
+	if recheck.FiltersEqualIgnoringRBAC(passed, chain.NetworkPlan) {
 		return conn, true
 	}
 	clone := conn.Clone()
-	clone.PassedNetworkFilters = true
+	clone.AllowedByNetworkFilters = true
 	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
 }
 
@@ -192,40 +192,40 @@ func runFiltersOnConnCopy(
 // after a change to the non-RBAC filters for CONNECT requests. That is the time
 // of the change plus the drain time. The port remembers the time of the change,
 // because an idle tunnel is not checked until its next request.
-func (p *listenerPort) drainDeadline(chain *compiled.Chain) time.Time {
+func (p *listeningSocket) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if chain.ConfigErr == nil && !recheck.HaveSameNonRBACFilters(p.connectAccessFilters, chain.HTTP.RecheckPlan) {
-		p.connectAccessFilters, p.connectFiltersChangedAt = chain.HTTP.RecheckPlan, time.Now()
+	if chain.ConfigErr == nil && !recheck.FiltersEqualIgnoringRBAC(p.connectRequestAuthzFilters, chain.HTTP.RecheckPlan) {
+		p.connectRequestAuthzFilters, p.nonRBACFiltersChangedAt = chain.HTTP.RecheckPlan, time.Now()
 	}
-	return p.connectFiltersChangedAt.Add(p.server.DrainTime)
+	return p.nonRBACFiltersChangedAt.Add(p.server.DrainTime)
 }
 
 // drainUntrustedClients drains the HBONE connections whose handshake would fail
 // under the listener's current TLS settings.
-func (p *listenerPort) drainUntrustedClients() {
+func (p *listeningSocket) drainUntrustedClients() {
 	l := p.currentListener()
 	if l == nil || l.TLS == nil {
 		return
 	}
 	ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
-	if err != nil || ctx.Ready() != nil {
+	if err != nil || ctx.CheckSecretsAvailable() != nil {
 		// Without usable settings no client could reconnect, so draining would
 		// only cause an outage. A secret's arrival triggers the next recheck.
 		return
 	}
-	settings := ctx.VerifySettings()
+	settings := ctx.ClientVerificationSettings()
 	for _, c := range p.acceptor.Conns() {
 		client := c.UserData.(*hboneClient)
-		if client.lastVerifiedTLSSettings == settings {
+		if client.tlsSettingsAtLastVerification == settings {
 			continue
 		}
-		client.lastVerifiedTLSSettings = settings
+		client.tlsSettingsAtLastVerification = settings
 		if err := ctx.ReverifyOpenConnection(c.TLS, client.connectedAt); err != nil {
 			p.server.Log.Warn(
 				"draining an HBONE connection because the listener's TLS settings no longer accept the client",
 				"remote", client.RemoteAddrString, "identity", client.PeerURISAN, "error", err)
-			c.H2().Shutdown(p.server.DrainTime)
+			c.HTTP2Conn().Shutdown(p.server.DrainTime)
 		}
 	}
 }

@@ -24,11 +24,11 @@ import (
 
 // newAcceptor returns the acceptor for the port's HBONE connections. Its
 // callbacks use the configuration that is active when they are called.
-func (p *listenerPort) newAcceptor() *hbone.Acceptor {
+func (p *listeningSocket) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
 		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
 		ShouldRejectStream: p.shouldRejectTunnel,
-		OnHandshakeError:   p.server.OnHandshakeError, OnTunnelResourcesReleased: p.server.MemoryReclaimer.RecordIdleOrClosedTunnels,
+		OnHandshakeError:   p.server.OnHandshakeError, OnTunnelsIdleOrClosed: p.server.MemoryReclaimer.NotifyTunnelsIdleOrClosed,
 		ConnLimit:    &p.server.ConnLimit,
 		PendingConns: &p.server.PendingConns, Logger: p.server.Log,
 	}
@@ -36,7 +36,7 @@ func (p *listenerPort) newAcceptor() *hbone.Acceptor {
 
 // currentListener returns the port's listener in the active configuration. If
 // the listener has been removed, it returns the last one that the port had.
-func (p *listenerPort) currentListener() *compiled.Listener {
+func (p *listeningSocket) currentListener() *compiled.Listener {
 	for _, l := range p.server.ActiveConfig.Load().Listeners {
 		if slices.Contains(l.Addresses, p.addr) {
 			return l
@@ -45,7 +45,7 @@ func (p *listenerPort) currentListener() *compiled.Listener {
 	return p.lastListenerConfig.Load()
 }
 
-func (p *listenerPort) tlsConfig() (*tls.Config, error) {
+func (p *listeningSocket) tlsConfig() (*tls.Config, error) {
 	l := p.currentListener()
 	switch {
 	case l == nil:
@@ -66,7 +66,7 @@ func (p *listenerPort) tlsConfig() (*tls.Config, error) {
 	return ctx.Config(), nil
 }
 
-func (p *listenerPort) h2Options() h2.Options {
+func (p *listeningSocket) h2Options() h2.Options {
 	chain := p.ChainForNewRequest()
 	if chain == nil {
 		return p.server.HTTP2Options
@@ -85,24 +85,24 @@ type hboneClient struct {
 	connectedAt time.Time
 	// lastVerifiedTLSSettings identifies the TLS settings that the client was
 	// last verified against after a push. It is guarded by Server.recheckMu.
-	lastVerifiedTLSSettings identity.VerifySettings
+	tlsSettingsAtLastVerification identity.ClientVerificationSettings
 }
 
 // onConnOpened stores the addresses and TLS identities of c in c.UserData, for
 // use by all CONNECT requests on the connection.
-func (p *listenerPort) onConnOpened(c *hbone.Conn) {
-	remote := hbone.AddrPort(c.RemoteAddr)
+func (p *listeningSocket) onConnOpened(c *hbone.Conn) {
+	remote := hbone.AddrPortFromNetAddr(c.RemoteAddr)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
-		ID: p.server.newConnID(), LocalAddr: hbone.AddrPort(c.LocalAddr), RemoteAddr: remote,
+		ID: p.server.newConnID(), LocalAddr: hbone.AddrPortFromNetAddr(c.LocalAddr), RemoteAddr: remote,
 		RemoteAddrString: remote.String(), TLS: true,
 		// Policies and logs must see the name in lower case, as in Envoy.
-		RequestedServerName: sniff.LowerServerName(c.TLS.ServerName),
+		RequestedServerName: sniff.LowercaseSNI(c.TLS.ServerName),
 		TLSHandshakeInfo:    &telemetry.TLS{State: &c.TLS},
 	}}
 	if l := p.currentListener(); l != nil && l.TLS != nil {
 		info.ListenerName = l.Name
 		if ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
-			peer := ctx.Peer(&c.TLS)
+			peer := ctx.AuthenticatedPeer(&c.TLS)
 			info.PeerURISAN, info.LocalURISAN, info.PeerSubject, info.PeerDNSSANs = peer.URISAN, peer.LocalURISAN,
 				peer.Subject, peer.DNSSANs
 			info.TLSHandshakeInfo.PeerURISANs = strings.Join(peer.URISANs, ",")
@@ -113,7 +113,7 @@ func (p *listenerPort) onConnOpened(c *hbone.Conn) {
 
 // serveConnect serves one stream of an HBONE connection, which is normally a
 // CONNECT request.
-func (p *listenerPort) serveConnect(st *h2.Stream, c *hbone.Conn) {
+func (p *listeningSocket) serveConnect(st *h2.Stream, c *hbone.Conn) {
 	chain := p.ChainForNewRequest()
 	if chain == nil {
 		st.Reset(message.InternalError) // no filter chain can serve the stream
@@ -134,7 +134,7 @@ func (p *listenerPort) serveConnect(st *h2.Stream, c *hbone.Conn) {
 
 // ForNewRequest implements [exchange.ChainResolver]. It returns the filter
 // chain for CONNECT requests on the port, or nil if there is none.
-func (p *listenerPort) ChainForNewRequest() *compiled.Chain {
+func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
 	l := p.currentListener()
 	if l == nil || l.ConfigErr != nil {
 		return nil
@@ -146,8 +146,8 @@ func (p *listenerPort) ChainForNewRequest() *compiled.Chain {
 }
 
 // Current implements [exchange.ChainResolver].
-func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
-	return p.ChainForNewRequest(), recheck.Result{}
+func (p *listeningSocket) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+	return p.ChainForNewRequest(), recheck.Decision{}
 }
 
 // shouldRejectTunnel reports whether to reject a new tunnel on the HBONE
@@ -158,9 +158,9 @@ func (p *listenerPort) Current() (*compiled.Chain, recheck.Result) {
 // If the client has few tunnels, a tunnel of another client is evicted instead.
 // A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that
 // the client may retry.
-func (p *listenerPort) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
+func (p *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	info := &c.UserData.(*hboneClient).Conn
-	if p.server.FairShare.EvictTunnelFor(info.RemoteAddr) {
+	if p.server.TunnelEvictor.EvictTunnelFor(info.RemoteAddr) {
 		return false
 	}
 	p.server.OverloadRejectedTunnels.Add(1)
@@ -174,7 +174,7 @@ func (p *listenerPort) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	}
 	info.FillTelemetryRecord(&r)
 	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)
-	p.server.FailureLog.Diagnose(&diagnosis.FailureContext{TelemetryRecord: &r, Cause: failures.Overload})
+	p.server.FailureLog.Diagnose(&diagnosis.FailedRequestInfo{TelemetryRecord: &r, Cause: failures.Overload})
 	for _, to := range chain.HTTP.AccessLogs {
 		to.Log(&r)
 	}
@@ -182,12 +182,12 @@ func (p *listenerPort) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 }
 
 // listConnections returns all HBONE connections, for [memory.FairShare].
-func (s *Server) listConnections() (all []memory.Connection) {
+func (s *Server) listConnections() (all []memory.HBONEConnection) {
 	for _, a := range s.Acceptors() {
 		for _, c := range a.Conns() {
 			info := &c.UserData.(*hboneClient).Conn
-			all = append(all, memory.Connection{
-				ClientIdentity: info.PeerURISAN, RemoteAddr: info.RemoteAddr, Tunnels: c.H2(),
+			all = append(all, memory.HBONEConnection{
+				ClientIdentity: info.PeerURISAN, RemoteAddr: info.RemoteAddr, TunnelShedder: c.HTTP2Conn(),
 			})
 		}
 	}

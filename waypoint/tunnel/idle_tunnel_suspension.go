@@ -11,9 +11,9 @@ import (
 // new goroutine then continues to serve the tunnel when data arrives.
 func (c *tunneledConn) awaitDataOrSuspend() bool {
 	waits, ok := c.httpConn.Conn.(interface {
-		AwaitDataOrSuspend(h2.SuspendableHandler) bool
+		WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) bool
 	})
-	return ok && waits.AwaitDataOrSuspend(c)
+	return ok && waits.WaitReadableOrReleaseGoroutine(c)
 }
 
 // Suspend implements [h2.SuspendableHandler]. It is called before an idle

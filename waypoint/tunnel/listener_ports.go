@@ -19,7 +19,7 @@ import (
 // A listenerPort is one address on which the server listens. It looks up the
 // listener's configuration for each new connection, so a configuration push
 // takes effect without reopening the socket.
-type listenerPort struct {
+type listeningSocket struct {
 	server   *Server
 	addr     netip.AddrPort
 	listener net.Listener
@@ -29,9 +29,9 @@ type listenerPort struct {
 	// configuration.
 	lastListenerConfig atomic.Pointer[compiled.Listener]
 
-	mu                      sync.Mutex
-	connectAccessFilters    *recheck.AccessFilters // of the HTTP filters for CONNECT requests
-	connectFiltersChangedAt time.Time              // when the non-RBAC filters last changed
+	mu                         sync.Mutex
+	connectRequestAuthzFilters *recheck.AccessControlFilters // of the HTTP filters for CONNECT requests
+	nonRBACFiltersChangedAt    time.Time                     // when the non-RBAC filters last changed
 }
 
 // Bind opens and closes listening sockets to match the listeners in the given
@@ -41,7 +41,7 @@ type listenerPort struct {
 // again when it arrives. Keeping the port closed is safer, because a client
 // tries another endpoint after a refused connection, but loses a request after
 // a failed handshake.
-func (s *Server) Bind(prog *compiled.Config) error {
+func (s *Server) SyncListeningSockets(prog *compiled.Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -89,7 +89,7 @@ func (s *Server) shouldBindListener(l *compiled.Listener) bool {
 		return true
 	}
 	ctx, err := s.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
-	return err != nil || ctx.Ready() == nil
+	return err != nil || ctx.CheckSecretsAvailable() == nil
 }
 
 // listenLocked binds the address a and starts accepting connections on it. The
@@ -99,7 +99,7 @@ func (s *Server) listenLocked(a netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
-	p := &listenerPort{server: s, addr: a, listener: l}
+	p := &listeningSocket{server: s, addr: a, listener: l}
 	p.acceptor = p.newAcceptor()
 	s.portsByAddr[a], s.acceptors = p, append(s.acceptors, p.acceptor)
 	s.Log.Info("listening", "address", l.Addr().String())
@@ -112,7 +112,7 @@ func (s *Server) listenLocked(a netip.AddrPort) error {
 }
 
 // boundPorts returns the ports that are currently bound.
-func (s *Server) boundPorts() []*listenerPort {
+func (s *Server) boundPorts() []*listeningSocket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.portsByAddr))

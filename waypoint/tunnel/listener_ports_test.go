@@ -41,8 +41,8 @@ type testServer struct {
 func newTestServer(t *testing.T) *testServer {
 	s := &testServer{}
 	s.Server = New(Options{
-		ActiveConfig: &atomic.Pointer[compiled.Config]{}, HTTPEnv: &exchange.Env{},
-		MemoryReclaimer: &memory.Reclaimer{},
+		ActiveConfig: &atomic.Pointer[compiled.Config]{}, HTTPEnv: &exchange.HTTPProxy{},
+		MemoryReclaimer: &memory.FreeMemoryReleaser{},
 		Log:             slog.New(slog.DiscardHandler), Listen: s.listen,
 	})
 	s.ActiveConfig.Store(&compiled.Config{})
@@ -77,7 +77,7 @@ func (s *testServer) wantEvents(t *testing.T, want ...string) {
 
 func (s *testServer) activateConfig(p *compiled.Config) error {
 	s.ActiveConfig.Store(p)
-	return s.Bind(p)
+	return s.SyncListeningSockets(p)
 }
 
 // configWithListeners returns a Config with one listener for each address.

@@ -21,11 +21,11 @@ import (
 // to a request, the detector connects to an endpoint and waits for a greeting.
 // Most silent clients have only opened a connection for later use, and their
 // servers send nothing.
-type serverFirstDetector struct {
+type serverFirstProtocolDetector struct {
 	mu sync.Mutex
 	// lastProbeTimeByChain maps a filter chain name to the time of its last
 	// probe. A time in the future marks a server-first service.
-	lastProbeTimeByChain map[string]time.Time
+	lastProbeTimeByFilterChain map[string]time.Time
 }
 
 const (
@@ -46,7 +46,7 @@ const (
 // data yet. It logs a failure if the client stays silent and the service is
 // server-first. The cost is negligible for a service that has already responded
 // to requests.
-func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chain *compiled.Chain) {
+func (k *serverFirstProtocolDetector) watchSilentClient(s *Server, c *tunneledConn, chain *compiled.Chain) {
 	if chain == nil {
 		return
 	}
@@ -56,16 +56,16 @@ func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	at, now := k.lastProbeTimeByChain[chain.Name], time.Now()
+	at, now := k.lastProbeTimeByFilterChain[chain.Name], time.Now()
 	isServerFirst := at.After(now)
 	if !isServerFirst && now.Sub(at) < reprobeInterval {
 		return
 	}
-	if k.lastProbeTimeByChain == nil {
-		k.lastProbeTimeByChain = map[string]time.Time{}
+	if k.lastProbeTimeByFilterChain == nil {
+		k.lastProbeTimeByFilterChain = map[string]time.Time{}
 	}
 	if !isServerFirst {
-		k.lastProbeTimeByChain[chain.Name] = now
+		k.lastProbeTimeByFilterChain[chain.Name] = now
 	}
 	// Copy the attributes now, because a push may change them.
 	r := newConnTelemetryRecord(&c.connInfo, now)
@@ -77,24 +77,24 @@ func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 				k.setLastProbeTime(chain.Name, time.Time{})
 			}
 			return
-		case !isServerFirst && !probeServerFirst(upstream):
+		case !isServerFirst && !upstreamSendsDataFirst(upstream):
 			return
 		}
 		k.setLastProbeTime(chain.Name, time.Now().Add(neverReprobeDelay))
 		r.Duration = telemetry.MillisOf(time.Since(now))
-		s.FailureLog.Diagnose(&diagnosis.FailureContext{TelemetryRecord: r, Cause: failures.ServerFirst})
+		s.FailureLog.Diagnose(&diagnosis.FailedRequestInfo{TelemetryRecord: r, Cause: failures.ServerFirst})
 	})
 }
 
-func (k *serverFirstDetector) setLastProbeTime(chain string, at time.Time) {
+func (k *serverFirstProtocolDetector) setLastProbeTime(chain string, at time.Time) {
 	k.mu.Lock()
-	k.lastProbeTimeByChain[chain] = at
+	k.lastProbeTimeByFilterChain[chain] = at
 	k.mu.Unlock()
 }
 
 // probeServerFirst connects to an endpoint of upstream and reports whether it
 // sends data before receiving any.
-func probeServerFirst(upstream *cluster.Cluster) bool {
+func upstreamSendsDataFirst(upstream *cluster.Cluster) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), serverGreetingTimeout)
 	defer cancel()
 	conn, err := upstream.Connect(ctx)

@@ -48,11 +48,11 @@ type Options struct {
 	ActiveConfig *atomic.Pointer[compiled.Config]
 	// HTTPEnv serves all HTTP requests, including CONNECT. New sets its
 	// NewTunnelHandler field.
-	HTTPEnv         *exchange.Env
-	TCPProxyEnv     *tcpproxy.Env
+	HTTPEnv         *exchange.HTTPProxy
+	TCPProxyEnv     *tcpproxy.SharedSessionState
 	HTTP2Options    h2.Options // base options for downstream HTTP/2
 	TLSContexts     *identity.ContextCache
-	MemoryReclaimer *memory.Reclaimer
+	MemoryReclaimer *memory.FreeMemoryReleaser
 	FailureLog      *diagnosis.Log
 	Log             *slog.Logger
 
@@ -77,7 +77,7 @@ type Options struct {
 type Server struct {
 	Options
 	// FairShare evicts tunnels in favor of clients that have fewer of them.
-	FairShare *memory.FairShare
+	TunnelEvictor *memory.FairTunnelEvictor
 	// OverloadRejectedTunnels counts the tunnels that were rejected because no
 	// other tunnel could be evicted.
 	OverloadRejectedTunnels atomic.Uint64
@@ -85,21 +85,21 @@ type Server struct {
 	PendingConns            hbone.PendingConnLimiter // connections without a stream, on all ports
 
 	mu          sync.Mutex
-	portsByAddr map[netip.AddrPort]*listenerPort
+	portsByAddr map[netip.AddrPort]*listeningSocket
 	acceptors   []*hbone.Acceptor // includes closed ports that are draining
 	closed      bool
 
-	openTCPSessions     sync.Map // set of open *tcpproxy.Session
-	serverFirstDetector serverFirstDetector
-	recheckMu           sync.Mutex
-	lastConnID          atomic.Uint64
+	openTCPSessions             sync.Map // set of open *tcpproxy.Session
+	serverFirstProtocolDetector serverFirstProtocolDetector
+	recheckMu                   sync.Mutex
+	lastConnID                  atomic.Uint64
 }
 
 // New returns a Server that is not listening yet; see [Server.Bind].
 func New(o Options) *Server {
 	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
-	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*listenerPort{}}
-	s.FairShare = memory.NewFairShare(s.listConnections)
+	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*listeningSocket{}}
+	s.TunnelEvictor = memory.NewFairShare(s.listConnections)
 	o.HTTPEnv.NewTunnelHandler = s.newTunnelHandler
 	return s
 }
@@ -116,28 +116,28 @@ func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
 // missing chain results in a 503. With protocol detection, the 200 is sent
 // first and the tunnel is then reset.
 func (s *Server) newTunnelHandler(
-	x *filter.Exchange, a *exchange.TunnelRecheckState, to *compiled.InternalListener,
-) exchange.TunnelHandler {
+	x *filter.Exchange, a *exchange.TunnelAuthzState, to *compiled.InternalListener,
+) exchange.ConnectTunnelHandler {
 	if to.ConfigErr != nil {
 		return nil // the exchange reports the reason
 	}
-	c := &tunneledConn{server: s, connectRecheckState: a, listenerName: to.Name, internalListener: to}
+	c := &tunneledConn{server: s, connectRequestAuthzState: a, listenerName: to.Name, internalListener: to}
 	in := &c.connInfo
-	in.ID, in.Peer, in.TunnelStartUnixNanos = s.newConnID(), x.Conn.Peer, x.Record.Start.UnixNano()
+	in.ID, in.ClientWorkload, in.TunnelStartUnixNanos = s.newConnID(), x.Conn.ClientWorkload, x.Record.Start.UnixNano()
 	in.ListenerName, in.BufferLimit = to.Name, to.BufferLimit
-	x.Conn.State.CopySharedWithUpstream(&x.State, &in.State)
+	x.Conn.FilterState.CopySharedWithUpstream(&x.State, &in.FilterState)
 	// Restore the addresses as the original_dst listener filter does.
 	if to.RestoresOriginalDst {
-		in.LocalAddr = originalDst(&in.State)
-		if text, ok := in.State.Get(filter.OriginalDstRemoteKey); ok {
+		in.LocalAddr = originalDst(&in.FilterState)
+		if text, ok := in.FilterState.Get(filter.OriginalDstRemoteKey); ok {
 			if a, err := netip.ParseAddrPort(text); err == nil {
 				in.RemoteAddr = a
 			}
 		}
 	}
-	c.authority, _ = in.State.Get(filter.AuthorityKey)
-	c.protocolMatch = to.Lookup(c.authority, in.LocalAddr)
-	if c.protocolMatch == nil && (!in.LocalAddr.IsValid() || !to.InspectsHTTP(in.LocalAddr.Port())) {
+	c.authority, _ = in.FilterState.Get(filter.AuthorityKey)
+	c.filterChainsByProtocol = to.Lookup(c.authority, in.LocalAddr)
+	if c.filterChainsByProtocol == nil && (!in.LocalAddr.IsValid() || !to.InspectsHTTP(in.LocalAddr.Port())) {
 		logMissingFilterChain(in, to, nil) // the exchange writes the failure log
 		return nil
 	}
@@ -147,7 +147,7 @@ func (s *Server) newTunnelHandler(
 // originalDst returns the destination of a CONNECT request from filter state,
 // as the original_dst listener filter does. As in Envoy, the result is invalid
 // for a hostname, a missing or invalid port, or an IPv4-mapped address.
-func originalDst(state *filter.State) netip.AddrPort {
+func originalDst(state *filter.FilterStateMap) netip.AddrPort {
 	text, _ := state.Get(filter.OriginalDstLocalKey)
 	a, err := netip.ParseAddrPort(text)
 	if err != nil || a.Addr().Is4In6() || a.Addr().Zone() != "" || !hasCanonicalPort(text) {
@@ -166,19 +166,19 @@ func hasCanonicalPort(text string) bool {
 // A tunneledConn is the connection inside a tunnel. It keeps the information
 // needed to look up its filter chain again after a configuration change.
 type tunneledConn struct {
-	server                 *Server
-	connectRecheckState    *exchange.TunnelRecheckState // of the CONNECT request
-	connInfo               filter.Conn
-	listenerName           string
-	authority              string
-	protocol               compiled.SniffedProtocol
-	clientSentDataOrClosed atomic.Bool         // the client sent data or disconnected
-	httpConn               exchange.Connection // used only for HTTP
+	server                   *Server
+	connectRequestAuthzState *exchange.TunnelAuthzState // of the CONNECT request
+	connInfo                 filter.Conn
+	listenerName             string
+	authority                string
+	protocol                 compiled.SniffedProtocol
+	clientSentDataOrClosed   atomic.Bool             // the client sent data or disconnected
+	httpConn                 exchange.DownstreamConn // used only for HTTP
 
 	// internalListener and protocolMatch are the results of routing the CONNECT
 	// request. Serve clears them.
-	internalListener *compiled.InternalListener
-	protocolMatch    *compiled.ProtocolMatch
+	internalListener       *compiled.InternalListener
+	filterChainsByProtocol *compiled.ProtocolMatch
 
 	carriesHTTP bool // set before the first view is computed
 
@@ -189,17 +189,17 @@ type tunneledConn struct {
 	// passedNetworkFilters.
 	mu sync.Mutex
 	// The network filters that an HTTP tunnel has passed.
-	passedNetworkFilters *recheck.AccessFilters
-	configView           atomic.Pointer[tunnelConfigView] // nil until it is first needed
+	networkFiltersThatAllowedConn *recheck.AccessControlFilters
+	resolvedConfig                atomic.Pointer[resolvedTunnelConfig] // nil until it is first needed
 	// Saves an allocation while no push arrives.
-	initialConfigView tunnelConfigView
+	preallocatedResolvedConfig resolvedTunnelConfig
 }
 
 // Serve implements [exchange.TunnelHandler].
-func (c *tunneledConn) Serve(t message.Conn) {
-	s, to, leaf := c.server, c.internalListener, c.protocolMatch
+func (c *tunneledConn) Serve(t message.TransportConn) {
+	s, to, leaf := c.server, c.internalListener, c.filterChainsByProtocol
 	// A long-lived tunnel must not keep an old configuration alive.
-	c.internalListener, c.protocolMatch = nil, nil
+	c.internalListener, c.filterChainsByProtocol = nil, nil
 	port := c.connInfo.LocalAddr.Port()
 	var o *sniff.Inspector
 	// Skip protocol detection if the chain does not depend on the protocol.
@@ -207,13 +207,13 @@ func (c *tunneledConn) Serve(t message.Conn) {
 	if to.InspectsHTTP(port) && (leaf == nil || leaf.Chain == nil) {
 		o = sniff.NewInspector(t, to.InspectTimeout)
 		if leaf != nil {
-			s.serverFirstDetector.watchSilentClient(s, c, leaf.ForProtocol(compiled.HTTP11))
+			s.serverFirstProtocolDetector.watchSilentClient(s, c, leaf.ForProtocol(compiled.HTTP11))
 		}
 		var err error
 		c.protocol, err = o.DetectProtocol()
 		c.clientSentDataOrClosed.Store(true)
-		if err != nil && !canServeAfterSniffError(err, to) {
-			t.Reset(inspectionResetCode(err))
+		if err != nil && !canServeAsTCPAfterSniffError(err, to) {
+			t.Reset(resetCodeForSniffError(err))
 			return
 		}
 	}
@@ -240,8 +240,8 @@ func (c *tunneledConn) Serve(t message.Conn) {
 			if !chain.ReadsServerName {
 				session.EnableHelloInspection(to.InspectTimeout)
 			} else if err := c.readClientHello(o); err != nil {
-				if !canServeAfterSniffError(err, to) {
-					t.Reset(inspectionResetCode(err))
+				if !canServeAsTCPAfterSniffError(err, to) {
+					t.Reset(resetCodeForSniffError(err))
 					return
 				}
 				// Policies are evaluated again if a ClientHello arrives later.
@@ -250,7 +250,7 @@ func (c *tunneledConn) Serve(t message.Conn) {
 		}
 		s.openTCPSessions.Store(session, nil)
 		defer s.openTCPSessions.Delete(session)
-		session.Serve(o)
+		session.ProxyUntilClosed(o)
 	default:
 		t.Reset(message.ConnectError)
 	}
@@ -259,13 +259,13 @@ func (c *tunneledConn) Serve(t message.Conn) {
 // canServeAfterSniffError reports whether a connection can still be served
 // after protocol detection has failed with err. If so, the connection is
 // treated as opaque TCP, which is neither HTTP nor TLS.
-func canServeAfterSniffError(err error, to *compiled.InternalListener) bool {
+func canServeAsTCPAfterSniffError(err error, to *compiled.InternalListener) bool {
 	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
 }
 
 // inspectionResetCode returns the reset code for a tunnel whose inspection
 // failed with err. A client that simply closed the connection gets NO_ERROR.
-func inspectionResetCode(err error) message.ResetCode {
+func resetCodeForSniffError(err error) message.ResetCode {
 	if errors.Is(err, io.EOF) {
 		return message.NoError
 	}
@@ -286,22 +286,22 @@ func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 // returns the first denial, or nil if the connection is allowed. A reset of the
 // tunnel t cancels those calls.
 func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
-	info.LastAuthzDecision, info.PendingExternalChecks = telemetry.Authz{}, nil
+	info.LastAuthzDecision, info.PendingExtAuthzChecks = telemetry.Authz{}, nil
 	info.Metadata.Reset()
 	for _, f := range chain.NetworkFilters {
 		if d := f.Connect(info); d != nil {
 			return d
 		}
 	}
-	checks := info.PendingExternalChecks
-	if info.PendingExternalChecks = nil; len(checks) == 0 {
+	checks := info.PendingExtAuthzChecks
+	if info.PendingExtAuthzChecks = nil; len(checks) == 0 {
 		return nil
 	}
-	if d := filter.RunDeferredExternalChecks(t, checks); d != nil {
+	if d := filter.RunDeferredExtAuthzChecks(t, checks); d != nil {
 		return d
 	}
 	for _, q := range checks {
-		info.PassedExternalCheckKeys = append(info.PassedExternalCheckKeys, q.Key)
+		info.PassedExtAuthzCheckKeys = append(info.PassedExtAuthzCheckKeys, q.ServiceAndPolicyKey)
 	}
 	return nil
 }
@@ -317,10 +317,10 @@ type nopResetNotifier struct{}
 
 func (nopResetNotifier) OnReset(func(*message.ResetError)) {}
 
-func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
+func (s *Server) serveHTTP(t message.TransportConn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
 	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
 		if d.Cause != failures.Unknown {
-			s.FailureLog.Diagnose(&diagnosis.FailureContext{
+			s.FailureLog.Diagnose(&diagnosis.FailedRequestInfo{
 				TelemetryRecord: newConnTelemetryRecord(&c.connInfo, time.Now()), Cause: d.Cause, DetailMessage: d.Reason,
 			})
 		}
@@ -328,10 +328,10 @@ func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chai
 		t.Reset(message.ConnectError)
 		return
 	}
-	c.connInfo.PassedNetworkFilters, c.httpConn.Conn = true, t
-	c.carriesHTTP, c.passedNetworkFilters = true, chain.NetworkPlan
+	c.connInfo.AllowedByNetworkFilters, c.httpConn.Conn = true, t
+	c.carriesHTTP, c.networkFiltersThatAllowedConn = true, chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
-		s.serverFirstDetector.watchSilentClient(s, c, chain)
+		s.serverFirstProtocolDetector.watchSilentClient(s, c, chain)
 		if c.awaitDataOrSuspend() {
 			return
 		}
@@ -361,12 +361,12 @@ func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionM
 			return
 		}
 	}
-	c.httpConn = exchange.Connection{
+	c.httpConn = exchange.DownstreamConn{
 		Conn: t, ConnInfo: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2,
 		H2Options: &s.HTTP2Options,
 	}
 	err := s.HTTPEnv.ServeConn(&c.httpConn)
-	if err != nil && !errors.Is(err, exchange.ErrIdleConnSuspended) &&
+	if err != nil && !errors.Is(err, exchange.ErrIdleConnReleasedGoroutine) &&
 		s.Log.Enabled(context.Background(), slog.LevelDebug) {
 		s.Log.Debug("tunneled connection closed with an error", "local", c.connInfo.LocalAddr.String(), "remote",
 			c.connInfo.RemoteAddr.String(), "error", err)
@@ -381,7 +381,7 @@ var firstReadPool = sync.Pool{New: func() any { return new([firstReadSize]byte) 
 
 // sniffPreface reads the first bytes of t into buf, and reports whether they
 // are the HTTP/2 connection preface. It also returns the bytes that it read.
-func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error) {
+func sniffPreface(t message.TransportConn, buf []byte) (isH2 bool, read []byte, err error) {
 	for {
 		n, err := t.Read(buf[len(buf):cap(buf)])
 		buf = buf[:len(buf)+n]
@@ -412,7 +412,7 @@ func logMissingFilterChain(in *filter.Conn, to *compiled.InternalListener, log *
 	r := newConnTelemetryRecord(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
 	r.Flags.Set(telemetry.FlagNoRouteFound)
-	log.Diagnose(&diagnosis.FailureContext{
+	log.Diagnose(&diagnosis.FailedRequestInfo{
 		TelemetryRecord: r, Cause: failures.NoService, TunnelDst: in.LocalAddr, Listener: to,
 	})
 	for _, l := range to.AccessLogs {

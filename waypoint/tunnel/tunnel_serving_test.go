@@ -24,7 +24,7 @@ func TestOriginalDstRejectsAmbiguousAddresses(t *testing.T) {
 		"": false, "10.0.0.1": false, "10.0.0.1:080": false, "10.0.0.1:65536": false, "cart.shop:80": false,
 		"[::ffff:10.0.0.1]:80": false, "[fe80::1%eth0]:80": false,
 	} {
-		var state filter.State
+		var state filter.FilterStateMap
 		state.Set(filter.OriginalDstLocalKey, text, filter.NotSharedWithUpstream)
 		if got := originalDst(&state); got.IsValid() != valid || valid && got.String() != text {
 			t.Errorf("originalDst(%q) = %v, want valid = %v", text, got, valid)
@@ -34,7 +34,7 @@ func TestOriginalDstRejectsAmbiguousAddresses(t *testing.T) {
 
 // A readerConn is a tunnel that can only be read.
 type readerConn struct {
-	message.Conn
+	message.TransportConn
 	r io.Reader
 }
 
@@ -72,8 +72,8 @@ type externalAuthzFilter struct {
 func (*externalAuthzFilter) Name() string { return "guard" }
 
 func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
-	c.PendingExternalChecks = append(c.PendingExternalChecks, filter.DeferredExternalCheck{
-		Key: "guard", Run: func(context.Context) *filter.Denial { g.calls++; return g.denial },
+	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.DeferredExtAuthzCheck{
+		ServiceAndPolicyKey: "guard", CallService: func(context.Context) *filter.Denial { g.calls++; return g.denial },
 	})
 	return nil
 }
@@ -96,7 +96,7 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			activate(open)
 			c := &tunneledConn{
 				server: s.Server, listenerName: "main", carriesHTTP: true,
-				connectRecheckState: &exchange.TunnelRecheckState{ChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
+				connectRequestAuthzState: &exchange.TunnelAuthzState{ConnectChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
 			}
 			if c.ChainForNewRequest() != open {
 				t.Fatal("the tunnel does not use its chain before the push")
@@ -104,11 +104,11 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 
 			guard := &externalAuthzFilter{denial: denial}
 			guarded := &compiled.Chain{
-				HTTP: open.HTTP, NetworkFilters: []filter.Network{guard}, NetworkPlan: &recheck.AccessFilters{},
+				HTTP: open.HTTP, NetworkFilters: []filter.NetworkFilter{guard}, NetworkPlan: &recheck.AccessControlFilters{},
 			}
-			guarded.NetworkPlan.AddRejectingFilter(recheck.FilterConfigKey{1})
+			guarded.NetworkPlan.AddRejectingFilter(recheck.FilterConfigHash{1})
 			activate(guarded)
-			if c.Current(); guard.calls != 0 {
+			if c.ChainAndRecheckResult(); guard.calls != 0 {
 				t.Error("the recheck of in-flight requests called the service")
 			}
 			want := guarded
@@ -120,8 +120,8 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 					t.Errorf("request %d: chain %p after %d calls, want %p after 1", i, got, guard.calls, want)
 				}
 			}
-			if got := slices.Contains(c.connInfo.PassedExternalCheckKeys, "guard"); got != (denial == nil) {
-				t.Errorf("passed checks = %q", c.connInfo.PassedExternalCheckKeys)
+			if got := slices.Contains(c.connInfo.PassedExtAuthzCheckKeys, "guard"); got != (denial == nil) {
+				t.Errorf("passed checks = %q", c.connInfo.PassedExtAuthzCheckKeys)
 			}
 		})
 	}

@@ -19,12 +19,12 @@ import (
 var embeddedFieldsTxt string
 
 // A SupportClass specifies how the proxy handles an xDS field that is set.
-type SupportClass uint8
+type SupportLevel uint8
 
 // The support classes, in order of increasing severity.
 const (
 	// Supported means that the field has its documented effect.
-	Supported SupportClass = iota
+	Supported SupportLevel = iota
 	// IgnoredWithoutEffect means that the field has no observable effect in
 	// gowaypoint. fields.txt gives the reason.
 	IgnoredWithoutEffect
@@ -38,13 +38,13 @@ const (
 
 var classNames = [...]string{"honoured", "inert", "reported", "refused"}
 
-func (c SupportClass) String() string { return classNames[c] }
+func (c SupportLevel) String() string { return classNames[c] }
 
 // MarshalText implements encoding.TextMarshaler, for JSON.
-func (c SupportClass) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
+func (c SupportLevel) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (c *SupportClass) UnmarshalText(text []byte) error {
+func (c *SupportLevel) UnmarshalText(text []byte) error {
 	for class := Supported; class <= FailClosed; class++ {
 		if class.String() == string(text) {
 			*c = class
@@ -56,41 +56,41 @@ func (c *SupportClass) UnmarshalText(text []byte) error {
 
 // A Rule classifies one xDS field or extension type. It is either a line of
 // fields.txt or a default for an unlisted field.
-type Rule struct {
+type FieldSupportRule struct {
 	// Path is the message's full name, a dot and the field name. Types that
 	// exist only as a TypedStruct have the prefix "struct:".
 	Path   string
-	Class  SupportClass
+	Class  SupportLevel
 	Reason string
 	// FailsClosedInCompiler is true if the code that compiles the field fails
 	// closed for it, possibly for less than the whole chain.
-	FailsClosedInCompiler bool
+	CompilerHandlesFailClosed bool
 	// CoversSubfields is true if the code that supports the field also handles
 	// all fields nested in it, so that they have no rules.
-	CoversSubfields bool
+	AppliesToNestedFields bool
 	// ValueRules overrides the rule for specific values of the field.
-	ValueRules map[string]*Rule
+	OverridesByFieldValue map[string]*FieldSupportRule
 }
 
 // A Table lists which xDS fields and extension types the proxy supports. It is
 // the parsed content of fields.txt and must not be modified.
-type Table struct {
-	Rules map[string]*Rule // by path
+type FieldSupportTable struct {
+	Rules map[string]*FieldSupportRule // by path
 	// ExtensionTypeRules holds the rules that apply to an entire extension, by
 	// configuration type.
-	ExtensionTypeRules map[string]*Rule
+	ExtensionTypeRules map[string]*FieldSupportRule
 	// ListedMessages holds the names of the messages that have a section in
 	// fields.txt.
-	ListedMessages map[string]bool
+	ListedProtoMessageNames map[string]bool
 	// failClosedPrefixes lists the prefixes of message names whose unlisted
 	// fields fail closed.
-	failClosedPrefixes []string
+	failClosedMessageNamePrefixes []string
 }
 
 // Load returns the table of supported xDS fields. It parses fields.txt on the
 // first call.
-var Load = sync.OnceValue(func() *Table {
-	t, err := parseTable(embeddedFieldsTxt)
+var LoadFieldSupportTable = sync.OnceValue(func() *FieldSupportTable {
+	t, err := parseFieldSupportTable(embeddedFieldsTxt)
 	if err != nil {
 		panic(err) // the file is embedded and tested
 	}
@@ -99,7 +99,7 @@ var Load = sync.OnceValue(func() *Table {
 
 // RuleForField returns the rule for the field fd, or a default rule if it is
 // unlisted.
-func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
+func (t *FieldSupportTable) RuleForField(fd protoreflect.FieldDescriptor) *FieldSupportRule {
 	// Do not use fd.FullName, because for an extension field it does not
 	// include the message.
 	message := fd.ContainingMessage().FullName()
@@ -118,20 +118,20 @@ func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
 //	whole | message | class | reason
 //
 // See [Rule.Path] for how the rules are keyed.
-func parseTable(text string) (*Table, error) {
-	t := &Table{Rules: map[string]*Rule{}, ExtensionTypeRules: map[string]*Rule{}, ListedMessages: map[string]bool{}}
+func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
+	t := &FieldSupportTable{Rules: map[string]*FieldSupportRule{}, ExtensionTypeRules: map[string]*FieldSupportRule{}, ListedProtoMessageNames: map[string]bool{}}
 	message := ""
 	for i, line := range strings.Split(text, "\n") {
 		var err error
 		switch line = strings.TrimSpace(line); {
 		case line == "" || line[0] == '#':
 		case line[0] == '[':
-			if message = strings.Trim(line, "[]"); t.ListedMessages[message] {
+			if message = strings.Trim(line, "[]"); t.ListedProtoMessageNames[message] {
 				err = fmt.Errorf("duplicate section [%s]", message)
 			}
-			t.ListedMessages[message] = true
+			t.ListedProtoMessageNames[message] = true
 		case strings.HasPrefix(line, "secure |"):
-			t.failClosedPrefixes = append(t.failClosedPrefixes, strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
+			t.failClosedMessageNamePrefixes = append(t.failClosedMessageNamePrefixes, strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
 		case strings.HasPrefix(line, "whole |"):
 			err = t.addTypeRule(strings.TrimPrefix(line, "whole |"))
 		default:
@@ -147,22 +147,22 @@ func parseTable(text string) (*Table, error) {
 // parseRule parses one line of fields.txt, which has three columns separated by
 // "|": the fields, their support class, and a location or reason. The Path of
 // the result is the first column, unparsed.
-func parseRule(line string) (Rule, error) {
+func parseRule(line string) (FieldSupportRule, error) {
 	cols := strings.SplitN(line, "|", 3)
 	if len(cols) != 3 || cols[2] == "" {
-		return Rule{}, errors.New("invalid line: expected field | class | location or reason")
+		return FieldSupportRule{}, errors.New("invalid line: expected field | class | location or reason")
 	}
 	name := strings.TrimSpace(cols[1])
 	class := slices.Index(classNames[:], name)
 	if class < 0 {
-		return Rule{}, fmt.Errorf("unknown class %q", name)
+		return FieldSupportRule{}, fmt.Errorf("unknown class %q", name)
 	}
-	return Rule{Path: strings.TrimSpace(cols[0]), Class: SupportClass(class), Reason: strings.TrimSpace(cols[2])}, nil
+	return FieldSupportRule{Path: strings.TrimSpace(cols[0]), Class: SupportLevel(class), Reason: strings.TrimSpace(cols[2])}, nil
 }
 
 // addTypeRule adds a line of fields.txt that starts with the keyword "whole".
 // Such a line sets the support class of an entire extension type.
-func (t *Table) addTypeRule(line string) error {
+func (t *FieldSupportTable) addTypeRule(line string) error {
 	r, err := parseRule(line)
 	if err != nil {
 		return err
@@ -171,35 +171,35 @@ func (t *Table) addTypeRule(line string) error {
 		return fmt.Errorf("duplicate entry for %s", r.Path)
 	}
 	// The chain compiler fails closed for an unimplemented filter.
-	r.FailsClosedInCompiler = true
+	r.CompilerHandlesFailClosed = true
 	t.ExtensionTypeRules[r.Path] = &r
 	return nil
 }
 
 // addFieldRules adds a line that classifies one or more fields of the given
 // message.
-func (t *Table) addFieldRules(message, line string) error {
+func (t *FieldSupportTable) addFieldRules(message, line string) error {
 	all, err := parseRule(line)
 	if err != nil {
 		return err
 	}
 	switch all.Class {
 	case FailClosed:
-		all.Reason, all.FailsClosedInCompiler = strings.CutPrefix(all.Reason, "route: ")
+		all.Reason, all.CompilerHandlesFailClosed = strings.CutPrefix(all.Reason, "route: ")
 	case Supported:
-		all.Reason, all.CoversSubfields = strings.CutSuffix(all.Reason, ": whole")
+		all.Reason, all.AppliesToNestedFields = strings.CutSuffix(all.Reason, ": whole")
 	}
 	for field := range strings.SplitSeq(all.Path, ",") {
 		r := all
 		r.Path = message + "." + strings.TrimSpace(field)
-		if err := t.addRule(&r); err != nil {
+		if err := t.addFieldRule(&r); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (t *Table) addRule(r *Rule) error {
+func (t *FieldSupportTable) addFieldRule(r *FieldSupportRule) error {
 	path, value, has := strings.Cut(r.Path, " = ")
 	if !has {
 		if t.Rules[r.Path] != nil {
@@ -212,10 +212,10 @@ func (t *Table) addRule(r *Rule) error {
 	if all == nil {
 		return fmt.Errorf("%s: a field's default line must come before its lines for specific values", path)
 	}
-	if all.ValueRules == nil {
-		all.ValueRules = map[string]*Rule{}
+	if all.OverridesByFieldValue == nil {
+		all.OverridesByFieldValue = map[string]*FieldSupportRule{}
 	}
-	all.ValueRules[value] = r
+	all.OverridesByFieldValue[value] = r
 	return nil
 }
 
@@ -223,14 +223,14 @@ func (t *Table) addRule(r *Rule) error {
 // does not list. The field has the given path and belongs to the given protobuf
 // message type. The rule's class is FailClosed if that type is security
 // sensitive, and IgnoredAndReported otherwise.
-func (t *Table) DefaultRuleForUnlistedField(message protoreflect.FullName, path string) *Rule {
-	for _, p := range t.failClosedPrefixes {
+func (t *FieldSupportTable) DefaultRuleForUnlistedField(message protoreflect.FullName, path string) *FieldSupportRule {
+	for _, p := range t.failClosedMessageNamePrefixes {
 		if strings.HasPrefix(string(message), p) {
-			return &Rule{
+			return &FieldSupportRule{
 				Path: path, Class: FailClosed,
 				Reason: "this field is not supported, and ignoring it could affect security",
 			}
 		}
 	}
-	return &Rule{Path: path, Class: IgnoredAndReported, Reason: "this field is not supported"}
+	return &FieldSupportRule{Path: path, Class: IgnoredAndReported, Reason: "this field is not supported"}
 }

@@ -13,7 +13,7 @@ func TestFieldTableSyntaxErrorsAreReported(t *testing.T) {
 		"[a.B]\n[a.B]": "fields.txt:2: duplicate section [a.B]",
 		"secure | a.\n[a.B]\nx | honoured | compiled.X": "",
 	} {
-		_, err := parseTable(text)
+		_, err := parseFieldSupportTable(text)
 		got := ""
 		if err != nil {
 			got = err.Error()

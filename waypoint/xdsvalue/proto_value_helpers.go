@@ -53,7 +53,7 @@ func Fraction(p *typev3.FractionalPercent) (numerator, denominator uint32) {
 // function and returns the results. It stops at the first error, and wraps it
 // with errFormat, which receives the element's index and the error, as in
 // "rules[%d]: %w".
-func CompileEach[M, C any](errFormat string, list []M, compile func(M) (C, error)) ([]C, error) {
+func ConvertRepeatedField[M, C any](errFormat string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := slices.Grow([]C(nil), len(list))
 	for i, m := range list {
 		c, err := compile(m)

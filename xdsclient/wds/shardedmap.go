@@ -46,18 +46,18 @@ func (s *shardedMap[K, V]) len() int {
 
 // beginEdit starts a set of changes to s. Only one edit may be in progress at a
 // time.
-func (s *shardedMap[K, V]) beginEdit() *mapTransaction[K, V] {
-	return &mapTransaction[K, V]{base: s, copiedShards: make(map[int]map[K]V)}
+func (s *shardedMap[K, V]) beginEdit() *shardedMapTransaction[K, V] {
+	return &shardedMapTransaction[K, V]{base: s, copiedShards: make(map[int]map[K]V)}
 }
 
 // A mapTransaction is a set of changes to a shardedMap that is invisible to
 // readers until commit is called.
-type mapTransaction[K comparable, V any] struct {
+type shardedMapTransaction[K comparable, V any] struct {
 	base         *shardedMap[K, V]
 	copiedShards map[int]map[K]V
 }
 
-func (e *mapTransaction[K, V]) get(k K) (V, bool) {
+func (e *shardedMapTransaction[K, V]) get(k K) (V, bool) {
 	if m, ok := e.copiedShards[e.base.shardIndex(k)]; ok {
 		v, ok := m[k]
 		return v, ok
@@ -67,7 +67,7 @@ func (e *mapTransaction[K, V]) get(k K) (V, bool) {
 
 // writableShard returns the edit's private copy of the shard for k, and creates
 // the copy on first use.
-func (e *mapTransaction[K, V]) writableShard(k K) map[K]V {
+func (e *shardedMapTransaction[K, V]) writableShard(k K) map[K]V {
 	i := e.base.shardIndex(k)
 	m, ok := e.copiedShards[i]
 	if !ok {
@@ -81,11 +81,11 @@ func (e *mapTransaction[K, V]) writableShard(k K) map[K]V {
 	return m
 }
 
-func (e *mapTransaction[K, V]) set(k K, v V) { e.writableShard(k)[k] = v }
-func (e *mapTransaction[K, V]) remove(k K)   { delete(e.writableShard(k), k) }
+func (e *shardedMapTransaction[K, V]) set(k K, v V) { e.writableShard(k)[k] = v }
+func (e *shardedMapTransaction[K, V]) remove(k K)   { delete(e.writableShard(k), k) }
 
 // commit publishes the modified shards to readers, one shard at a time.
-func (e *mapTransaction[K, V]) commit() {
+func (e *shardedMapTransaction[K, V]) commit() {
 	for i, m := range e.copiedShards {
 		if len(m) == 0 {
 			e.base.shards[i].Store(nil)

@@ -50,7 +50,7 @@ const (
 // invalid length, or the UID is empty.
 func Decode(b []byte) (*Workload, error) {
 	w := &Workload{Healthy: true}
-	var packer stringPacker
+	var packer batchStringAllocator
 	if err := decodeWorkload(b, w, &packer); err != nil {
 		return nil, err
 	}
@@ -70,17 +70,17 @@ func Decode(b []byte) (*Workload, error) {
 	return w, nil
 }
 
-func decodeWorkload(b []byte, w *Workload, packer *stringPacker) error {
+func decodeWorkload(b []byte, w *Workload, packer *batchStringAllocator) error {
 	return forEachField(b, func(num protowire.Number, typ protowire.Type, bytes []byte, varint uint64) error {
 		switch typ {
 		case protowire.BytesType:
 			switch num {
 			case fieldUID:
-				return packer.add("uid", &w.UID, bytes)
+				return packer.addStringField("uid", &w.UID, bytes)
 			case fieldName:
-				return packer.add("name", &w.Name, bytes)
+				return packer.addStringField("name", &w.Name, bytes)
 			case fieldNamespace:
-				return packer.add("namespace", &w.Namespace, bytes)
+				return packer.addStringField("namespace", &w.Namespace, bytes)
 			case fieldAddresses:
 				addr, ok := netip.AddrFromSlice(bytes)
 				if !ok {
@@ -90,21 +90,21 @@ func decodeWorkload(b []byte, w *Workload, packer *stringPacker) error {
 					w.Addresses = append(w.Addresses, addr)
 				}
 			case fieldNetwork:
-				return packer.add("network", &w.Network, bytes)
+				return packer.addStringField("network", &w.Network, bytes)
 			case fieldTrustDomain:
-				return packer.add("trust_domain", &w.TrustDomain, bytes)
+				return packer.addStringField("trust_domain", &w.TrustDomain, bytes)
 			case fieldServiceAccount:
-				return packer.add("service_account", &w.ServiceAccount, bytes)
+				return packer.addStringField("service_account", &w.ServiceAccount, bytes)
 			case fieldNode:
-				return packer.add("node", &w.Node, bytes)
+				return packer.addStringField("node", &w.Node, bytes)
 			case fieldCanonicalName:
-				return packer.add("canonical_name", &w.CanonicalName, bytes)
+				return packer.addStringField("canonical_name", &w.CanonicalName, bytes)
 			case fieldCanonicalRevision:
-				return packer.add("canonical_revision", &w.CanonicalRevision, bytes)
+				return packer.addStringField("canonical_revision", &w.CanonicalRevision, bytes)
 			case fieldWorkloadName:
-				return packer.add("workload_name", &w.WorkloadName, bytes)
+				return packer.addStringField("workload_name", &w.WorkloadName, bytes)
 			case fieldClusterID:
-				return packer.add("cluster_id", &w.ClusterID, bytes)
+				return packer.addStringField("cluster_id", &w.ClusterID, bytes)
 			case fieldLocality:
 				return decodeLocality(bytes, w, packer)
 			}
@@ -122,18 +122,18 @@ func decodeWorkload(b []byte, w *Workload, packer *stringPacker) error {
 	})
 }
 
-func decodeLocality(b []byte, w *Workload, packer *stringPacker) error {
+func decodeLocality(b []byte, w *Workload, packer *batchStringAllocator) error {
 	err := forEachField(b, func(num protowire.Number, typ protowire.Type, bytes []byte, _ uint64) error {
 		if typ != protowire.BytesType {
 			return nil
 		}
 		switch num {
 		case fieldRegion:
-			return packer.add("region", &w.Region, bytes)
+			return packer.addStringField("region", &w.Region, bytes)
 		case fieldZone:
-			return packer.add("zone", &w.Zone, bytes)
+			return packer.addStringField("zone", &w.Zone, bytes)
 		case fieldSubzone:
-			return packer.add("subzone", &w.Subzone, bytes)
+			return packer.addStringField("subzone", &w.Subzone, bytes)
 		}
 		return nil
 	})
@@ -179,31 +179,31 @@ func forEachField(b []byte, f func(num protowire.Number, typ protowire.Type, byt
 // share one allocation. A mesh has many thousands of workloads with a dozen
 // strings each, and most of those strings are shorter than the overhead of an
 // allocation.
-type stringPacker struct {
-	pendingFields [16]struct {
+type batchStringAllocator struct {
+	stringsToAllocate [16]struct {
 		field *string
 		value []byte
 	}
-	pendingFieldCount int
+	stringCount int
 }
 
-func (t *stringPacker) add(name string, field *string, value []byte) error {
+func (t *batchStringAllocator) addStringField(name string, field *string, value []byte) error {
 	if !utf8.Valid(value) {
 		return fmt.Errorf("%s: not UTF-8", name)
 	}
-	for i := range t.pendingFields[:t.pendingFieldCount] {
-		if t.pendingFields[i].field == field {
-			t.pendingFields[i].value = value // the last occurrence wins
+	for i := range t.stringsToAllocate[:t.stringCount] {
+		if t.stringsToAllocate[i].field == field {
+			t.stringsToAllocate[i].value = value // the last occurrence wins
 			return nil
 		}
 	}
-	t.pendingFields[t.pendingFieldCount].field, t.pendingFields[t.pendingFieldCount].value = field, value
-	t.pendingFieldCount++
+	t.stringsToAllocate[t.stringCount].field, t.stringsToAllocate[t.stringCount].value = field, value
+	t.stringCount++
 	return nil
 }
 
-func (t *stringPacker) pack() {
-	parts := t.pendingFields[:t.pendingFieldCount]
+func (t *batchStringAllocator) pack() {
+	parts := t.stringsToAllocate[:t.stringCount]
 	size := 0
 	for _, p := range parts {
 		size += len(p.value)

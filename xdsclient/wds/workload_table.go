@@ -54,10 +54,10 @@ func (t *Table) ByAddr(addr netip.Addr) *Workload {
 	if len(all) == 1 {
 		return all[0]
 	}
-	return t.chooseWorkload(all)
+	return t.pickAmongWorkloadsSharingIP(all)
 }
 
-func (t *Table) chooseWorkload(all []*Workload) *Workload {
+func (t *Table) pickAmongWorkloadsSharingIP(all []*Workload) *Workload {
 	local := slices.ContainsFunc(all, func(w *Workload) bool { return w.Network == t.network })
 	var own, host *Workload
 	hosts := 0

@@ -20,8 +20,8 @@ func newWorkload(uid string, addresses ...string) *Workload {
 	return w
 }
 
-func inNetwork(network string, w *Workload) *Workload { w.Network = network; return w }
-func withHostNetwork(w *Workload) *Workload           { w.HostNetwork = true; return w }
+func setWorkloadNetwork(network string, w *Workload) *Workload { w.Network = network; return w }
+func withHostNetwork(w *Workload) *Workload                    { w.HostNetwork = true; return w }
 
 func TestLookupByAddressChoosesWorkload(t *testing.T) {
 	for _, c := range []struct {
@@ -64,10 +64,10 @@ func TestLookupByAddressChoosesWorkload(t *testing.T) {
 		},
 		{
 			"our network goes first", []*Workload{
-				inNetwork("ours", newWorkload("a", "10.0.0.1")), inNetwork("theirs", newWorkload("b", "10.0.0.1")),
+				setWorkloadNetwork("ours", newWorkload("a", "10.0.0.1")), setWorkloadNetwork("theirs", newWorkload("b", "10.0.0.1")),
 			}, "10.0.0.1", "a",
 		},
-		{"another network alone", []*Workload{inNetwork("theirs", newWorkload("b", "10.0.0.1"))}, "10.0.0.1", "b"},
+		{"another network alone", []*Workload{setWorkloadNetwork("theirs", newWorkload("b", "10.0.0.1"))}, "10.0.0.1", "b"},
 	} {
 		table := NewTable("ours")
 		table.Update(c.all, nil)

@@ -48,20 +48,20 @@ func (v *Decision) LogMessage() string {
 // a denial. That many take about ten microseconds, so clients that are denied
 // repeatedly cannot keep the server busy. The waypoint's denial log uses the
 // same limit.
-const maxExplainedClauses = 1000
+const maxClausesToExplainDenial = 1000
 
 // Decide evaluates chain for each of requests, which are the possible
 // interpretations of one client request. The client request is allowed only if
 // all of them are. Decide denies the request if chain has no policies or if a
 // CUSTOM policy matches.
-func Decide(chain authz.Chain, requests ...*authz.Request) Decision {
+func AuthorizeRequest(chain authz.Chain, requests ...*authz.Request) Decision {
 	if !hasPolicies(chain) {
 		return Decision{Reason: "no policies are loaded for this server, so all requests are denied"}
 	}
 	for i, r := range requests {
 		v := chain.Decide(r)
 		if !v.Allowed {
-			out := Decision{Reason: reasontext.Explain(chain[v.Stage].Enforced.Why(r, maxExplainedClauses))}
+			out := Decision{Reason: reasontext.Explain(chain[v.Stage].Enforced.Why(r, maxClausesToExplainDenial))}
 			if !v.Source.IsZero() {
 				out.Policy = v.Source.Namespace + "/" + v.Source.Name
 			}
@@ -73,7 +73,7 @@ func Decide(chain authz.Chain, requests ...*authz.Request) Decision {
 		}
 		if v.Custom != nil {
 			return Decision{Reason: fmt.Sprintf("CUSTOM policy %s matched, but this middleware cannot call extension "+
-				"providers", reasontext.RuleName(v.Custom.Policy, v.Custom.Source))}
+				"providers", reasontext.PolicyRuleDisplayName(v.Custom.Policy, v.Custom.Source))}
 		}
 	}
 	return decideDryRun(chain, requests)
@@ -89,7 +89,7 @@ func decideDryRun(chain authz.Chain, requests []*authz.Request) Decision {
 		if v := chain.DecideAsEnforced(r); !v.Allowed {
 			out := Decision{
 				Allowed: true, DeniedByDryRun: true,
-				Reason: reasontext.Explain(chain[v.Stage].Shadow.Why(r, maxExplainedClauses)),
+				Reason: reasontext.Explain(chain[v.Stage].Shadow.Why(r, maxClausesToExplainDenial)),
 			}
 			if !v.Source.IsZero() {
 				out.Policy = v.Source.Namespace + "/" + v.Source.Name
@@ -150,10 +150,10 @@ func ValidateSPIFFEID(identity string) error {
 
 // IdentityFilterState is an [authz.FilterState] that contains only the client's
 // identity.
-type IdentityFilterState string
+type PeerIdentityFilterState string
 
 // FilterState implements [authz.FilterState].
-func (p IdentityFilterState) FilterState(key string) (string, bool) {
+func (p PeerIdentityFilterState) FilterState(key string) (string, bool) {
 	return string(p), key == authz.PeerPrincipal
 }
 
@@ -164,12 +164,12 @@ func SetPeerIdentity(r *authz.Request, identity string) {
 		r.PeerUnknown = true
 		return
 	}
-	r.FilterState = IdentityFilterState(identity)
+	r.FilterState = PeerIdentityFilterState(identity)
 }
 
 // ClaimsMetadata returns the metadata for the claims of a verified token. It
 // returns nil if claims is nil, which means that there is no token.
-func ClaimsMetadata(claims map[string]any) (authz.Metadata, error) {
+func JWTClaimsToMetadata(claims map[string]any) (authz.Metadata, error) {
 	if claims == nil {
 		return nil, nil //nolint:nilnil // a missing token is not an error
 	}

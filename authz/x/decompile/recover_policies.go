@@ -17,7 +17,7 @@ import (
 )
 
 // A Filter holds the enforced and shadow rule sets of an RBAC filter.
-type Filter struct {
+type RBACFilterRules struct {
 	Rules, ShadowRules *rbacv3.RBAC
 	// IsCustomAction is true for the filter that precedes an ext_authz filter.
 	// Its shadow rules are policies with action CUSTOM.
@@ -28,11 +28,11 @@ type Filter struct {
 
 // A Policy is an AuthorizationPolicy recovered from RBAC rules. It has no
 // selector or targetRefs, because RBAC does not record them.
-type Policy struct {
+type RecoveredPolicy struct {
 	istio.Policy
 	// DecompileProblem explains why the rules could not be recovered, in which
 	// case Spec has none. It is empty if compiling Spec produces the same RBAC.
-	DecompileProblem string
+	FailureReason string
 	// OriginalRBACPolicies holds the original RBAC rules of the policy, keyed
 	// by name.
 	OriginalRBACPolicies map[string]*rbacv3.Policy
@@ -44,8 +44,8 @@ type Policy struct {
 // RecoverPolicies recovers the policies from the filters of one chain, ordered
 // by filter and name. RBAC rules whose names do not follow istiod's scheme are
 // returned as policies without a namespace.
-func RecoverPolicies(filters []Filter) []Policy {
-	var out []Policy
+func RecoverPolicies(filters []RBACFilterRules) []RecoveredPolicy {
+	var out []RecoveredPolicy
 	for _, f := range filters {
 		out = append(out, decompileRuleSet(f, f.ShadowRules, true)...)
 		out = append(out, decompileRuleSet(f, f.Rules, false)...)
@@ -55,8 +55,8 @@ func RecoverPolicies(filters []Filter) []Policy {
 
 // decompileRuleSet recovers the policies from rbac, which is the enforced or
 // the shadow rule set of f.
-func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
-	byName := map[string]*Policy{}
+func decompileRuleSet(f RBACFilterRules, rbac *rbacv3.RBAC, shadow bool) []RecoveredPolicy {
+	byName := map[string]*RecoveredPolicy{}
 	for _, name := range slices.Sorted(maps.Keys(rbac.GetPolicies())) {
 		source, ok := authz.ParseSource(name)
 		if !ok {
@@ -65,11 +65,11 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 		key := source.Namespace + "/" + source.Name
 		p := byName[key]
 		if p == nil {
-			p = &Policy{FromNetworkFilter: f.IsNetworkFilter, OriginalRBACPolicies: map[string]*rbacv3.Policy{}}
+			p = &RecoveredPolicy{FromNetworkFilter: f.IsNetworkFilter, OriginalRBACPolicies: map[string]*rbacv3.Policy{}}
 			p.Namespace, p.Name, p.Spec = source.Namespace, source.Name,
 				&securityv1beta1.AuthorizationPolicy{Action: policyAction(rbac.GetAction())}
 			if !ok {
-				p.DecompileProblem = "its name does not follow istiod's naming scheme"
+				p.FailureReason = "its name does not follow istiod's naming scheme"
 			}
 			byName[key] = p
 		}
@@ -81,23 +81,23 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 				Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: source.Provider},
 			}
 			if source.Provider == "" {
-				p.DecompileProblem = "the RBAC configuration does not name its extension provider"
+				p.FailureReason = "the RBAC configuration does not name its extension provider"
 			}
 			if bad {
-				p.DecompileProblem = "its extension provider is missing or invalid, so istiod generated a DENY " +
+				p.FailureReason = "its extension provider is missing or invalid, so istiod generated a DENY " +
 					"rule instead"
 			}
 		} else if shadow {
 			p.Annotations = map[string]string{istio.DryRun: "true"}
 		}
 	}
-	var out []Policy
+	var out []RecoveredPolicy
 	for _, key := range slices.Sorted(maps.Keys(byName)) {
 		p := byName[key]
-		if p.DecompileProblem == "" {
-			p.DecompileProblem = p.recoverRules()
+		if p.FailureReason == "" {
+			p.FailureReason = p.recoverRules()
 		}
-		if p.DecompileProblem != "" {
+		if p.FailureReason != "" {
 			p.Spec.Rules = nil
 		}
 		out = append(out, *p)
@@ -118,7 +118,7 @@ func policyAction(a rbacv3.RBAC_Action) securityv1beta1.AuthorizationPolicy_Acti
 // recoverRules reconstructs p.Spec.Rules from p.OriginalRBACPolicies, and
 // verifies that they compile to the same RBAC. It returns a description of the
 // problem, or "" on success.
-func (p *Policy) recoverRules() string {
+func (p *RecoveredPolicy) recoverRules() string {
 	rules := map[int]*rbacv3.Policy{}
 	for name, r := range p.OriginalRBACPolicies {
 		source, _ := authz.ParseSource(name)
@@ -151,7 +151,7 @@ func isNeverMatchRule(r *rbacv3.Policy) bool {
 // verifyRoundTrip compiles the recovered policy p as each of the istiodVersions
 // would, and compares the result with p.OriginalRBACPolicies. It returns "" if
 // any version matches, and a description of the problem otherwise.
-func (p *Policy) verifyRoundTrip() string {
+func (p *RecoveredPolicy) verifyRoundTrip() string {
 	problem := ""
 	for _, v := range istiodVersions {
 		if problem = p.verifyRoundTripForVersion(v); problem == "" {
@@ -166,7 +166,7 @@ func (p *Policy) verifyRoundTrip() string {
 // provider and whether names are quoted in regular expressions.
 var istiodVersions = []istio.Version{istio.Newest, istio.V127, istio.V124}
 
-func (p *Policy) verifyRoundTripForVersion(v istio.Version) string {
+func (p *RecoveredPolicy) verifyRoundTripForVersion(v istio.Version) string {
 	const name = "waypoint"
 	probe := istio.Policy{Namespace: p.Namespace, Name: p.Name, Annotations: p.Annotations, Spec: proto.CloneOf(p.Spec)}
 	probe.Spec.TargetRefs = []*typev1beta1.PolicyTargetReference{

@@ -73,17 +73,17 @@ func TestDecompileRoundTrip(t *testing.T) {
 			if err != nil {
 				continue // a fixture of invalid input
 			}
-			var filters []decompile.Filter
+			var filters []decompile.RBACFilterRules
 			want := 0
 			count := func(r *rbacv3.RBAC) { want += len(r.GetPolicies()) }
 			for _, c := range rules.Custom {
-				filters = append(filters, decompile.Filter{
+				filters = append(filters, decompile.RBACFilterRules{
 					Rules: c.Enforced, ShadowRules: c.Shadow, IsCustomAction: true, IsNetworkFilter: tcp,
 				})
 			}
 			for _, p := range []istio.Pair{rules.Audit, rules.Deny, rules.Allow} {
 				filters = append(filters,
-					decompile.Filter{Rules: p.Enforced, ShadowRules: p.Shadow, IsNetworkFilter: tcp})
+					decompile.RBACFilterRules{Rules: p.Enforced, ShadowRules: p.Shadow, IsNetworkFilter: tcp})
 			}
 			for _, f := range filters {
 				count(f.Rules)
@@ -93,10 +93,10 @@ func TestDecompileRoundTrip(t *testing.T) {
 			for _, p := range decompile.RecoverPolicies(filters) {
 				policies++
 				got += len(p.OriginalRBACPolicies)
-				gap := strings.Contains(p.DecompileProblem, "missing from this filter chain") && tcp
-				bad := strings.Contains(p.DecompileProblem, "provider is missing or invalid")
-				if p.DecompileProblem != "" && !gap && !bad {
-					t.Errorf("%s: %s/%s: %s\n%s", name, p.Namespace, p.Name, p.DecompileProblem,
+				gap := strings.Contains(p.FailureReason, "missing from this filter chain") && tcp
+				bad := strings.Contains(p.FailureReason, "provider is missing or invalid")
+				if p.FailureReason != "" && !gap && !bad {
+					t.Errorf("%s: %s/%s: %s\n%s", name, p.Namespace, p.Name, p.FailureReason,
 						formatRBAC(p.OriginalRBACPolicies))
 				}
 			}
@@ -120,7 +120,7 @@ func formatRBAC(rules map[string]*rbacv3.Policy) string {
 
 // TestForeignRBACIsNotDecompiled verifies that RBAC which istiod would not
 // generate is reported as a problem and yields no rules.
-func TestForeignRBACIsNotDecompiled(t *testing.T) {
+func TestRBACNotGeneratedByIstiodIsNotDecompiled(t *testing.T) {
 	for name, text := range map[string]string{
 		"a name of its own":    `{"rules": {"policies": {"mine": {"permissions": [{"any": true}], "principals": [{"any": true}]}}}}`,
 		"no and":               `{"rules": {"policies": {"ns[a]-policy[b]-rule[0]": {"permissions": [{"any": true}], "principals": [{"any": true}]}}}}`,
@@ -137,11 +137,11 @@ func TestForeignRBACIsNotDecompiled(t *testing.T) {
 		if err := protojson.Unmarshal([]byte(text), config); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		found := decompile.RecoverPolicies([]decompile.Filter{{Rules: config.GetRules()}})
-		if len(found) != 1 || found[0].DecompileProblem == "" || found[0].Spec.GetRules() != nil {
+		found := decompile.RecoverPolicies([]decompile.RBACFilterRules{{Rules: config.GetRules()}})
+		if len(found) != 1 || found[0].FailureReason == "" || found[0].Spec.GetRules() != nil {
 			t.Errorf("%s: %+v", name, found)
 		} else {
-			t.Logf("%s: %s", name, found[0].DecompileProblem)
+			t.Logf("%s: %s", name, found[0].FailureReason)
 		}
 	}
 }

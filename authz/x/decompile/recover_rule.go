@@ -18,13 +18,13 @@ import (
 // attribute to match one of several values or, if negated, none of them.
 // Different AuthorizationPolicy attributes can produce the same RBAC, so the
 // values are stored for each attribute that is possible.
-type attributeConstraint struct {
-	valuesByConditionKey map[string][]string
-	negated              bool
+type recoveredRuleCondition struct {
+	valuesByPossibleAttribute map[string][]string
+	negated                   bool
 }
 
-func (i *attributeConstraint) equal(j *attributeConstraint) bool {
-	return i.negated == j.negated && maps.EqualFunc(i.valuesByConditionKey, j.valuesByConditionKey, slices.Equal)
+func (i *recoveredRuleCondition) equal(j *recoveredRuleCondition) bool {
+	return i.negated == j.negated && maps.EqualFunc(i.valuesByPossibleAttribute, j.valuesByPossibleAttribute, slices.Equal)
 }
 
 // operationFieldKeys and sourceFieldKeys list the fields of an operation and of
@@ -41,12 +41,12 @@ var (
 // decompileRule converts an RBAC policy to an AuthorizationPolicy rule. The
 // caller must verify that the rule compiles back to the same RBAC.
 func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
-	var tos, froms [][]attributeConstraint
+	var tos, froms [][]recoveredRuleCondition
 	for i, permission := range p.GetPermissions() {
 		if permission.GetAndRules() == nil {
 			return nil, fmt.Errorf("permissions[%d] is not an and_rules permission", i)
 		}
-		var matcherValues []attributeConstraint
+		var matcherValues []recoveredRuleCondition
 		for j, part := range permission.GetAndRules().GetRules() {
 			it, any, err := parsePermission(part)
 			if err != nil {
@@ -62,7 +62,7 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 		if principal.GetAndIds() == nil {
 			return nil, fmt.Errorf("principals[%d] is not an and_ids principal", i)
 		}
-		var matcherValues []attributeConstraint
+		var matcherValues []recoveredRuleCondition
 		for j, part := range principal.GetAndIds().GetIds() {
 			it, any, err := parsePrincipal(part)
 			if err != nil {
@@ -95,10 +95,10 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	return out, nil
 }
 
-func parsePermission(p *rbacv3.Permission) (attributeConstraint, bool, error) {
+func parsePermission(p *rbacv3.Permission) (recoveredRuleCondition, bool, error) {
 	not := false
 	if p.GetAny() {
-		return attributeConstraint{}, true, nil
+		return recoveredRuleCondition{}, true, nil
 	}
 	if n := p.GetNotRule(); n != nil {
 		p, not = n, true
@@ -116,7 +116,7 @@ func parsePermission(p *rbacv3.Permission) (attributeConstraint, bool, error) {
 			for _, v := range many.GetValueMatchers() {
 				value, ok := metadataValuePattern(v)
 				matcherValues = append(matcherValues,
-					policyValueForOneAttribute("experimental."+m.GetFilter()+"["+path[0]+"]", value,
+					singleAttributeValueMap("experimental."+m.GetFilter()+"["+path[0]+"]", value,
 						ok && len(path) == 1 && !m.GetInvert()))
 			}
 			continue
@@ -126,10 +126,10 @@ func parsePermission(p *rbacv3.Permission) (attributeConstraint, bool, error) {
 	return mergeValuesIntoConstraint(matcherValues, not)
 }
 
-func parsePrincipal(p *rbacv3.Principal) (attributeConstraint, bool, error) {
+func parsePrincipal(p *rbacv3.Principal) (recoveredRuleCondition, bool, error) {
 	not := false
 	if p.GetAny() {
-		return attributeConstraint{}, true, nil
+		return recoveredRuleCondition{}, true, nil
 	}
 	if n := p.GetNotId(); n != nil {
 		p, not = n, true
@@ -147,7 +147,7 @@ func parsePrincipal(p *rbacv3.Principal) (attributeConstraint, bool, error) {
 	}
 	if len(ids) == 1 && ids[0].GetMetadata() != nil {
 		if key, list := policyValuesFromClaimMatcher(ids[0].GetMetadata()); key != "" {
-			return attributeConstraint{map[string][]string{key: list}, not}, false, nil
+			return recoveredRuleCondition{map[string][]string{key: list}, not}, false, nil
 		}
 	}
 	var matcherValues []policyValuesByAttribute
@@ -161,11 +161,11 @@ func parsePrincipal(p *rbacv3.Principal) (attributeConstraint, bool, error) {
 // tunnel, to a constraint on source.ip. One matcher holds all IP ranges. For
 // actions other than ALLOW, istiod both inverts the matcher and negates it, and
 // the two cancel out.
-func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (attributeConstraint, error) {
+func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (recoveredRuleCondition, error) {
 	var matcherValues []policyValuesByAttribute
 	for _, r := range m.GetRanges() {
 		value, ok := formatCIDR(&corev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()})
-		matcherValues = append(matcherValues, policyValueForOneAttribute("source.ip", value, ok))
+		matcherValues = append(matcherValues, singleAttributeValueMap("source.ip", value, ok))
 	}
 	it, _, err := mergeValuesIntoConstraint(matcherValues, not != m.GetInvertMatch())
 	return it, err
@@ -175,8 +175,8 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (attributeConstrain
 // operands of one RBAC "or" into a single constraint, such as "the path is /a
 // or /b". It keeps only the AuthorizationPolicy attributes that could have
 // produced every operand. It returns an error if there is no such attribute.
-func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool) (attributeConstraint, bool, error) {
-	out := attributeConstraint{map[string][]string{}, not}
+func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool) (recoveredRuleCondition, bool, error) {
+	out := recoveredRuleCondition{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
 		for key := range matcherValues[0] {
 			var list []string
@@ -186,11 +186,11 @@ func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool
 				}
 			}
 			if len(list) == len(matcherValues) {
-				out.valuesByConditionKey[key] = list
+				out.valuesByPossibleAttribute[key] = list
 			}
 		}
 	}
-	if len(out.valuesByConditionKey) == 0 {
+	if len(out.valuesByPossibleAttribute) == 0 {
 		return out, false, errors.New("cannot be expressed in an AuthorizationPolicy")
 	}
 	return out, false, nil
@@ -205,8 +205,8 @@ func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool
 // The function picks the shortest suffix that leaves the remaining constraints
 // in the order of fieldKeys.
 func splitFieldsAndConditions(
-	alternatives [][]attributeConstraint, fieldKeys []string,
-) (fields []map[string]attributeConstraint, when []attributeConstraint, err error) {
+	alternatives [][]recoveredRuleCondition, fieldKeys []string,
+) (fields []map[string]recoveredRuleCondition, when []recoveredRuleCondition, err error) {
 	if len(alternatives) == 0 {
 		return nil, nil, errors.New("none")
 	}
@@ -219,7 +219,7 @@ func splitFieldsAndConditions(
 		shared = n
 	}
 	for n := 0; n <= shared; n++ {
-		fields, ok := []map[string]attributeConstraint{}, true
+		fields, ok := []map[string]recoveredRuleCondition{}, true
 		for _, a := range alternatives {
 			f, fits := assignConstraintsToFields(a[:len(a)-n], fieldKeys)
 			ok = ok && fits && (len(f) > 0 || len(alternatives) == 1)
@@ -227,7 +227,7 @@ func splitFieldsAndConditions(
 		}
 		first := alternatives[0]
 		when = first[len(first)-n:]
-		if !ok || slices.ContainsFunc(when, func(i attributeConstraint) bool { return conditionKey(&i) == "" }) {
+		if !ok || slices.ContainsFunc(when, func(i recoveredRuleCondition) bool { return conditionKey(&i) == "" }) {
 			continue
 		}
 		if len(fields) == 1 && len(fields[0]) == 0 {
@@ -242,13 +242,13 @@ func splitFieldsAndConditions(
 // the AuthorizationPolicy fields that fieldKeys lists in istiod's order. The
 // result is keyed by field, with the prefix "not " for negative fields such as
 // notPaths. It returns false if the operands do not fit that order.
-func assignConstraintsToFields(items []attributeConstraint, fieldKeys []string) (map[string]attributeConstraint, bool) {
-	out, at := map[string]attributeConstraint{}, 0
+func assignConstraintsToFields(items []recoveredRuleCondition, fieldKeys []string) (map[string]recoveredRuleCondition, bool) {
+	out, at := map[string]recoveredRuleCondition{}, 0
 	for _, it := range items {
 		found := false
 		for ; at < 2*len(fieldKeys) && !found; at++ {
 			slot := fieldKeys[at/2]
-			if _, ok := it.valuesByConditionKey[slot]; ok && it.negated == (at%2 == 1) {
+			if _, ok := it.valuesByPossibleAttribute[slot]; ok && it.negated == (at%2 == 1) {
 				if it.negated {
 					slot = "not " + slot
 				}
@@ -265,8 +265,8 @@ func assignConstraintsToFields(items []attributeConstraint, fieldKeys []string) 
 // conditionKey returns the key, such as source.principal, with which the given
 // constraint can be written as a "when" condition. It returns "" if there is
 // none.
-func conditionKey(it *attributeConstraint) string {
-	for _, key := range slices.Sorted(maps.Keys(it.valuesByConditionKey)) {
+func conditionKey(it *recoveredRuleCondition) string {
+	for _, key := range slices.Sorted(maps.Keys(it.valuesByPossibleAttribute)) {
 		if key != hostsFieldKey && key != methodsFieldKey && key != pathsFieldKey {
 			return key
 		}
@@ -277,22 +277,22 @@ func conditionKey(it *attributeConstraint) string {
 // appendCondition appends the given constraint to list as a "when" condition. A
 // negated constraint becomes the notValues of the previous condition if that
 // condition has the same key and no notValues yet.
-func appendCondition(list []*securityv1beta1.Condition, it *attributeConstraint) []*securityv1beta1.Condition {
+func appendCondition(list []*securityv1beta1.Condition, it *recoveredRuleCondition) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {
-		list[n-1].NotValues = it.valuesByConditionKey[key]
+		list[n-1].NotValues = it.valuesByPossibleAttribute[key]
 		return list
 	}
-	c := &securityv1beta1.Condition{Key: key, Values: it.valuesByConditionKey[key]}
+	c := &securityv1beta1.Condition{Key: key, Values: it.valuesByPossibleAttribute[key]}
 	if it.negated {
 		c.Values, c.NotValues = nil, c.Values
 	}
 	return append(list, c)
 }
 
-func buildOperation(f map[string]attributeConstraint) *securityv1beta1.Operation {
-	get := func(slot string) []string { return f[slot].valuesByConditionKey[slot] }
-	not := func(slot string) []string { return f["not "+slot].valuesByConditionKey[slot] }
+func buildOperation(f map[string]recoveredRuleCondition) *securityv1beta1.Operation {
+	get := func(slot string) []string { return f[slot].valuesByPossibleAttribute[slot] }
+	not := func(slot string) []string { return f["not "+slot].valuesByPossibleAttribute[slot] }
 	return &securityv1beta1.Operation{
 		Hosts: get(hostsFieldKey), NotHosts: not(hostsFieldKey), Methods: get(methodsFieldKey),
 		NotMethods: not(methodsFieldKey),
@@ -301,9 +301,9 @@ func buildOperation(f map[string]attributeConstraint) *securityv1beta1.Operation
 	}
 }
 
-func buildSource(f map[string]attributeConstraint) *securityv1beta1.Source {
-	get := func(slot string) []string { return f[slot].valuesByConditionKey[slot] }
-	not := func(slot string) []string { return f["not "+slot].valuesByConditionKey[slot] }
+func buildSource(f map[string]recoveredRuleCondition) *securityv1beta1.Source {
+	get := func(slot string) []string { return f[slot].valuesByPossibleAttribute[slot] }
+	not := func(slot string) []string { return f["not "+slot].valuesByPossibleAttribute[slot] }
 	return &securityv1beta1.Source{
 		Principals: get("source.principal"), NotPrincipals: not("source.principal"),
 		RequestPrincipals: get("request.auth.principal"), NotRequestPrincipals: not("request.auth.principal"),

@@ -56,42 +56,42 @@ func (d RequestAttribute) String() string {
 // sourceFields and operationFields list the positive and negative fields of a
 // rule's source and operation.
 var (
-	sourceFields = []policyFieldWithNegation{
+	sourceFields = []negatablePolicyField{
 		{"principals", "notPrincipals", Source}, {"requestPrincipals", "notRequestPrincipals", Token},
 		{"namespaces", "notNamespaces", Source}, {"serviceAccounts", "notServiceAccounts", Source},
 		{"trustDomains", "notTrustDomains", Source}, {"ipBlocks", "notIpBlocks", SourceIP},
 		{"remoteIpBlocks", "notRemoteIpBlocks", RemoteIP},
 	}
-	operationFields = []policyFieldWithNegation{
+	operationFields = []negatablePolicyField{
 		{"hosts", "notHosts", Host}, {"methods", "notMethods", Method}, {"paths", "notPaths", Path},
 		{"ports", "notPorts", Port},
 	}
 )
 
-type policyFieldWithNegation struct {
-	name, negatedName string
-	kind              AttributeKind
+type negatablePolicyField struct {
+	name, negatedName    string
+	requestAttributeKind AttributeKind
 }
 
 // SourceConstraints returns the constraints of the rule source s. The argument
 // fieldPath is the path of s in the policy.
-func SourceConstraints(fieldPath string, s *securityv1beta1.Source) []Constraint {
+func ConstraintsOfRuleSource(fieldPath string, s *securityv1beta1.Source) []AttributeConstraint {
 	return fieldConstraints(fieldPath, s.ProtoReflect(), sourceFields)
 }
 
 // OperationConstraints returns the constraints of the rule operation o. The
 // argument fieldPath is the path of o in the policy.
-func OperationConstraints(fieldPath string, o *securityv1beta1.Operation) []Constraint {
+func OperationConstraints(fieldPath string, o *securityv1beta1.Operation) []AttributeConstraint {
 	return fieldConstraints(fieldPath, o.ProtoReflect(), operationFields)
 }
 
 // ConditionConstraints returns one constraint for each of a rule's "when"
 // conditions. The argument fieldPath is the path of the rule in the policy.
-func ConditionConstraints(fieldPath string, when []*securityv1beta1.Condition) []Constraint {
-	var out []Constraint
+func ConstraintsOfWhenConditions(fieldPath string, when []*securityv1beta1.Condition) []AttributeConstraint {
+	var out []AttributeConstraint
 	for i, c := range when {
 		d := AttributeForConditionKey(c.GetKey())
-		out = append(out, Constraint{
+		out = append(out, AttributeConstraint{
 			FieldOrConditionName: c.GetKey(), Attribute: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
 			NotValues:          c.GetNotValues(),
 			FieldPath:          fmt.Sprintf("%s.when[%d].values", fieldPath, i),
@@ -101,11 +101,11 @@ func ConditionConstraints(fieldPath string, when []*securityv1beta1.Condition) [
 	return out
 }
 
-func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []policyFieldWithNegation) []Constraint {
-	var out []Constraint
+func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []negatablePolicyField) []AttributeConstraint {
+	var out []AttributeConstraint
 	for _, p := range pairs {
-		t := Constraint{
-			FieldOrConditionName: p.name, Attribute: RequestAttribute{Kind: p.kind},
+		t := AttributeConstraint{
+			FieldOrConditionName: p.name, Attribute: RequestAttribute{Kind: p.requestAttributeKind},
 			FieldPath:          fieldPath + "." + p.name,
 			NotValuesFieldPath: fieldPath + "." + p.negatedName,
 			Values:             stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
@@ -184,14 +184,14 @@ func AttributeForConditionKey(key string) RequestAttribute {
 // CompileConstraints returns a matcher for requests that satisfy all of the
 // given constraints. The constraints are interpreted as in an ALLOW policy in
 // namespace.
-func CompileConstraints(tests []Constraint, namespace string, t istio.Target) (Matcher, error) {
+func CompileConstraints(tests []AttributeConstraint, namespace string, t istio.Target) (Matcher, error) {
 	rule := &securityv1beta1.Rule{}
 	source, operation := &securityv1beta1.Source{}, &securityv1beta1.Operation{}
 	for _, test := range tests {
-		if p, ok := findNegatableField(sourceFields, test); ok {
+		if p, ok := policyFieldOfConstraint(sourceFields, test); ok {
 			rule.From = []*securityv1beta1.Rule_From{{Source: source}}
 			setNegatableField(source.ProtoReflect(), p, test)
-		} else if p, ok := findNegatableField(operationFields, test); ok {
+		} else if p, ok := policyFieldOfConstraint(operationFields, test); ok {
 			rule.To = []*securityv1beta1.Rule_To{{Operation: operation}}
 			setNegatableField(operation.ProtoReflect(), p, test)
 		} else {
@@ -204,16 +204,16 @@ func CompileConstraints(tests []Constraint, namespace string, t istio.Target) (M
 	return compileRule(namespace, rule, securityv1beta1.AuthorizationPolicy_ALLOW, t)
 }
 
-func findNegatableField(pairs []policyFieldWithNegation, t Constraint) (policyFieldWithNegation, bool) {
+func policyFieldOfConstraint(pairs []negatablePolicyField, t AttributeConstraint) (negatablePolicyField, bool) {
 	for _, p := range pairs {
 		if p.name == t.FieldOrConditionName {
 			return p, true
 		}
 	}
-	return policyFieldWithNegation{}, false
+	return negatablePolicyField{}, false
 }
 
-func setNegatableField(m protoreflect.Message, p policyFieldWithNegation, t Constraint) {
+func setNegatableField(m protoreflect.Message, p negatablePolicyField, t AttributeConstraint) {
 	for field, values := range map[string][]string{p.name: t.Values, p.negatedName: t.NotValues} {
 		if len(values) == 0 {
 			continue

@@ -32,21 +32,21 @@ import (
 // A RuleAlternative is one way in which an AuthorizationPolicy rule can match.
 // It combines one "from" entry and one "to" entry of the rule with all of the
 // rule's conditions.
-type RuleAlternative struct {
+type ExpandedRule struct {
 	PolicyIndex int // index into the input of ExpandRules
 	RuleIndex   int // index into spec.rules
 	// FromIndex and ToIndex are the indexes of the rule's from and to entries,
 	// or -1 if the rule has no such entries.
 	FromIndex, ToIndex int
-	Constraints        []Constraint
+	Constraints        []AttributeConstraint
 
-	policy                  *istio.Policy
-	ruleWithSingleFromAndTo *securityv1beta1.Rule // reduced to this alternative
+	policy    *istio.Policy
+	ruleProto *securityv1beta1.Rule // reduced to this alternative
 }
 
 // A Constraint restricts one attribute of a request. The attribute must match
 // one of Values, unless Values is empty, and must match none of NotValues.
-type Constraint struct {
+type AttributeConstraint struct {
 	// FieldOrConditionName is the name used in the AuthorizationPolicy API:
 	// either the positive form of a source or operation field, such as
 	// "principals", or the key of a condition.
@@ -64,30 +64,30 @@ type Constraint struct {
 // ExpandRules expands every rule of policies into one [RuleAlternative] for
 // each combination of its "from" and "to" entries, and returns them in order. A
 // policy without rules yields none.
-func ExpandRules(policies []istio.Policy) []RuleAlternative {
-	var out []RuleAlternative
+func ExpandRules(policies []istio.Policy) []ExpandedRule {
+	var out []ExpandedRule
 	for i := range policies {
 		for j, rule := range policies[i].Spec.GetRules() {
-			for _, from := range indexesOrMinusOne(len(rule.GetFrom())) {
-				for _, to := range indexesOrMinusOne(len(rule.GetTo())) {
-					a := RuleAlternative{
+			for _, from := range listIndexesOrSentinelIfEmpty(len(rule.GetFrom())) {
+				for _, to := range listIndexesOrSentinelIfEmpty(len(rule.GetTo())) {
+					a := ExpandedRule{
 						PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i],
-						ruleWithSingleFromAndTo: &securityv1beta1.Rule{When: rule.GetWhen()},
+						ruleProto: &securityv1beta1.Rule{When: rule.GetWhen()},
 					}
 					at := fmt.Sprintf("spec.rules[%d]", j)
 					if from >= 0 {
-						a.ruleWithSingleFromAndTo.From = rule.GetFrom()[from : from+1]
+						a.ruleProto.From = rule.GetFrom()[from : from+1]
 						a.Constraints = append(a.Constraints,
-							SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from),
+							ConstraintsOfRuleSource(fmt.Sprintf("%s.from[%d].source", at, from),
 								rule.GetFrom()[from].GetSource())...)
 					}
 					if to >= 0 {
-						a.ruleWithSingleFromAndTo.To = rule.GetTo()[to : to+1]
+						a.ruleProto.To = rule.GetTo()[to : to+1]
 						a.Constraints = append(a.Constraints,
 							OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
 								rule.GetTo()[to].GetOperation())...)
 					}
-					a.Constraints = append(a.Constraints, ConditionConstraints(at, rule.GetWhen())...)
+					a.Constraints = append(a.Constraints, ConstraintsOfWhenConditions(at, rule.GetWhen())...)
 					out = append(out, a)
 				}
 			}
@@ -98,7 +98,7 @@ func ExpandRules(policies []istio.Policy) []RuleAlternative {
 
 // indexesOrMinusOne returns the indexes of a list of length n, or the single
 // index -1 if the list is empty.
-func indexesOrMinusOne(n int) []int {
+func listIndexesOrSentinelIfEmpty(n int) []int {
 	if n == 0 {
 		return []int{-1}
 	}
@@ -110,23 +110,23 @@ func indexesOrMinusOne(n int) []int {
 }
 
 // Action returns the action of the policy that contains the alternative.
-func (a *RuleAlternative) Action() securityv1beta1.AuthorizationPolicy_Action {
+func (a *ExpandedRule) Action() securityv1beta1.AuthorizationPolicy_Action {
 	return a.policy.Spec.GetAction()
 }
 
 // Policy returns the policy that contains the alternative.
-func (a *RuleAlternative) Policy() *istio.Policy { return a.policy }
+func (a *ExpandedRule) Policy() *istio.Policy { return a.policy }
 
 // Location returns the name of the policy that a belongs to, followed by the
 // indexes of its rule and of its "from" and "to" entries, such as "shop/readers
 // rules[0] from[1] to[0]".
-func (a *RuleAlternative) Location() string {
+func (a *ExpandedRule) Location() string {
 	return a.policy.Namespace + "/" + a.policy.Name + " " + a.LocationInPolicy()
 }
 
 // LocationInPolicy is like [RuleAlternative.Location] but omits the name of the
 // policy.
-func (a *RuleAlternative) LocationInPolicy() string {
+func (a *ExpandedRule) LocationInPolicy() string {
 	s := fmt.Sprintf("rules[%d]", a.RuleIndex)
 	if a.FromIndex >= 0 {
 		s += fmt.Sprintf(" from[%d]", a.FromIndex)
@@ -140,7 +140,7 @@ func (a *RuleAlternative) LocationInPolicy() string {
 // EquivalenceKey returns a key for detecting duplicate rules. Two
 // RuleAlternative values have the same key if they have the same action,
 // namespace and constraints.
-func (a *RuleAlternative) EquivalenceKey() string {
+func (a *ExpandedRule) DeduplicationKey() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
 	for _, t := range a.Constraints {
@@ -151,7 +151,7 @@ func (a *RuleAlternative) EquivalenceKey() string {
 
 // ConstrainedAttributes returns the request attributes that the alternative
 // constrains, without duplicates.
-func (a *RuleAlternative) ConstrainedAttributes() []RequestAttribute {
+func (a *ExpandedRule) TestedRequestAttributes() []RequestAttribute {
 	var out []RequestAttribute
 	for _, t := range a.Constraints {
 		if !slices.Contains(out, t.Attribute) {
@@ -172,8 +172,8 @@ func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Pol
 // into a Matcher for the proxy t. If a request attribute is ambiguous, such as
 // an unknown client address, it does not match in an ALLOW policy, but does
 // match for every other action.
-func (a *RuleAlternative) CompileMatcher(t istio.Target) (Matcher, error) {
-	return compileRule(a.policy.Namespace, a.ruleWithSingleFromAndTo, a.Action(), t)
+func (a *ExpandedRule) CompileMatcher(t istio.Target) (Matcher, error) {
+	return compileRule(a.policy.Namespace, a.ruleProto, a.Action(), t)
 }
 
 // compileRule returns a Matcher for one AuthorizationPolicy rule, by compiling

@@ -42,7 +42,7 @@ func tokenLocationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
 // ExtractToken returns the token that q carries in one of the locations of
 // rules, or "" if there is none. It returns an error if such a location holds
 // something other than a JWT, for which a proxy rejects the request with status 401.
-func ExtractToken(q *query.Query, rules []Rule) (string, error) {
+func ExtractToken(q *query.Query, rules []JWTRuleSettings) (string, error) {
 	for i := range rules {
 		for _, p := range rules[i].tokenLocations {
 			text, ok := p.extractToken(q)

@@ -18,7 +18,7 @@ func FuzzToken(f *testing.F) {
 	} {
 		f.Add(s)
 	}
-	rules := []jwtsim.Rule{
+	rules := []jwtsim.JWTRuleSettings{
 		{
 			DisplayName: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"},
 			SpaceDelimitedClaims: []string{"roles"},
@@ -30,7 +30,7 @@ func FuzzToken(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, known := range [][]jwtsim.Rule{nil, rules} {
+		for _, known := range [][]jwtsim.JWTRuleSettings{nil, rules} {
 			claims, status, reason := jwtsim.Authenticate(tok, known, time.Unix(1e9, 0))
 			rejected := status == http.StatusUnauthorized || status == http.StatusForbidden
 			if rejected == (claims != nil) || rejected == (reason == "") || !rejected && status != 0 {

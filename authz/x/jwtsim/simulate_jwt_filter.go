@@ -117,7 +117,7 @@ const maxClockSkew = time.Minute
 // claims as policies see them and status 0. Otherwise it returns the HTTP
 // status and the reason with which the request is rejected before any policy is
 // evaluated.
-func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any, status int, reason string) {
+func Authenticate(t *Token, rules []JWTRuleSettings, now time.Time) (claims map[string]any, status int, reason string) {
 	if t.DecodeErr != nil {
 		return nil, 401, "the token cannot be decoded: " + t.DecodeErr.Error()
 	}
@@ -152,9 +152,9 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 // MissingTokenReason returns the reason why q, a request without a token, is
 // rejected with status 401. It returns "" if the request may proceed. The JWT
 // filter always admits CORS preflight requests, which never carry a token.
-func MissingTokenReason(q *query.Query, rules []Rule) string {
-	i := slices.IndexFunc(rules, func(r Rule) bool { return r.TokenRequired })
-	if i < 0 || q.TCP || isCORSPreflight(q) {
+func MissingTokenReason(q *query.Query, rules []JWTRuleSettings) string {
+	i := slices.IndexFunc(rules, func(r JWTRuleSettings) bool { return r.TokenRequired })
+	if i < 0 || q.IsTCPConnection || isCORSPreflight(q) {
 		return ""
 	}
 	return fmt.Sprintf("the request has no token, but %s requires %s", rules[i].DisplayName, rules[i].describeToken())
@@ -186,7 +186,7 @@ func FormatClaim(v any) string {
 
 // A Rule holds the settings of a RequestAuthentication's JWT rule, other than
 // its keys.
-type Rule struct {
+type JWTRuleSettings struct {
 	DisplayName          string // names the rule in messages
 	Issuer               string
 	Audiences            []string
@@ -196,12 +196,12 @@ type Rule struct {
 	tokenLocations       []tokenLocation // where to look for the token
 }
 
-func (r *Rule) acceptsIssuerAndAudience(claims map[string]any) bool {
+func (r *JWTRuleSettings) acceptsIssuerAndAudience(claims map[string]any) bool {
 	return (r.Issuer == "" || r.Issuer == claims["iss"]) && r.acceptsAudience(claims["aud"])
 }
 
 // describeToken describes the token that r requires, for use in a message.
-func (r *Rule) describeToken() string {
+func (r *JWTRuleSettings) describeToken() string {
 	if r.Issuer == "" {
 		return "a token"
 	}
@@ -210,11 +210,11 @@ func (r *Rule) describeToken() string {
 
 // JWTRulesForTarget returns the JWT rules of the RequestAuthentications that
 // apply to target.
-func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []Rule {
-	var out []Rule
+func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []JWTRuleSettings {
+	var out []JWTRuleSettings
 	for _, a := range set.AuthenticationsFor(target) {
 		for j, r := range a.Spec.GetJwtRules() {
-			out = append(out, Rule{
+			out = append(out, JWTRuleSettings{
 				DisplayName: fmt.Sprintf("RequestAuthentication %s/%s jwtRules[%d]", a.Namespace, a.Name, j),
 				Issuer:      r.GetIssuer(), Audiences: r.GetAudiences(),
 				SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
@@ -230,25 +230,25 @@ func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []Rule {
 // VerifiesTokens reports whether a proxy with the given JWT rules verifies
 // tokens. If the manifests in set contain no RequestAuthentication at all, they
 // may be incomplete, so VerifiesTokens assumes that it does.
-func VerifiesTokens(set *manifest.Set, rules []Rule) bool {
+func VerifiesTokens(set *manifest.Set, rules []JWTRuleSettings) bool {
 	return len(rules) > 0 || len(set.Authentications) == 0
 }
 
 // RuleForIssuer returns the rule that handles tokens from issuer. A rule
 // without an issuer handles the tokens that no other rule does. It returns
 // false if there is no such rule.
-func RuleForIssuer(rules []Rule, issuer any) (Rule, bool) {
-	i := slices.IndexFunc(rules, func(r Rule) bool { return r.Issuer == issuer })
+func RuleForIssuer(rules []JWTRuleSettings, issuer any) (JWTRuleSettings, bool) {
+	i := slices.IndexFunc(rules, func(r JWTRuleSettings) bool { return r.Issuer == issuer })
 	if i < 0 {
-		i = slices.IndexFunc(rules, func(r Rule) bool { return r.Issuer == "" })
+		i = slices.IndexFunc(rules, func(r JWTRuleSettings) bool { return r.Issuer == "" })
 	}
 	if i < 0 {
-		return Rule{}, false
+		return JWTRuleSettings{}, false
 	}
 	return rules[i], true
 }
 
-func formatIssuers(rules []Rule) string {
+func formatIssuers(rules []JWTRuleSettings) string {
 	var out []string
 	for _, r := range rules {
 		out = append(out, fmt.Sprintf("%q", r.Issuer))
@@ -258,7 +258,7 @@ func formatIssuers(rules []Rule) string {
 
 // acceptsAudience reports whether r accepts the aud claim. Like Envoy, it
 // ignores the URL scheme and a trailing slash.
-func (r *Rule) acceptsAudience(aud any) bool {
+func (r *JWTRuleSettings) acceptsAudience(aud any) bool {
 	if len(r.Audiences) == 0 {
 		return true
 	}
@@ -284,7 +284,7 @@ func normalizeAudience(s string) string {
 // splitSpaceDelimitedClaims returns a copy of claims in which the
 // space-delimited claims are split into lists. istiod configures Envoy to split
 // scope, permission, and the claims that the issuer's rule lists.
-func splitSpaceDelimitedClaims(claims map[string]any, rules []Rule) map[string]any {
+func splitSpaceDelimitedClaims(claims map[string]any, rules []JWTRuleSettings) map[string]any {
 	names := []string{"scope", "permission"}
 	if rule, ok := RuleForIssuer(rules, claims["iss"]); ok {
 		names = append(names, rule.SpaceDelimitedClaims...)
@@ -307,7 +307,7 @@ func splitSpaceDelimitedClaims(claims map[string]any, rules []Rule) map[string]a
 // by q.Claims. It returns the reason why the request is rejected, or "" if it
 // proceeds. In the latter case it sets q.Claims to the claims that policies
 // see.
-func SimulateJWTFilter(q *query.Query, set *manifest.Set, rules []Rule) string {
+func SimulateJWTFilter(q *query.Query, set *manifest.Set, rules []JWTRuleSettings) string {
 	switch {
 	case q.Claims == nil:
 		return MissingTokenReason(q, rules)

@@ -12,7 +12,7 @@ import (
 // apart from the signature.
 func TestAuthenticate(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
-	rules := []jwtsim.Rule{
+	rules := []jwtsim.JWTRuleSettings{
 		{
 			DisplayName: "a", Issuer: "https://a", Audiences: []string{"https://shop/"},
 			SpaceDelimitedClaims: []string{"roles"},

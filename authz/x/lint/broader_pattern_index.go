@@ -15,38 +15,38 @@ import (
 // after its wildcard, or its address range. A lookup therefore needs to try
 // only the prefixes, suffixes or wider ranges of the given value, and only with
 // the lengths that occur in the index.
-type broaderPatternIndex struct {
+type wildcardAndCIDRIndex struct {
 	// seenKeyKindsAndLengths holds each key that was added, with its literal
 	// field cleared so that only the length remains.
-	seenKeyKindsAndLengths map[policyValueIndexKey]bool
+	patternLengthsInUse map[patternLookupKey]bool
 }
 
-type policyValueIndexKey struct {
+type patternLookupKey struct {
 	requestAttribute dnf.RequestAttribute
 	// matchKind is '=' for an exact string, '<' for a prefix, '>' for a suffix
 	// and '/' for an address range.
-	matchKind     byte
-	literalLength int
-	literal       string
+	matchTypeSymbol       byte
+	lengthWithoutWildcard int
+	literal               string
 }
 
 // add registers v, a policy value for the request attribute d, and returns its
 // lookup key, which is based on the literal part of v. It returns false if v
 // can never make another value redundant.
-func (k *broaderPatternIndex) add(d dnf.RequestAttribute, v string) (own policyValueIndexKey, ok bool) {
+func (k *wildcardAndCIDRIndex) addPolicyValue(d dnf.RequestAttribute, v string) (own patternLookupKey, ok bool) {
 	if own, ok = indexKeyForPolicyValue(d, v); ok {
-		if k.seenKeyKindsAndLengths == nil {
-			k.seenKeyKindsAndLengths = map[policyValueIndexKey]bool{}
+		if k.patternLengthsInUse == nil {
+			k.patternLengthsInUse = map[patternLookupKey]bool{}
 		}
-		k.seenKeyKindsAndLengths[policyValueIndexKey{d, own.matchKind, own.literalLength, ""}] = true
+		k.patternLengthsInUse[patternLookupKey{d, own.matchTypeSymbol, own.lengthWithoutWildcard, ""}] = true
 	}
 	return own, ok
 }
 
-func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (policyValueIndexKey, bool) {
+func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (patternLookupKey, bool) {
 	if isIPAttribute(d) {
 		p, ok := parseCIDR(v)
-		return policyValueIndexKey{d, '/', p.Bits(), p.String()}, ok
+		return patternLookupKey{d, '/', p.Bits(), p.String()}, ok
 	}
 	if d.Kind != dnf.Path {
 		v = strings.ToLower(v)
@@ -58,7 +58,7 @@ func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (policyValueIndexK
 	case wild == 0:
 		form, v = '>', v[1:]
 	}
-	return policyValueIndexKey{d, form, len(v), v}, true
+	return patternLookupKey{d, form, len(v), v}, true
 }
 
 func isIPAttribute(d dnf.RequestAttribute) bool {
@@ -68,32 +68,32 @@ func isIPAttribute(d dnf.RequestAttribute) bool {
 // forEachBroaderPatternKey calls f with the lookup key of each pattern that
 // could match everything that v matches, such as a shorter prefix or a wider
 // CIDR range. The string v is a policy value for the request attribute d.
-func (k *broaderPatternIndex) forEachBroaderPatternKey(d dnf.RequestAttribute, v string, f func(policyValueIndexKey)) {
+func (k *wildcardAndCIDRIndex) forEachPatternThatMayCover(d dnf.RequestAttribute, v string, f func(patternLookupKey)) {
 	own, ok := indexKeyForPolicyValue(d, v)
 	if !ok {
 		return
 	}
-	if own.matchKind == '/' {
+	if own.matchTypeSymbol == '/' {
 		p := netip.MustParsePrefix(own.literal)
-		for n := range own.literalLength + 1 {
-			if k.seenKeyKindsAndLengths[policyValueIndexKey{d, '/', n, ""}] {
-				f(policyValueIndexKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
+		for n := range own.lengthWithoutWildcard + 1 {
+			if k.patternLengthsInUse[patternLookupKey{d, '/', n, ""}] {
+				f(patternLookupKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
 			}
 		}
 		return
 	}
-	if own.matchKind == '=' {
+	if own.matchTypeSymbol == '=' {
 		f(own)
 	}
-	for n := range own.literalLength + 1 {
-		if own.matchKind != '>' && k.seenKeyKindsAndLengths[policyValueIndexKey{d, '<', n, ""}] {
-			f(policyValueIndexKey{d, '<', n, own.literal[:n]})
+	for n := range own.lengthWithoutWildcard + 1 {
+		if own.matchTypeSymbol != '>' && k.patternLengthsInUse[patternLookupKey{d, '<', n, ""}] {
+			f(patternLookupKey{d, '<', n, own.literal[:n]})
 		}
-		if own.matchKind != '<' && k.seenKeyKindsAndLengths[policyValueIndexKey{d, '>', n, ""}] {
-			f(policyValueIndexKey{d, '>', n, own.literal[own.literalLength-n:]})
+		if own.matchTypeSymbol != '<' && k.patternLengthsInUse[patternLookupKey{d, '>', n, ""}] {
+			f(patternLookupKey{d, '>', n, own.literal[own.lengthWithoutWildcard-n:]})
 		}
 	}
-	if own.matchKind == '>' { // "*" is the only prefix pattern that covers a suffix pattern.
-		f(policyValueIndexKey{d, '<', 0, ""})
+	if own.matchTypeSymbol == '>' { // "*" is the only prefix pattern that covers a suffix pattern.
+		f(patternLookupKey{d, '<', 0, ""})
 	}
 }

@@ -17,24 +17,24 @@ import (
 // so it can be looked up by those values (see broaderPatternIndex). Even with
 // thousands of rules for one target, each is then compared with only a few
 // others.
-type broaderRuleIndex struct {
-	broaderPatternIndex
-	candidatesByKey     map[policyValueIndexKey][]broaderRuleCandidate
-	unindexedCandidates []broaderRuleCandidate // candidates for every lookup
+type shadowingRuleIndex struct {
+	wildcardAndCIDRIndex
+	candidatesByKey       map[patternLookupKey][]possiblyShadowingRule
+	rulesWithoutLookupKey []possiblyShadowingRule // candidates for every lookup
 }
 
-type broaderRuleCandidate struct {
-	*dnf.RuleAlternative
-	policy          *lintedPolicy
-	positionInInput int
+type possiblyShadowingRule struct {
+	*dnf.ExpandedRule
+	containingPolicy *lintedPolicy
+	inputOrder       int
 }
 
-func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleIndex {
-	c := &broaderRuleIndex{candidatesByKey: map[policyValueIndexKey][]broaderRuleCandidate{}}
-	count := map[policyValueIndexKey]int{}
+func newBroaderRuleIndex(policies []*lintedPolicy) *shadowingRuleIndex {
+	c := &shadowingRuleIndex{candidatesByKey: map[patternLookupKey][]possiblyShadowingRule{}}
+	count := map[patternLookupKey]int{}
 	for _, p := range policies {
 		for i := range p.expandedRules {
-			for _, anchors := range c.indexKeysPerConstraint(&p.expandedRules[i]) {
+			for _, anchors := range c.lookupKeysPerRuleField(&p.expandedRules[i]) {
 				for _, anchor := range anchors {
 					count[anchor]++
 				}
@@ -44,11 +44,11 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleIndex {
 	place := 0
 	for _, p := range policies {
 		for i := range p.expandedRules {
-			one := broaderRuleCandidate{&p.expandedRules[i], p, place}
+			one := possiblyShadowingRule{&p.expandedRules[i], p, place}
 			place++
-			var best []policyValueIndexKey
+			var best []patternLookupKey
 			least := 0
-			for _, anchors := range c.indexKeysPerConstraint(one.RuleAlternative) {
+			for _, anchors := range c.lookupKeysPerRuleField(one.ExpandedRule) {
 				n := 0
 				for _, anchor := range anchors {
 					n += count[anchor]
@@ -58,12 +58,12 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleIndex {
 				}
 			}
 			if best == nil {
-				c.unindexedCandidates = append(c.unindexedCandidates, one)
+				c.rulesWithoutLookupKey = append(c.rulesWithoutLookupKey, one)
 			}
 			for _, anchor := range best {
 				// Two values can have the same key.
 				if at := c.candidatesByKey[anchor]; len(at) == 0 ||
-					at[len(at)-1].positionInInput != one.positionInInput {
+					at[len(at)-1].inputOrder != one.inputOrder {
 					c.candidatesByKey[anchor] = append(at, one)
 				}
 			}
@@ -76,13 +76,13 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleIndex {
 // stored in the index, with one list for each of its fields, such as paths or
 // principals. It omits a field if one of its values has no key; see
 // keyForValue.
-func (c *broaderRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]policyValueIndexKey {
-	var out [][]policyValueIndexKey
+func (c *shadowingRuleIndex) lookupKeysPerRuleField(a *dnf.ExpandedRule) [][]patternLookupKey {
+	var out [][]patternLookupKey
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
-		var anchors []policyValueIndexKey
+		var anchors []patternLookupKey
 		for _, v := range t.Values {
-			anchor, ok := c.keyForValue(a, t, v)
+			anchor, ok := c.lookupKeyForPolicyValue(a, t, v)
 			if !ok {
 				anchors = nil
 				break
@@ -99,62 +99,62 @@ func (c *broaderRuleIndex) indexKeysPerConstraint(a *dnf.RuleAlternative) [][]po
 // rulesThatMaySubsume returns, in input order, the indexed policy rules that
 // may match every request that the rule a matches. Each rule is given as one
 // combination of its "from" and "to" entries.
-func (c *broaderRuleIndex) rulesThatMaySubsume(a *dnf.RuleAlternative) []broaderRuleCandidate {
-	out := slices.Clone(c.unindexedCandidates)
+func (c *shadowingRuleIndex) rulesThatMayShadow(a *dnf.ExpandedRule) []possiblyShadowingRule {
+	out := slices.Clone(c.rulesWithoutLookupKey)
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if len(t.Values) == 0 {
 			continue
 		}
-		add := func(k policyValueIndexKey) { out = append(out, c.candidatesByKey[k]...) }
+		add := func(k patternLookupKey) { out = append(out, c.candidatesByKey[k]...) }
 		switch t.Attribute.Kind {
 		case dnf.Source:
-			if own, ok := c.keyForValue(a, t, t.Values[0]); ok {
+			if own, ok := c.lookupKeyForPolicyValue(a, t, t.Values[0]); ok {
 				add(own)
 				if namespace, _, whole := strings.Cut(own.literal, "/"); whole {
-					add(policyValueIndexKey{t.Attribute, '=', 0, namespace})
+					add(patternLookupKey{t.Attribute, '=', 0, namespace})
 				}
 			}
 		case dnf.Token, dnf.Metadata, dnf.Unknown:
 		default:
-			c.forEachBroaderPatternKey(t.Attribute, t.Values[0], add)
+			c.forEachPatternThatMayCover(t.Attribute, t.Values[0], add)
 		}
 	}
-	slices.SortFunc(out, func(a, b broaderRuleCandidate) int {
-		return cmp.Compare(a.positionInInput, b.positionInInput)
+	slices.SortFunc(out, func(a, b possiblyShadowingRule) int {
+		return cmp.Compare(a.inputOrder, b.inputOrder)
 	})
-	return slices.CompactFunc(out, func(a, b broaderRuleCandidate) bool {
-		return a.positionInInput == b.positionInInput
+	return slices.CompactFunc(out, func(a, b possiblyShadowingRule) bool {
+		return a.inputOrder == b.inputOrder
 	})
 }
 
 // keyForValue returns the index key of v, a value of constraint t. The key of a
 // client identity is its namespace and service account, or only its namespace.
 // It returns false for values that can be written in several ways.
-func (c *broaderRuleIndex) keyForValue(
-	a *dnf.RuleAlternative, t *dnf.Constraint, v string,
-) (policyValueIndexKey, bool) {
+func (c *shadowingRuleIndex) lookupKeyForPolicyValue(
+	a *dnf.ExpandedRule, t *dnf.AttributeConstraint, v string,
+) (patternLookupKey, bool) {
 	switch t.Attribute.Kind {
 	case dnf.Token, dnf.Metadata, dnf.Unknown:
-		return policyValueIndexKey{}, false
+		return patternLookupKey{}, false
 	case dnf.Source:
 		namespace, account, ok := parseClientIdentityValue(a, t, v)
 		if !ok || strings.ContainsAny(namespace, "*{") {
-			return policyValueIndexKey{}, false
+			return patternLookupKey{}, false
 		}
 		if account != "" && !strings.Contains(account, "*") {
 			namespace += "/" + account
 		}
-		return policyValueIndexKey{t.Attribute, '=', 0, namespace}, true
+		return patternLookupKey{t.Attribute, '=', 0, namespace}, true
 	}
-	return c.add(t.Attribute, v)
+	return c.addPolicyValue(t.Attribute, v)
 }
 
 // parseClientIdentityValue parses v, a value of the policy field t that
 // identifies clients, such as a principal. It returns the namespace of the
 // matching clients, and their service account if v names one.
 func parseClientIdentityValue(
-	a *dnf.RuleAlternative, t *dnf.Constraint, v string,
+	a *dnf.ExpandedRule, t *dnf.AttributeConstraint, v string,
 ) (namespace, account string, ok bool) {
 	switch canonicalFieldName(t) {
 	case "principals":

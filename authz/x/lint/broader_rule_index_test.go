@@ -62,7 +62,7 @@ func TestIndexFindsAllBroaderRules(t *testing.T) {
 	found, candidates := 0, 0
 	for _, p := range policies {
 		a := &p.expandedRules[0]
-		some := c.rulesThatMaySubsume(a)
+		some := c.rulesThatMayShadow(a)
 		candidates += len(some)
 		for _, o := range policies {
 			b := &o.expandedRules[0]
@@ -70,7 +70,7 @@ func TestIndexFindsAllBroaderRules(t *testing.T) {
 				continue
 			}
 			found++
-			if !slices.ContainsFunc(some, func(one broaderRuleCandidate) bool { return one.RuleAlternative == b }) {
+			if !slices.ContainsFunc(some, func(one possiblyShadowingRule) bool { return one.ExpandedRule == b }) {
 				t.Errorf("%v\ncovers\n%v\nand is no candidate", b.Constraints, a.Constraints)
 			}
 		}

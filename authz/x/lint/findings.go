@@ -33,7 +33,7 @@ import (
 
 // DisableAnnotation is the annotation that disables lint rules for a policy.
 // Its value is a comma-separated list of rule IDs.
-const DisableAnnotation = "lint.gowaypoint.io/disable"
+const DisableLintRulesAnnotation = "lint.gowaypoint.io/disable"
 
 // A Severity indicates how serious a finding is.
 type Severity string
@@ -61,7 +61,7 @@ type Finding struct {
 	// Hint suggests how to address a finding that has no Fix.
 	Hint string `json:"hint,omitempty"`
 	// Edit is the machine-readable form of Fix.
-	Edit *Edit `json:"edit,omitempty"`
+	Edit *PolicyEdit `json:"edit,omitempty"`
 }
 
 // FixOrHintText returns the finding's fix prefixed with "fix: " or, if there is
@@ -107,11 +107,11 @@ type Options struct {
 	// InputHasSeparateExamples indicates that the set is one variant of an
 	// input that has several, such as a repository of examples. Policies in
 	// different directories are then not assumed to be applied together.
-	InputHasSeparateExamples bool
+	DirectoriesAreIndependent bool
 }
 
 // A Rule describes one kind of problem that lint detects.
-type Rule struct {
+type RuleDefinition struct {
 	ID       string
 	Severity Severity
 	Summary  string
@@ -122,13 +122,13 @@ func Check(set *manifest.Set, o Options) []Finding {
 	l := newLinter(set, o)
 	l.checkValues()
 	l.checkRuleStructure()
-	l.checkShadowedRules()
+	l.reportRedundantPolicyRules()
 	l.checkPoliciesAgainstMesh()
 	l.checkJWTPolicies()
 	l.checkIstiodAcceptsPolicies()
-	l.attachVerifiedFixes()
+	l.verifyFixesAndAddToFindings()
 	l.setFindingLocations()
-	l.reportSkippedInput()
+	l.reportUnreadableFiles()
 	SortFindings(l.findings)
 	return l.findings
 }
@@ -139,7 +139,7 @@ const SkippedInputRuleID = "input-skipped"
 
 // reportSkippedInput reports the files that could not be read. A finding has
 // severity Error if the file is known to contain policies, and Info otherwise.
-func (l *linter) reportSkippedInput() {
+func (l *linter) reportUnreadableFiles() {
 	if _, on := l.severityByRule[SkippedInputRuleID]; !on {
 		return
 	}

@@ -21,7 +21,7 @@ import (
 // ("findings"), and an input for which the rule must report nothing ("good").
 func TestRuleFixtures(t *testing.T) {
 	files := 0
-	for _, rule := range lint.Rules() {
+	for _, rule := range lint.AllRuleDefinitions() {
 		file := filepath.Join("testdata", "rules", rule.ID+".txt")
 		raw, err := os.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) && slices.Contains(istio.TrapIDs(), rule.ID) {
@@ -63,7 +63,7 @@ func TestAllRulesAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, r := range lint.Rules() {
+	for _, r := range lint.AllRuleDefinitions() {
 		if line := fmt.Sprintf("| `%s` | %s | %s |\n", r.ID, r.Severity,
 			r.Summary); !strings.Contains(string(raw), line) {
 			t.Errorf("docs/reference/policy-lint-rules.md does not have %s", line)
@@ -73,10 +73,10 @@ func TestAllRulesAreDocumented(t *testing.T) {
 
 // TestEveryPitfallHasRule verifies that each pitfall of package istio is either
 // a lint rule or is reported by another lint rule.
-func TestEveryPitfallHasRule(t *testing.T) {
+func TestEveryPolicyMisconfigurationHasLintRule(t *testing.T) {
 	otherwise := []string{"spiffe-prefix", "address-as-principal"} // reported as principal-form
 	for _, id := range istio.TrapIDs() {
-		if !slices.ContainsFunc(lint.Rules(), func(r lint.Rule) bool { return r.ID == id }) &&
+		if !slices.ContainsFunc(lint.AllRuleDefinitions(), func(r lint.RuleDefinition) bool { return r.ID == id }) &&
 			!slices.Contains(otherwise, id) {
 			t.Errorf("trap %s is no rule", id)
 		}

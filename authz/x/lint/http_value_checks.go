@@ -27,9 +27,9 @@ func (l *linter) checkPath(x policyFieldValue) {
 	case strings.Contains(v, "{*}") || strings.Contains(v, "{**}"):
 		return
 	case regexpSyntaxPattern.MatchString(v):
-		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.describeNeverMatchEffect())
+		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.describeEffectIfNeverMatched())
 		if as, same := regexpToPathPatterns(v); same {
-			x.reportWithReplacement(l, "path-regex", text, as...)
+			x.reportFindingAndSuggestValues(l, "path-regex", text, as...)
 		} else if as != nil {
 			x.reportFinding(l, "path-regex", text,
 				"the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
@@ -41,33 +41,33 @@ func (l *linter) checkPath(x policyFieldValue) {
 		}
 		return
 	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern.MatchString(v):
-		x.reportWithReplacement(l, "path-form",
+		x.reportFindingAndSuggestValues(l, "path-form",
 			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
-				"number of segments), %s", v, x.describeNeverMatchEffect()),
+				"number of segments), %s", v, x.describeEffectIfNeverMatched()),
 			pathVariablePattern.ReplaceAllString(v, "/{*}"))
 		return
 	case strings.Contains(v, "://"):
 		x.reportFinding(l, "path-form",
-			fmt.Sprintf("%q is a full URL, not a path, %s", v, x.describeNeverMatchEffect()),
+			fmt.Sprintf("%q is a full URL, not a path, %s", v, x.describeEffectIfNeverMatched()),
 			"move the host to hosts, and "+
 				"keep only the path here")
 		return
 	case strings.ContainsAny(v, "?"):
 		x.reportFinding(l, "path-form",
 			fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v,
-				x.describeNeverMatchEffect()),
+				x.describeEffectIfNeverMatched()),
 			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one",
 				v[:strings.IndexByte(v, '?')]))
 		return
 	case strings.Contains(v, "#"):
-		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
-			x.describeNeverMatchEffect()), v[:strings.IndexByte(v, '#')])
+		x.reportFindingAndSuggestValues(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
+			x.describeEffectIfNeverMatched()), v[:strings.IndexByte(v, '#')])
 		return
 	case l.checkInnerWildcard(x):
 		return
 	case !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*"):
-		x.reportWithReplacement(l, "path-form",
-			fmt.Sprintf("%q does not start with a slash, %s", v, x.describeNeverMatchEffect()), "/"+v)
+		x.reportFindingAndSuggestValues(l, "path-form",
+			fmt.Sprintf("%q does not start with a slash, %s", v, x.describeEffectIfNeverMatched()), "/"+v)
 		return
 	}
 	if l.checkPathNormalized(x) {
@@ -141,9 +141,9 @@ func (l *linter) checkPathNormalized(x policyFieldValue) bool {
 	if ok && normal == literal {
 		return false
 	}
-	x.reportWithReplacement(l, "path-not-normal",
+	x.reportFindingAndSuggestValues(l, "path-not-normal",
 		fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value,
-			l.manifests.PathNormalization(), x.describeNeverMatchEffect()),
+			l.manifests.PathNormalization(), x.describeEffectIfNeverMatched()),
 		strings.Replace(x.value, literal, normal, 1)) // keep the wildcards
 	return true
 }
@@ -154,18 +154,18 @@ func (l *linter) checkHost(x policyFieldValue) {
 	case strings.Contains(v, "://"), strings.Contains(v, "/"):
 		x.reportFinding(l, "host-form",
 			fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
-				x.describeNeverMatchEffect()), "keep only the host here, and "+
+				x.describeEffectIfNeverMatched()), "keep only the host here, and "+
 				"move the path to paths")
 	case l.checkInnerWildcard(x):
 	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
-		x.reportWithReplacement(l, "wide-host",
+		x.reportFindingAndSuggestValues(l, "wide-host",
 			fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
 	}
 }
 
 // checkWholeValueList runs the lint checks that inspect all values of the
 // policy field t together, as opposed to one value at a time.
-func (l *linter) checkWholeValueList(p *lintedPolicy, t dnf.Constraint) {
+func (l *linter) checkFieldValuesTogether(p *lintedPolicy, t dnf.AttributeConstraint) {
 	switch t.Attribute.Kind {
 	case dnf.Host:
 		l.checkHostPorts(p, t.Values, t.FieldPath, false)
@@ -278,7 +278,7 @@ func equivalentPathSpellings(p string) []equivalentPathSpelling {
 
 // checkPathBypass reports path spellings that bypass the paths of a DENY rule
 // or the notPaths of an ALLOW rule.
-func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
+func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.AttributeConstraint) {
 	list, field := t.Values, t.FieldPath
 	if p.isAllow() {
 		list, field = t.NotValues, t.NotValuesFieldPath
@@ -291,7 +291,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	if !p.isAllow() {
 		t.NotValues = nil
 	}
-	matcher, err := dnf.CompileConstraints([]dnf.Constraint{t}, p.Namespace, l.placeholderCompileTarget())
+	matcher, err := dnf.CompileConstraints([]dnf.AttributeConstraint{t}, p.Namespace, l.dummyProxyForCompilingRules())
 	if err != nil {
 		return // reported by checkIstiodAcceptsPolicies
 	}
@@ -347,8 +347,8 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 // r. If r has no identity and p is an ALLOW policy, a match means that any
 // client may send that request.
 func (l *linter) anyRuleMatches(p *lintedPolicy, r *authz.Request) bool {
-	return slices.ContainsFunc(p.expandedRules, func(a dnf.RuleAlternative) bool {
-		m, err := a.CompileMatcher(l.placeholderCompileTarget())
+	return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
+		m, err := a.CompileMatcher(l.dummyProxyForCompilingRules())
 		return err == nil && m.Match(r)
 	})
 }
@@ -365,7 +365,7 @@ func newPathRequest(path string, mode pathnorm.Options) (*authz.Request, error) 
 // headerNamePattern matches a token as defined in RFC 9110, section 5.6.2.
 var headerNamePattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 
-func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.Constraint) {
+func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.AttributeConstraint) {
 	named, ok := strings.CutPrefix(t.FieldOrConditionName, "request.headers[")
 	if !ok {
 		return

@@ -16,9 +16,9 @@ import (
 // checkJWTPolicies reports mismatches between AuthorizationPolicies that test
 // JWTs and the RequestAuthentications that verify those tokens.
 func (l *linter) checkJWTPolicies() {
-	authenticated, demanded := l.pairPoliciesWithAuthentications()
+	authenticated, demanded := l.matchJWTPoliciesToRequestAuthn()
 	for _, p := range l.policies {
-		tests := l.policyConstraints(p)
+		tests := l.attributeConstraintsOfPolicy(p)
 		i := slices.IndexFunc(tests, isTokenConstraint)
 		if i < 0 || authenticated[p] {
 			continue
@@ -62,7 +62,7 @@ func (l *linter) checkJWTPolicies() {
 func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, existing map[string][]string) bool {
 	for i, o := range manifest.TargetRefsInNamespace(ra.Namespace, ra.Spec) {
 		field := fmt.Sprintf("spec.targetRefs[%d].name", i)
-		if !ra.HasField(field) {
+		if !ra.SourceContainsField(field) {
 			field = "spec.targetRef.name"
 		}
 		if text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind]); text != "" {
@@ -98,7 +98,7 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
 			if l.manifests.Mesh.Partial || l.manifests.HasObjectWithoutNamespace("Workload", "") ||
 				len(labels) > 0 &&
-					(l.manifests.IsGateway(ra.Namespace, labels) || l.manifests.SelectsGateway(ra.Namespace, labels)) {
+					(l.manifests.IsGateway(ra.Namespace, labels) || l.manifests.SelectorMatchesGatewayPods(ra.Namespace, labels)) {
 				// The missing resource may be defined elsewhere.
 				continue
 			}
@@ -115,7 +115,7 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 // checkAuthenticationValidity reports ra if istiod would reject it. It returns
 // true if it found this problem.
 func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication) bool {
-	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.placeholderCompileTarget())
+	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.dummyProxyForCompilingRules())
 	if err == nil {
 		return false
 	}
@@ -130,7 +130,7 @@ func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication)
 
 // isTokenConstraint reports whether t restricts an attribute that only requests
 // with a JWT have.
-func isTokenConstraint(t dnf.Constraint) bool {
+func isTokenConstraint(t dnf.AttributeConstraint) bool {
 	return t.Attribute.Kind == dnf.Token || t.Attribute.Kind == dnf.Claim
 }
 
@@ -139,7 +139,7 @@ func isTokenConstraint(t dnf.Constraint) bool {
 // the set of policies for which a RequestAuthentication verifies tokens. The
 // second is the set of RequestAuthentications that an enforced policy depends
 // on.
-func (l *linter) pairPoliciesWithAuthentications() (
+func (l *linter) matchJWTPoliciesToRequestAuthn() (
 	policies map[*lintedPolicy]bool, demanded map[*manifest.RequestAuthentication]bool,
 ) {
 	policies, demanded = map[*lintedPolicy]bool{}, map[*manifest.RequestAuthentication]bool{}
@@ -149,7 +149,7 @@ func (l *linter) pairPoliciesWithAuthentications() (
 		policies[p], demanded[ra] = true, demanded[ra] || !p.dryRun
 	}
 	for _, p := range l.policies {
-		if !slices.ContainsFunc(l.policyConstraints(p), isTokenConstraint) {
+		if !slices.ContainsFunc(l.attributeConstraintsOfPolicy(p), isTokenConstraint) {
 			continue
 		}
 		if tokenPolicies = append(tokenPolicies,
@@ -158,8 +158,8 @@ func (l *linter) pairPoliciesWithAuthentications() (
 		} else {
 			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
 		}
-		for i := range p.targetsAlwaysAppliedTo {
-			for _, ra := range l.manifests.AuthenticationsFor(&p.targetsAlwaysAppliedTo[i]) {
+		for i := range p.guaranteedAttachmentTargets {
+			for _, ra := range l.manifests.AuthenticationsFor(&p.guaranteedAttachmentTargets[i]) {
 				link(p, ra)
 			}
 		}

@@ -3,8 +3,8 @@ package lint
 // Rules returns all lint rules. Their IDs are stable. The last rules in the
 // list, after "custom-field", check which proxies enforce a policy and have the
 // same IDs as the corresponding istio.Pitfall values.
-func Rules() []Rule {
-	return []Rule{
+func AllRuleDefinitions() []RuleDefinition {
+	return []RuleDefinition{
 		{"invalid", Error, "istiod would reject the policy"},
 		{SkippedInputRuleID, Error, "a file that may contain policies could not be read, so it was not checked"},
 		{"dry-run-value", Error, "the istio.io/dry-run annotation is not true or false"},

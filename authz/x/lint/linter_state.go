@@ -24,48 +24,48 @@ type linter struct {
 	findings          []Finding
 	// objectByFindingIndex holds the object of each finding, so that line
 	// numbers can be looked up at the end.
-	objectByFindingIndex      []fieldLocator
-	policyGroups              map[policyGroupKey]*sameScopePolicyGroup
-	gatewayServiceAccounts    map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
-	reportedLintRulesByPolicy map[string]bool // keyed by rule ID and policy name
+	sourceObjectPerFinding    []objectWithFieldPositions
+	policyGroups              map[policyScopeAndAction]*sameScopePolicyGroup
+	isGatewayServiceAccount   map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
+	hasFindingByRuleAndPolicy map[string]bool // keyed by rule ID and policy name
 	// requestSampleCache caches request samples by their size limit and the
 	// indexes of their policies. An entry is nil if no sample can be generated
 	// for the policies.
-	requestSampleCache  map[string]*requestSample
-	requestSampleCount  int // samples requested; see maxGeneratedRequestSamples
-	proposedEdits       []proposedEdit
-	findPolicyEnforcers func(*istio.Policy) istio.Enforcement // set by checkPoliciesAgainstMesh
+	requestSampleCache          map[string]*sampleRequestsWithRules
+	generatedSampleRequestCount int // samples requested; see maxGeneratedRequestSamples
+	proposedEdits               []unverifiedPolicyFix
+	findPolicyEnforcers         func(*istio.Policy) istio.Enforcement // set by checkPoliciesAgainstMesh
 	// Last argument of policyConstraints.
-	constraintCacheKey       *lintedPolicy
-	cachedConstraints        []dnf.Constraint
-	isVerifyingSuggestedFix  bool // suppresses further proposed edits
-	inputHasSeparateExamples bool // from Options.InputHasSeparateExamples
+	policyOfCachedConstraints *lintedPolicy
+	constraintsOfLastPolicy   []dnf.AttributeConstraint
+	isVerifyingSuggestedFix   bool // suppresses further proposed edits
+	directoriesAreIndependent bool // from Options.InputHasSeparateExamples
 }
 
 // A lintedPolicy is an AuthorizationPolicy together with the facts that the
 // linter has derived about it.
 type lintedPolicy struct {
 	*manifest.Policy
-	positionInInput   int // index in the input
-	targetRefs        []istio.Object
-	expandedRules     []dnf.RuleAlternative
-	disabledLintRules []string
-	hasErrorFinding   bool // an Error finding was reported
-	dryRun            bool
-	actionGroupKey    string
+	positionInInput         int // index in the input
+	targetRefs              []istio.Object
+	expandedRules           []dnf.ExpandedRule
+	disabledLintRules       []string
+	hasErrorFinding         bool // an Error finding was reported
+	dryRun                  bool
+	actionDryRunProviderKey string
 	// targetsAlwaysAppliedTo lists the targets that the policy is certain to
 	// apply to, regardless of the rest of the mesh.
-	targetsAlwaysAppliedTo []manifest.Target
+	guaranteedAttachmentTargets []manifest.Target
 }
 
 func newLinter(set *manifest.Set, o Options) *linter {
 	l := &linter{
-		manifests: set, inputHasSeparateExamples: o.InputHasSeparateExamples, severityByRule: map[string]Severity{},
+		manifests: set, directoriesAreIndependent: o.DirectoriesAreIndependent, severityByRule: map[string]Severity{},
 		pathNormalization:         pathnorm.Base,
-		reportedLintRulesByPolicy: map[string]bool{}, requestSampleCache: map[string]*requestSample{},
-		policyGroups: map[policyGroupKey]*sameScopePolicyGroup{},
+		hasFindingByRuleAndPolicy: map[string]bool{}, requestSampleCache: map[string]*sampleRequestsWithRules{},
+		policyGroups: map[policyScopeAndAction]*sameScopePolicyGroup{},
 	}
-	for _, r := range Rules() {
+	for _, r := range AllRuleDefinitions() {
 		if !slices.Contains(o.DisabledRules, r.ID) {
 			l.severityByRule[r.ID] = r.Severity
 		}
@@ -73,7 +73,7 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	if mode, err := manifest.ParsePathNormalization(set.PathNormalization()); err == nil {
 		l.pathNormalization = mode
 	}
-	byPolicy := map[int][]dnf.RuleAlternative{}
+	byPolicy := map[int][]dnf.ExpandedRule{}
 	for _, a := range dnf.ExpandRules(set.IstioPolicies()) {
 		byPolicy[a.PolicyIndex] = append(byPolicy[a.PolicyIndex], a)
 	}
@@ -84,9 +84,9 @@ func newLinter(set *manifest.Set, o Options) *linter {
 		}
 		// checkIstiodAcceptsPolicies reports invalid values.
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
-		p.actionGroupKey, p.targetsAlwaysAppliedTo = groupKeyForPolicyAction(p),
-			proxypath.TargetsPolicyAlwaysAppliesTo(set, p.Namespace, p.Spec)
-		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
+		p.actionDryRunProviderKey, p.guaranteedAttachmentTargets = encodeActionDryRunAndProvider(p),
+			proxypath.GuaranteedDestinationsOfPolicy(set, p.Namespace, p.Spec)
+		for name := range strings.SplitSeq(p.Annotations[DisableLintRulesAnnotation], ",") {
 			if name = strings.TrimSpace(name); name != "" {
 				p.disabledLintRules = append(p.disabledLintRules, name)
 			}
@@ -99,7 +99,7 @@ func newLinter(set *manifest.Set, o Options) *linter {
 // placeholderCompileTarget returns a stand-in proxy description that the linter
 // passes to package istio when it compiles individual policy rules and values.
 // Only its trust domains affect the result.
-func (l *linter) placeholderCompileTarget() istio.Target {
+func (l *linter) dummyProxyForCompilingRules() istio.Target {
 	return istio.Target{RootNamespace: l.manifests.RootNamespace(), TrustDomains: l.manifests.TrustDomains()}
 }
 
@@ -117,7 +117,7 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 		return false
 	}
 	p.hasErrorFinding = p.hasErrorFinding || severity == Error
-	l.reportedLintRulesByPolicy[rule+" "+p.name()] = true
+	l.hasFindingByRuleAndPolicy[rule+" "+p.name()] = true
 	l.addFinding(p, Finding{
 		RuleID: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), FieldPath: field,
 		Message: text, Hint: hint,
@@ -127,12 +127,12 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 
 // A fieldLocator is an input object that can return the file position of its
 // fields.
-type fieldLocator interface {
+type objectWithFieldPositions interface {
 	LocationToEdit(field string) manifest.SourceLocation
 }
 
-func (l *linter) addFinding(of fieldLocator, f Finding) {
-	l.findings, l.objectByFindingIndex = append(l.findings, f), append(l.objectByFindingIndex, of)
+func (l *linter) addFinding(of objectWithFieldPositions, f Finding) {
+	l.findings, l.sourceObjectPerFinding = append(l.findings, f), append(l.sourceObjectPerFinding, of)
 }
 
 // reportAuthenticationFinding adds a finding for the given field of the
@@ -158,7 +158,7 @@ func (l *linter) setFindingLocations() {
 		return strings.Compare(l.findings[a].Object, l.findings[b].Object)
 	})
 	for _, i := range order {
-		l.findings[i].Location = l.objectByFindingIndex[i].LocationToEdit(l.findings[i].FieldPath)
+		l.findings[i].Location = l.sourceObjectPerFinding[i].LocationToEdit(l.findings[i].FieldPath)
 	}
 }
 
@@ -186,29 +186,29 @@ func (p *lintedPolicy) describeNeverMatchEffect() string {
 // lists of paths or principals, from all rules of p. Each is listed once. The
 // last result is cached because consecutive calls are usually for the same
 // policy.
-func (l *linter) policyConstraints(p *lintedPolicy) []dnf.Constraint {
-	if l.constraintCacheKey == p {
-		return l.cachedConstraints
+func (l *linter) attributeConstraintsOfPolicy(p *lintedPolicy) []dnf.AttributeConstraint {
+	if l.policyOfCachedConstraints == p {
+		return l.constraintsOfLastPolicy
 	}
-	var out []dnf.Constraint
+	var out []dnf.AttributeConstraint
 	for i, r := range p.Spec.GetRules() {
 		at := fmt.Sprintf("spec.rules[%d]", i)
 		for j, from := range r.GetFrom() {
-			out = append(out, dnf.SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, j), from.GetSource())...)
+			out = append(out, dnf.ConstraintsOfRuleSource(fmt.Sprintf("%s.from[%d].source", at, j), from.GetSource())...)
 		}
 		for j, to := range r.GetTo() {
 			out = append(out, dnf.OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, j), to.GetOperation())...)
 		}
-		out = append(out, dnf.ConditionConstraints(at, r.GetWhen())...)
+		out = append(out, dnf.ConstraintsOfWhenConditions(at, r.GetWhen())...)
 	}
-	l.constraintCacheKey, l.cachedConstraints = p, out
+	l.policyOfCachedConstraints, l.constraintsOfLastPolicy = p, out
 	return out
 }
 
 // forEachValue calls f for each value of the policy field t. It passes the
 // value, its field path, and whether it is from the negative form of the field,
 // such as notPaths.
-func forEachValue(t dnf.Constraint, f func(value, field string, not bool)) {
+func forEachValue(t dnf.AttributeConstraint, f func(value, field string, not bool)) {
 	for i, v := range t.Values {
 		f(v, fmt.Sprintf("%s[%d]", t.FieldPath, i), false)
 	}

@@ -29,16 +29,16 @@ func (l *linter) checkPoliciesAgainstMesh() {
 	for _, p := range l.policies {
 		l.checkTargetRefs(p, existing)
 		e := l.findPolicyEnforcers(&p.Policy.Policy)
-		l.reportPitfalls(p, e.Traps)
+		l.reportPolicyMisconfigurations(p, e.Traps)
 		if l.isEnforcingProxyUnknown(p, &e) {
 			unplaced = append(unplaced, p)
 		}
 		l.checkTargetedServicePorts(p)
-		l.checkSelectorDenyOnTCP(p)
+		l.checkL7DenyOnSidecarTCPPorts(p)
 		l.checkMeshWideAllowAll(p)
 		l.checkClientAddresses(p)
 		l.checkCustomAction(p)
-		l.checkZtunnelTrustDomain(p, &e)
+		l.checkClusterLocalUsedOnZtunnel(p, &e)
 	}
 	l.checkProviderConflicts()
 	l.reportUnknownEnforcingProxies(unplaced)
@@ -46,7 +46,7 @@ func (l *linter) checkPoliciesAgainstMesh() {
 
 // reportPitfalls adds a lint finding for the misconfigurations that package
 // istio detected while it determined which proxies enforce the policy p.
-func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
+func (l *linter) reportPolicyMisconfigurations(p *lintedPolicy, traps []istio.Pitfall) {
 	for _, t := range traps {
 		field := "spec"
 		if t.Field != "" {
@@ -55,7 +55,7 @@ func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
 		switch t.ID {
 		case "target-without-waypoint", "waypoint-missing", "selects-nothing", "not-in-mesh":
 			if labels := p.Spec.GetSelector().GetMatchLabels(); t.ID == "selects-nothing" &&
-				(l.manifests.SelectsGateway(p.Namespace, labels) ||
+				(l.manifests.SelectorMatchesGatewayPods(p.Namespace, labels) ||
 					l.manifests.IsGateway(p.Namespace, labels) && !l.hasGatewayPods(p.Namespace)) {
 				// istiod creates these gateway pods, or they are installed
 				// together with it.
@@ -73,7 +73,7 @@ func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
 				l.reportWithSeverity(Info, p, t.ID, field, "The input may be incomplete: "+t.Text, t.Fix)
 			}
 		case "selector-behind-waypoint":
-			if !l.allowsOnlyWaypoints(p) {
+			if !l.allowsOnlyWaypointIdentities(p) {
 				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
 			}
 		case "target-kind", "spiffe-prefix", "address-as-principal":
@@ -81,9 +81,9 @@ func (l *linter) reportPitfalls(p *lintedPolicy, traps []istio.Pitfall) {
 		case "target-other-namespace", "gateway-other-namespace", "target-missing", "gateway-missing":
 			moved := strings.HasSuffix(t.ID, "namespace") &&
 				slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
-					return l.mayShareNamespaceWithTarget("AuthorizationPolicy", p.Name, o)
+					return l.policyMayLandInTargetNamespace("AuthorizationPolicy", p.Name, o)
 				})
-			if !moved && !l.hasFinding(p, "target-missing") {
+			if !moved && !l.policyHasFindingForLintRule(p, "target-missing") {
 				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
 			}
 		default:
@@ -108,7 +108,7 @@ func (l *linter) hasPodsWithSimilarLabel(p *lintedPolicy) bool {
 // hasGatewayPods reports whether the input has a gateway in namespace against
 // which a selector can be checked.
 func (l *linter) hasGatewayPods(namespace string) bool {
-	return l.manifests.SelectsGateway(namespace, nil) ||
+	return l.manifests.SelectorMatchesGatewayPods(namespace, nil) ||
 		slices.ContainsFunc(l.manifests.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
 }
 
@@ -121,7 +121,7 @@ func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) 
 		slices.Contains(p.disabledLintRules, "not-at-waypoint") {
 		return false
 	}
-	if p.Namespace != l.manifests.RootNamespace() && l.manifests.NamespaceMode(p.Namespace) == istio.HasSidecar {
+	if p.Namespace != l.manifests.RootNamespace() && l.manifests.NamespaceDataplaneMode(p.Namespace) == istio.HasSidecar {
 		return false // sidecars enforce it on any pod
 	}
 	for _, label := range []string{"istio", gatewayGroup + "/gateway-name"} {
@@ -146,7 +146,7 @@ func (l *linter) reportUnknownEnforcingProxies(unplaced []*lintedPolicy) {
 		if i < listed {
 			names = append(names, p.name())
 		}
-		for _, t := range l.policyConstraints(p) {
+		for _, t := range l.attributeConstraintsOfPolicy(p) {
 			if t.HTTPOnly && http == "" {
 				http = fmt.Sprintf(". In ambient mode, ztunnel enforces such policies and cannot inspect HTTP, so "+
 					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)",
@@ -176,22 +176,22 @@ func (l *linter) reportUnknownEnforcingProxies(unplaced []*lintedPolicy) {
 // allowsOnlyWaypoints reports whether p is an ALLOW policy that admits only the
 // identities of Gateways in the input. Admitting only the waypoint is the
 // legitimate purpose of a selector policy on pods behind a waypoint.
-func (l *linter) allowsOnlyWaypoints(p *lintedPolicy) bool {
+func (l *linter) allowsOnlyWaypointIdentities(p *lintedPolicy) bool {
 	if !p.isAllow() || len(p.expandedRules) == 0 {
 		return false
 	}
-	if l.gatewayServiceAccounts == nil {
-		l.gatewayServiceAccounts = map[string]bool{}
+	if l.isGatewayServiceAccount == nil {
+		l.isGatewayServiceAccount = map[string]bool{}
 		for _, g := range l.manifests.Mesh.Gateways {
-			l.gatewayServiceAccounts["/ns/"+g.Namespace+"/sa/"+cmp.Or(g.ServiceAccount, g.Name)] = true
+			l.isGatewayServiceAccount["/ns/"+g.Namespace+"/sa/"+cmp.Or(g.ServiceAccount, g.Name)] = true
 		}
 	}
 	for i := range p.expandedRules {
-		if !slices.ContainsFunc(p.expandedRules[i].Constraints, func(t dnf.Constraint) bool {
+		if !slices.ContainsFunc(p.expandedRules[i].Constraints, func(t dnf.AttributeConstraint) bool {
 			return canonicalFieldName(&t) == "principals" && len(t.Values) > 0 &&
 				allMatch(t.Values, func(v string) bool {
 					i := strings.Index(v, "/ns/")
-					return i >= 0 && l.gatewayServiceAccounts[v[i:]]
+					return i >= 0 && l.isGatewayServiceAccount[v[i:]]
 				})
 		}) {
 			return false
@@ -201,8 +201,8 @@ func (l *linter) allowsOnlyWaypoints(p *lintedPolicy) bool {
 }
 
 // hasFinding reports whether the given lint rule has a finding for p.
-func (l *linter) hasFinding(p *lintedPolicy, rule string) bool {
-	return l.reportedLintRulesByPolicy[rule+" "+p.name()]
+func (l *linter) policyHasFindingForLintRule(p *lintedPolicy, rule string) bool {
+	return l.hasFindingByRuleAndPolicy[rule+" "+p.name()]
 }
 
 // checkTargetRefs checks that p's targetRefs have a supported kind and group
@@ -254,7 +254,7 @@ func (l *linter) targetNamesByKind() map[string][]string {
 
 func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string, existing []string) {
 	if text, hint := l.describeMissingTarget("AuthorizationPolicy", p.Name, o, existing); text != "" &&
-		!l.targetMayBeOutsideInput(o, existing) {
+		!l.targetRefMayBeDefinedElsewhere(o, existing) {
 		l.reportFinding(p, "target-missing", field+".name", text, hint)
 	}
 }
@@ -263,7 +263,7 @@ func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string
 // but the manifests lack, is probably defined in another repository rather than
 // misspelled. That is assumed if the manifests describe only part of a mesh and
 // none of the existing names is similar to o's.
-func (l *linter) targetMayBeOutsideInput(o istio.Object, existing []string) bool {
+func (l *linter) targetRefMayBeDefinedElsewhere(o istio.Object, existing []string) bool {
 	return l.manifests.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")
 		return name == o.Name || namespace == o.Namespace &&
@@ -277,7 +277,7 @@ func (l *linter) targetMayBeOutsideInput(o istio.Object, existing []string) bool
 // of that kind in the same namespace or with the same name. Without such a
 // resource, the target is assumed to be defined in another repository.
 func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, existing []string) (text, hint string) {
-	if l.manifests.Service(o) != nil || o.Kind == "Gateway" && l.manifests.Gateway(o.Namespace, o.Name) != nil ||
+	if l.manifests.Service(o) != nil || o.Kind == "Gateway" && l.manifests.GatewayByName(o.Namespace, o.Name) != nil ||
 		!slices.ContainsFunc(existing, func(name string) bool {
 			return strings.HasPrefix(name, o.Namespace+"/") || strings.HasSuffix(name, "/"+o.Name)
 		}) {
@@ -293,7 +293,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 		if strings.HasSuffix(name, "/"+o.Name) {
 			// For AuthorizationPolicies, package istio reports this as
 			// target-other-namespace.
-			if kind == "AuthorizationPolicy" || l.mayShareNamespaceWithTarget(kind, policy, o) {
+			if kind == "AuthorizationPolicy" || l.policyMayLandInTargetNamespace(kind, policy, o) {
 				return "", ""
 			}
 			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target resources in its own "+
@@ -307,7 +307,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 // and name could end up in the same namespace as its target o. An object
 // without metadata.namespace is created in the namespace that is passed to
 // kubectl.
-func (l *linter) mayShareNamespaceWithTarget(kind, policy string, o istio.Object) bool {
+func (l *linter) policyMayLandInTargetNamespace(kind, policy string, o istio.Object) bool {
 	return l.manifests.HasObjectWithoutNamespace(kind, policy) || l.manifests.HasObjectWithoutNamespace(o.Kind, o.Name)
 }
 
@@ -317,7 +317,7 @@ func (l *linter) mayShareNamespaceWithTarget(kind, policy string, o istio.Object
 // policies for a waypoint usually target its Services.
 func (p *lintedPolicy) targetsIngressGateway() bool {
 	return len(p.targetRefs) > 0 &&
-		slices.ContainsFunc(p.targetsAlwaysAppliedTo, func(t manifest.Target) bool { return t.Workload != nil })
+		slices.ContainsFunc(p.guaranteedAttachmentTargets, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
 // checkTargetedServicePorts checks p against the ports of the Services that it
@@ -329,7 +329,7 @@ func (l *linter) checkTargetedServicePorts(p *lintedPolicy) {
 			continue
 		}
 		l.checkServicePorts(p, s)
-		if !l.hasFinding(p, "l7-on-tcp-port") {
+		if !l.policyHasFindingForLintRule(p, "l7-on-tcp-port") {
 			l.checkHTTPOnTCPPort(p, s)
 		}
 	}
@@ -344,7 +344,7 @@ func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
 	for _, port := range s.Ports {
 		existing = append(existing, strconv.Itoa(int(port.Number)))
 	}
-	for _, t := range l.policyConstraints(p) {
+	for _, t := range l.attributeConstraintsOfPolicy(p) {
 		if t.Attribute.Kind != dnf.Port {
 			continue
 		}
@@ -353,9 +353,9 @@ func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
 				x := policyFieldValue{p, v, field, not, nil}
 				text := fmt.Sprintf("%s %s/%s has no port %s (its ports are %s); a waypoint matches the Service "+
 					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(existing, ", "),
-					x.describeNeverMatchEffect())
+					x.describeEffectIfNeverMatched())
 				if servicePort := l.servicePortForPodPort(s, v); servicePort != "" {
-					x.reportWithReplacement(l, "port-not-of-service", text, servicePort)
+					x.reportFindingAndSuggestValues(l, "port-not-of-service", text, servicePort)
 				} else {
 					x.reportFinding(l, "port-not-of-service", text, "use the Service port")
 				}
@@ -396,7 +396,7 @@ func labelsInSelector(labels, selector map[string]string) map[string]string {
 func (l *linter) checkHTTPOnTCPPort(p *lintedPolicy, s *istio.Service) {
 	for i := range p.expandedRules {
 		a := &p.expandedRules[i]
-		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
+		http := slices.IndexFunc(a.Constraints, func(t dnf.AttributeConstraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
 		}
@@ -436,7 +436,7 @@ func (l *linter) checkHTTPOnTCPPort(p *lintedPolicy, s *istio.Service) {
 
 // canMatchPort reports whether the rule alternative a can match a request to
 // the given destination port.
-func canMatchPort(a *dnf.RuleAlternative, port string) bool {
+func canMatchPort(a *dnf.ExpandedRule, port string) bool {
 	for _, t := range a.Constraints {
 		if t.Attribute.Kind == dnf.Port &&
 			(len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.NotValues, port)) {
@@ -453,8 +453,8 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 		// ztunnels, sidecars and gateways see the client's real address.
 		return
 	}
-	alreadyReported := l.hasFinding(p, "ip-at-waypoint")
-	for _, t := range l.policyConstraints(p) {
+	alreadyReported := l.policyHasFindingForLintRule(p, "ip-at-waypoint")
+	for _, t := range l.attributeConstraintsOfPolicy(p) {
 		field := t.FieldPath
 		if len(t.Values) == 0 {
 			field = t.NotValuesFieldPath
@@ -479,7 +479,7 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 					"policy with a selector, which ztunnel enforces")
 		case dnf.RemoteIP:
 			if source := field[:strings.LastIndexByte(field, '.')+
-				1]; slices.ContainsFunc(l.policyConstraints(p), func(o dnf.Constraint) bool {
+				1]; slices.ContainsFunc(l.attributeConstraintsOfPolicy(p), func(o dnf.AttributeConstraint) bool {
 				return len(o.Values) > 0 &&
 					(o.FieldPath == source+"principals" || o.FieldPath == source+"serviceAccounts")
 			}) {
@@ -535,7 +535,7 @@ func (l *linter) checkCustomAction(p *lintedPolicy) {
 			}
 		}
 	}
-	for _, t := range l.policyConstraints(p) {
+	for _, t := range l.attributeConstraintsOfPolicy(p) {
 		if k := t.Attribute.Kind; k == dnf.Source || k == dnf.Token || k == dnf.Claim {
 			field := t.FieldPath
 			if len(t.Values) == 0 {
@@ -572,7 +572,7 @@ func (l *linter) checkProviderConflicts() {
 		for _, p := range own {
 			mine := p.Spec.GetProvider().GetName()
 			i := slices.IndexFunc(all, func(o *lintedPolicy) bool {
-				return o.Spec.GetProvider().GetName() != mine && (p.isWithinScopeOf(o) || o.isWithinScopeOf(p))
+				return o.Spec.GetProvider().GetName() != mine && (p.targetsAreSubsetOf(o) || o.targetsAreSubsetOf(p))
 			})
 			if i >= 0 {
 				l.reportFinding(p, "custom-providers", "spec.provider.name",
@@ -590,19 +590,19 @@ func (l *linter) checkProviderConflicts() {
 // only ztunnel enforces, if the mesh has a different trust domain. Envoy
 // receives such principals expanded to all of the mesh's trust domains, but
 // ztunnel receives them as written.
-func (l *linter) checkZtunnelTrustDomain(p *lintedPolicy, e *istio.Enforcement) {
+func (l *linter) checkClusterLocalUsedOnZtunnel(p *lintedPolicy, e *istio.Enforcement) {
 	domain := l.manifests.TrustDomains()[0]
 	if domain == "cluster.local" || !l.isZtunnelOnly(&p.Policy.Policy, e) {
 		return
 	}
-	for _, t := range l.policyConstraints(p) {
+	for _, t := range l.attributeConstraintsOfPolicy(p) {
 		if canonicalFieldName(&t) != "principals" {
 			continue
 		}
 		forEachValue(t, func(value, field string, _ bool) {
 			if rest, ok := strings.CutPrefix(value, "cluster.local/"); ok {
 				x := policyFieldValue{p, value, field, false, nil}
-				x.reportWithReplacement(l, "foreign-domain-at-ztunnel",
+				x.reportFindingAndSuggestValues(l, "foreign-domain-at-ztunnel",
 					fmt.Sprintf("%q matches no client: the mesh's trust domain "+
 						"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain),
 					domain+"/"+rest)
@@ -620,14 +620,14 @@ func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 	}
 	labels := p.Spec.GetSelector().GetMatchLabels()
 	return len(manifest.TargetRefs(p)) == 0 && p.Namespace != l.manifests.RootNamespace() &&
-		len(l.manifests.Workloads(p.Namespace)) == 0 && l.manifests.NamespaceMode(p.Namespace) == istio.Ambient &&
-		!l.manifests.IsGateway(p.Namespace, labels) && !l.manifests.SelectsGateway(p.Namespace, labels)
+		len(l.manifests.Workloads(p.Namespace)) == 0 && l.manifests.NamespaceDataplaneMode(p.Namespace) == istio.Ambient &&
+		!l.manifests.IsGateway(p.Namespace, labels) && !l.manifests.SelectorMatchesGatewayPods(p.Namespace, labels)
 }
 
 // checkIstiodAcceptsPolicies validates the annotations of each policy and
 // compiles the policy for its target, as istiod would.
 func (l *linter) checkIstiodAcceptsPolicies() {
-	known := Rules()
+	known := AllRuleDefinitions()
 	for _, p := range l.policies {
 		if text, dry := p.Annotations[istio.DryRun]; dry {
 			if _, err := strconv.ParseBool(text); err != nil {
@@ -637,8 +637,8 @@ func (l *linter) checkIstiodAcceptsPolicies() {
 			}
 		}
 		for _, name := range p.disabledLintRules {
-			if !slices.ContainsFunc(known, func(r Rule) bool { return r.ID == name }) {
-				l.reportFinding(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]",
+			if !slices.ContainsFunc(known, func(r RuleDefinition) bool { return r.ID == name }) {
+				l.reportFinding(p, "disable-value", "metadata.annotations["+DisableLintRulesAnnotation+"]",
 					fmt.Sprintf("unknown lint rule %q", name), "run \"waypoint authz lint "+
 						"--rules\" to list the rules")
 			}
@@ -647,7 +647,7 @@ func (l *linter) checkIstiodAcceptsPolicies() {
 			continue // already has a more specific error
 		}
 		one := p.Policy.Policy
-		t := l.placeholderCompileTarget()
+		t := l.dummyProxyForCompilingRules()
 		t.Gateway = istio.Object{Namespace: p.Namespace, Name: "waypoint"}
 		// Waypoints do not enforce this policy, but the same API validation
 		// applies.

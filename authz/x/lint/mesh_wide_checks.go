@@ -14,7 +14,7 @@ import (
 // meshWideAllowAllRuleIndex returns the index of a rule with which p allows
 // every request in the whole mesh or at all waypoints. It returns -1 if there
 // is no such rule.
-func (l *linter) meshWideAllowAllRuleIndex(p *lintedPolicy) int {
+func (l *linter) findMeshWideAllowAllRule(p *lintedPolicy) int {
 	forClass := slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
 		return o.Kind == "GatewayClass" && o.Name == istio.WaypointClass
 	})
@@ -32,7 +32,7 @@ func (l *linter) meshWideAllowAllRuleIndex(p *lintedPolicy) int {
 
 // excludesSomeRequests reports whether the policy field t excludes at least one
 // possible HTTP request, as opposed to matching all of them.
-func excludesSomeRequests(t dnf.Constraint) bool {
+func excludesSomeRequests(t dnf.AttributeConstraint) bool {
 	always := t.Attribute.Kind == dnf.Method || t.Attribute.Kind == dnf.Host ||
 		t.Attribute.Kind == dnf.Path
 	return !always || len(t.NotValues) > 0 ||
@@ -42,7 +42,7 @@ func excludesSomeRequests(t dnf.Constraint) bool {
 // checkMeshWideAllowAll reports a root namespace policy that allows every
 // request and so makes other ALLOW policies ineffective.
 func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
-	rule := l.meshWideAllowAllRuleIndex(p)
+	rule := l.findMeshWideAllowAllRule(p)
 	if rule < 0 {
 		return
 	}
@@ -60,14 +60,14 @@ func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
 // without targetRefs if the sidecars that enforce it also serve a TCP port.
 // istiod drops the HTTP attributes on that port, so the rule denies more than
 // it appears to.
-func (l *linter) checkSelectorDenyOnTCP(p *lintedPolicy) {
-	if !p.isDeny() || len(p.targetRefs) > 0 || l.hasFinding(p, "l7-on-tcp-port") {
+func (l *linter) checkL7DenyOnSidecarTCPPorts(p *lintedPolicy) {
+	if !p.isDeny() || len(p.targetRefs) > 0 || l.policyHasFindingForLintRule(p, "l7-on-tcp-port") {
 		return
 	}
 	var ports map[string][]string
 	for i := range p.expandedRules {
 		a := &p.expandedRules[i]
-		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
+		http := slices.IndexFunc(a.Constraints, func(t dnf.AttributeConstraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
 		}
@@ -86,7 +86,7 @@ func (l *linter) checkSelectorDenyOnTCP(p *lintedPolicy) {
 			if len(t.Values) == 0 {
 				field = t.NotValuesFieldPath
 			}
-			if slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
+			if slices.ContainsFunc(a.Constraints, func(t dnf.AttributeConstraint) bool {
 				return !t.HTTPOnly && t.Attribute.Kind != dnf.Port
 			}) {
 				effect = "denies every connection that matches its other conditions"
@@ -114,7 +114,7 @@ func (l *linter) sidecarTCPPorts(p *lintedPolicy) map[string][]string {
 		pods := l.manifests.WorkloadsWithLabels(s.Namespace, s.Selector)
 		if len(pods) == 0 {
 			pods = []*istio.Workload{
-				{Namespace: s.Namespace, Labels: s.Selector, Mode: l.manifests.NamespaceMode(s.Namespace)},
+				{Namespace: s.Namespace, Labels: s.Selector, Mode: l.manifests.NamespaceDataplaneMode(s.Namespace)},
 			}
 		}
 		name := s.Object.String()

@@ -17,7 +17,7 @@ import (
 // without trying all requests. For example, it proves that one rule matches
 // every request that another matches, or that no request matches both. A false
 // result always means "not proved", not "disproved".
-type ruleOverlapAnalyzer struct {
+type policyRuleComparer struct {
 	target       istio.Target
 	matcherCache map[string]dnf.Matcher // compiled constraints
 }
@@ -27,16 +27,16 @@ type ruleOverlapAnalyzer struct {
 // compared with each other are adjacent in the input.
 const maxCachedMatchers = 2000
 
-func newRuleOverlapAnalyzer(t istio.Target) ruleOverlapAnalyzer {
-	return ruleOverlapAnalyzer{t, map[string]dnf.Matcher{}}
+func newRuleOverlapAnalyzer(t istio.Target) policyRuleComparer {
+	return policyRuleComparer{t, map[string]dnf.Matcher{}}
 }
 
 // ruleSubsumes reports whether the policy rule a matches every request that the
 // rule b matches. Each rule is given as one combination of its "from" and "to"
 // entries.
-func (pr ruleOverlapAnalyzer) ruleSubsumes(a, b *dnf.RuleAlternative) bool {
+func (pr policyRuleComparer) ruleSubsumes(a, b *dnf.ExpandedRule) bool {
 	for i := range a.Constraints {
-		if !pr.isConstraintImplied(&a.Constraints[i], a, b) {
+		if !pr.ruleImpliesConstraint(&a.Constraints[i], a, b) {
 			return false
 		}
 	}
@@ -45,29 +45,29 @@ func (pr ruleOverlapAnalyzer) ruleSubsumes(a, b *dnf.RuleAlternative) bool {
 
 // isConstraintImplied reports whether every request that matches the policy
 // rule b also satisfies t, which is one field of the rule a, such as its paths.
-func (pr ruleOverlapAnalyzer) isConstraintImplied(t *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
-	if len(t.Values) > 0 && !pr.anyConstraintOnAttribute(b, t.Attribute, func(o *dnf.Constraint) bool {
+func (pr policyRuleComparer) ruleImpliesConstraint(t *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
+	if len(t.Values) > 0 && !pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
 		return len(o.Values) > 0 &&
-			allMatch(o.Values, func(v string) bool { return pr.anyValueSubsumes(t, a, o, b, v) })
+			allMatch(o.Values, func(v string) bool { return pr.fieldPatternsCoverValue(t, a, o, b, v) })
 	}) {
 		return false
 	}
 	return allMatch(t.NotValues, func(n string) bool {
-		return pr.anyConstraintOnAttribute(b, t.Attribute, func(o *dnf.Constraint) bool {
-			if fieldsShareValueSyntax(t, o, a, b) &&
+		return pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
+			if fieldValuesAreComparableAsText(t, o, a, b) &&
 				anyMatch(o.NotValues, func(v string) bool {
 					return pr.valueSubsumes(o, v, t, n, a.Policy().Namespace)
 				}) {
 				return true
 			}
 			return len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) &&
-				allMatch(o.Values, func(v string) bool { return pr.isDisjointFromExcludedValue(t, a, o, b, n, v) })
+				allMatch(o.Values, func(v string) bool { return pr.valueNeverMatchesNotValue(t, a, o, b, n, v) })
 		})
 	})
 }
 
-func (pr ruleOverlapAnalyzer) anyConstraintOnAttribute(
-	b *dnf.RuleAlternative, d dnf.RequestAttribute, f func(*dnf.Constraint) bool,
+func (pr policyRuleComparer) ruleHasMatchingConstraint(
+	b *dnf.ExpandedRule, d dnf.RequestAttribute, f func(*dnf.AttributeConstraint) bool,
 ) bool {
 	for i := range b.Constraints {
 		if o := &b.Constraints[i]; o.Attribute == d && f(o) {
@@ -81,10 +81,10 @@ func (pr ruleOverlapAnalyzer) anyConstraintOnAttribute(
 // a, match every request that the single value v matches. For example, the
 // paths ["/api/*"] subsume "/api/v1". The value v is from the field o of the
 // rule b.
-func (pr ruleOverlapAnalyzer) anyValueSubsumes(
-	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, v string,
+func (pr policyRuleComparer) fieldPatternsCoverValue(
+	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, v string,
 ) bool {
-	if fieldsShareValueSyntax(t, o, a, b) {
+	if fieldValuesAreComparableAsText(t, o, a, b) {
 		if anyMatch(t.Values, func(mine string) bool { return pr.valueSubsumes(t, mine, o, v, a.Policy().Namespace) }) {
 			return true
 		}
@@ -116,7 +116,7 @@ func (pr ruleOverlapAnalyzer) anyValueSubsumes(
 	return false
 }
 
-func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
+func serviceAccountNamespace(account string, a *dnf.ExpandedRule) string {
 	if ns, _, ok := strings.Cut(account, "/"); ok {
 		return ns
 	}
@@ -127,27 +127,27 @@ func serviceAccountNamespace(account string, a *dnf.RuleAlternative) string {
 // matches both the value v that one rule requires and the value n that another
 // rule excludes, such as an entry of notPaths. The value n is from the field t
 // of the rule a, and v is from the field o of the rule b.
-func (pr ruleOverlapAnalyzer) isDisjointFromExcludedValue(
-	t *dnf.Constraint, a *dnf.RuleAlternative, o *dnf.Constraint, b *dnf.RuleAlternative, n, v string,
+func (pr policyRuleComparer) valueNeverMatchesNotValue(
+	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, n, v string,
 ) bool {
 	if r := pr.requestsForExactValue(o, v); r != nil {
 		only := *t
 		only.Values, only.NotValues = []string{n}, nil
 		return pr.countMatchingRequests(only, a, r) == 0
 	}
-	return fieldsShareValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
+	return fieldValuesAreComparableAsText(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
 // countMatchingRequests returns how many of the given requests satisfy t, which
 // is one field of the policy rule a. It returns -1 if t does not compile.
-func (pr ruleOverlapAnalyzer) countMatchingRequests(
-	t dnf.Constraint, a *dnf.RuleAlternative, requests []*authz.Request,
+func (pr policyRuleComparer) countMatchingRequests(
+	t dnf.AttributeConstraint, a *dnf.ExpandedRule, requests []*authz.Request,
 ) int {
 	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.FieldOrConditionName, t.Values, t.NotValues)
 	m, known := pr.matcherCache[key]
 	if !known {
 		var err error
-		if m, err = dnf.CompileConstraints([]dnf.Constraint{t}, a.Policy().Namespace, pr.target); err != nil {
+		if m, err = dnf.CompileConstraints([]dnf.AttributeConstraint{t}, a.Policy().Namespace, pr.target); err != nil {
 			return -1
 		}
 		if len(pr.matcherCache) >= maxCachedMatchers {
@@ -166,7 +166,7 @@ func (pr ruleOverlapAnalyzer) countMatchingRequests(
 
 // canonicalFieldName returns the name of t, with condition keys mapped to the
 // equivalent source field. For example, source.principal becomes "principals".
-func canonicalFieldName(t *dnf.Constraint) string {
+func canonicalFieldName(t *dnf.AttributeConstraint) string {
 	switch t.FieldOrConditionName {
 	case "source.principal":
 		return "principals"
@@ -185,7 +185,7 @@ func canonicalFieldName(t *dnf.Constraint) string {
 // fieldsShareValueSyntax reports whether a string has the same meaning in the
 // policy fields t and o, so that their values can be compared as text. The
 // field t belongs to the rule a, and o to the rule b.
-func fieldsShareValueSyntax(t, o *dnf.Constraint, a, b *dnf.RuleAlternative) bool {
+func fieldValuesAreComparableAsText(t, o *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
 		return canonicalFieldName(t) == canonicalFieldName(o) &&
@@ -212,7 +212,7 @@ func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 // value that v matches. For example, a principal yields one for each of the
 // mesh's trust domains. The result is nil if the matching values cannot be
 // enumerated.
-func (pr ruleOverlapAnalyzer) requestsForExactValue(t *dnf.Constraint, v string) []*authz.Request {
+func (pr policyRuleComparer) requestsForExactValue(t *dnf.AttributeConstraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
 	}
@@ -221,7 +221,7 @@ func (pr ruleOverlapAnalyzer) requestsForExactValue(t *dnf.Constraint, v string)
 	switch canonicalFieldName(t) {
 	case "principals":
 		queries = nil
-		for _, id := range pr.principalInEachTrustDomain(v) {
+		for _, id := range pr.expandPrincipalToAllTrustDomains(v) {
 			q.ClientIdentity = id
 			queries = append(queries, q)
 		}
@@ -252,7 +252,7 @@ func (pr ruleOverlapAnalyzer) requestsForExactValue(t *dnf.Constraint, v string)
 // principalInEachTrustDomain returns the principal v in each of the mesh's
 // trust domains. Like istiod, it expands only principals that have five
 // segments.
-func (pr ruleOverlapAnalyzer) principalInEachTrustDomain(v string) []string {
+func (pr policyRuleComparer) expandPrincipalToAllTrustDomains(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
 		domain != "cluster.local" && !slices.Contains(pr.target.TrustDomains, domain) {
@@ -272,10 +272,10 @@ func (pr ruleOverlapAnalyzer) principalInEachTrustDomain(v string) []string {
 // istiod would. A principal is repeated for each trust domain of the mesh, and
 // a service account without a namespace gets the given one. Other values are
 // returned unchanged.
-func (pr ruleOverlapAnalyzer) fullyQualifiedPolicyValues(t *dnf.Constraint, v, namespace string) []string {
+func (pr policyRuleComparer) expandPrincipalOrServiceAccount(t *dnf.AttributeConstraint, v, namespace string) []string {
 	switch canonicalFieldName(t) {
 	case "principals":
-		return pr.principalInEachTrustDomain(v)
+		return pr.expandPrincipalToAllTrustDomains(v)
 	case "serviceAccounts":
 		if !strings.Contains(v, "/") {
 			v = namespace + "/" + v
@@ -287,9 +287,9 @@ func (pr ruleOverlapAnalyzer) fullyQualifiedPolicyValues(t *dnf.Constraint, v, n
 // valueSubsumes reports whether the value x of the policy field t matches every
 // request that the value y of the field o matches. Strings must have the same
 // meaning in both fields; see fieldsShareValueSyntax.
-func (pr ruleOverlapAnalyzer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
-	return allMatch(pr.fullyQualifiedPolicyValues(o, y, namespace), func(w string) bool {
-		return anyMatch(pr.fullyQualifiedPolicyValues(t, x, namespace), func(v string) bool {
+func (pr policyRuleComparer) valueSubsumes(t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string) bool {
+	return allMatch(pr.expandPrincipalOrServiceAccount(o, y, namespace), func(w string) bool {
+		return anyMatch(pr.expandPrincipalOrServiceAccount(t, x, namespace), func(v string) bool {
 			return patternSubsumes(t.Attribute, v, w)
 		})
 	})
@@ -298,9 +298,9 @@ func (pr ruleOverlapAnalyzer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.
 // valuesDisjoint reports whether no request matches both the value x of the
 // policy field t and the value y of the field o. Strings must have the same
 // meaning in both fields; see fieldsShareValueSyntax.
-func (pr ruleOverlapAnalyzer) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
-	return allMatch(pr.fullyQualifiedPolicyValues(o, y, namespace), func(w string) bool {
-		return allMatch(pr.fullyQualifiedPolicyValues(t, x, namespace), func(v string) bool {
+func (pr policyRuleComparer) valuesDisjoint(t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string) bool {
+	return allMatch(pr.expandPrincipalOrServiceAccount(o, y, namespace), func(w string) bool {
+		return allMatch(pr.expandPrincipalOrServiceAccount(t, x, namespace), func(v string) bool {
 			return patternsDisjoint(t.Attribute, v, w)
 		})
 	})

@@ -28,7 +28,7 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 			Rules: []*securityv1beta1.Rule{randomRule(r), randomRule(r)},
 		}}
 		if r.IntN(2) == 0 {
-			p.Spec.Rules[0] = loosenRule(r, p.Spec.Rules[1])
+			p.Spec.Rules[0] = randomlyBroadenPolicyRule(r, p.Spec.Rules[1])
 		}
 		if r.IntN(3) == 0 { // DENY also matches uncertain attributes
 			p.Spec.Action = securityv1beta1.AuthorizationPolicy_DENY
@@ -44,7 +44,7 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 			continue
 		}
 		found, err := witness.Generate([]istio.Policy{p},
-			witness.Options{Target: pr.target, PathOptions: pathnorm.Base, MaxRequests: 3000})
+			witness.Options{PolicyCompileSettings: pr.target, PathOptions: pathnorm.Base, MaxRequests: 3000})
 		if err != nil {
 			// The rule combines incompatible ways of specifying identities.
 			continue
@@ -110,7 +110,7 @@ var sampleConditionValues = map[string][]string{
 
 // loosenRule returns a copy of rule with some fields removed and some values
 // replaced. The copy usually matches more requests.
-func loosenRule(r *rand.Rand, rule *securityv1beta1.Rule) *securityv1beta1.Rule {
+func randomlyBroadenPolicyRule(r *rand.Rand, rule *securityv1beta1.Rule) *securityv1beta1.Rule {
 	out := proto.Clone(rule).(*securityv1beta1.Rule)
 	change := func(m protoreflect.Message) {
 		for i := range m.Descriptor().Fields().Len() { // unlike Range, in a fixed order
@@ -129,7 +129,7 @@ func loosenRule(r *rand.Rand, rule *securityv1beta1.Rule) *securityv1beta1.Rule 
 		}
 	}
 	for _, f := range out.GetFrom() {
-		if change(f.GetSource().ProtoReflect()); len(dnf.SourceConstraints("", f.GetSource())) == 0 {
+		if change(f.GetSource().ProtoReflect()); len(dnf.ConstraintsOfRuleSource("", f.GetSource())) == 0 {
 			out.From = nil
 		}
 	}
@@ -173,7 +173,7 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 		s.Namespaces, s.NotNamespaces = pick(sampleFieldValues["namespaces"], 3),
 			pick(sampleFieldValues["namespaces"], 5)
 	}
-	if len(dnf.SourceConstraints("", s)) > 0 {
+	if len(dnf.ConstraintsOfRuleSource("", s)) > 0 {
 		rule.From = []*securityv1beta1.Rule_From{{Source: s}}
 	}
 	o := &securityv1beta1.Operation{

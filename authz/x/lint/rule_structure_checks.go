@@ -25,12 +25,12 @@ func (l *linter) checkRuleStructure() {
 		l.checkAction(p)
 		l.checkAccidentallySplitRules(p)
 		for i := range rules {
-			l.checkOnlyNegativeFields(p, i)
+			l.checkAllowRuleOnlyExcludes(p, i)
 		}
 		l.checkUnmatchableRules(p)
 	}
 	if !l.isVerifyingSuggestedFix {
-		l.checkSplitAllowPolicies()
+		l.checkFromAndToInSeparatePolicies()
 	}
 }
 
@@ -43,7 +43,7 @@ func (l *linter) checkAction(p *lintedPolicy) {
 			"AUDIT does not allow or deny requests; it only flags matching "+
 				"requests for auditing, which has no effect unless an access log filter selects flagged requests",
 			"to try out a policy, use the istio.io/dry-run annotation")
-	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.nameImpliesDeny() && !p.HasField("spec.action"):
+	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.policyNameSuggestsDeny() && !p.SourceContainsField("spec.action"):
 		l.reportFinding(p, "name-says-deny", "spec",
 			"the name suggests a DENY policy, but action is not set and defaults "+
 				"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
@@ -55,16 +55,16 @@ func (l *linter) checkAction(p *lintedPolicy) {
 // its rules are denied. It returns false for names such as deny-all-but-web and
 // deny-unauthenticated, which describe the requests that the rules do not
 // match.
-func (p *lintedPolicy) nameImpliesDeny() bool {
+func (p *lintedPolicy) policyNameSuggestsDeny() bool {
 	words := strings.FieldsFunc(p.Name, func(r rune) bool { return r == '-' || r == '.' || r == '_' })
 	has := func(some string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(strings.Fields(some), word) })
 	}
-	negative := slices.ContainsFunc(p.expandedRules, func(a dnf.RuleAlternative) bool {
-		return slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return len(t.NotValues) > 0 })
+	negative := slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
+		return slices.ContainsFunc(a.Constraints, func(t dnf.AttributeConstraint) bool { return len(t.NotValues) > 0 })
 	})
 	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return presentRuleSectionNames(r) == ""
+		return whichOfFromToWhenAreSet(r) == ""
 	})
 	return has("deny block forbid reject") && (negative || everything ||
 		!has("allow except but unless only other others rest default all non not no without cross external outside "+
@@ -77,7 +77,7 @@ func (p *lintedPolicy) nameImpliesDeny() bool {
 func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 	rules := p.Spec.GetRules()
 	for i := 0; i+1 < len(rules); i++ {
-		first, second := presentRuleSectionNames(rules[i]), presentRuleSectionNames(rules[i+1])
+		first, second := whichOfFromToWhenAreSet(rules[i]), whichOfFromToWhenAreSet(rules[i+1])
 		if first == "" || second == "" || slices.ContainsFunc(strings.Fields(second), func(part string) bool {
 			return slices.Contains(strings.Fields(first), part)
 		}) {
@@ -87,13 +87,13 @@ func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 			// One rule admits a client and the other exposes public endpoints.
 			continue
 		}
-		if p.HasCommentBeforeItem(fmt.Sprintf("spec.rules[%d]", i+1)) {
+		if p.HasYAMLCommentBeforeListItem(fmt.Sprintf("spec.rules[%d]", i+1)) {
 			// A rule that has its own comment is meant to be separate.
 			continue
 		}
 		l.reportFinding(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
 			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i,
-				p.describeIncompleteRuleEffect(first), i+1, p.describeIncompleteRuleEffect(second)),
+				p.describeRuleLackingFromOrTo(first), i+1, p.describeRuleLackingFromOrTo(second)),
 			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if "+
 				"matching either rule is intended, put the rules in separate policies", strings.Fields(second)[0], i))
 	}
@@ -142,7 +142,7 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 // describeIncompleteRuleEffect returns the part of a lint message that states
 // what an incomplete rule of p does to requests. The argument parts lists the
 // sections that the rule has, out of "from", "to" and "when".
-func (p *lintedPolicy) describeIncompleteRuleEffect(parts string) string {
+func (p *lintedPolicy) describeRuleLackingFromOrTo(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
 	if !p.isAllow() && !p.isDeny() {
 		verb = "matches"
@@ -163,7 +163,7 @@ func (p *lintedPolicy) describeIncompleteRuleEffect(parts string) string {
 
 // presentRuleSectionNames returns which of "from", "to" and "when" r has,
 // separated by spaces.
-func presentRuleSectionNames(r *securityv1beta1.Rule) string {
+func whichOfFromToWhenAreSet(r *securityv1beta1.Rule) string {
 	var out []string
 	if len(r.GetFrom()) > 0 {
 		out = append(out, "from")
@@ -180,19 +180,21 @@ func presentRuleSectionNames(r *securityv1beta1.Rule) string {
 // checkOnlyNegativeFields reports rule i of the ALLOW policy p if the rule can
 // match through negative fields only, such as notPaths, without any positive
 // field.
-func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
+func (l *linter) checkAllowRuleOnlyExcludes(p *lintedPolicy, i int) {
 	if !p.isAllow() {
 		return
 	}
 	for _, a := range p.expandedRules {
 		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints,
-			func(t dnf.Constraint) bool { return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"}) }) {
+			func(t dnf.AttributeConstraint) bool {
+				return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"})
+			}) {
 			// Negating "*" requires that the token or header is absent, which
 			// counts as a positive condition.
 			continue
 		}
-		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
-			return !p.excludedValuesAreListedElsewhere(&t)
+		if !slices.ContainsFunc(a.Constraints, func(t dnf.AttributeConstraint) bool {
+			return !p.notValuesAppearInPositiveFields(&t)
 		}) {
 			continue
 		}
@@ -215,10 +217,10 @@ func (l *linter) checkOnlyNegativeFields(p *lintedPolicy, i int) {
 // excludedValuesAreListedElsewhere reports whether every value that the field t
 // excludes, such as an entry of notPaths, is also listed in a positive field
 // elsewhere in the policy p. If so, the author has considered both cases.
-func (p *lintedPolicy) excludedValuesAreListedElsewhere(t *dnf.Constraint) bool {
+func (p *lintedPolicy) notValuesAppearInPositiveFields(t *dnf.AttributeConstraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
-		return slices.ContainsFunc(p.expandedRules, func(a dnf.RuleAlternative) bool {
-			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool {
+		return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
+			return slices.ContainsFunc(a.Constraints, func(o dnf.AttributeConstraint) bool {
 				return o.Attribute == t.Attribute && slices.Contains(o.Values, v)
 			})
 		})
@@ -228,7 +230,7 @@ func (p *lintedPolicy) excludedValuesAreListedElsewhere(t *dnf.Constraint) bool 
 // checkUnmatchableRules adds a finding for each combination of "from" and "to"
 // entries in the rules of p that no request can match.
 func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
-	pr := newRuleOverlapAnalyzer(l.placeholderCompileTarget())
+	pr := newRuleOverlapAnalyzer(l.dummyProxyForCompilingRules())
 	for i := range p.expandedRules {
 		a := &p.expandedRules[i]
 		if reason, field := pr.findContradiction(a); reason != "" {
@@ -242,7 +244,7 @@ func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 // findContradiction returns the reason why no request can match the policy rule
 // a, and the field that causes the contradiction. It returns empty strings if
 // it finds none.
-func (pr ruleOverlapAnalyzer) findContradiction(a *dnf.RuleAlternative) (reason, field string) {
+func (pr policyRuleComparer) findContradiction(a *dnf.ExpandedRule) (reason, field string) {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if len(t.Values) == 0 {
@@ -255,7 +257,7 @@ func (pr ruleOverlapAnalyzer) findContradiction(a *dnf.RuleAlternative) (reason,
 			}
 			excluded := allMatch(t.Values, func(v string) bool {
 				return anyMatch(o.NotValues, func(n string) bool {
-					return fieldsShareValueSyntax(t, o, a, a) && pr.valueSubsumes(o, n, t, v, a.Policy().Namespace) ||
+					return fieldValuesAreComparableAsText(t, o, a, a) && pr.valueSubsumes(o, n, t, v, a.Policy().Namespace) ||
 						pr.isValueExcluded(t, o, a, n, v)
 				})
 			})
@@ -274,7 +276,7 @@ func (pr ruleOverlapAnalyzer) findContradiction(a *dnf.RuleAlternative) (reason,
 	return "", ""
 }
 
-func negativeFieldName(t *dnf.Constraint) string {
+func negativeFieldName(t *dnf.AttributeConstraint) string {
 	return t.NotValuesFieldPath[strings.LastIndexByte(t.NotValuesFieldPath, '.')+1:]
 }
 
@@ -282,7 +284,7 @@ func negativeFieldName(t *dnf.Constraint) string {
 // requires, is ruled out by n, a value that the field o excludes. The two
 // fields may differ. For example, an entry of notNamespaces can rule out a
 // principal.
-func (pr ruleOverlapAnalyzer) isValueExcluded(t, o *dnf.Constraint, a *dnf.RuleAlternative, n, v string) bool {
+func (pr policyRuleComparer) isValueExcluded(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule, n, v string) bool {
 	r := pr.requestsForExactValue(t, v)
 	if r == nil {
 		return false
@@ -295,22 +297,22 @@ func (pr ruleOverlapAnalyzer) isValueExcluded(t, o *dnf.Constraint, a *dnf.RuleA
 // constraintsDisjoint reports whether the policy fields t and o require values
 // that no request can have at the same time. Negative lists such as notPaths
 // are ignored.
-func (pr ruleOverlapAnalyzer) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.RuleAlternative) bool {
+func (pr policyRuleComparer) constraintsDisjoint(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule) bool {
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
 			if r := pr.requestsForExactValue(t, v); r != nil {
-				return pr.countMatchingRequests(dnf.Constraint{
+				return pr.countMatchingRequests(dnf.AttributeConstraint{
 					FieldOrConditionName: o.FieldOrConditionName, Attribute: o.Attribute, Values: []string{w},
 				},
 					a, r) == 0
 			}
 			if r := pr.requestsForExactValue(o, w); r != nil {
-				return pr.countMatchingRequests(dnf.Constraint{
+				return pr.countMatchingRequests(dnf.AttributeConstraint{
 					FieldOrConditionName: t.FieldOrConditionName, Attribute: t.Attribute, Values: []string{v},
 				},
 					a, r) == 0
 			}
-			return fieldsShareValueSyntax(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+			return fieldValuesAreComparableAsText(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 		})
 	})
 }
@@ -322,16 +324,16 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	if len(values) < 2 {
 		return
 	}
-	var index broaderPatternIndex
-	places := map[policyValueIndexKey][]int{}
+	var index wildcardAndCIDRIndex
+	places := map[patternLookupKey][]int{}
 	for i, v := range values {
-		if own, ok := index.add(d, v); ok {
+		if own, ok := index.addPolicyValue(d, v); ok {
 			places[own] = append(places[own], i)
 		}
 	}
 	for i, v := range values {
 		by := len(values) // index of the first value that covers v
-		index.forEachBroaderPatternKey(d, v, func(k policyValueIndexKey) {
+		index.forEachPatternThatMayCover(d, v, func(k patternLookupKey) {
 			for _, j := range places[k] {
 				if j >= by {
 					break
@@ -357,35 +359,35 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 // restricts only the clients and the other only the operations. ALLOW policies
 // are combined with "or", so a request needs to satisfy only one of the two
 // restrictions.
-func (l *linter) checkSplitAllowPolicies() {
+func (l *linter) checkFromAndToInSeparatePolicies() {
 	const listed = 5 // maximum findings per policy
 	only := map[*sameScopePolicyGroup]map[string][]*lintedPolicy{}
 	for _, p := range l.policies {
-		mine := p.soleRuleSectionName()
+		mine := p.fromOnlyOrToOnly()
 		if !p.isAllow() || p.dryRun || mine == "" {
 			continue
 		}
 		theirs := map[string]string{"from": "to", "to": "from"}[mine]
 		reportCount := 0
-		for _, list := range l.policyGroupsCoveringTargets(p, p.actionGroupKey) {
+		for _, list := range l.policiesWithSameOrWiderScope(p, p.actionDryRunProviderKey) {
 			if only[list] == nil {
 				only[list] = map[string][]*lintedPolicy{}
 				for _, o := range list.policies {
-					only[list][o.soleRuleSectionName()] = append(only[list][o.soleRuleSectionName()], o)
+					only[list][o.fromOnlyOrToOnly()] = append(only[list][o.fromOnlyOrToOnly()], o)
 				}
 			}
 			for _, o := range only[list][theirs] {
 				if reportCount == listed || o.positionInInput >= p.positionInInput {
 					break
 				}
-				if !p.isWithinScopeOf(o) {
+				if !p.targetsAreSubsetOf(o) {
 					continue
 				}
 				reportCount++
 				l.reportFinding(p, "allow-policies-add-up", "spec.rules[0]",
 					fmt.Sprintf("a request only has to match one "+
-						"ALLOW policy: this one %s; %s %s", p.describeIncompleteRuleEffect(mine), o.name(),
-						p.describeIncompleteRuleEffect(theirs)),
+						"ALLOW policy: this one %s; %s %s", p.describeRuleLackingFromOrTo(mine), o.name(),
+						p.describeRuleLackingFromOrTo(theirs)),
 					"to restrict both clients and operations, put \"from\" and \"to\" in the same rule of one policy")
 			}
 		}
@@ -394,10 +396,10 @@ func (l *linter) checkSplitAllowPolicies() {
 
 // soleRuleSectionName returns "from" or "to" if every rule of p has only that
 // section. Otherwise it returns "".
-func (p *lintedPolicy) soleRuleSectionName() string {
+func (p *lintedPolicy) fromOnlyOrToOnly() string {
 	out := ""
 	for _, r := range p.Spec.GetRules() {
-		switch has := presentRuleSectionNames(r); {
+		switch has := whichOfFromToWhenAreSet(r); {
 		case has != "from" && has != "to", out != "" && out != has:
 			return ""
 		default:

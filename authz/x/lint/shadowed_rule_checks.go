@@ -16,8 +16,8 @@ import (
 
 // checkShadowedRules reports policy rules that can never affect a decision,
 // because other rules already match all of their requests.
-func (l *linter) checkShadowedRules() {
-	pr := newRuleOverlapAnalyzer(l.placeholderCompileTarget())
+func (l *linter) reportRedundantPolicyRules() {
+	pr := newRuleOverlapAnalyzer(l.dummyProxyForCompilingRules())
 	type ruleRef struct {
 		p    *lintedPolicy
 		rule int
@@ -27,14 +27,14 @@ func (l *linter) checkShadowedRules() {
 	for i, p := range l.policies {
 		for rule := range p.Spec.GetRules() {
 			ownAlternatives := p.ruleAlternatives(rule)
-			if slices.ContainsFunc(ownAlternatives, func(a *dnf.RuleAlternative) bool {
+			if slices.ContainsFunc(ownAlternatives, func(a *dnf.ExpandedRule) bool {
 				reason, _ := pr.findContradiction(a)
 				return reason != ""
 			}) {
 				continue
 			}
 			switch at := (ruleRef{p, rule}); {
-			case l.checkDenyCoversAllow(pr, p, rule, ownAlternatives):
+			case l.checkAllowRuleShadowedByDeny(pr, p, rule, ownAlternatives):
 			case l.checkShadowedRule(pr, i, rule, ownAlternatives):
 				isRedundant[at] = true
 			default:
@@ -43,20 +43,20 @@ func (l *linter) checkShadowedRules() {
 		}
 	}
 	for _, at := range open {
-		if l.requestSampleCount > maxGeneratedRequestSamples {
+		if l.generatedSampleRequestCount > maxGeneratedRequestSamples {
 			break
 		}
-		l.checkPossiblyShadowed(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
+		l.checkRuleRedundantBySampling(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
 			return isRedundant[ruleRef{p, rule}]
 		})
 	}
-	l.requestSampleCache = map[string]*requestSample{} // release the samples, which are large
+	l.requestSampleCache = map[string]*sampleRequestsWithRules{} // release the samples, which are large
 }
 
 // ruleAlternatives returns the ways in which the rule of p with the given index
 // can match, one for each combination of its "from" and "to" entries.
-func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.RuleAlternative {
-	var out []*dnf.RuleAlternative
+func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.ExpandedRule {
+	var out []*dnf.ExpandedRule
 	for i := range p.expandedRules {
 		if p.expandedRules[i].RuleIndex == rule {
 			out = append(out, &p.expandedRules[i])
@@ -71,23 +71,23 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.RuleAlternative {
 // each of which another rule must match completely. If two rules make each
 // other redundant, only the later one gets a finding.
 func (l *linter) checkShadowedRule(
-	pr ruleOverlapAnalyzer, index, rule int, ownAlternatives []*dnf.RuleAlternative,
+	pr policyRuleComparer, index, rule int, ownAlternatives []*dnf.ExpandedRule,
 ) bool {
 	p := l.policies[index]
 	by, apart, others, opened := "", false, false, false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findRulesThatMayShadow(p, p.actionGroupKey, a) {
-			o, j := b.policy, b.policy.positionInInput
+		for _, b := range l.findRulesThatMayShadow(p, p.actionDryRunProviderKey, a) {
+			o, j := b.containingPolicy, b.containingPolicy.positionInInput
 			later := j > index || j == index && b.RuleIndex > rule
-			if j == index && b.RuleIndex == rule || !pr.ruleSubsumes(b.RuleAlternative, a) ||
-				later && o.isWithinScopeOf(p) && pr.ruleSubsumes(a, b.RuleAlternative) {
+			if j == index && b.RuleIndex == rule || !pr.ruleSubsumes(b.ExpandedRule, a) ||
+				later && o.targetsAreSubsetOf(p) && pr.ruleSubsumes(a, b.ExpandedRule) {
 				continue
 			}
 			if found = fmt.Sprintf("rules[%d]", b.RuleIndex); o != p {
 				found = o.name() + " " + found
 			}
-			opened = opened || o != p && l.meshWideAllowAllRuleIndex(o) >= 0
+			opened = opened || o != p && l.findMeshWideAllowAllRule(o) >= 0
 			apart, others = apart || l.areInDifferentExampleManifests(p, o), others || o != p
 			break
 		}
@@ -105,7 +105,7 @@ func (l *linter) checkShadowedRule(
 	at := fmt.Sprintf("spec.rules[%d]", rule)
 	text := fmt.Sprintf("rules[%d] is redundant: every request that it matches is also matched by %s", rule, by)
 	if apart {
-		l.reportWithSeverity(Info, p, "shadowed-rule", at, conditionalFindingPrefix+text,
+		l.reportWithSeverity(Info, p, "shadowed-rule", at, ifBothAppliedMessagePrefix+text,
 			"check whether both policies are applied to the same "+
 				"cluster")
 		return true
@@ -123,21 +123,21 @@ func (l *linter) checkShadowedRule(
 
 // conditionalFindingPrefix starts the message of a finding about two policies
 // that are not necessarily applied together.
-const conditionalFindingPrefix = "If both policies are applied: "
+const ifBothAppliedMessagePrefix = "If both policies are applied: "
 
 // areInDifferentExampleManifests reports whether the policies p and o are from
 // different examples in a repository of sample manifests. Such policies are not
 // necessarily applied to the same cluster.
 func (l *linter) areInDifferentExampleManifests(p, o *lintedPolicy) bool {
-	return l.inputHasSeparateExamples &&
+	return l.directoriesAreIndependent &&
 		filepath.Dir(p.FieldLocation("").File) != filepath.Dir(o.FieldLocation("").File)
 }
 
 // checkDenyCoversAllow adds a finding if DENY rules match every request that
 // the given ALLOW rule of p matches, and reports whether they do.
 // ownAlternatives lists the rule's combinations of "from" and "to" entries.
-func (l *linter) checkDenyCoversAllow(
-	pr ruleOverlapAnalyzer, p *lintedPolicy, rule int, ownAlternatives []*dnf.RuleAlternative,
+func (l *linter) checkAllowRuleShadowedByDeny(
+	pr policyRuleComparer, p *lintedPolicy, rule int, ownAlternatives []*dnf.ExpandedRule,
 ) bool {
 	if !p.isAllow() {
 		return false
@@ -145,10 +145,10 @@ func (l *linter) checkDenyCoversAllow(
 	by, apart := "", false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findRulesThatMayShadow(p, enforcedDenyGroupKey, a) {
-			if pr.ruleSubsumes(b.RuleAlternative, a) {
-				found, apart = fmt.Sprintf("%s rules[%d]", b.policy.name(), b.RuleIndex),
-					apart || l.areInDifferentExampleManifests(p, b.policy)
+		for _, b := range l.findRulesThatMayShadow(p, nonDryRunDenyActionKey, a) {
+			if pr.ruleSubsumes(b.ExpandedRule, a) {
+				found, apart = fmt.Sprintf("%s rules[%d]", b.containingPolicy.name(), b.RuleIndex),
+					apart || l.areInDifferentExampleManifests(p, b.containingPolicy)
 				break
 			}
 		}
@@ -161,7 +161,7 @@ func (l *linter) checkDenyCoversAllow(
 		"every request that rules[%d] allows", by, rule)
 	const hint = "narrow the DENY rule, for example with notPrincipals or notPaths, or remove this rule"
 	if apart {
-		l.reportWithSeverity(Info, p, "deny-covers-allow", at, conditionalFindingPrefix+text, hint)
+		l.reportWithSeverity(Info, p, "deny-covers-allow", at, ifBothAppliedMessagePrefix+text, hint)
 	} else {
 		l.reportFinding(p, "deny-covers-allow", at, text, hint)
 	}
@@ -187,32 +187,32 @@ const (
 // a rule has any effect. They are generated from the values, such as paths and
 // principals, in policies that apply to the same target. The sample also holds
 // a matcher for each rule of those policies.
-type requestSample struct {
-	requests     []*authz.Request
-	ruleMatchers []ruleMatcher
+type sampleRequestsWithRules struct {
+	requests           []*authz.Request
+	policyRuleMatchers []ruleMatcher
 }
 
 // findRulesThatMayShadow returns, in input order, the rules that may match
 // every request that the rule a of policy p matches. It searches the policies
 // that apply wherever p does. The argument kind limits the search to policies
 // with one action; see groupKeyForPolicyAction.
-func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.RuleAlternative) []broaderRuleCandidate {
-	var out []broaderRuleCandidate
-	for _, peers := range l.policyGroupsCoveringTargets(p, kind) {
-		if peers.index == nil {
-			peers.index = newBroaderRuleIndex(peers.policies)
+func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.ExpandedRule) []possiblyShadowingRule {
+	var out []possiblyShadowingRule
+	for _, peers := range l.policiesWithSameOrWiderScope(p, kind) {
+		if peers.lazyShadowingRuleIndex == nil {
+			peers.lazyShadowingRuleIndex = newBroaderRuleIndex(peers.policies)
 		}
-		for _, c := range peers.index.rulesThatMaySubsume(a) {
-			if p.isWithinScopeOf(c.policy) {
+		for _, c := range peers.lazyShadowingRuleIndex.rulesThatMayShadow(a) {
+			if p.targetsAreSubsetOf(c.containingPolicy) {
 				out = append(out, c)
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b broaderRuleCandidate) int {
-		return cmp.Compare(a.policy.positionInInput, b.policy.positionInInput)
+	slices.SortStableFunc(out, func(a, b possiblyShadowingRule) int {
+		return cmp.Compare(a.containingPolicy.positionInInput, b.containingPolicy.positionInInput)
 	})
-	return slices.CompactFunc(out, func(a, b broaderRuleCandidate) bool {
-		return a.RuleAlternative == b.RuleAlternative
+	return slices.CompactFunc(out, func(a, b possiblyShadowingRule) bool {
+		return a.ExpandedRule == b.ExpandedRule
 	})
 }
 
@@ -225,14 +225,14 @@ type ruleMatcher struct {
 // checkPossiblyShadowed reports the given rule of p if every generated request
 // that matches it also matches another rule. It ignores the other rules for
 // which isRedundant returns true.
-func (l *linter) checkPossiblyShadowed(
-	pr ruleOverlapAnalyzer, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
+func (l *linter) checkRuleRedundantBySampling(
+	pr policyRuleComparer, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) {
 	if l.severityByRule["perhaps-shadowed"] == "" {
 		return
 	}
 	members := l.policiesWithSameActionAndScope(p)
-	if members == nil || pr.isDisjointFromOtherRules(p, rule, members, isRedundant) {
+	if members == nil || pr.ruleIsProvablyNeeded(p, rule, members, isRedundant) {
 		return
 	}
 	// A small sample shows the effect of most rules. The others need a full
@@ -241,13 +241,13 @@ func (l *linter) checkPossiblyShadowed(
 	if c == nil {
 		return
 	}
-	if matters, _ := c.findRequestMatchingOnlyRule(p, rule, isRedundant); matters {
+	if matters, _ := c.hasRequestUniqueToRule(p, rule, isRedundant); matters {
 		return
 	}
 	if c = l.sampleRequests(members, fullRequestSampleSize); c == nil {
 		return
 	}
-	if matters, matched := c.findRequestMatchingOnlyRule(p, rule, isRedundant); !matters && matched > 0 {
+	if matters, matched := c.hasRequestUniqueToRule(p, rule, isRedundant); !matters && matched > 0 {
 		l.reportFinding(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule),
 			fmt.Sprintf("the rule may be redundant: "+
 				"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
@@ -260,12 +260,12 @@ func (l *linter) checkPossiblyShadowed(
 // matches the given rule of p and no other rule, which proves that the rule has
 // an effect. If there is no such request, the second result is the number of
 // test requests that the rule matches.
-func (c *requestSample) findRequestMatchingOnlyRule(
+func (c *sampleRequestsWithRules) hasRequestUniqueToRule(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
 	for _, r := range c.requests {
 		ownAlternatives, others := false, false
-		for _, m := range c.ruleMatchers {
+		for _, m := range c.policyRuleMatchers {
 			if m.policy == p && m.ruleIndex == rule {
 				ownAlternatives = ownAlternatives || m.Match(r)
 			} else if !others && !isRedundant(m.policy, m.ruleIndex) {
@@ -286,14 +286,14 @@ func (c *requestSample) findRequestMatchingOnlyRule(
 // needed, because one of its combinations of "from" and "to" entries shares no
 // request with any other rule. The argument members lists the policies whose
 // rules are compared with it.
-func (pr ruleOverlapAnalyzer) isDisjointFromOtherRules(
+func (pr policyRuleComparer) ruleIsProvablyNeeded(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
-	return slices.ContainsFunc(p.ruleAlternatives(rule), func(a *dnf.RuleAlternative) bool {
+	return slices.ContainsFunc(p.ruleAlternatives(rule), func(a *dnf.ExpandedRule) bool {
 		for _, o := range members {
 			for i := range o.expandedRules {
 				b := &o.expandedRules[i]
-				if (o != p || b.RuleIndex != rule) && !isRedundant(o, b.RuleIndex) && !pr.alternativesDisjoint(a, b) {
+				if (o != p || b.RuleIndex != rule) && !isRedundant(o, b.RuleIndex) && !pr.noRequestMatchesBothRules(a, b) {
 					return false
 				}
 			}
@@ -304,13 +304,13 @@ func (pr ruleOverlapAnalyzer) isDisjointFromOtherRules(
 
 // alternativesDisjoint reports whether a and b require different values for
 // some attribute, which proves that no request matches both.
-func (pr ruleOverlapAnalyzer) alternativesDisjoint(a, b *dnf.RuleAlternative) bool {
+func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) bool {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if !isSingleValuedAttribute(t.Attribute) || len(t.Values) == 0 {
 			continue
 		}
-		if pr.anyConstraintOnAttribute(b, t.Attribute, func(o *dnf.Constraint) bool {
+		if pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
 			return len(o.Values) > 0 && allMatch(t.Values, func(v string) bool {
 				return allMatch(o.Values, func(w string) bool {
 					if t.Attribute.Kind == dnf.Source {
@@ -321,7 +321,7 @@ func (pr ruleOverlapAnalyzer) alternativesDisjoint(a, b *dnf.RuleAlternative) bo
 							return true
 						}
 					}
-					return fieldsShareValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+					return fieldValuesAreComparableAsText(t, o, a, b) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 				})
 			})
 		}) {
@@ -338,9 +338,9 @@ func (pr ruleOverlapAnalyzer) alternativesDisjoint(a, b *dnf.RuleAlternative) bo
 func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
-	for _, peers := range l.policyGroupsCoveringTargets(p, p.actionGroupKey) {
+	for _, peers := range l.policiesWithSameOrWiderScope(p, p.actionDryRunProviderKey) {
 		for _, o := range peers.policies {
-			if !p.isWithinScopeOf(o) || slices.Contains(out, o) {
+			if !p.targetsAreSubsetOf(o) || slices.Contains(out, o) {
 				continue
 			}
 			if alternatives += len(o.expandedRules); alternatives > maxComparedRuleAlternatives {
@@ -363,7 +363,7 @@ func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy
 // each rule alternative of those policies. It returns nil if the policies do
 // not compile or if the linter has already requested more than
 // maxGeneratedRequestSamples samples.
-func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSample {
+func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *sampleRequestsWithRules {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy
 	for _, p := range members {
@@ -377,29 +377,29 @@ func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *requestSamp
 	if len(l.requestSampleCache) > maxCachedRequestSamples {
 		clear(l.requestSampleCache)
 	}
-	if l.requestSampleCount++; l.requestSampleCount > maxGeneratedRequestSamples {
+	if l.generatedSampleRequestCount++; l.generatedSampleRequestCount > maxGeneratedRequestSamples {
 		return nil
 	}
 	// The entry stays nil if the policies do not compile, which is reported
 	// elsewhere.
 	l.requestSampleCache[key] = nil
 	found, err := witness.Generate(same,
-		witness.Options{Target: l.placeholderCompileTarget(), PathOptions: l.pathNormalization, MaxRequests: limit})
+		witness.Options{PolicyCompileSettings: l.dummyProxyForCompilingRules(), PathOptions: l.pathNormalization, MaxRequests: limit})
 	if err != nil {
 		return nil
 	}
-	c := &requestSample{}
+	c := &sampleRequestsWithRules{}
 	for i := range found.Queries {
 		if r, err := found.Queries[i].ToAuthzRequest(l.pathNormalization); err == nil {
 			c.requests = append(c.requests, r)
 		}
 	}
 	for _, a := range dnf.ExpandRules(same) {
-		m, err := a.CompileMatcher(l.placeholderCompileTarget())
+		m, err := a.CompileMatcher(l.dummyProxyForCompilingRules())
 		if err != nil {
 			return nil
 		}
-		c.ruleMatchers = append(c.ruleMatchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
+		c.policyRuleMatchers = append(c.policyRuleMatchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
 	}
 	l.requestSampleCache[key] = c
 	return c

@@ -38,7 +38,7 @@ spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
 // TestRulesInSeparateExamplesAreNotRedundant verifies that, in a repository of
 // examples, lint does not advise removing a rule because of a policy in another
 // example.
-func TestRulesInSeparateExamplesAreNotRedundant(t *testing.T) {
+func TestRulesInIndependentDirectoriesAreNotRedundant(t *testing.T) {
 	policy := func(name string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
 			"}\nspec: {rules: [{to: [{operation: {methods: [GET]}}]}]}"
@@ -50,7 +50,7 @@ func TestRulesInSeparateExamplesAreNotRedundant(t *testing.T) {
 		t.Fatal(err)
 	}
 	for several, want := range map[bool]lint.Severity{true: lint.Info, false: lint.Warning} {
-		found := lint.Check(set, lint.Options{InputHasSeparateExamples: several})
+		found := lint.Check(set, lint.Options{DirectoriesAreIndependent: several})
 		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.RuleID == "shadowed-rule" })
 		if i < 0 || found[i].Severity != want || found[i].Fix != "" {
 			t.Errorf("several %v: %v", several, found)

@@ -22,7 +22,7 @@ import (
 // corrected value. A suggestion that cannot be verified is reported as a hint.
 
 // An Edit is a machine-readable change to a policy that fixes a finding.
-type Edit struct {
+type PolicyEdit struct {
 	// FieldPath is the path of the value or rule to change, such as
 	// spec.rules[0].to[0].operation.paths[1].
 	FieldPath string `json:"field"`
@@ -33,7 +33,7 @@ type Edit struct {
 }
 
 // String describes the edit as an instruction to the user.
-func (e *Edit) String() string {
+func (e *PolicyEdit) String() string {
 	switch {
 	case e.removesRule():
 		return "remove the rule"
@@ -46,22 +46,22 @@ func (e *Edit) String() string {
 	return "replace with " + strings.Join(e.ReplacementValues, " and ")
 }
 
-func (e *Edit) removesRule() bool {
+func (e *PolicyEdit) removesRule() bool {
 	return len(e.ReplacementValues) == 0 && strings.Count(e.FieldPath, ".") == 1
 }
 
 // A proposedEdit is an edit that becomes the fix of a finding if it passes
 // verification.
-type proposedEdit struct {
-	findingIndex int // index into linter.findings
-	policy       *lintedPolicy
-	Edit
+type unverifiedPolicyFix struct {
+	indexOfFindingToFix int // index into linter.findings
+	policy              *lintedPolicy
+	PolicyEdit
 }
 
 // maxVerifiedFixes limits the number of edits that are verified. Each takes
 // about a millisecond, and users do not read more than this. The remaining
 // findings have only hints.
-const maxVerifiedFixes = 2000
+const maxSuggestedFixesToVerify = 2000
 
 // proposeEdit suggests a fix for the most recent lint finding. The fix replaces
 // the value at the given field path of policy p with the given values. Pass
@@ -69,40 +69,40 @@ const maxVerifiedFixes = 2000
 // does nothing.
 func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
 	if reported && !l.isVerifyingSuggestedFix {
-		l.proposedEdits = append(l.proposedEdits, proposedEdit{len(l.findings) - 1, p, Edit{field, values}})
+		l.proposedEdits = append(l.proposedEdits, unverifiedPolicyFix{len(l.findings) - 1, p, PolicyEdit{field, values}})
 	}
 }
 
 // attachVerifiedFixes verifies the proposed edits and attaches those that pass
 // to their findings.
-func (l *linter) attachVerifiedFixes() {
+func (l *linter) verifyFixesAndAddToFindings() {
 	type place struct {
 		p    *lintedPolicy
 		rule int
 	}
 	was := map[place]map[string]int{}
-	for i := range l.proposedEdits[:min(len(l.proposedEdits), maxVerifiedFixes)] {
+	for i := range l.proposedEdits[:min(len(l.proposedEdits), maxSuggestedFixesToVerify)] {
 		o := &l.proposedEdits[i]
 		rule, ok := parseRuleIndex(o.FieldPath)
 		if !ok {
 			continue
 		}
-		f := &l.findings[o.findingIndex]
+		f := &l.findings[o.indexOfFindingToFix]
 		if o.removesRule() {
 			ok = (len(o.policy.Spec.GetRules()) > 1 || o.policy.isAllow()) && l.isRuleRedundant(o, rule)
 		} else {
 			at := place{o.policy, rule}
 			before := specWithOnlyRule(o.policy.Spec, rule)
 			if was[at] == nil {
-				was[at] = l.countFindingsInIsolation(o.policy, before)
+				was[at] = l.lintSinglePolicyAndCountFindings(o.policy, before)
 			}
-			lone := Edit{strings.Replace(o.FieldPath, strconv.Itoa(rule), "0", 1), o.ReplacementValues}
+			lone := PolicyEdit{strings.Replace(o.FieldPath, strconv.Itoa(rule), "0", 1), o.ReplacementValues}
 			after := lone.apply(before)
-			ok = after != nil && resolvesFinding(f.RuleID, was[at], l.countFindingsInIsolation(o.policy, after)) &&
-				l.editHasNoSideEffects(o, before, after)
+			ok = after != nil && editFixesFindingAndAddsNone(f.RuleID, was[at], l.lintSinglePolicyAndCountFindings(o.policy, after)) &&
+				l.fixChangesOnlyIntendedDecisions(o, before, after)
 		}
 		if ok {
-			f.Fix, f.Hint, f.Edit = o.String(), "", &o.Edit
+			f.Fix, f.Hint, f.Edit = o.String(), "", &o.PolicyEdit
 		}
 	}
 }
@@ -111,7 +111,7 @@ func (l *linter) attachVerifiedFixes() {
 // the given lint rule without adding findings for any rule. Both maps hold the
 // number of findings per lint rule, one from before the edit and one from after
 // it.
-func resolvesFinding(rule string, before, after map[string]int) bool {
+func editFixesFindingAndAddsNone(rule string, before, after map[string]int) bool {
 	for other, n := range after {
 		if n > before[other] {
 			return false
@@ -123,7 +123,7 @@ func resolvesFinding(rule string, before, after map[string]int) bool {
 // countFindingsInIsolation lints p by itself, with spec in place of its own,
 // and returns the number of findings per lint rule. Findings of severity Info
 // are not counted, except those of duplicate-value.
-func (l *linter) countFindingsInIsolation(
+func (l *linter) lintSinglePolicyAndCountFindings(
 	p *lintedPolicy, spec *securityv1beta1.AuthorizationPolicy,
 ) map[string]int {
 	object, as := *p.Policy, *p
@@ -131,13 +131,13 @@ func (l *linter) countFindingsInIsolation(
 	as.Policy, as.hasErrorFinding = &object, false
 	as.expandedRules = dnf.ExpandRules([]istio.Policy{object.Policy})
 	one := *l
-	one.isVerifyingSuggestedFix, one.objectByFindingIndex = true, nil
-	one.policies, one.findings, one.reportedLintRulesByPolicy = []*lintedPolicy{&as}, nil, map[string]bool{}
+	one.isVerifyingSuggestedFix, one.sourceObjectPerFinding = true, nil
+	one.policies, one.findings, one.hasFindingByRuleAndPolicy = []*lintedPolicy{&as}, nil, map[string]bool{}
 	one.checkValues()
 	one.checkRuleStructure()
 	one.checkTargetedServicePorts(&as)
 	if e := l.findPolicyEnforcers(&object.Policy); l.findPolicyEnforcers != nil {
-		one.checkZtunnelTrustDomain(&as, &e)
+		one.checkClusterLocalUsedOnZtunnel(&as, &e)
 	}
 	one.checkIstiodAcceptsPolicies()
 	out := map[string]int{}
@@ -154,14 +154,14 @@ func (l *linter) countFindingsInIsolation(
 // the policy specs from before and after the edit. Every request whose decision
 // changes must involve the corrected value. If the edit removes a value or a
 // rule, no decision may change.
-func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
+func (l *linter) fixChangesOnlyIntendedDecisions(o *unverifiedPolicyFix, before, after *securityv1beta1.AuthorizationPolicy) bool {
 	// Ignore errors in the values next to the edited one.
 	if len(o.ReplacementValues) > 0 && strings.HasSuffix(o.FieldPath, "]") {
-		lone := Edit{o.FieldPath, o.ReplacementValues}
-		before, lone.FieldPath = reduceSpecToSingleValue(o.policy.Spec, o.FieldPath)
+		lone := PolicyEdit{o.FieldPath, o.ReplacementValues}
+		before, lone.FieldPath = policySpecWithOnlyValueAtPath(o.policy.Spec, o.FieldPath)
 		after = lone.apply(before)
 	}
-	target := l.placeholderCompileTarget()
+	target := l.dummyProxyForCompilingRules()
 	object := istio.Object{Kind: "Service", Namespace: o.policy.Namespace, Name: "any"}
 	target.Objects = []istio.Object{object}
 	var chains [2]authz.Chain
@@ -188,7 +188,7 @@ func (l *linter) editHasNoSideEffects(o *proposedEdit, before, after *securityv1
 		return false
 	}
 	found, err := witness.Generate(both, witness.Options{
-		Target: target, PathOptions: l.pathNormalization, MaxRequests: quickRequestSampleSize * 5,
+		PolicyCompileSettings: target, PathOptions: l.pathNormalization, MaxRequests: quickRequestSampleSize * 5,
 	})
 	if err != nil {
 		return false
@@ -223,7 +223,7 @@ var neverMatchingRule = &securityv1beta1.Rule{
 // isRuleRedundant reports whether the suggested fix o can remove the given rule
 // from its policy without changing any decision. It tests a sample of generated
 // requests, and takes the other policies for the same target into account.
-func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
+func (l *linter) isRuleRedundant(o *unverifiedPolicyFix, rule int) bool {
 	members := l.policiesWithSameActionAndScope(o.policy)
 	if members == nil {
 		return false
@@ -232,16 +232,16 @@ func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
 	if c == nil {
 		return false
 	}
-	matters, _ := c.findRequestMatchingOnlyRule(o.policy, rule, func(*lintedPolicy, int) bool { return false })
+	matters, _ := c.hasRequestUniqueToRule(o.policy, rule, func(*lintedPolicy, int) bool { return false })
 	return !matters
 }
 
 // oldAndNewValueMatchers returns two request matchers for the suggested fix o:
 // one for the policy value that the fix replaces, and one for the replacement.
 // It returns false if they cannot be built.
-func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
+func (l *linter) oldAndNewValueMatchers(o *unverifiedPolicyFix) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutTrailingIndex(o.FieldPath)
-	for _, t := range l.policyConstraints(o.policy) {
+	for _, t := range l.attributeConstraintsOfPolicy(o.policy) {
 		values := t.Values
 		if t.NotValuesFieldPath == list {
 			values = t.NotValues
@@ -256,15 +256,15 @@ func (l *linter) oldAndNewValueMatchers(o *proposedEdit) (old, corrected dnf.Mat
 		if t.Values, t.NotValues = values[at:at+1], nil; o.FieldPath == list {
 			t.Values, with = values, slices.Concat(values, with)
 		}
-		if old, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace,
-			l.placeholderCompileTarget()); err != nil {
+		if old, err = dnf.CompileConstraints([]dnf.AttributeConstraint{t}, o.policy.Namespace,
+			l.dummyProxyForCompilingRules()); err != nil {
 			old = dnf.Matcher{} // istiod rejects the old value
 		}
 		if len(with) == 0 {
 			return old, old, true // no decision may change
 		}
 		t.Values = with
-		corrected, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace, l.placeholderCompileTarget())
+		corrected, err = dnf.CompileConstraints([]dnf.AttributeConstraint{t}, o.policy.Namespace, l.dummyProxyForCompilingRules())
 		return old, corrected, err == nil
 	}
 	return old, corrected, false
@@ -304,7 +304,7 @@ func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1
 // spec.rules[1].to[0].operation.paths[2]. The rule keeps all its "when"
 // conditions, because all of them must match. The second result is the value's
 // field path in the copy.
-func reduceSpecToSingleValue(
+func policySpecWithOnlyValueAtPath(
 	s *securityv1beta1.AuthorizationPolicy, field string,
 ) (*securityv1beta1.AuthorizationPolicy, string) {
 	out := proto.CloneOf(s)
@@ -343,7 +343,7 @@ func cutTrailingIndex(field string) (list string, at int) {
 
 // apply returns a copy of spec with the edit applied. It returns nil if the
 // field does not exist.
-func (e *Edit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1.AuthorizationPolicy {
+func (e *PolicyEdit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1.AuthorizationPolicy {
 	out := proto.CloneOf(spec)
 	// Keep the original selector, because a copy may select different pods. See
 	// istio.SelectsNobody.

@@ -44,7 +44,7 @@ func TestFixesResolveFindings(t *testing.T) {
 			made[f.RuleID]++
 			fixed := applyEditToYAML(t, text, f)
 			after := lintManifest(t, "bad.yaml", fixed)
-			if countSimilarFindings(after, f) >= countSimilarFindings(found, f) {
+			if countFindingsForSameRuleAndObject(after, f) >= countFindingsForSameRuleAndObject(found, f) {
 				t.Errorf("%s: the fix %q does not help against\n%v", file, f.Fix, f)
 			}
 			for _, g := range after {
@@ -71,7 +71,7 @@ func TestFixesResolveFindings(t *testing.T) {
 
 // countSimilarFindings returns the number of findings with the same rule and
 // object as f.
-func countSimilarFindings(findings []lint.Finding, f lint.Finding) int {
+func countFindingsForSameRuleAndObject(findings []lint.Finding, f lint.Finding) int {
 	n := 0
 	for _, g := range findings {
 		if g.RuleID == f.RuleID && g.Object == f.Object {
@@ -161,9 +161,9 @@ func diffDecisions(t *testing.T, before, after string) []policydiff.DecisionChan
 		sides[i] = policydiff.PolicyRevision{Manifests: s, PathOptions: pathnorm.Base}
 	}
 	var out []policydiff.DecisionChange
-	for _, o := range proxypath.Targets(sides[0].Manifests) {
+	for _, o := range proxypath.DestinationsAffectedByPolicies(sides[0].Manifests) {
 		for i := range sides {
-			sides[i].Options = proxypath.Options{
+			sides[i].Options = proxypath.ClientAndDestinationOptions{
 				TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipTargetNameCheck: true,
 			}
 		}

@@ -14,7 +14,7 @@ import (
 // checkValues checks the individual values and value lists of every policy.
 func (l *linter) checkValues() {
 	for _, p := range l.policies {
-		for _, t := range l.policyConstraints(p) {
+		for _, t := range l.attributeConstraintsOfPolicy(p) {
 			forEachValue(t, func(v, field string, not bool) {
 				others := t.Values
 				if not {
@@ -26,12 +26,12 @@ func (l *linter) checkValues() {
 			l.checkDuplicateValues(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
 			l.checkIPRanges(p, t.Attribute, t.Values, t.FieldPath)
 			l.checkIPRanges(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
-			l.checkWholeValueList(p, t)
+			l.checkFieldValuesTogether(p, t)
 		}
 	}
 }
 
-func (l *linter) checkValue(t dnf.Constraint, x policyFieldValue) {
+func (l *linter) checkValue(t dnf.AttributeConstraint, x policyFieldValue) {
 	if x.value == "" {
 		return // reported by checkIstiodAcceptsPolicies
 	}
@@ -66,7 +66,7 @@ type policyFieldValue struct {
 	value            string
 	fieldPath        string
 	inNegativeField  bool // in a negative field such as notPaths
-	valuesInSameList []string
+	allValuesOfField []string
 }
 
 func (x policyFieldValue) reportFinding(l *linter, rule, text, hint string) bool {
@@ -75,8 +75,8 @@ func (x policyFieldValue) reportFinding(l *linter, rule, text, hint string) bool
 
 // reportWithReplacement adds a lint finding for the policy value x, with a
 // suggested fix that replaces x with the given values.
-func (x policyFieldValue) reportWithReplacement(l *linter, rule, text string, values ...string) {
-	edit := Edit{x.fieldPath, values}
+func (x policyFieldValue) reportFindingAndSuggestValues(l *linter, rule, text string, values ...string) {
+	edit := PolicyEdit{x.fieldPath, values}
 	l.proposeEdit(x.reportFinding(l, rule, text,
 		"did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
 		x.policy, x.fieldPath, values...)
@@ -84,7 +84,7 @@ func (x policyFieldValue) reportWithReplacement(l *linter, rule, text string, va
 
 // describeNeverMatchEffect returns the part of a lint message that states the
 // consequence for requests if the policy value x never matches.
-func (x policyFieldValue) describeNeverMatchEffect() string {
+func (x policyFieldValue) describeEffectIfNeverMatched() string {
 	if x.inNegativeField {
 		return "so the exception has no effect"
 	}
@@ -107,7 +107,7 @@ func (l *linter) checkInnerWildcard(x policyFieldValue) bool {
 	if strings.Contains(v, "{*}") || strings.Contains(v, "{**}") || !strings.Contains(inner, "*") && !both {
 		return false
 	}
-	if anyMatch(x.valuesInSameList, func(o string) bool {
+	if anyMatch(x.allValuesOfField, func(o string) bool {
 		return o != v && strings.HasSuffix(o, "*") && strings.HasPrefix(v, strings.TrimSuffix(o, "*"))
 	}) {
 		// Another value already has the intended effect, which
@@ -115,13 +115,13 @@ func (l *linter) checkInnerWildcard(x policyFieldValue) bool {
 		return true
 	}
 	text := fmt.Sprintf("%q: * is a wildcard only at the start or end of a value and is matched literally here, %s", v,
-		x.describeNeverMatchEffect())
+		x.describeEffectIfNeverMatched())
 	if both {
 		text = fmt.Sprintf("%q: a value can have only one wildcard, and the trailing * is matched literally, %s", v,
-			x.describeNeverMatchEffect())
+			x.describeEffectIfNeverMatched())
 	}
-	if as := wildcardsToTemplate(v); as != "" {
-		x.reportWithReplacement(l, "middle-wildcard", text, as)
+	if as := wildcardPathToURITemplate(v); as != "" {
+		x.reportFindingAndSuggestValues(l, "middle-wildcard", text, as)
 	} else {
 		x.reportFinding(l, "middle-wildcard", text, "list the intended values, or use a single * at the start or end")
 	}
@@ -131,7 +131,7 @@ func (l *linter) checkInnerWildcard(x policyFieldValue) bool {
 // wildcardsToTemplate converts a path whose wildcards are whole segments, such
 // as /a/*/b or /a/**, to a path template. It returns "" if there is no
 // equivalent template, for example if a wildcard is only part of a segment.
-func wildcardsToTemplate(v string) string {
+func wildcardPathToURITemplate(v string) string {
 	if !strings.HasPrefix(v, "/") {
 		return ""
 	}
@@ -157,7 +157,7 @@ var kubernetesNamePattern = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*]
 
 func (l *linter) checkPrincipal(x policyFieldValue) {
 	v := x.value
-	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.describeNeverMatchEffect())
+	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.describeEffectIfNeverMatched())
 	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" +
 		x.policy.Namespace + "/sa/web"
 	parts := strings.Split(v, "/")
@@ -165,20 +165,20 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 	switch {
 	case address:
 		x.reportFinding(l, "principal-form",
-			fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.describeNeverMatchEffect()),
+			fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.describeEffectIfNeverMatched()),
 			"move it to ipBlocks")
 		return
 	case strings.HasPrefix(v, "spiffe://"):
-		x.reportWithReplacement(l, "principal-form",
+		x.reportFindingAndSuggestValues(l, "principal-form",
 			fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v,
-				x.describeNeverMatchEffect()),
+				x.describeEffectIfNeverMatched()),
 			strings.TrimPrefix(v, "spiffe://"))
 		return
 	case v == "*":
 		return
 	case strings.HasPrefix(v, "system:serviceaccount:"):
 		if f := strings.Split(v, ":"); len(f) == 4 {
-			x.reportWithReplacement(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
+			x.reportFindingAndSuggestValues(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
 		} else {
 			x.reportFinding(l, "principal-form", never, form)
 		}
@@ -203,7 +203,7 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 	if strings.HasSuffix(v, "*") {
 		switch {
 		case strings.HasPrefix(v, "ns/"), strings.HasPrefix(v, "/"):
-			x.reportWithReplacement(l, "principal-form", never,
+			x.reportFindingAndSuggestValues(l, "principal-form", never,
 				l.manifests.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
 		case len(parts) == 3 && parts[1] == "ns" && parts[2] != "*":
 			x.reportFinding(l, "wide-principal",
@@ -220,9 +220,9 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 		kubernetesNamePattern.MatchString(parts[2]) && kubernetesNamePattern.MatchString(parts[4]):
 		l.checkTrustDomain(x, parts[0])
 	case len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa":
-		x.reportWithReplacement(l, "principal-form", never, "cluster.local/"+v)
+		x.reportFindingAndSuggestValues(l, "principal-form", never, "cluster.local/"+v)
 	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
-		x.reportWithReplacement(l, "principal-form", never, "cluster.local"+v)
+		x.reportFindingAndSuggestValues(l, "principal-form", never, "cluster.local"+v)
 	case len(parts) == 2 && kubernetesNamePattern.MatchString(parts[0]) && kubernetesNamePattern.MatchString(parts[1]):
 		x.reportFinding(l, "principal-form", never,
 			fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
@@ -246,9 +246,9 @@ func (l *linter) checkTrustDomain(x policyFieldValue, domain string) {
 	}
 	if domain == "cluster.local" {
 		if strings.HasSuffix(v, "*") && strings.Count(v, "/") != 4 {
-			x.reportWithReplacement(l, "trust-domain",
+			x.reportFindingAndSuggestValues(l, "trust-domain",
 				fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
-					"only in a full principal, not in a prefix, %s", v, known[0], x.describeNeverMatchEffect()),
+					"only in a full principal, not in a prefix, %s", v, known[0], x.describeEffectIfNeverMatched()),
 				known[0]+strings.TrimPrefix(v, domain))
 		}
 		return
@@ -264,10 +264,10 @@ func (l *linter) checkNamespace(x policyFieldValue) {
 	parts := strings.Split(v, "/")
 	switch {
 	case !kubernetesNamePattern.MatchString(v):
-		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.describeNeverMatchEffect())
+		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.describeEffectIfNeverMatched())
 		switch {
 		case len(parts) == 2 && parts[0] == "ns":
-			x.reportWithReplacement(l, "name-form", text, parts[1])
+			x.reportFindingAndSuggestValues(l, "name-form", text, parts[1])
 		case len(parts) == 5 && parts[1] == "ns":
 			x.reportFinding(l, "name-form", text, "move it to principals, or, to match all service accounts in the "+
 				"namespace, use "+parts[2])
@@ -296,7 +296,7 @@ func (l *linter) checkServiceAccount(x policyFieldValue) {
 	text := fmt.Sprintf("%q is not a valid service account", v)
 	if parts = strings.Split(strings.TrimPrefix(v, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" &&
 		parts[3] == "sa" {
-		x.reportWithReplacement(l, "name-form", text, parts[2]+"/"+parts[4])
+		x.reportFindingAndSuggestValues(l, "name-form", text, parts[2]+"/"+parts[4])
 	} else {
 		x.reportFinding(l, "name-form", text, hint)
 	}
@@ -312,7 +312,7 @@ func (l *linter) checkRequestPrincipal(x policyFieldValue) {
 	}
 	x.reportFinding(l, "request-principal-form",
 		fmt.Sprintf("%q has no slash and only matches tokens with issuer %q and an "+
-			"empty subject, %s", v, v, x.describeNeverMatchEffect()),
+			"empty subject, %s", v, v, x.describeEffectIfNeverMatched()),
 		fmt.Sprintf("use <issuer>/<subject>, or %s/* to match every subject of the issuer", v))
 }
 
@@ -333,18 +333,18 @@ func (l *linter) checkMethod(x policyFieldValue) {
 	case grpcMethodPattern.MatchString(v):
 		x.reportFinding(l, "method-form",
 			fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
-				"POST, %s", v, x.describeNeverMatchEffect()),
+				"POST, %s", v, x.describeEffectIfNeverMatched()),
 			fmt.Sprintf("use paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
 	case strings.ContainsAny(v, " ,|/"):
 		x.reportFinding(l, "method-form",
-			fmt.Sprintf("%q is treated as a single method, %s", v, x.describeNeverMatchEffect()),
+			fmt.Sprintf("%q is treated as a single method, %s", v, x.describeEffectIfNeverMatched()),
 			"list each method as a "+
 				"separate value")
 	case v != upper:
 		l.proposeEdit(l.reportWithSeverity(Warning, x.policy, "method-form", x.fieldPath,
 			fmt.Sprintf("%q: methods are case-sensitive before "+
 				"Istio 1.29.9, 1.30.6 and 1.31.2, and clients send %s, %s", v, upper,
-				x.describeNeverMatchEffect()), "replace with "+upper), x.policy, x.fieldPath, upper)
+				x.describeEffectIfNeverMatched()), "replace with "+upper), x.policy, x.fieldPath, upper)
 	case !strings.Contains(standardMethods, " "+v+" "):
 		l.reportWithSeverity(Warning, x.policy, "method-form", x.fieldPath,
 			fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
@@ -363,7 +363,7 @@ func (l *linter) checkPort(x policyFieldValue) {
 			"use the port number that "+
 				"clients connect to, in quotes")
 	case n == 0:
-		x.reportFinding(l, "port-form", "clients never connect to port 0, "+x.describeNeverMatchEffect(),
+		x.reportFinding(l, "port-form", "clients never connect to port 0, "+x.describeEffectIfNeverMatched(),
 			"use the port number that clients "+
 				"connect to")
 	}
@@ -383,7 +383,7 @@ func (l *linter) checkIPRanges(p *lintedPolicy, d dnf.RequestAttribute, values [
 		}
 		if prefix.Masked() != prefix {
 			x := policyFieldValue{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
-			x.reportWithReplacement(l, "range-form",
+			x.reportFindingAndSuggestValues(l, "range-form",
 				fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
 					"%s, not only the address %s", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
 				prefix.Masked().String())

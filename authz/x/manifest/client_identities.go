@@ -12,7 +12,7 @@ import (
 // A podAndHostLookupIndex holds the Pod addresses, ServiceEntry hosts and
 // CronJobs from the manifests, which are needed to identify the clients and
 // destinations of observed traffic.
-type podAndHostLookupIndex struct {
+type trafficPeerIndex struct {
 	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
 	serviceEntriesByHost map[string][]istio.Object
 	cronJobs             []CronJob
@@ -27,7 +27,7 @@ type CronJob struct {
 }
 
 // addPodOrCronJob records the addresses of a Pod or the schedule of a CronJob.
-func (c *podAndHostLookupIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
+func (c *trafficPeerIndex) recordPodIPsOrCronSchedule(o *kubeObject, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {
 			c.cronJobs = append(c.cronJobs,
@@ -61,7 +61,7 @@ func (c *podAndHostLookupIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload)
 	}
 }
 
-func (c *podAndHostLookupIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
+func (c *trafficPeerIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
 	if c.serviceEntriesByHost == nil {
 		c.serviceEntriesByHost = map[string][]istio.Object{}
 	}
@@ -74,7 +74,7 @@ func (c *podAndHostLookupIndex) addServiceEntryHosts(serviceEntry istio.Object, 
 
 // Principal returns the identity of a service account in the format used in
 // policies.
-func (s *Set) Principal(namespace, serviceAccount string) string {
+func (s *Set) ServiceAccountPrincipal(namespace, serviceAccount string) string {
 	return s.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + serviceAccount
 }
 
@@ -82,28 +82,28 @@ func (s *Set) Principal(namespace, serviceAccount string) string {
 // policies.
 func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
 	account := waypoint.Name
-	if g := s.Gateway(waypoint.Namespace, waypoint.Name); g != nil {
+	if g := s.GatewayByName(waypoint.Namespace, waypoint.Name); g != nil {
 		account = cmp.Or(g.ServiceAccount, account)
 	}
-	return s.Principal(waypoint.Namespace, account)
+	return s.ServiceAccountPrincipal(waypoint.Namespace, account)
 }
 
 // PrincipalForIP returns the identity of the Pod with the given address. It
 // returns "" if the input has no such Pod, has several, or shows that it is not
 // in the mesh.
-func (s *Set) PrincipalForIP(address netip.Addr) string {
-	w := s.meshDetails.podAndHostIndex.podsByIP[address.Unmap()]
-	if w == nil || s.meshDetails.dataplaneMode(w) == istio.NotInMesh {
+func (s *Set) PrincipalOfPodWithIP(address netip.Addr) string {
+	w := s.parsedMeshResources.trafficPeers.podsByIP[address.Unmap()]
+	if w == nil || s.parsedMeshResources.dataplaneMode(w) == istio.NotInMesh {
 		return ""
 	}
-	return s.Principal(w.Namespace, w.ServiceAccount)
+	return s.ServiceAccountPrincipal(w.Namespace, w.ServiceAccount)
 }
 
 // ServiceEntryFor returns the ServiceEntry that declares host. If several do,
 // the one in the given namespace is preferred. It returns false if there is
 // none or if the choice is ambiguous.
 func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
-	all := s.meshDetails.podAndHostIndex.serviceEntriesByHost[host]
+	all := s.parsedMeshResources.trafficPeers.serviceEntriesByHost[host]
 	if len(all) > 1 {
 		all = slices.DeleteFunc(slices.Clone(all), func(o istio.Object) bool { return o.Namespace != namespace })
 	}
@@ -114,4 +114,4 @@ func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
 }
 
 // CronJobs returns the CronJobs of the input that are not suspended.
-func (s *Set) CronJobs() []CronJob { return s.meshDetails.podAndHostIndex.cronJobs }
+func (s *Set) CronJobs() []CronJob { return s.parsedMeshResources.trafficPeers.cronJobs }

@@ -18,12 +18,12 @@ func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
 		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),
 		Mesh: s.Mesh, MeshConfig: s.MeshConfig, objectsWithoutNamespace: s.objectsWithoutNamespace,
-		meshDetails: s.meshDetails,
+		parsedMeshResources: s.parsedMeshResources,
 	}
 	c.Mesh.Gateways, c.Mesh.Services = slices.Clone(s.Mesh.Gateways), slices.Clone(s.Mesh.Services)
 	c.Mesh.Workloads = slices.Clone(s.Mesh.Workloads)
-	c.meshDetails.namespaceLabels = map[string]labels{}
-	maps.Copy(c.meshDetails.namespaceLabels, s.meshDetails.namespaceLabels)
-	c.meshDetails.namespaceLabels[namespace] = namespaceLabels
+	c.parsedMeshResources.namespaceLabels = map[string]labels{}
+	maps.Copy(c.parsedMeshResources.namespaceLabels, s.parsedMeshResources.namespaceLabels)
+	c.parsedMeshResources.namespaceLabels[namespace] = namespaceLabels
 	return c
 }

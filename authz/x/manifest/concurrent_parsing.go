@@ -11,32 +11,32 @@ import (
 // A parseQueue parses files concurrently on all CPUs and passes them to the
 // reader in input order. For large directories, parsing takes much longer than
 // interpreting the result.
-type parseQueue struct {
-	reader                *manifestReader
-	queuedReaderCallbacks []func(*manifestReader)
+type orderedFileParseQueue struct {
+	parsedFileConsumer           *manifestReader
+	pendingCallbacksInInputOrder []func(*manifestReader)
 }
 
 // maxFilesParsedAhead returns how many manifest files may be parsed in the
 // background before the manifestReader processes them. The limit keeps all CPUs
 // busy while a large file is being parsed, and keeps memory use low.
-func maxFilesParsedAhead() int { return 16 * runtime.GOMAXPROCS(0) }
+func backgroundParseFileLimit() int { return 16 * runtime.GOMAXPROCS(0) }
 
 // enqueue schedules f to run after all previously queued functions.
-func (q *parseQueue) enqueue(f func(*manifestReader)) {
-	q.queuedReaderCallbacks = append(q.queuedReaderCallbacks, f)
-	if len(q.queuedReaderCallbacks) > maxFilesParsedAhead() {
-		q.queuedReaderCallbacks[0](q.reader)
-		q.queuedReaderCallbacks = q.queuedReaderCallbacks[1:]
+func (q *orderedFileParseQueue) enqueue(f func(*manifestReader)) {
+	q.pendingCallbacksInInputOrder = append(q.pendingCallbacksInInputOrder, f)
+	if len(q.pendingCallbacksInInputOrder) > backgroundParseFileLimit() {
+		q.pendingCallbacksInInputOrder[0](q.parsedFileConsumer)
+		q.pendingCallbacksInInputOrder = q.pendingCallbacksInInputOrder[1:]
 	}
 }
 
-func (q *parseQueue) enqueueError(file, problem string) {
+func (q *orderedFileParseQueue) enqueueError(file, problem string) {
 	q.enqueue(func(r *manifestReader) { r.addFileError(file, problem) })
 }
 
 // enqueueSource starts a goroutine that calls read and parses the result, and
 // queues the parsed file for the reader.
-func (q *parseQueue) enqueueSource(read func() (SourceFile, error), fromDirectory bool) {
+func (q *orderedFileParseQueue) enqueueSource(read func() (SourceFile, error), fromDirectory bool) {
 	done := make(chan func(*manifestReader), 1)
 	go func() {
 		s, err := read()
@@ -44,7 +44,7 @@ func (q *parseQueue) enqueueSource(read func() (SourceFile, error), fromDirector
 			done <- func(r *manifestReader) { r.addFileError(s.Name, errorWithoutPath(err)) }
 			return
 		}
-		p := q.reader.options.Cache.parse(s)
+		p := q.parsedFileConsumer.options.Cache.parse(s)
 		done <- func(r *manifestReader) { r.readParsedFile(s, p) }
 	}()
 	q.enqueue(func(r *manifestReader) {
@@ -54,11 +54,11 @@ func (q *parseQueue) enqueueSource(read func() (SourceFile, error), fromDirector
 	})
 }
 
-func (q *parseQueue) drainAndBuildSet() (*Set, error) {
-	for _, f := range q.queuedReaderCallbacks {
-		f(q.reader)
+func (q *orderedFileParseQueue) finishAndBuildManifestSet() (*Set, error) {
+	for _, f := range q.pendingCallbacksInInputOrder {
+		f(q.parsedFileConsumer)
 	}
-	return q.reader.buildSet()
+	return q.parsedFileConsumer.finishManifestSet()
 }
 
 // A parsedFile holds the documents of a file and the errors from parsing it.
@@ -106,7 +106,7 @@ func parseSource(s SourceFile) parsedFile {
 // readParsedFile reads the documents in p, which was parsed from s, and handles
 // its parse errors.
 func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
-	if r.maySkipCurrentFile() && bytes.Contains(p.utf8Content, []byte("#@")) &&
+	if r.canSkipCurrentFileIfInvalid() && bytes.Contains(p.utf8Content, []byte("#@")) &&
 		yttTemplatePattern.Match(p.utf8Content) {
 		r.skipFile(s.Name, p.utf8Content, "is a ytt template; pass the output of ytt instead")
 		return

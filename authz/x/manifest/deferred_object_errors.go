@@ -27,7 +27,7 @@ type invalidObject struct {
 // maySkipCurrentFile reports whether the file being read may be skipped if it
 // is invalid. That is the case if [Options.SkipUnreadableInput] is set and the
 // file was found by walking a directory, rather than named by the caller.
-func (r *manifestReader) maySkipCurrentFile() bool {
+func (r *manifestReader) canSkipCurrentFileIfInvalid() bool {
 	return r.fileFoundByDirectoryWalk && r.options.SkipUnreadableInput
 }
 
@@ -35,13 +35,13 @@ func (r *manifestReader) maySkipCurrentFile() bool {
 // the object can be omitted. It moves r.errors[firstErrorIndex:] to
 // r.invalidObjects. The errors are reported after all if a policy turns out to
 // depend on the object.
-func (r *manifestReader) deferObjectErrors(firstErrorIndex int, n *documentNode) {
+func (r *manifestReader) postponeErrorsOfInvalidObject(firstErrorIndex int, n *documentNode) {
 	if n.kind != kindObject {
 		return
 	}
 	kind := n.stringField("kind")
 	wrong := slices.Clone(r.errors[firstErrorIndex:])
-	if !r.maySkipCurrentFile() || len(wrong) == 0 || slices.ContainsFunc(wrong, func(e *Error) bool {
+	if !r.canSkipCurrentFileIfInvalid() || len(wrong) == 0 || slices.ContainsFunc(wrong, func(e *Error) bool {
 		return e.conflictingFile != ""
 	}) || omissionMayAffectAuthorization(n, wrong[0]) {
 		return
@@ -74,13 +74,13 @@ func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 // failed to decode, once all policies have been read. It reports the errors of
 // waypoints and of objects that a policy depends on. All other invalid objects
 // are omitted.
-func (r *manifestReader) resolveInvalidObjects() {
+func (r *manifestReader) reportOrOmitInvalidObjects() {
 	if len(r.invalidObjects) == 0 {
 		return
 	}
 	needed := map[istio.Object]bool{}
-	for i := range r.resultSet.Policies {
-		p := &r.resultSet.Policies[i].Policy
+	for i := range r.manifestsReadSoFar.Policies {
+		p := &r.manifestsReadSoFar.Policies[i].Policy
 		needed[istio.Object{Kind: "Namespace", Name: p.Namespace}] = true
 		for _, o := range TargetRefs(p) {
 			needed[o] = true
@@ -99,15 +99,15 @@ func (r *manifestReader) resolveInvalidObjects() {
 			"is invalid: "+strings.TrimPrefix(firstErr.FieldPath+": ", ": ")+firstErr.Problem)
 		if h, read := r.kindHandlers[s.Kind]; read && s.Kind != "ConfigMap" &&
 			(h.apiGroup == "" || h.apiGroup == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
-			r.resultSet.InvalidObjects = append(r.resultSet.InvalidObjects, firstErr)
-			r.resultSet.meshDetails.invalidObjects[s.Object] = firstErr
-			k := SkippedInput{File: firstErr.File, Line: firstErr.Line,
+			r.manifestsReadSoFar.InvalidObjects = append(r.manifestsReadSoFar.InvalidObjects, firstErr)
+			r.manifestsReadSoFar.parsedMeshResources.errorsOfInvalidObjects[s.Object] = firstErr
+			k := SkippedManifest{File: firstErr.File, Line: firstErr.Line,
 				Reason: "has an invalid " + firstErr.Object + ": " +
 					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
 			if enforcingProxySettingsPattern.Match(s.objectText) {
 				k.Impact = ImpactEnforcingProxies
 			}
-			r.recordSkippedInput(k, s.objectText)
+			r.recordSkippedManifest(k, s.objectText)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func (r *manifestReader) resolveInvalidObjects() {
 // configurations would be evaluated instead of the policies.
 func (r *manifestReader) readDeferredEnvoyConfigs() {
 	for _, d := range r.deferredEnvoyConfigs {
-		if len(r.resultSet.Policies) > 0 {
+		if len(r.manifestsReadSoFar.Policies) > 0 {
 			r.recordNonManifestInput(d.location, "document",
 				"is an Envoy configuration; pass the file by itself to evaluate it")
 		} else {

@@ -15,7 +15,7 @@ type documentNode struct { // 80 bytes; large inputs have millions
 	isBlockScalar       bool   // the text starts on the next line
 	hasPrecedingComment bool   // list item preceded by a comment
 	scalarText          string // string value, or JSON number or boolean
-	objectMembers       []objectMember
+	objectMembers       []yamlMappingEntry
 	listItems           []*documentNode
 }
 
@@ -29,7 +29,7 @@ func (n *documentNode) originalText() string {
 	return n.scalarText
 }
 
-type objectMember struct {
+type yamlMappingEntry struct {
 	name  string
 	line  int
 	value *documentNode

@@ -10,9 +10,9 @@ import (
 
 // WithDryRunsEnforced returns a copy of the set in which the dry-run policies
 // are enforced. It returns nil if the set has no dry-run policy.
-func (s *Set) WithDryRunsEnforced() *Set {
+func (s *Set) CopyWithDryRunPoliciesEnforced() *Set {
 	// The copy shares the finished index, which holds only positions.
-	s.index()
+	s.lazyLookupTables()
 	out := *s //nolint:govet // The index's sync.Once is done.
 	out.Policies = slices.Clone(s.Policies)
 	found := false

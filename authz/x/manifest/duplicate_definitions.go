@@ -25,7 +25,7 @@ import (
 
 // A DefinitionConflict describes an object that has several definitions in the
 // input which differ in a way that is relevant to authorization.
-type DefinitionConflict struct {
+type DuplicateObjectConflict struct {
 	// Object identifies the object. A Namespace has its name in Object.Name. A
 	// Pod or pod controller has the kind Workload.
 	Object                            istio.Object
@@ -34,13 +34,13 @@ type DefinitionConflict struct {
 	ResolutionMessage string
 }
 
-func (t DefinitionConflict) String() string {
+func (t DuplicateObjectConflict) String() string {
 	return fmt.Sprintf("%s has conflicting definitions at %s and %s",
 		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.FirstDefinition, t.SecondDefinition)
 }
 
 // A firstObjectDefinition records where an object was first defined.
-type firstObjectDefinition struct {
+type firstDefinitionLocation struct {
 	SourceLocation
 	indexInSet int // in the Set's list; policies and Gateways only
 }
@@ -55,7 +55,7 @@ func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first in
 		return false
 	}
 	if isIdentical(o.firstDefinition.indexInSet) {
-		r.recordIgnoredInput(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
+		r.recordUnusedFileOrObject(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
 	} else {
 		o.objectDecoder.addErrorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
 			duplicateDefinitionHint)
@@ -104,13 +104,13 @@ func meshRelevantNamespaceLabels(all labels) labels {
 func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 	name := o.Metadata.Name
 	if o.firstDefinition == nil ||
-		maps.Equal(meshRelevantNamespaceLabels(r.resultSet.meshDetails.namespaceLabels[name]),
+		maps.Equal(meshRelevantNamespaceLabels(r.manifestsReadSoFar.parsedMeshResources.namespaceLabels[name]),
 			meshRelevantNamespaceLabels(o.Metadata.Labels)) {
 		return true
 	}
-	if !r.resultSet.meshDetails.conflictingNamespaces[name] {
-		r.resultSet.meshDetails.conflictingNamespaces[name] = true
-		r.resultSet.DefinitionConflicts = append(r.resultSet.DefinitionConflicts, DefinitionConflict{
+	if !r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces[name] {
+		r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces[name] = true
+		r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts, DuplicateObjectConflict{
 			istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
 			"its labels are treated as unknown",
 		})
@@ -121,24 +121,24 @@ func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 // resolveServices adds each Service to the mesh once, with its waypoint, and
 // records conflicting definitions.
 func (r *manifestReader) resolveServices() {
-	m := &r.resultSet.Mesh
+	m := &r.manifestsReadSoFar.Mesh
 	type placed struct {
 		*parsedService
 		index int
 	}
 	first, reported := map[istio.Object]placed{}, map[istio.Object]bool{}
-	for i := range r.resultSet.meshDetails.services {
-		s := &r.resultSet.meshDetails.services[i]
-		s.Waypoint = r.resultSet.meshDetails.resolveWaypoint(s.Namespace, s.labels)
+	for i := range r.manifestsReadSoFar.parsedMeshResources.services {
+		s := &r.manifestsReadSoFar.parsedMeshResources.services[i]
+		s.Waypoint = r.manifestsReadSoFar.parsedMeshResources.resolveWaypoint(s.Namespace, s.labels)
 		_, own := s.labels[labelUseWaypoint]
-		s.WaypointUnknown = !own && !r.resultSet.meshDetails.hasNamespace(s.Namespace)
+		s.WaypointUnknown = !own && !r.manifestsReadSoFar.parsedMeshResources.hasNamespace(s.Namespace)
 		if other, duplicate := first[s.Object]; duplicate {
 			isIdentical := reflect.DeepEqual(m.Services[other.index], s.Service) &&
 				maps.Equal(other.targetPorts, s.targetPorts) &&
 				other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
 			if !isIdentical && !reported[s.Object] {
 				reported[s.Object] = true
-				r.resultSet.DefinitionConflicts = append(r.resultSet.DefinitionConflicts, DefinitionConflict{
+				r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts, DuplicateObjectConflict{
 					s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
 				})
 			}
@@ -146,10 +146,10 @@ func (r *manifestReader) resolveServices() {
 		}
 		first[s.Object] = placed{s, len(m.Services)}
 		if value, own := s.labels[labelIngressUseWaypoint]; own {
-			r.resultSet.meshDetails.ingressUseWaypointLabels[s.Object] = value
+			r.manifestsReadSoFar.parsedMeshResources.ingressUseWaypointLabels[s.Object] = value
 		}
 		for port, to := range s.targetPorts {
-			r.resultSet.meshDetails.targetPortMappings[objectPortKey{s.Object, port}] = to
+			r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[workloadOrServicePort{s.Object, port}] = to
 		}
 		m.Services = append(m.Services, s.Service)
 	}
@@ -158,19 +158,19 @@ func (r *manifestReader) resolveServices() {
 // resolveWorkloads adds the workloads to the mesh. Pods with the same owner are
 // added once. Otherwise every distinct definition of a workload is added,
 // because its pods could match any of them.
-func (r *manifestReader) resolveWorkloads() {
-	m := &r.resultSet.Mesh
+func (r *manifestReader) addDistinctWorkloadsToMesh() {
+	m := &r.manifestsReadSoFar.Mesh
 	versions := map[string][]int{}
 	places := map[string]SourceLocation{}
-	for i := range r.resultSet.meshDetails.workloads {
-		w := &r.resultSet.meshDetails.workloads[i]
+	for i := range r.manifestsReadSoFar.parsedMeshResources.workloads {
+		w := &r.manifestsReadSoFar.parsedMeshResources.workloads[i]
 		key := w.Namespace + "/" + w.Name
 		if w.hasOwnerReferences && versions[key] != nil {
 			continue
 		}
-		w.Waypoint = r.resultSet.meshDetails.resolveWaypoint(w.Namespace, w.Labels)
-		if w.Mode = r.resultSet.meshDetails.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
-			r.resultSet.meshDetails.isIstioGatewayPod(w.Labels) {
+		w.Waypoint = r.manifestsReadSoFar.parsedMeshResources.resolveWaypoint(w.Namespace, w.Labels)
+		if w.Mode = r.manifestsReadSoFar.parsedMeshResources.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
+			r.manifestsReadSoFar.parsedMeshResources.isIstioGatewayPod(w.Labels) {
 			w.Gateway, w.Mode = true, istio.HasSidecar
 		}
 		known := false
@@ -184,8 +184,8 @@ func (r *manifestReader) resolveWorkloads() {
 		case 0:
 			places[key] = w.location
 		case 1:
-			r.resultSet.DefinitionConflicts = append(r.resultSet.DefinitionConflicts,
-				DefinitionConflict{workloadObject(w.Namespace, w.Name), places[key], w.location,
+			r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts,
+				DuplicateObjectConflict{workloadObject(w.Namespace, w.Name), places[key], w.location,
 					"its pods may match either " +
 						"definition"})
 		}
@@ -206,7 +206,7 @@ func (s *Set) conflictError(o istio.Object) error {
 
 // nextIndexForKind returns the position that the next Kubernetes object of the
 // given kind will have in the Set's slice for that kind, such as s.Policies.
-func (s *Set) nextIndexForKind(kind string) int {
+func (s *Set) nextSliceIndexForKubeKind(kind string) int {
 	switch kind {
 	case "AuthorizationPolicy":
 		return len(s.Policies)

@@ -25,7 +25,7 @@ type FilterChain struct {
 	// IsHTTP is true if the chain has an HTTP connection manager. Filters then
 	// lists the network filters followed by the HTTP filters.
 	IsHTTP  bool
-	Filters []Filter
+	Filters []EnvoyFilterConfig
 	// HasPerRouteRBAC is true if routes of the chain override the RBAC
 	// configuration of the filters. [Chain.Compile] rejects such a chain.
 	HasPerRouteRBAC bool
@@ -37,7 +37,7 @@ type FilterChain struct {
 }
 
 // A Filter is a network or HTTP filter of a [FilterChain].
-type Filter struct {
+type EnvoyFilterConfig struct {
 	// Name is the filter's name. TypeName is its type URL without the part up
 	// to the last slash, or "" if the filter has no configuration.
 	Name, TypeName string
@@ -94,7 +94,7 @@ func (c *FilterChain) Compile() (authz.Chain, error) {
 // providerName returns the name of the extension provider to which the RBAC
 // filter f delegates requests for CUSTOM policies. The name is taken from the
 // names of the filter's shadow rules. It returns "" for any other filter.
-func (f *Filter) providerName() string {
+func (f *EnvoyFilterConfig) providerName() string {
 	rules, prefix := f.HTTPRBAC.GetShadowRules(), f.HTTPRBAC.GetShadowRulesStatPrefix()
 	if f.NetworkRBAC != nil {
 		rules, prefix = f.NetworkRBAC.GetShadowRules(), f.NetworkRBAC.GetShadowRulesStatPrefix()
@@ -119,11 +119,11 @@ const unnamedProvider = "(not named)"
 func isEnvoyConfig(n *documentNode) bool {
 	if n.kind == kindList {
 		return len(n.listItems) > 0 &&
-			(isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) || isFilter(n.listItems[0]))
+			(isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) || isStandaloneEnvoyFilterConfig(n.listItems[0]))
 	}
 	return n.memberValue("configs") != nil || n.memberValue("resources") != nil && n.memberValue("kind") == nil ||
 		isListener(n) ||
-		isFilterChain(n) || isFilter(n)
+		isFilterChain(n) || isStandaloneEnvoyFilterConfig(n)
 }
 
 // isFilterChain reports whether n is a filter chain, such as the output of
@@ -134,7 +134,7 @@ func isFilterChain(n *documentNode) bool {
 
 // isFilter reports whether n is a standalone filter or only the typed
 // configuration of an RBAC filter.
-func isFilter(n *documentNode) bool {
+func isStandaloneEnvoyFilterConfig(n *documentNode) bool {
 	if n.memberValue("kind") != nil {
 		return false
 	}
@@ -162,14 +162,14 @@ func (n *documentNode) memberByProtoName(name string) *documentNode {
 	return n.memberValue(strings.Join(parts, ""))
 }
 
-func (n *documentNode) listByProtoName(name string) []*documentNode {
+func (n *documentNode) protoJSONListField(name string) []*documentNode {
 	if v := n.memberByProtoName(name); v != nil {
 		return v.listItems
 	}
 	return nil
 }
 
-func (n *documentNode) stringByProtoName(name string) string {
+func (n *documentNode) protoJSONStringField(name string) string {
 	if v := n.memberByProtoName(name); v != nil && v.kind == kindString {
 		return v.scalarText
 	}
@@ -183,11 +183,11 @@ func (n *documentNode) containsProtobufType(name string) bool {
 		return false
 	}
 	if strings.HasSuffix(n.stringField("@type"), "/"+name) ||
-		strings.HasSuffix(n.stringByProtoName("type_url"), "/"+name) {
+		strings.HasSuffix(n.protoJSONStringField("type_url"), "/"+name) {
 		return true
 	}
 	return slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return i.containsProtobufType(name) }) ||
-		slices.ContainsFunc(n.objectMembers, func(m objectMember) bool { return m.value.containsProtobufType(name) })
+		slices.ContainsFunc(n.objectMembers, func(m yamlMappingEntry) bool { return m.value.containsProtobufType(name) })
 }
 
 // An envoyConfigReader collects the filter chains of one document.
@@ -200,9 +200,9 @@ type envoyConfigReader struct {
 func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 	e := &envoyConfigReader{objectDecoder: objectDecoder{root: n}, documentLocation: at}
 	switch {
-	case n.kind == kindList && isFilter(n.listItems[0]):
+	case n.kind == kindList && isStandaloneEnvoyFilterConfig(n.listItems[0]):
 		e.readChain("", 0, &documentNode{
-			line: n.line, kind: kindObject, objectMembers: []objectMember{{"filters", n.line, n}},
+			line: n.line, kind: kindObject, objectMembers: []yamlMappingEntry{{"filters", n.line, n}},
 		})
 	case n.kind == kindList:
 		for i, l := range n.listItems {
@@ -214,19 +214,19 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 		}
 	case isFilterChain(n):
 		e.readChain("", 0, n)
-	case isFilter(n):
+	case isStandaloneEnvoyFilterConfig(n):
 		e.readChain("", 0, &documentNode{
 			line: n.line, kind: kindObject,
-			objectMembers: []objectMember{
+			objectMembers: []yamlMappingEntry{
 				{"filters", n.line, &documentNode{line: n.line, kind: kindList, listItems: []*documentNode{n}}},
 			},
 		})
 	case n.memberValue("configs") != nil:
-		for _, c := range n.listByProtoName("configs") {
+		for _, c := range n.protoJSONListField("configs") {
 			e.readDumpSection(c)
 		}
 	case n.memberValue("resources") != nil:
-		for _, l := range n.listByProtoName("resources") {
+		for _, l := range n.protoJSONListField("resources") {
 			if isListener(l) {
 				e.readListener(l)
 			}
@@ -235,10 +235,10 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 		e.readListener(n)
 	}
 	if len(e.chains) == 0 && len(e.objectDecoder.errs) == 0 {
-		r.recordIgnoredInput(at, "Envoy configuration", "has no filter chains")
+		r.recordUnusedFileOrObject(at, "Envoy configuration", "has no filter chains")
 	}
 	r.collectErrors(at, "", &e.objectDecoder)
-	r.resultSet.FilterChains = append(r.resultSet.FilterChains, e.chains...)
+	r.manifestsReadSoFar.FilterChains = append(r.manifestsReadSoFar.FilterChains, e.chains...)
 }
 
 // readDumpSection reads the listeners in one section of a config_dump. For a
@@ -246,10 +246,10 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 // no active one.
 func (e *envoyConfigReader) readDumpSection(c *documentNode) {
 	if strings.HasSuffix(c.stringField("@type"), ".ListenersConfigDump") {
-		for _, l := range c.listByProtoName("static_listeners") {
+		for _, l := range c.protoJSONListField("static_listeners") {
 			e.readListener(l.memberValue("listener"))
 		}
-		for _, l := range c.listByProtoName("dynamic_listeners") {
+		for _, l := range c.protoJSONListField("dynamic_listeners") {
 			state := l.memberByProtoName("active_state")
 			if state == nil {
 				state = l.memberByProtoName("warming_state")
@@ -265,21 +265,21 @@ func (e *envoyConfigReader) readListener(l *documentNode) {
 	if l == nil {
 		return
 	}
-	all := l.listByProtoName("filter_chains")
+	all := l.protoJSONListField("filter_chains")
 	if c := l.memberByProtoName("default_filter_chain"); c != nil {
 		all = append(all, c)
 	}
 	for i, c := range all {
-		e.readChain(l.stringByProtoName("name"), i, c)
+		e.readChain(l.protoJSONStringField("name"), i, c)
 	}
 }
 
 func (e *envoyConfigReader) readChain(listener string, i int, c *documentNode) {
 	chain := FilterChain{
-		ListenerName: listener, Name: cmp.Or(c.stringByProtoName("name"), fmt.Sprintf("#%d", i)),
+		ListenerName: listener, Name: cmp.Or(c.protoJSONStringField("name"), fmt.Sprintf("#%d", i)),
 		Location: e.locationOfNode(c),
 	}
-	e.readFilters(&chain, c.listByProtoName("filters"))
+	e.readFilters(&chain, c.protoJSONListField("filters"))
 	e.chains = append(e.chains, chain)
 }
 
@@ -304,15 +304,15 @@ const (
 
 func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentNode) {
 	for _, n := range filters {
-		f := Filter{
-			Name: n.stringByProtoName("name"), Location: e.locationOfNode(n),
+		f := EnvoyFilterConfig{
+			Name: n.protoJSONStringField("name"), Location: e.locationOfNode(n),
 			undecodedTypedConfig: n.memberByProtoName("typed_config"),
 		}
 		if n.stringField("@type") != "" { // n is only the typed configuration
 			f.undecodedTypedConfig = n
 		}
 		if f.undecodedTypedConfig != nil {
-			url := cmp.Or(f.undecodedTypedConfig.stringByProtoName("type_url"),
+			url := cmp.Or(f.undecodedTypedConfig.protoJSONStringField("type_url"),
 				f.undecodedTypedConfig.stringField("@type"))
 			f.TypeName = url[strings.LastIndexByte(url, '/')+1:]
 		}
@@ -329,7 +329,7 @@ func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentN
 				pathNormalizationFromHCM(f.undecodedTypedConfig),
 				f.undecodedTypedConfig.containsProtobufType(typeRBACPerRoute)
 			chain.Filters = append(chain.Filters, f)
-			e.readFilters(chain, f.undecodedTypedConfig.listByProtoName("http_filters"))
+			e.readFilters(chain, f.undecodedTypedConfig.protoJSONListField("http_filters"))
 			continue
 		}
 		chain.Filters = append(chain.Filters, f)
@@ -360,7 +360,7 @@ func pathNormalizationFromHCM(hcm *documentNode) pathnorm.Options {
 		}
 		return v != nil && v.scalarText == "true"
 	}
-	escaped := hcm.stringByProtoName("path_with_escaped_slashes_action")
+	escaped := hcm.protoJSONStringField("path_with_escaped_slashes_action")
 	return pathnorm.Options{
 		Normalize: is("normalize_path"), MergeSlashes: is("merge_slashes"),
 		UnescapeSlashes: strings.HasPrefix(escaped, "UNESCAPE") || strings.HasPrefix(escaped, "REJECT"),

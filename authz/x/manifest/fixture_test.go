@@ -14,14 +14,14 @@ import (
 // description, followed by cases. Each case has the input files as "-- name --"
 // sections and a "-- result --" section with the expected errors or a
 // description of the Set. A "-- case: ... --" line starts the next case.
-func TestReadFixtures(t *testing.T) {
+func TestReadManifestsMatchesGoldenFiles(t *testing.T) {
 	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		var out strings.Builder
 		var sources []SourceFile
 		skipping := false
 		finish := func() {
 			if sources != nil {
-				out.WriteString("-- result --\n" + readAndDescribe(sources))
+				out.WriteString("-- result --\n" + summarizeManifestsOrError(sources))
 			}
 			sources = nil
 		}
@@ -54,7 +54,7 @@ func TestReadFixtures(t *testing.T) {
 	})
 }
 
-func readAndDescribe(sources []SourceFile) string {
+func summarizeManifestsOrError(sources []SourceFile) string {
 	set, err := Read(sources, Options{})
 	if err != nil {
 		return err.Error() + "\n"

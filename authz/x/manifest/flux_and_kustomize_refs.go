@@ -17,7 +17,7 @@ const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
 
 // A fluxKustomizationDir is a directory that Flux applies, together with its
 // targetNamespace.
-type fluxKustomizationDir struct{ dir, namespace string }
+type fluxDirAndTargetNamespace struct{ dir, namespace string }
 
 // absPath returns path as an absolute path, which is the key under which the
 // walker tracks it.
@@ -78,7 +78,7 @@ func kustomizationResources(k *documentNode) []*documentNode {
 // named file, which is in the directory dir. The argument root is the path
 // passed to Load under which the file was found.
 func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text []byte) {
-	if !w.reader.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
+	if !w.parsedFileConsumer.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
 		return
 	}
 	for _, d := range parseSource(SourceFile{Name: file, Data: text}).documents {
@@ -89,14 +89,14 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 		spec := d.memberValue("spec")
 		namespace, source := spec.stringField("targetNamespace"), spec.memberValue("sourceRef")
 		w.enqueue(func(r *manifestReader) {
-			r.recordPlaceholderValues(spec.memberValue("postBuild").memberValue("substitute"))
+			r.recordFluxSubstitutionValues(spec.memberValue("postBuild").memberValue("substitute"))
 		})
 		w.recordSkippedPatches(file, "", namespace, spec)
 		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
 		if target == "" {
-			k := SkippedInput{
+			k := SkippedManifest{
 				File: file, Line: d.location.Line,
-				policyScopes: []skippedPolicyScope{{namespace: textUnlessPlaceholder(namespace)}},
+				skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
 				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") +
 					" is not in this repository",
 			}
@@ -113,15 +113,15 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 				k.Impact = ImpactUnknown
 			}
 			if filepath.Clean(spec.stringField("path")) != "." || source.stringField("name") != "flux-system" {
-				w.enqueue(func(r *manifestReader) { r.recordSkippedInput(k, spec.toJSON()) })
+				w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(k, spec.toJSON()) })
 			}
 			continue
 		}
-		app := fluxKustomizationDir{w.absPath(target), namespace}
-		if w.fluxTargets[app] || w.isExcludedOrInExcludedDir(target) || w.isExcluded(target+kustomizeOutputSuffix) {
+		app := fluxDirAndTargetNamespace{w.absPath(target), namespace}
+		if w.dirsAppliedByFlux[app] || w.isExcludedOrInExcludedDir(target) || w.isExcluded(target+kustomizeOutputSuffix) {
 			continue
 		}
-		w.fluxTargets[app] = true
+		w.dirsAppliedByFlux[app] = true
 		if w.walkedDirs[app.dir] || !w.buildKustomization(root, target, namespace) {
 			w.walkDir(target)
 		}
@@ -162,13 +162,13 @@ func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
 // setting wins.
 func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 	namespaces := map[string][]string{}
-	visited := map[fluxKustomizationDir]bool{}
+	visited := map[fluxDirAndTargetNamespace]bool{}
 	var visit func(path, namespace string)
 	visit = func(path, namespace string) {
-		if visited[fluxKustomizationDir{path, namespace}] {
+		if visited[fluxDirAndTargetNamespace{path, namespace}] {
 			return
 		}
-		visited[fluxKustomizationDir{path, namespace}] = true
+		visited[fluxDirAndTargetNamespace{path, namespace}] = true
 		if !w.walkedDirs[path] {
 			namespaces[path] = append(namespaces[path], namespace)
 			return
@@ -185,7 +185,7 @@ func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 		}
 	}
 	referenced := map[string]bool{}
-	for app := range w.fluxTargets {
+	for app := range w.dirsAppliedByFlux {
 		referenced[app.dir] = true
 		visit(app.dir, app.namespace)
 	}
@@ -208,13 +208,13 @@ func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 // recordUnlistedPolicyFile records a policy file that the kustomization in its
 // directory does not list. The file is still read, because it may be applied by
 // other means.
-func (w *inputFileWalker) recordUnlistedPolicyFile(file string) {
-	if !w.reader.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
+func (w *inputFileWalker) notePolicyNotInKustomization(file string) {
+	if !w.parsedFileConsumer.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
 		!hasPolicies(readFileWithinLimit(file)) {
 		return
 	}
 	w.enqueue(func(r *manifestReader) {
-		r.recordSkippedInput(SkippedInput{
+		r.recordSkippedManifest(SkippedManifest{
 			File: file, Impact: ImpactEnforcingProxies,
 			Reason: "is not listed in its kustomization, so it may not be applied; its policies were evaluated anyway",
 		}, []byte(filepath.Base(file)))
@@ -242,8 +242,8 @@ func withNamespace(n *documentNode, namespace string) *documentNode {
 func copyNodeWithField(n *documentNode, name string, value *documentNode) *documentNode {
 	out := *n
 	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers),
-		func(m objectMember) bool { return m.name == name })
-	out.objectMembers = append(out.objectMembers, objectMember{name, value.line, value})
+		func(m yamlMappingEntry) bool { return m.name == name })
+	out.objectMembers = append(out.objectMembers, yamlMappingEntry{name, value.line, value})
 	return &out
 }
 
@@ -252,15 +252,15 @@ func copyNodeWithField(n *documentNode, name string, value *documentNode) *docum
 // policies to Set.SkippedInputs, and reports whether there are any. For a Flux
 // Kustomization, dir is empty.
 func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *documentNode) (found bool) {
-	if !w.reader.options.SkipUnreadableInput {
+	if !w.parsedFileConsumer.options.SkipUnreadableInput {
 		return false
 	}
 	for _, field := range append([]string{"replacements", "transformers"}, kustomizationPatchFields...) {
 		for _, patch := range k.memberValue(field).elements() {
-			skip := SkippedInput{
+			skip := SkippedManifest{
 				File: file, Line: patch.line, Impact: ImpactPolicy, kustomizationDir: dir,
-				policyScopes: []skippedPolicyScope{{namespace: textUnlessPlaceholder(namespace)}},
-				Reason:       "is a patch for a policy and was not applied; pass the output of `flux build` instead",
+				skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
+				Reason:          "is a patch for a policy and was not applied; pass the output of `flux build` instead",
 			}
 			text := patch.toJSON()
 			if path := filepath.Join(dir, patchEntryFilePath(patch)); dir != "" {
@@ -272,7 +272,7 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 			}
 			if securityKindPattern.Match(text) && !w.isExcluded(skip.File) {
 				found = true
-				w.enqueue(func(r *manifestReader) { r.recordSkippedInput(skip, text) })
+				w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(skip, text) })
 			}
 		}
 	}
@@ -285,7 +285,7 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 // assumed to possibly contain policies if dir was passed to Load, or if k
 // patches policies or sets a namespace.
 func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
-	if !w.reader.options.SkipUnreadableInput || w.isExcluded(file) {
+	if !w.parsedFileConsumer.options.SkipUnreadableInput || w.isExcluded(file) {
 		return
 	}
 	namespace := k.stringField("namespace")
@@ -296,14 +296,14 @@ func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *docume
 		} else if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			continue
 		}
-		skip := SkippedInput{
-			File: file, Line: e.line, policyScopes: []skippedPolicyScope{{namespace: textUnlessPlaceholder(namespace)}},
+		skip := SkippedManifest{
+			File: file, Line: e.line, skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
 				dir + "` instead",
 		}
-		if patchesPolicies || namespace != "" || w.reader.inputPaths[filepath.Clean(dir)] {
+		if patchesPolicies || namespace != "" || w.parsedFileConsumer.inputPaths[filepath.Clean(dir)] {
 			skip.Impact = ImpactUnknown
 		}
-		w.enqueue(func(r *manifestReader) { r.recordSkippedInput(skip, e.toJSON()) })
+		w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(skip, e.toJSON()) })
 	}
 }

@@ -32,7 +32,7 @@ var istioGatewayLabelValues = []string{
 // an ingress or egress gateway.
 func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 	if name := podLabels[GatewayNameLabel]; name != "" {
-		g := s.Gateway(namespace, name)
+		g := s.GatewayByName(namespace, name)
 		// The Gateway is defined elsewhere. Waypoints ignore selectors, so
 		// assume an ingress gateway unless the name suggests a waypoint.
 		if g == nil {
@@ -40,7 +40,7 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 		}
 		return !g.IsWaypoint()
 	}
-	return s.meshDetails.isIstioGatewayPod(podLabels)
+	return s.parsedMeshResources.isIstioGatewayPod(podLabels)
 }
 
 // GatewayLabels returns the labels of the pods that istiod creates for a
@@ -48,9 +48,9 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 // if it has none, its own labels.
 func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 	out := map[string]string{}
-	maps.Copy(out, s.meshDetails.gatewayPodLabels[istio.Object{Namespace: namespace, Name: name}])
+	maps.Copy(out, s.parsedMeshResources.podLabelsByGateway[istio.Object{Namespace: namespace, Name: name}])
 	out[GatewayNameLabel], out["service.istio.io/canonical-name"] = name, name
-	if g := s.Gateway(namespace, name); g != nil {
+	if g := s.GatewayByName(namespace, name); g != nil {
 		out["service.istio.io/canonical-name"] = name + "-" + g.Class
 	}
 	return out
@@ -58,7 +58,7 @@ func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 
 // SelectsGateway reports whether selector matches the pods of an ingress or
 // egress Gateway in namespace.
-func (s *Set) SelectsGateway(namespace string, selector map[string]string) bool {
+func (s *Set) SelectorMatchesGatewayPods(namespace string, selector map[string]string) bool {
 	return slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool {
 		return g.Namespace == namespace && !g.IsWaypoint() &&
 			matchesSelector(selector, s.GatewayLabels(g.Namespace, g.Name))

@@ -27,11 +27,11 @@ var (
 // of the policies in an unrendered Helm template, as far as they are literal
 // values. It parses the template with its {{ }} actions removed, and returns
 // nil if that fails.
-func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []skippedPolicyScope {
+func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []templatedPolicySummary {
 	if yttTemplatePattern.Match(text) {
 		return nil
 	}
-	var scopes []skippedPolicyScope
+	var scopes []templatedPolicySummary
 	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
 		if !hasPolicies(d) {
@@ -46,14 +46,14 @@ func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []skippedPolicy
 		if !valid || !isSecurityKind(n.stringField("kind")) {
 			return nil
 		}
-		scope := skippedPolicyScopeOf(n)
+		scope := summarizeTemplatedPolicy(n)
 		if open { // The action may print more targets.
-			scope.services = nil
+			scope.targetServiceNames = nil
 		}
 		if bytes.Contains(text, []byte("{{")) && scope.action != "" {
 			scope.action = "ALLOW" // The action field may be conditional.
 		}
-		scope.namespace = textUnlessPlaceholder(cmp.Or(r.namespaceOverride, scope.namespace))
+		scope.namespace = emptyIfHasTemplateVariable(cmp.Or(r.namespaceOverride, scope.namespace))
 		scopes = append(scopes, scope)
 	}
 	return scopes
@@ -62,7 +62,7 @@ func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []skippedPolicy
 // chartHelpersAndValues returns, concatenated, the other parts of a Helm chart
 // that the given template depends on: the helper templates and the values that
 // it can use. It returns nil if file is not in a templates directory.
-func chartHelpersAndValues(file string, template []byte) []byte {
+func readHelmTemplateDependencies(file string, template []byte) []byte {
 	dir := filepath.Dir(file)
 	for filepath.Base(dir) != "templates" {
 		if filepath.Dir(dir) == dir {
@@ -174,7 +174,7 @@ func (r *manifestReader) skipPoliciesInHelmValues(o *kubeObject) {
 	}
 	if text := o.Spec.toJSON(); embeddedPolicyPattern.Match(text) {
 		at := r.objectOriginOf(o).FieldLocation("")
-		r.recordSkippedInput(SkippedInput{
+		r.recordSkippedManifest(SkippedManifest{
 			File: at.File, Line: at.Line, Impact: ImpactPolicy,
 			Reason: "has policies in the Helm values of " + o.String() + "; pass the output of `helm template` instead",
 		}, text)

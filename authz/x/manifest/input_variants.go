@@ -22,7 +22,7 @@ type OverlayManifests struct {
 	OverlayPath string
 	// IsBuiltOverlay is true if the variant is the output of the kustomization
 	// in Dir.
-	IsBuiltOverlay bool
+	IsKustomizeBuildOutput bool
 	*Set
 }
 
@@ -41,13 +41,13 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 		set, err := loadOverlay(paths, o, overlay)
 		return []OverlayManifests{{overlay, true, set}}, err
 	}
-	all, err := loadConflictingDirsSeparately(paths, o, dir)
+	all, err := loadEachEnvironmentSeparately(paths, o, dir)
 	if err != nil || !o.BuildOverlays || o.BuildKustomization == nil || dir != "" {
 		return all, err
 	}
 	done := map[string]bool{}
 	for _, v := range all {
-		for _, overlay := range v.unbuiltOverlaysPatchingPolicies {
+		for _, overlay := range v.overlaysWithUnappliedPolicyPatches {
 			// Load already builds a directory that was named explicitly, if it
 			// can.
 			if done[overlay] || slices.Contains(paths, overlay) {
@@ -56,7 +56,7 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 			done[overlay] = true
 			// Otherwise the overlay stays in UnbuiltKustomizations, about which
 			// users are warned.
-			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.unbuiltOverlaysPatchingPolicies) == 0 {
+			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.overlaysWithUnappliedPolicyPatches) == 0 {
 				all = append(all, OverlayManifests{overlay, true, set})
 			}
 		}
@@ -65,12 +65,12 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 	// covered by its variant.
 	covered := map[string]bool{}
 	for _, v := range all {
-		if v.IsBuiltOverlay {
+		if v.IsKustomizeBuildOutput {
 			maps.Copy(covered, loadKustomizeSources(v.OverlayPath).visitedDirs)
 		}
 	}
 	for _, v := range all {
-		v.SkippedInputs = slices.DeleteFunc(v.SkippedInputs, func(k SkippedInput) bool {
+		v.SkippedInputs = slices.DeleteFunc(v.SkippedInputs, func(k SkippedManifest) bool {
 			return k.kustomizationDir != "" && covered[filepath.Clean(k.kustomizationDir)]
 		})
 	}
@@ -107,13 +107,13 @@ func loadOverlay(paths []string, o Options, overlay string) (*Set, error) {
 	return Load(append(others, overlay), o)
 }
 
-func loadConflictingDirsSeparately(paths []string, o Options, dir string) ([]OverlayManifests, error) {
+func loadEachEnvironmentSeparately(paths []string, o Options, dir string) ([]OverlayManifests, error) {
 	set, err := Load(paths, o)
-	v := conflictingDirLoader{conflictingDirPairs: map[[2]string]bool{}}
+	v := multiEnvironmentLoader{dirsDefiningSameObjects: map[[2]string]bool{}}
 	if err == nil { // no conflicts, so there is one variant
 		return []OverlayManifests{{Set: set}}, nil
 	}
-	if !v.recordConflicts(err) {
+	if !v.recordConflictingDirsFromError(err) {
 		return nil, err
 	}
 	if o.Cache == nil {
@@ -144,7 +144,7 @@ func loadConflictingDirsSeparately(paths []string, o Options, dir string) ([]Ove
 		if !slices.Contains(v.conflictingDirs, variantDir) {
 			return nil, &UnknownOverlayError{variantDir, slices.Sorted(slices.Values(v.conflictingDirs))}
 		}
-		set, taken, err := v.load(paths, o, variantDir)
+		set, taken, err := v.loadEnvironmentManifests(paths, o, variantDir)
 		if err != nil {
 			return nil, err
 		}
@@ -174,15 +174,15 @@ func (e *UnknownOverlayError) Error() string {
 // A conflictingDirLoader loads a repository in which several directories define
 // the same objects differently. It tracks which directories conflict, and loads
 // combinations of directories that do not.
-type conflictingDirLoader struct {
-	conflictingDirs     []string // in input order
-	conflictingDirPairs map[[2]string]bool
+type multiEnvironmentLoader struct {
+	conflictingDirs         []string // in input order
+	dirsDefiningSameObjects map[[2]string]bool
 }
 
 // recordConflicts records the pairs of conflicting directories that err
 // reports. It returns false if err includes any other problem, or a conflict
 // within a single file.
-func (v *conflictingDirLoader) recordConflicts(err error) bool {
+func (v *multiEnvironmentLoader) recordConflictingDirsFromError(err error) bool {
 	var all Errors
 	if !errors.As(err, &all) {
 		return false
@@ -191,20 +191,20 @@ func (v *conflictingDirLoader) recordConflicts(err error) bool {
 		if e.conflictingFile == "" || e.conflictingFile == e.File {
 			return false
 		}
-		a, b := pathsUpToFirstDifference(e.conflictingFile, e.File)
+		a, b := truncateWherePathsDiverge(e.conflictingFile, e.File)
 		for _, f := range []string{a, b} {
 			if !slices.Contains(v.conflictingDirs, f) {
 				v.conflictingDirs = append(v.conflictingDirs, f)
 			}
 		}
-		v.conflictingDirPairs[[2]string{a, b}], v.conflictingDirPairs[[2]string{b, a}] = true, true
+		v.dirsDefiningSameObjects[[2]string{a, b}], v.dirsDefiningSameObjects[[2]string{b, a}] = true, true
 	}
 	return true
 }
 
 // pathsUpToFirstDifference returns the paths a and b up to and including the
 // first element in which they differ.
-func pathsUpToFirstDifference(a, b string) (string, string) {
+func truncateWherePathsDiverge(a, b string) (string, string) {
 	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
 		strings.Split(filepath.Clean(b), string(filepath.Separator))
 	n := 0
@@ -218,13 +218,13 @@ func pathsUpToFirstDifference(a, b string) (string, string) {
 // load loads the manifests of the overlay or environment in variantDir,
 // together with every directory whose definitions do not conflict with it. It
 // also returns the list of directories that it included.
-func (v *conflictingDirLoader) load(paths []string, o Options, variantDir string) (*Set, []string, error) {
+func (v *multiEnvironmentLoader) loadEnvironmentManifests(paths []string, o Options, variantDir string) (*Set, []string, error) {
 	for {
 		taken, left := []string{variantDir}, map[string]bool{}
 		for _, f := range v.conflictingDirs {
 			switch {
 			case f == variantDir:
-			case slices.ContainsFunc(taken, func(t string) bool { return v.conflictingDirPairs[[2]string{t, f}] }):
+			case slices.ContainsFunc(taken, func(t string) bool { return v.dirsDefiningSameObjects[[2]string{t, f}] }):
 				left[f] = true
 			default:
 				taken = append(taken, f)
@@ -232,15 +232,15 @@ func (v *conflictingDirLoader) load(paths []string, o Options, variantDir string
 		}
 		with := o
 		with.Exclude = slices.Concat(o.Exclude, slices.Sorted(maps.Keys(left)))
-		known := len(v.conflictingDirPairs)
+		known := len(v.dirsDefiningSameObjects)
 		set, err := Load(paths, with)
 		if err == nil {
-			set.MatchedExcludePatterns = slices.DeleteFunc(set.MatchedExcludePatterns,
+			set.ExcludePatternsThatMatchedFiles = slices.DeleteFunc(set.ExcludePatternsThatMatchedFiles,
 				func(f string) bool { return left[f] })
 			return set, taken, nil
 		}
 		// Without a new conflict, the variants cannot be separated.
-		if !v.recordConflicts(err) || len(v.conflictingDirPairs) == known {
+		if !v.recordConflictingDirsFromError(err) || len(v.dirsDefiningSameObjects) == known {
 			return nil, nil, err
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 // A kindHandler describes a supported Kubernetes kind and reads the body of its
 // objects after the header has been decoded.
-type kindHandler struct {
+type kubeKindReader struct {
 	apiGroup            string   // API group
 	supportedVersions   []string // supported API versions
 	clusterScoped       bool     // objects have no namespace
@@ -32,9 +32,9 @@ func (o *kubeObject) isRelevantToPolicies() bool {
 
 // newKindHandlers returns the handlers for the kinds that affect authorization,
 // keyed by kind. All other kinds are ignored.
-func newKindHandlers() map[string]kindHandler {
+func newKindHandlers() map[string]kubeKindReader {
 	pods := func(r *manifestReader, o *kubeObject) { r.readWorkload(o) }
-	return map[string]kindHandler{
+	return map[string]kubeKindReader{
 		"AuthorizationPolicy": {
 			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*manifestReader).readPolicy, true,
 		},
@@ -80,11 +80,11 @@ func newKindHandlers() map[string]kindHandler {
 
 // A kubeObject is a Kubernetes object that is being read.
 type kubeObject struct {
-	objectEnvelope
+	kubeObjectWithUndecodedSpec
 	objectDecoder
 	location        SourceLocation
 	rootNode        *documentNode
-	firstDefinition *firstObjectDefinition // earlier object with the same name
+	firstDefinition *firstDefinitionLocation // earlier object with the same name
 }
 
 // String returns the kind, namespace and name of o for use in messages.
@@ -96,8 +96,8 @@ func (o *kubeObject) String() string {
 	return strings.TrimSpace(o.Kind + " " + name)
 }
 
-func (r *manifestReader) objectOriginOf(o *kubeObject) objectOrigin {
-	return objectOrigin{o.location, r.currentObjectSpan, r.lineNumberReparser, r.findProvenance(o)}
+func (r *manifestReader) objectOriginOf(o *kubeObject) objectSourceFileInfo {
+	return objectSourceFileInfo{o.location, r.currentObjectSpan, r.fieldLineFinder, r.findProvenance(o)}
 }
 
 // readObject reads the Kubernetes object n. The parameters kind and version are
@@ -107,7 +107,7 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	o := &kubeObject{objectDecoder: objectDecoder{root: n, fieldCache: r.structFieldCache}, location: at, rootNode: n}
 	o.Kind, o.APIVersion = kind, version
 	if !isPolicyKind(kind) {
-		defer r.deferObjectErrors(len(r.errors), n)
+		defer r.postponeErrorsOfInvalidObject(len(r.errors), n)
 	}
 	if k := n.stringField("kind"); k != "" {
 		o.Kind = k
@@ -117,14 +117,14 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	}
 	h, known := r.kindHandlerFor(o)
 	if !known {
-		r.collectErrors(at, o.readNameAndFormatObject(n), &o.objectDecoder)
+		r.collectErrors(at, o.readMetadataAndReturnDisplayName(n), &o.objectDecoder)
 		return
 	}
 	rest := *n
-	rest.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m objectMember) bool {
+	rest.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m yamlMappingEntry) bool {
 		return slices.Contains(h.extraTopLevelFields, m.name)
 	})
-	o.decode("", &rest, &o.objectEnvelope)
+	o.decode("", &rest, &o.kubeObjectWithUndecodedSpec)
 	switch {
 	case o.Kind == "IstioOperator": // istioctl install needs no metadata
 	case o.Metadata.Name == "" && len(o.errs) == 0:
@@ -140,7 +140,7 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 		if first, ok := r.firstDefinitionByObject[key]; ok {
 			o.firstDefinition = &first
 		} else {
-			r.firstDefinitionByObject[key] = firstObjectDefinition{o.location, r.resultSet.nextIndexForKind(o.Kind)}
+			r.firstDefinitionByObject[key] = firstDefinitionLocation{o.location, r.manifestsReadSoFar.nextSliceIndexForKubeKind(o.Kind)}
 		}
 	}
 	if isPolicyKind(o.Kind) {
@@ -148,8 +148,8 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 		o.reportPlaceholders("metadata.name", n.memberValue("metadata").memberValue("name"))
 		o.reportPlaceholders("metadata.namespace", n.memberValue("metadata").memberValue("namespace"))
 		o.reportPlaceholders("spec", o.Spec)
-		if r.maySkipCurrentFile() && len(o.errs) > before {
-			r.skipPolicy(o, o.errs[before].Problem)
+		if r.canSkipCurrentFileIfInvalid() && len(o.errs) > before {
+			r.skipTemplatedPolicy(o, o.errs[before].Problem)
 			delete(r.firstDefinitionByObject, o.String())
 			return
 		}
@@ -170,9 +170,9 @@ func (r *manifestReader) recordMissingNamespace(o *kubeObject) {
 	if r.options.Namespace != defaultNamespace {
 		return
 	}
-	r.resultSet.objectsWithoutNamespace[o.Kind+"/"+o.Metadata.Name] = true
+	r.manifestsReadSoFar.objectsWithoutNamespace[o.Kind+"/"+o.Metadata.Name] = true
 	if !r.kindHandlers[o.Kind].affectsEnforcement {
-		r.resultSet.objectsWithoutNamespace["Workload/"] = true
+		r.manifestsReadSoFar.objectsWithoutNamespace["Workload/"] = true
 	}
 }
 
@@ -201,7 +201,7 @@ func (n *documentNode) isFreeOfPlaceholders() bool {
 	return n == nil ||
 		(n.kind != kindString || !strings.ContainsAny(n.scalarText, "${") ||
 			!placeholderPattern.MatchString(n.scalarText)) &&
-			!slices.ContainsFunc(n.objectMembers, func(m objectMember) bool {
+			!slices.ContainsFunc(n.objectMembers, func(m yamlMappingEntry) bool {
 				return !m.value.isFreeOfPlaceholders()
 			}) &&
 			!slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return !i.isFreeOfPlaceholders() })
@@ -215,7 +215,7 @@ func isPolicyKind(kind string) bool {
 // security.istio.io.
 func isSecurityKind(kind string) bool { return isPolicyKind(kind) || kind == "PeerAuthentication" }
 
-func (o *kubeObject) readNameAndFormatObject(n *documentNode) string {
+func (o *kubeObject) readMetadataAndReturnDisplayName(n *documentNode) string {
 	o.Metadata.Name, o.Metadata.Namespace = n.memberValue("metadata").stringField("name"),
 		n.memberValue("metadata").stringField("namespace")
 	return o.String()
@@ -224,7 +224,7 @@ func (o *kubeObject) readNameAndFormatObject(n *documentNode) string {
 // kindHandlerFor returns the handler for o's kind, or false if o is not read as
 // one of the supported kinds. A supported kind with a misspelled name or an
 // unsupported version is reported as an error instead of being ignored.
-func (r *manifestReader) kindHandlerFor(o *kubeObject) (kindHandler, bool) {
+func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 	group, version, ok := strings.Cut(o.APIVersion, "/")
 	if !ok {
 		group, version = "", o.APIVersion
@@ -235,7 +235,7 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kindHandler, bool) {
 		SuggestName(group, []string{"security.istio.io"}) == ""
 	switch {
 	case len(r.options.OnlyKinds) > 0 && !slices.Contains(r.options.OnlyKinds, o.Kind):
-		r.recordIgnoredInput(o.location, o.readNameAndFormatObject(o.rootNode), "is not needed by this command")
+		r.recordUnusedFileOrObject(o.location, o.readMetadataAndReturnDisplayName(o.rootNode), "is not needed by this command")
 		return h, false
 	case known && h.apiGroup == group && slices.Contains(h.supportedVersions, version):
 		return h, true
@@ -262,11 +262,11 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kindHandler, bool) {
 	if read := routingKindReaders[group+"/"+o.Kind]; read != nil {
 		read(r, o.location, o.rootNode)
 	}
-	r.recordIgnoredInput(o.location, o.readNameAndFormatObject(o.rootNode), "does not affect authorization")
+	r.recordUnusedFileOrObject(o.location, o.readMetadataAndReturnDisplayName(o.rootNode), "does not affect authorization")
 	return h, false
 }
 
-func (h kindHandler) apiVersions() string {
+func (h kubeKindReader) apiVersions() string {
 	var all []string
 	for _, v := range h.supportedVersions {
 		all = append(all, strings.TrimPrefix(h.apiGroup+"/"+v, "/"))
@@ -275,7 +275,7 @@ func (h kindHandler) apiVersions() string {
 }
 
 func (r *manifestReader) readPolicy(o *kubeObject) {
-	spec := cachedSpec(r.options.Cache, o.Spec, &securityv1beta1.AuthorizationPolicy{},
+	spec := decodeSpecWithCache(r.options.Cache, o.Spec, &securityv1beta1.AuthorizationPolicy{},
 		func(into *securityv1beta1.AuthorizationPolicy) bool {
 			o.decodeProto("spec", o.Spec, into, false)
 			return len(o.errs) == 0
@@ -283,8 +283,8 @@ func (r *manifestReader) readPolicy(o *kubeObject) {
 	p := istio.Policy{
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec,
 	}
-	if !r.checkDuplicate(o, func(first int) bool { return samePolicy(&r.resultSet.Policies[first].Policy, &p) }) {
-		r.resultSet.Policies = append(r.resultSet.Policies, Policy{Policy: p, objectOrigin: r.objectOriginOf(o)})
+	if !r.checkDuplicate(o, func(first int) bool { return samePolicy(&r.manifestsReadSoFar.Policies[first].Policy, &p) }) {
+		r.manifestsReadSoFar.Policies = append(r.manifestsReadSoFar.Policies, Policy{Policy: p, objectSourceFileInfo: r.objectOriginOf(o)})
 	}
 }
 
@@ -292,12 +292,12 @@ func (r *manifestReader) readAuthentication(o *kubeObject) {
 	spec := &securityv1beta1.RequestAuthentication{}
 	o.decodeProto("spec", o.Spec, spec, false)
 	if !r.checkDuplicate(o, func(first int) bool {
-		return proto.Equal(r.resultSet.Authentications[first].Spec, spec)
+		return proto.Equal(r.manifestsReadSoFar.Authentications[first].Spec, spec)
 	}) {
-		r.resultSet.Authentications = append(r.resultSet.Authentications, RequestAuthentication{
+		r.manifestsReadSoFar.Authentications = append(r.manifestsReadSoFar.Authentications, RequestAuthentication{
 			RequestAuthentication: istio.RequestAuthentication{
 				Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: spec,
-			}, objectOrigin: r.objectOriginOf(o),
+			}, objectSourceFileInfo: r.objectOriginOf(o),
 		})
 	}
 }

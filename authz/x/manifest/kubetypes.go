@@ -4,12 +4,12 @@ package manifest
 // Fields of type ignoredField, and the names listed in an "others" tag, are
 // accepted but not read.
 
-type objectEnvelope struct {
-	APIVersion string        `json:"apiVersion"`
-	Kind       string        `json:"kind"`
-	Metadata   objectMeta    `json:"metadata"`
-	Spec       *documentNode `json:"spec"`
-	Status     ignoredField  `json:"status"`
+type kubeObjectWithUndecodedSpec struct {
+	APIVersion string                 `json:"apiVersion"`
+	Kind       string                 `json:"kind"`
+	Metadata   objectMeta             `json:"metadata"`
+	Spec       *documentNode          `json:"spec"`
+	Status     acceptedButUnreadField `json:"status"`
 }
 
 type objectMeta struct {
@@ -19,18 +19,18 @@ type objectMeta struct {
 	Annotations     map[string]string `json:"annotations"`
 	OwnerReferences []ownerReference  `json:"ownerReferences"`
 
-	_ ignoredField `others:"generateName uid resourceVersion generation creationTimestamp deletionTimestamp deletionGracePeriodSeconds selfLink finalizers managedFields"`
+	_ acceptedButUnreadField `others:"generateName uid resourceVersion generation creationTimestamp deletionTimestamp deletionGracePeriodSeconds selfLink finalizers managedFields"`
 }
 
 type ownerReference struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
 
-	_ ignoredField `others:"apiVersion uid controller blockOwnerDeletion"`
+	_ acceptedButUnreadField `others:"apiVersion uid controller blockOwnerDeletion"`
 }
 
 type namespaceSpec struct {
-	Finalizers ignoredField `json:"finalizers"`
+	Finalizers acceptedButUnreadField `json:"finalizers"`
 }
 
 type serviceSpec struct {
@@ -39,7 +39,7 @@ type serviceSpec struct {
 	Selector  map[string]string `json:"selector"`
 	Ports     []servicePort     `json:"ports"`
 
-	_ ignoredField `others:"clusterIPs externalIPs sessionAffinity sessionAffinityConfig loadBalancerIP loadBalancerSourceRanges externalName externalTrafficPolicy healthCheckNodePort publishNotReadyAddresses ipFamilies ipFamilyPolicy allocateLoadBalancerNodePorts loadBalancerClass internalTrafficPolicy trafficDistribution"`
+	_ acceptedButUnreadField `others:"clusterIPs externalIPs sessionAffinity sessionAffinityConfig loadBalancerIP loadBalancerSourceRanges externalName externalTrafficPolicy healthCheckNodePort publishNotReadyAddresses ipFamilies ipFamilyPolicy allocateLoadBalancerNodePorts loadBalancerClass internalTrafficPolicy trafficDistribution"`
 }
 
 type servicePort struct {
@@ -49,13 +49,13 @@ type servicePort struct {
 	Port        uint16        `json:"port"`
 	TargetPort  *documentNode `json:"targetPort"` // a number or a container port name
 
-	_ ignoredField `others:"nodePort"`
+	_ acceptedButUnreadField `others:"nodePort"`
 }
 
 type gatewaySpec struct {
 	GatewayClassName string `json:"gatewayClassName"`
 
-	_ ignoredField `others:"listeners addresses infrastructure backendTLS tls allowedListeners defaultScope"`
+	_ acceptedButUnreadField `others:"listeners addresses infrastructure backendTLS tls allowedListeners defaultScope"`
 }
 
 type podSpec struct {
@@ -65,14 +65,14 @@ type podSpec struct {
 	InitContainers     []container `json:"initContainers"`
 	HostNetwork        bool        `json:"hostNetwork"`
 
-	_ ignoredField `others:"volumes ephemeralContainers restartPolicy terminationGracePeriodSeconds activeDeadlineSeconds dnsPolicy nodeSelector automountServiceAccountToken nodeName hostPID hostIPC shareProcessNamespace securityContext imagePullSecrets hostname subdomain affinity schedulerName tolerations hostAliases priorityClassName priority dnsConfig readinessGates runtimeClassName enableServiceLinks preemptionPolicy overhead topologySpreadConstraints setHostnameAsFQDN os hostUsers schedulingGates resourceClaims resources hostnameOverride workloadRef schedulingGroup"`
+	_ acceptedButUnreadField `others:"volumes ephemeralContainers restartPolicy terminationGracePeriodSeconds activeDeadlineSeconds dnsPolicy nodeSelector automountServiceAccountToken nodeName hostPID hostIPC shareProcessNamespace securityContext imagePullSecrets hostname subdomain affinity schedulerName tolerations hostAliases priorityClassName priority dnsConfig readinessGates runtimeClassName enableServiceLinks preemptionPolicy overhead topologySpreadConstraints setHostnameAsFQDN os hostUsers schedulingGates resourceClaims resources hostnameOverride workloadRef schedulingGroup"`
 }
 
 type container struct {
 	Name  string        `json:"name"`
 	Ports *documentNode `json:"ports"`
 
-	_ ignoredField `others:"image imagePullPolicy command args workingDir envFrom env resources resizePolicy restartPolicy restartPolicyRules volumeMounts volumeDevices livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy securityContext stdin stdinOnce tty"`
+	_ acceptedButUnreadField `others:"image imagePullPolicy command args workingDir envFrom env resources resizePolicy restartPolicy restartPolicyRules volumeMounts volumeDevices livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy securityContext stdin stdinOnce tty"`
 }
 
 type podTemplate struct {
@@ -85,7 +85,7 @@ type podTemplate struct {
 type workloadSpec struct {
 	Template podTemplate `json:"template"`
 
-	_ ignoredField `others:"replicas selector strategy updateStrategy minReadySeconds revisionHistoryLimit paused progressDeadlineSeconds serviceName podManagementPolicy volumeClaimTemplates persistentVolumeClaimRetentionPolicy ordinals parallelism completions activeDeadlineSeconds podFailurePolicy successPolicy backoffLimit backoffLimitPerIndex maxFailedIndexes manualSelector ttlSecondsAfterFinished completionMode suspend podReplacementPolicy managedBy"`
+	_ acceptedButUnreadField `others:"replicas selector strategy updateStrategy minReadySeconds revisionHistoryLimit paused progressDeadlineSeconds serviceName podManagementPolicy volumeClaimTemplates persistentVolumeClaimRetentionPolicy ordinals parallelism completions activeDeadlineSeconds podFailurePolicy successPolicy backoffLimit backoffLimitPerIndex maxFailedIndexes manualSelector ttlSecondsAfterFinished completionMode suspend podReplacementPolicy managedBy"`
 }
 
 type cronJobSpec struct {
@@ -94,5 +94,5 @@ type cronJobSpec struct {
 		Spec     workloadSpec `json:"spec"`
 	} `json:"jobTemplate"`
 
-	_ ignoredField `others:"schedule timeZone startingDeadlineSeconds concurrencyPolicy suspend successfulJobsHistoryLimit failedJobsHistoryLimit"`
+	_ acceptedButUnreadField `others:"schedule timeZone startingDeadlineSeconds concurrencyPolicy suspend successfulJobsHistoryLimit failedJobsHistoryLimit"`
 }

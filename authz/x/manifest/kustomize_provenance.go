@@ -106,16 +106,16 @@ func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, other
 
 // A kustomizeProvenance records the sources from which a kustomization built
 // one policy.
-type kustomizeProvenance struct {
-	builtPolicy                *documentNode
-	baseAndPatches             []*parsedDocument // the base object, then its patches
+type kustomizedPolicySources struct {
+	policyAfterBuild           *documentNode
+	baseManifestThenPatches    []*parsedDocument // the base object, then its patches
 	inlineOrJSONPatchLocations []SourceLocation
 }
 
 // findProvenance finds the source object from which o was built. It matches by
 // kind and name, allowing for a prefix or suffix that the kustomization added
 // to the name. It returns nil if there is no match.
-func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
+func (r *manifestReader) findProvenance(o *kubeObject) *kustomizedPolicySources {
 	if r.kustomizeSources == nil {
 		return nil
 	}
@@ -141,7 +141,7 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 			all = some
 		}
 	}
-	return &kustomizeProvenance{
+	return &kustomizedPolicySources{
 		o.rootNode, append(all[:1:1], r.kustomizeSources.patchesByKindAndName[all[0].kindAndName()]...),
 		r.kustomizeSources.inlineOrJSONPatchLocations,
 	}
@@ -151,10 +151,10 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizeProvenance {
 // given field of a policy that kustomize built. It searches the base manifest
 // and its patches for the last one that sets the field to its final value. If
 // none does, it returns the location of the patch that most likely set it.
-func (w *kustomizeProvenance) locationToEdit(field string) SourceLocation {
-	built, by := w.builtPolicy.valueAtPath(field), w.baseAndPatches[0]
+func (w *kustomizedPolicySources) locationThatSetsField(field string) SourceLocation {
+	built, by := w.policyAfterBuild.valueAtPath(field), w.baseManifestThenPatches[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")
-	for _, d := range slices.Backward(w.baseAndPatches) {
+	for _, d := range slices.Backward(w.baseManifestThenPatches) {
 		if !found && documentNodesEqual(d.valueAtPath(field), built) {
 			by, found = d, true
 		}
@@ -179,7 +179,7 @@ func documentNodesEqual(a, b *documentNode) bool {
 		return a == b
 	case a.kind == kindObject:
 		return len(a.objectMembers) == len(b.objectMembers) &&
-			!slices.ContainsFunc(a.objectMembers, func(m objectMember) bool {
+			!slices.ContainsFunc(a.objectMembers, func(m yamlMappingEntry) bool {
 				return !documentNodesEqual(m.value, b.memberValue(m.name))
 			})
 	}

@@ -69,65 +69,65 @@ type SourceFile struct {
 // problems.
 func Load(paths []string, o Options) (*Set, error) {
 	w := inputFileWalker{
-		parseQueue: parseQueue{reader: newManifestReader(o)}, visitedRealDirs: map[string]bool{},
+		orderedFileParseQueue: orderedFileParseQueue{parsedFileConsumer: newManifestReader(o)}, visitedRealDirs: map[string]bool{},
 		patchFiles:      map[string]bool{},
 		excludePatterns: o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
 	}
-	w.walkedDirs, w.seenFilesByAbsPath, w.fluxTargets = map[string]bool{}, map[string]bool{},
-		map[fluxKustomizationDir]bool{}
+	w.walkedDirs, w.seenFilesByAbsPath, w.dirsAppliedByFlux = map[string]bool{}, map[string]bool{},
+		map[fluxDirAndTargetNamespace]bool{}
 	var err error
 	if w.workDir, err = os.Getwd(); err != nil {
 		return nil, Errors{{SourceLocation: SourceLocation{File: "."}, Problem: errorWithoutPath(err)}}
 	}
-	w.reader.inputPaths = map[string]bool{}
+	w.parsedFileConsumer.inputPaths = map[string]bool{}
 	for _, path := range paths {
-		w.reader.inputPaths[filepath.Clean(path)] = true
+		w.parsedFileConsumer.inputPaths[filepath.Clean(path)] = true
 	}
 	for _, path := range paths {
 		w.walkPath(path, o.Stdin)
 	}
-	set, err := w.drainAndBuildSet()
+	set, err := w.finishAndBuildManifestSet()
 	if set != nil {
-		set.MatchedExcludePatterns = slices.Sorted(maps.Keys(w.matchedExcludePatterns))
+		set.ExcludePatternsThatMatchedFiles = slices.Sorted(maps.Keys(w.matchedExcludePatterns))
 	}
 	return set, err
 }
 
 // Read is like [Load] but reads sources that are already in memory.
 func Read(sources []SourceFile, o Options) (*Set, error) {
-	q := parseQueue{reader: newManifestReader(o)}
+	q := orderedFileParseQueue{parsedFileConsumer: newManifestReader(o)}
 	for _, s := range sources {
 		q.enqueueSource(func() (SourceFile, error) { return s, nil }, s.FoundByDirectoryWalk)
 	}
-	return q.drainAndBuildSet()
+	return q.finishAndBuildManifestSet()
 }
 
 // An inputFileWalker finds the input files under the paths passed to Load.
 type inputFileWalker struct {
-	parseQueue
+	orderedFileParseQueue
 	// visitedRealDirs holds the visited directories with symbolic links
 	// resolved, to detect cycles.
 	visitedRealDirs map[string]bool
 	fileCount       int   // files found so far
 	totalBytes      int64 // size of the input so far
 
-	foundFiles             []foundFile     // under the current input path
-	patchFiles             map[string]bool // listed as patches in kustomizations
+	foundFiles             []unreadInputFile // under the current input path
+	patchFiles             map[string]bool   // listed as patches in kustomizations
 	excludePatterns        []string
 	matchedExcludePatterns map[string]bool // patterns that matched something
 
 	runKustomize func(folder string) ([]byte, error)
 
 	workDir                        string
-	walkedDirs, seenFilesByAbsPath map[string]bool               // keyed by absolute path
-	unbuiltKustomizationDirs       []string                      // directories that were not built
-	fluxTargets                    map[fluxKustomizationDir]bool // applied by Flux Kustomizations
+	walkedDirs, seenFilesByAbsPath map[string]bool                    // keyed by absolute path
+	unbuiltKustomizationDirs       []string                           // directories that were not built
+	dirsAppliedByFlux              map[fluxDirAndTargetNamespace]bool // applied by Flux Kustomizations
 }
 
 // A foundFile is an input file that has been found but not read yet. Reading
 // waits until all kustomizations are known, because one of them may list the
 // file as a patch rather than a complete manifest.
-type foundFile struct {
+type unreadInputFile struct {
 	name string
 	size int64
 }
@@ -197,7 +197,7 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 func (w *inputFileWalker) addFoundFile(name string, size int64) {
 	if w.fileCount++; !w.seenFilesByAbsPath[w.absPath(name)] {
 		w.seenFilesByAbsPath[w.absPath(name)] = true
-		w.foundFiles = append(w.foundFiles, foundFile{name, size})
+		w.foundFiles = append(w.foundFiles, unreadInputFile{name, size})
 	}
 }
 
@@ -206,7 +206,7 @@ func (w *inputFileWalker) addFoundFile(name string, size int64) {
 // to.
 func (w *inputFileWalker) readFoundFiles(root string) {
 	var applied map[string][]string
-	if w.reader.options.SkipUnreadableInput {
+	if w.parsedFileConsumer.options.SkipUnreadableInput {
 		w.followKustomizeAndFluxReferences(root)
 		applied = w.namespacesOfFiles()
 	}
@@ -220,7 +220,7 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 		namespaces := applied[w.absPath(f.name)]
 		if namespaces == nil {
 			namespaces = []string{""}
-			w.recordUnlistedPolicyFile(f.name)
+			w.notePolicyNotInKustomization(f.name)
 		}
 		for _, namespace := range namespaces {
 			if w.countTowardInputSizeLimit(f.name, f.size) {
@@ -269,7 +269,7 @@ func (w *inputFileWalker) walkDir(path string) {
 		if w.isExcluded(name) {
 			w.fileCount++
 			w.enqueue(func(r *manifestReader) {
-				r.recordIgnoredInput(SourceLocation{File: name}, "file or directory", "is excluded")
+				r.recordUnusedFileOrObject(SourceLocation{File: name}, "file or directory", "is excluded")
 			})
 			continue
 		}
@@ -277,7 +277,7 @@ func (w *inputFileWalker) walkDir(path string) {
 		switch {
 		case err != nil && e.Type()&os.ModeSymlink != 0 && !isManifest(name):
 			w.enqueue(func(r *manifestReader) {
-				r.recordIgnoredInput(SourceLocation{File: name}, "link", "is a broken symbolic link")
+				r.recordUnusedFileOrObject(SourceLocation{File: name}, "link", "is a broken symbolic link")
 			})
 		case err != nil:
 			w.enqueueError(name, errorWithoutPath(err))
@@ -285,7 +285,7 @@ func (w *inputFileWalker) walkDir(path string) {
 			w.walkDir(name)
 		case isManifest(name):
 			w.addFoundFile(name, info.Size())
-		case w.reader.options.SkipUnreadableInput && isTemplateFile(name) &&
+		case w.parsedFileConsumer.options.SkipUnreadableInput && isTemplateFile(name) &&
 			hasPolicies(bytes.ReplaceAll(readFileWithinLimit(name), []byte("  "), nil)):
 			w.fileCount++
 			w.enqueue(func(r *manifestReader) {
@@ -293,7 +293,7 @@ func (w *inputFileWalker) walkDir(path string) {
 			})
 		default:
 			w.enqueue(func(r *manifestReader) {
-				r.recordIgnoredInput(SourceLocation{File: name}, "file",
+				r.recordUnusedFileOrObject(SourceLocation{File: name}, "file",
 					"does not have a .yaml, .yml or .json extension")
 			})
 		}
@@ -328,20 +328,20 @@ func errorWithoutPath(err error) string {
 // A manifestReader collects the objects from all documents and assembles them
 // into a Set.
 type manifestReader struct {
-	options      Options
-	kindHandlers map[string]kindHandler
-	resultSet    Set
-	errors       Errors
+	options            Options
+	kindHandlers       map[string]kubeKindReader
+	manifestsReadSoFar Set
+	errors             Errors
 	// fileFoundByDirectoryWalk is true if the current file was found in a
 	// directory, so it may be unrelated to policies.
 	fileFoundByDirectoryWalk bool
-	firstDefinitionByObject  map[string]firstObjectDefinition // by kind, namespace and name
+	firstDefinitionByObject  map[string]firstDefinitionLocation // by kind, namespace and name
 	meshConfigLocation       SourceLocation
 	// kustomizeSources holds the source files of the kustomization whose output
 	// is being read, if any.
 	kustomizeSources     *kustomizeSources
 	currentObjectSpan    sourceSpan // of the object being read
-	lineNumberReparser   *sourceReparser
+	fieldLineFinder      *fieldLineFinder
 	invalidObjects       []invalidObject
 	inputPaths           map[string]bool  // paths passed to Load
 	deferredEnvoyConfigs []parsedDocument // Envoy configs found in subdirectories
@@ -359,18 +359,18 @@ const defaultNamespace = "default"
 func newManifestReader(o Options) *manifestReader {
 	o.Namespace = cmp.Or(o.Namespace, defaultNamespace)
 	r := &manifestReader{
-		options: o, kindHandlers: newKindHandlers(), firstDefinitionByObject: map[string]firstObjectDefinition{},
-		lineNumberReparser: &sourceReparser{},
-		structFieldCache:   structFieldCache{},
+		options: o, kindHandlers: newKindHandlers(), firstDefinitionByObject: map[string]firstDefinitionLocation{},
+		fieldLineFinder:  &fieldLineFinder{},
+		structFieldCache: structFieldCache{},
 	}
 	r.placeholderValues = map[string][]string{}
-	r.resultSet.objectsWithoutNamespace = map[string]bool{}
-	r.resultSet.meshDetails = parsedMeshResources{
+	r.manifestsReadSoFar.objectsWithoutNamespace = map[string]bool{}
+	r.manifestsReadSoFar.parsedMeshResources = parsedMeshResources{
 		namespaceLabels: map[string]labels{}, conflictingNamespaces: map[string]bool{},
-		targetPortMappings:       map[objectPortKey]string{},
+		targetPortMappings:       map[workloadOrServicePort]string{},
 		ingressUseWaypointLabels: map[istio.Object]string{}, serviceAddresses: map[istio.Object]netip.Addr{},
-		rewriteRoutesByService: map[istio.Object][]*RewriteRoute{}, routeMatchesByParent: map[string]*[]routeMatch{},
-		gatewayPodLabels: map[istio.Object]labels{}, invalidObjects: map[istio.Object]*Error{},
+		rewriteRoutesByService: map[istio.Object][]*URLRewriteRoute{}, httpRouteMatchesByParentAndHost: map[string]*[]routeMatch{},
+		podLabelsByGateway: map[istio.Object]labels{}, errorsOfInvalidObjects: map[istio.Object]*Error{},
 	}
 	return r
 }
@@ -379,8 +379,8 @@ func (r *manifestReader) addFileError(file, problem string) {
 	r.errors = append(r.errors, &Error{SourceLocation: SourceLocation{File: file}, Problem: problem})
 }
 
-func (r *manifestReader) recordIgnoredInput(at SourceLocation, subject, reason string) {
-	r.resultSet.IgnoredInputs = append(r.resultSet.IgnoredInputs, IgnoredInput{at, subject, reason})
+func (r *manifestReader) recordUnusedFileOrObject(at SourceLocation, subject, reason string) {
+	r.manifestsReadSoFar.IgnoredInputs = append(r.manifestsReadSoFar.IgnoredInputs, UnusedFileOrObject{at, subject, reason})
 }
 
 // recordNonManifestInput records a file or document that was found in a
@@ -388,21 +388,21 @@ func (r *manifestReader) recordIgnoredInput(at SourceLocation, subject, reason s
 // another tool. It adds an entry to Set.IgnoredInputs and increments
 // Set.NonManifestInputCount.
 func (r *manifestReader) recordNonManifestInput(at SourceLocation, subject, reason string) {
-	r.resultSet.NonManifestInputCount++
-	r.recordIgnoredInput(at, subject, reason)
+	r.manifestsReadSoFar.NonManifestInputCount++
+	r.recordUnusedFileOrObject(at, subject, reason)
 }
 
-func (r *manifestReader) buildSet() (*Set, error) {
+func (r *manifestReader) finishManifestSet() (*Set, error) {
 	r.readDeferredEnvoyConfigs()
-	if r.resolveInvalidObjects(); len(r.errors) == 0 {
+	if r.reportOrOmitInvalidObjects(); len(r.errors) == 0 {
 		r.savePodAnnotations()
 		r.resolveWaypoints()
 	}
 	if len(r.errors) > 0 {
 		return nil, r.errors
 	}
-	r.finalizeSkippedInputs()
-	return &r.resultSet, nil
+	r.sortAndHashSkippedManifests()
+	return &r.manifestsReadSoFar, nil
 }
 
 // policyKindPattern matches, in unparsed text, the policy kinds, which must
@@ -437,9 +437,9 @@ func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	template := bytes.Contains(data, []byte("{{"))
 	places := func(m [][]byte) bool { return r.kindHandlers[string(m[1])].affectsEnforcement }
 	switch {
-	case template && r.maySkipCurrentFile():
+	case template && r.canSkipCurrentFileIfInvalid():
 		r.skipFile(file, data, skipReasonHelmTemplate)
-	case r.maySkipCurrentFile() && hasPolicies(data) && placeholderPattern.Match(data):
+	case r.canSkipCurrentFileIfInvalid() && hasPolicies(data) && placeholderPattern.Match(data):
 		r.skipFile(file, data, skipReasonPlaceholders)
 	case hasPolicies(data) || !r.fileFoundByDirectoryWalk:
 		if template {
@@ -449,11 +449,11 @@ func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	case template:
 		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonHelmTemplate)
 	case meshConfigPattern.Match(data),
-		!r.maySkipCurrentFile() && slices.ContainsFunc(kindLinePattern.FindAllSubmatch(data, -1), places):
+		!r.canSkipCurrentFileIfInvalid() && slices.ContainsFunc(kindLinePattern.FindAllSubmatch(data, -1), places):
 		return false
-	case r.maySkipCurrentFile() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
+	case r.canSkipCurrentFileIfInvalid() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
 		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonInvalidYAML)
-		r.recordSkippedInput(SkippedInput{
+		r.recordSkippedManifest(SkippedManifest{
 			File: file, Impact: ImpactUnknown, Reason: "has a Flux Kustomization but " + skipReasonInvalidYAML,
 		}, data)
 	default:
@@ -477,15 +477,15 @@ func newJSONError(file string, err error) *Error {
 func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	kind := n.stringField("kind")
 	switch {
-	case isEnvoyConfig(n) && r.maySkipCurrentFile() && !r.inputPaths[filepath.Dir(at.File)]:
+	case isEnvoyConfig(n) && r.canSkipCurrentFileIfInvalid() && !r.inputPaths[filepath.Dir(at.File)]:
 		r.deferredEnvoyConfigs = append(r.deferredEnvoyConfigs, parsedDocument{location: at, documentNode: n})
 	case isEnvoyConfig(n):
 		r.readEnvoyConfig(at, n)
 	case r.fileFoundByDirectoryWalk && isNonIstiodChartValues(at.File, n):
 		r.recordNonManifestInput(at, "document", "has the values of a chart that does not install istiod")
 	case r.fileFoundByDirectoryWalk && r.isOtherToolConfig(n, kind):
-		if text := n.toJSON(); r.maySkipCurrentFile() && embeddedPolicyPattern.Match(text) && hasPolicies(text) {
-			r.recordSkippedInput(SkippedInput{
+		if text := n.toJSON(); r.canSkipCurrentFileIfInvalid() && embeddedPolicyPattern.Match(text) && hasPolicies(text) {
+			r.recordSkippedManifest(SkippedManifest{
 				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: skipReasonEmbeddedPolicies,
 			}, text)
 		}
@@ -494,7 +494,7 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 		kind == "Gateway" && n.memberValue("spec") == nil && isPatchFragment(n, kind):
 		r.recordNonManifestInput(at, "document", "is a patch for a "+kind)
 		if isSecurityKind(kind) {
-			r.recordSkippedInput(SkippedInput{
+			r.recordSkippedManifest(SkippedManifest{
 				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: "is a patch for a policy",
 			}, n.toJSON())
 		}
@@ -505,7 +505,7 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	case strings.HasSuffix(kind, "List") && n.memberValue("items") != nil:
 		r.readList(at, n, kind)
 	case n.memberValue("cases") != nil && kind == "":
-		r.recordIgnoredInput(at, "document", "contains test cases")
+		r.recordUnusedFileOrObject(at, "document", "contains test cases")
 	case kind == "" && n.memberValue("apiVersion") == nil && isMeshConfig(n):
 		p := &objectDecoder{root: n}
 		r.readMeshConfig(p, "", n, at)
@@ -515,7 +515,7 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	case kind != "" && n.memberValue("apiVersion") == nil:
 		r.errors = append(r.errors, &Error{SourceLocation: at, Object: kind, Problem: "apiVersion is missing"})
 	case kind == "":
-		defer r.deferObjectErrors(len(r.errors), n)
+		defer r.postponeErrorsOfInvalidObject(len(r.errors), n)
 		r.errors = append(r.errors,
 			&Error{SourceLocation: at, Problem: "unrecognized document: expected a Kubernetes " +
 				"resource (with apiVersion and kind), an Envoy config_dump, a list of listeners or a MeshConfig"})
@@ -566,7 +566,7 @@ func (r *manifestReader) readList(at SourceLocation, n *documentNode, kind strin
 	}
 	for i, one := range items.listItems {
 		place := at
-		r.currentObjectSpan.listItemNumber = i + 1
+		r.currentObjectSpan.positionInKubeList = i + 1
 		place.Line = one.line
 		if one.kind != kindObject {
 			r.errors = append(r.errors, &Error{

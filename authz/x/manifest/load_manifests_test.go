@@ -223,9 +223,9 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	}
 	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.DefinitionConflicts) != 1 ||
 		set.NonManifestInputCount != 6 ||
-		strings.Join(set.MatchedExcludePatterns, " ") != "old" {
+		strings.Join(set.ExcludePatternsThatMatchedFiles, " ") != "old" {
 		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies),
-			len(set.Mesh.Workloads), set.DefinitionConflicts, set.NonManifestInputCount, set.MatchedExcludePatterns)
+			len(set.Mesh.Workloads), set.DefinitionConflicts, set.NonManifestInputCount, set.ExcludePatternsThatMatchedFiles)
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "conflicts with the definition at") {

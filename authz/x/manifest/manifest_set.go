@@ -25,87 +25,87 @@ type Set struct {
 	// in input order. Most inputs have either policies or chains.
 	FilterChains []FilterChain
 	// IgnoredInputs lists the files and objects that were not used.
-	IgnoredInputs []IgnoredInput
+	IgnoredInputs []UnusedFileOrObject
 	// NonManifestInputCount is the number of entries in IgnoredInputs that were
 	// found in a directory but are not usable Kubernetes objects, such as Helm
 	// templates and the files of other tools.
 	NonManifestInputCount int
 	// SkippedInputs lists the relevant input that could not be evaluated.
-	SkippedInputs []SkippedInput
+	SkippedInputs []SkippedManifest
 	// InvalidObjects holds the errors of the Services, Gateways, Namespaces and
 	// workloads that were found in directories and omitted because they are
 	// invalid. No policy refers to these objects.
 	InvalidObjects Errors
 	// DefinitionConflicts lists the Namespaces, Services and workloads that
 	// have conflicting definitions in the input.
-	DefinitionConflicts []DefinitionConflict
+	DefinitionConflicts []DuplicateObjectConflict
 	// MatchedExcludePatterns lists the entries of Options.Exclude that matched
 	// a file or directory.
-	MatchedExcludePatterns []string
+	ExcludePatternsThatMatchedFiles []string
 	// UnbuiltKustomizations lists the directories whose kustomization modifies
 	// objects but was not built. The applied objects differ from the files in
 	// these directories.
 	UnbuiltKustomizations []string
 	// unbuiltOverlaysPatchingPolicies lists the unbuilt kustomizations that
 	// patch policies.
-	unbuiltOverlaysPatchingPolicies []string
+	overlaysWithUnappliedPolicyPatches []string
 
 	peerAuthentications map[string][]peerAuthentication // by namespace
 	podAnnotations      map[istio.Object]labels         // by workload
 
 	objectsWithoutNamespace map[string]bool // see HasObjectWithoutNamespace
 
-	lookupIndex manifestSetIndex
-	meshDetails parsedMeshResources // details that Mesh does not hold
+	lookupIndex         manifestLookupTables
+	parsedMeshResources parsedMeshResources // details that Mesh does not hold
 }
 
 // A Policy is an AuthorizationPolicy together with its location in the input.
 type Policy struct {
 	istio.Policy
-	objectOrigin
+	objectSourceFileInfo
 }
 
 // A RequestAuthentication is an Istio RequestAuthentication together with its
 // location in the input.
 type RequestAuthentication struct {
 	istio.RequestAuthentication
-	objectOrigin
+	objectSourceFileInfo
 }
 
 // An IgnoredInput is an object or file that was not used, together with the
 // reason.
-type IgnoredInput struct {
+type UnusedFileOrObject struct {
 	SourceLocation
 	ObjectOrFileName string // such as "ConfigMap shop/settings"
 	Reason           string
 }
 
-func (i IgnoredInput) String() string {
+func (i UnusedFileOrObject) String() string {
 	return fmt.Sprintf("%s: %s: %s", i.SourceLocation, i.ObjectOrFileName, i.Reason)
 }
 
 // An objectOrigin records where an object was read from, so that the lines of
 // its fields can be found.
-type objectOrigin struct {
-	location           SourceLocation
-	sourceSpan         sourceSpan
-	lineNumberReparser *sourceReparser // nil if the object was not read from input
+type objectSourceFileInfo struct {
+	location        SourceLocation
+	sourceSpan      sourceSpan
+	fieldLineFinder *fieldLineFinder // nil if the object was not read from input
 	// kustomizeProvenance identifies the source files of the object if a
 	// kustomization built it. Otherwise it is nil.
-	kustomizeProvenance *kustomizeProvenance
+	kustomizeProvenance *kustomizedPolicySources
 }
 
 // FieldLocation returns the location of a field, such as
 // spec.rules[0].to[1].operation.paths[0] or
 // metadata.annotations[istio.io/dry-run]. If the field is absent, it returns
 // the location of the nearest enclosing field.
-func (o objectOrigin) FieldLocation(field string) SourceLocation {
+func (o objectSourceFileInfo) FieldLocation(field string) SourceLocation {
 	if o.kustomizeProvenance != nil {
-		return o.kustomizeProvenance.baseAndPatches[0].fieldLocation(field)
+		return o.kustomizeProvenance.baseManifestThenPatches[0].fieldLocation(field)
 	}
 	p := o.location
-	if field != "" && o.lineNumberReparser != nil {
-		p.Line = o.lineNumberReparser.reparse(&o.sourceSpan).lineOfPath(field)
+	if field != "" && o.fieldLineFinder != nil {
+		p.Line = o.fieldLineFinder.reparse(&o.sourceSpan).lineOfPath(field)
 	}
 	return p
 }
@@ -113,31 +113,31 @@ func (o objectOrigin) FieldLocation(field string) SourceLocation {
 // LocationToEdit returns the location that a user must edit to change the given
 // field. It is the same as FieldLocation unless a kustomize patch set the
 // field's value, in which case it is the location of the patch.
-func (o objectOrigin) LocationToEdit(field string) SourceLocation {
+func (o objectSourceFileInfo) LocationToEdit(field string) SourceLocation {
 	if o.kustomizeProvenance != nil {
-		return o.kustomizeProvenance.locationToEdit(field)
+		return o.kustomizeProvenance.locationThatSetsField(field)
 	}
 	return o.FieldLocation(field)
 }
 
 // HasField reports whether field is present in the object's source.
-func (o objectOrigin) HasField(field string) bool {
-	if o.lineNumberReparser == nil {
+func (o objectSourceFileInfo) SourceContainsField(field string) bool {
+	if o.fieldLineFinder == nil {
 		return false
 	}
-	_, exists := o.lineNumberReparser.reparse(&o.sourceSpan).findLineOfPath(field)
+	_, exists := o.fieldLineFinder.reparse(&o.sourceSpan).findLineOfPath(field)
 	return exists
 }
 
 // HasCommentBeforeItem reports whether a comment directly precedes a list item,
 // such as spec.rules[1].
-func (o objectOrigin) HasCommentBeforeItem(field string) bool {
-	if o.lineNumberReparser == nil {
+func (o objectSourceFileInfo) HasYAMLCommentBeforeListItem(field string) bool {
+	if o.fieldLineFinder == nil {
 		return false
 	}
-	n := o.lineNumberReparser.reparse(&o.sourceSpan).valueAtPath(field)
+	n := o.fieldLineFinder.reparse(&o.sourceSpan).valueAtPath(field)
 	if o.kustomizeProvenance != nil { // kustomize drops comments
-		n = o.kustomizeProvenance.baseAndPatches[0].valueAtPath(field)
+		n = o.kustomizeProvenance.baseManifestThenPatches[0].valueAtPath(field)
 	}
 	return n != nil && n.hasPrecedingComment
 }

@@ -36,24 +36,24 @@ type parsedMeshResources struct {
 	conflictingNamespaces map[string]bool // defined with different labels
 	services              []parsedService
 	workloads             []parsedWorkload
-	targetPortMappings    map[objectPortKey]string
+	targetPortMappings    map[workloadOrServicePort]string
 	// ingressUseWaypointLabels holds the value of the
 	// istio.io/ingress-use-waypoint label of each Service that has it.
 	ingressUseWaypointLabels map[istio.Object]string
 	serviceAddresses         map[istio.Object]netip.Addr
-	istioGatewaySelectors    []labels                         // pod labels of classic gateways
-	rewriteRoutesByService   map[istio.Object][]*RewriteRoute // by destination Service
+	istioGatewaySelectors    []labels                            // pod labels of classic gateways
+	rewriteRoutesByService   map[istio.Object][]*URLRewriteRoute // by destination Service
 	// HTTPRoute matches by parents and hosts.
-	routeMatchesByParent map[string]*[]routeMatch
-	invalidObjects       map[istio.Object]*Error // see Set.InvalidObjects
-	podAndHostIndex      podAndHostLookupIndex
-	gatewayPodLabels     map[istio.Object]labels // labels that a Gateway's pods inherit
+	httpRouteMatchesByParentAndHost map[string]*[]routeMatch
+	errorsOfInvalidObjects          map[istio.Object]*Error // see Set.InvalidObjects
+	trafficPeers                    trafficPeerIndex
+	podLabelsByGateway              map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
 // An objectPortKey identifies a named container port of a workload or a
 // numbered port of a Service. In parsedMeshResources.targetPortMappings it maps
 // to a port number or, for a Service, possibly to the name of a container port.
-type objectPortKey struct {
+type workloadOrServicePort struct {
 	workloadOrService istio.Object
 	portNameOrNumber  string
 }
@@ -78,7 +78,7 @@ func (r *manifestReader) readNamespace(o *kubeObject) {
 		return
 	}
 	if r.checkNamespaceConsistent(o) {
-		r.resultSet.meshDetails.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
+		r.manifestsReadSoFar.parsedMeshResources.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
 	}
 }
 
@@ -106,9 +106,9 @@ func (r *manifestReader) readService(o *kubeObject) {
 		}
 	}
 	if ip, err := netip.ParseAddr(spec.ClusterIP); err == nil { // otherwise it has no cluster IP
-		r.resultSet.meshDetails.serviceAddresses[s.Object] = ip
+		r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object] = ip
 	}
-	r.resultSet.meshDetails.services = append(r.resultSet.meshDetails.services,
+	r.manifestsReadSoFar.parsedMeshResources.services = append(r.manifestsReadSoFar.parsedMeshResources.services,
 		parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
@@ -124,11 +124,11 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 		},
 		Selector: spec.GetWorkloadSelector().GetLabels(),
 	}
-	r.resultSet.meshDetails.podAndHostIndex.addServiceEntryHosts(s.Object, spec.GetHosts())
+	r.manifestsReadSoFar.parsedMeshResources.trafficPeers.addServiceEntryHosts(s.Object, spec.GetHosts())
 	for _, a := range spec.GetAddresses() {
 		// Otherwise it is a CIDR range.
-		if ip, err := netip.ParseAddr(a); err == nil && !r.resultSet.meshDetails.serviceAddresses[s.Object].IsValid() {
-			r.resultSet.meshDetails.serviceAddresses[s.Object] = ip
+		if ip, err := netip.ParseAddr(a); err == nil && !r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object].IsValid() {
+			r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object] = ip
 		}
 	}
 	to := map[string]string{}
@@ -139,7 +139,7 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 			to[strconv.Itoa(int(number))] = strconv.Itoa(int(p.GetTargetPort()))
 		}
 	}
-	r.resultSet.meshDetails.services = append(r.resultSet.meshDetails.services,
+	r.manifestsReadSoFar.parsedMeshResources.services = append(r.manifestsReadSoFar.parsedMeshResources.services,
 		parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
@@ -166,14 +166,14 @@ func (r *manifestReader) readGateway(o *kubeObject) {
 		For: o.Metadata.Labels[labelWaypointFor],
 	}
 	if !r.checkDuplicate(o, func(first int) bool {
-		return first < len(r.resultSet.Mesh.Gateways) && r.resultSet.Mesh.Gateways[first] == g
+		return first < len(r.manifestsReadSoFar.Mesh.Gateways) && r.manifestsReadSoFar.Mesh.Gateways[first] == g
 	}) {
-		r.resultSet.Mesh.Gateways = append(r.resultSet.Mesh.Gateways, g)
+		r.manifestsReadSoFar.Mesh.Gateways = append(r.manifestsReadSoFar.Mesh.Gateways, g)
 		given := o.Metadata.Labels
 		if own := o.Spec.memberValue("infrastructure").memberValue("labels"); own != nil {
 			given = stringMap(own)
 		}
-		r.resultSet.meshDetails.gatewayPodLabels[istio.Object{Namespace: g.Namespace, Name: g.Name}] = given
+		r.manifestsReadSoFar.parsedMeshResources.podLabelsByGateway[istio.Object{Namespace: g.Namespace, Name: g.Name}] = given
 	}
 }
 
@@ -203,29 +203,29 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			spec.Template.Spec
 	}
 	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
-		r.resultSet.meshDetails.istioGatewaySelectors = append(r.resultSet.meshDetails.istioGatewaySelectors,
+		r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors = append(r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors,
 			meta.Labels)
 	}
 	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 		for _, p := range c.Ports.elements() {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
-				at, to := objectPortKey{workloadObject(meta.Namespace, meta.Name), name},
+				at, to := workloadOrServicePort{workloadObject(meta.Namespace, meta.Name), name},
 					p.memberValue("containerPort").scalarText
-				if other, again := r.resultSet.meshDetails.targetPortMappings[at]; again && other != to {
+				if other, again := r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[at]; again && other != to {
 					to = "" // ambiguous
 				}
-				r.resultSet.meshDetails.targetPortMappings[at] = to
+				r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[at] = to
 			}
 		}
 	}
-	r.resultSet.meshDetails.workloads = append(r.resultSet.meshDetails.workloads, parsedWorkload{
+	r.manifestsReadSoFar.parsedMeshResources.workloads = append(r.manifestsReadSoFar.parsedMeshResources.workloads, parsedWorkload{
 		istio.Workload{
 			Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
 			ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
 		}, o.location, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
 	})
-	r.resultSet.meshDetails.podAndHostIndex.addPodOrCronJob(o,
-		r.resultSet.meshDetails.workloads[len(r.resultSet.meshDetails.workloads)-1])
+	r.manifestsReadSoFar.parsedMeshResources.trafficPeers.recordPodIPsOrCronSchedule(o,
+		r.manifestsReadSoFar.parsedMeshResources.workloads[len(r.manifestsReadSoFar.parsedMeshResources.workloads)-1])
 }
 
 // ownerName returns the name of the controller, such as a Deployment or
@@ -245,19 +245,19 @@ func ownerName(meta *objectMeta) string {
 // resolveWaypoints determines the waypoint of each Service and workload. It is
 // called after all namespaces have been read.
 func (r *manifestReader) resolveWaypoints() {
-	m := &r.resultSet.Mesh
-	m.RootNamespace = r.resultSet.RootNamespace()
+	m := &r.manifestsReadSoFar.Mesh
+	m.RootNamespace = r.manifestsReadSoFar.RootNamespace()
 	// An input with Namespaces, Services and Gateways is assumed to describe
 	// the whole mesh. Any other input is partial.
-	m.Partial = len(r.resultSet.meshDetails.namespaceLabels) == 0 || len(r.resultSet.meshDetails.services) == 0 ||
+	m.Partial = len(r.manifestsReadSoFar.parsedMeshResources.namespaceLabels) == 0 || len(r.manifestsReadSoFar.parsedMeshResources.services) == 0 ||
 		len(m.Gateways) == 0 ||
-		len(r.resultSet.InvalidObjects) > 0
-	for name := range r.resultSet.meshDetails.conflictingNamespaces {
-		delete(r.resultSet.meshDetails.namespaceLabels, name)
+		len(r.manifestsReadSoFar.InvalidObjects) > 0
+	for name := range r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces {
+		delete(r.manifestsReadSoFar.parsedMeshResources.namespaceLabels, name)
 	}
 	r.resolveServices()
-	r.resolveWorkloads()
-	r.resultSet.meshDetails.services, r.resultSet.meshDetails.workloads = nil, nil
+	r.addDistinctWorkloadsToMesh()
+	r.manifestsReadSoFar.parsedMeshResources.services, r.manifestsReadSoFar.parsedMeshResources.workloads = nil, nil
 }
 
 func workloadObject(namespace, name string) istio.Object {
@@ -267,11 +267,11 @@ func workloadObject(namespace, name string) istio.Object {
 // PodPort returns the port on the pods of w to which the given Service port
 // routes. It returns 0 if that port is unknown.
 func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint16 {
-	to, ok := s.meshDetails.targetPortMappings[objectPortKey{service, strconv.Itoa(int(port))}]
+	to, ok := s.parsedMeshResources.targetPortMappings[workloadOrServicePort{service, strconv.Itoa(int(port))}]
 	if !ok {
 		return port // targetPort defaults to port
 	}
-	if name, ok := s.meshDetails.targetPortMappings[objectPortKey{workloadObject(w.Namespace, w.Name), to}]; ok {
+	if name, ok := s.parsedMeshResources.targetPortMappings[workloadOrServicePort{workloadObject(w.Namespace, w.Name), to}]; ok {
 		to = name
 	}
 	n, err := strconv.ParseUint(to, 10, 16)
@@ -308,9 +308,9 @@ func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 // through its waypoint. They do so only if the istio.io/ingress-use-waypoint
 // label on the Service or its Namespace enables it.
 func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
-	value, own := s.meshDetails.ingressUseWaypointLabels[service]
+	value, own := s.parsedMeshResources.ingressUseWaypointLabels[service]
 	if !own {
-		value = s.meshDetails.namespaceLabels[service.Namespace][labelIngressUseWaypoint]
+		value = s.parsedMeshResources.namespaceLabels[service.Namespace][labelIngressUseWaypoint]
 	}
 	uses, err := strconv.ParseBool(value)
 	return err == nil && uses
@@ -318,15 +318,15 @@ func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
 
 // NamespaceMode returns the data plane mode of the pods in namespace that do
 // not override it.
-func (s *Set) NamespaceMode(namespace string) istio.Mode {
-	return s.meshDetails.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
+func (s *Set) NamespaceDataplaneMode(namespace string) istio.Mode {
+	return s.parsedMeshResources.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
 }
 
 // NamespaceWaypoint returns the waypoint of the Services in namespace that do
 // not specify their own. The result known is false if the Namespace is not in
 // the input.
 func (s *Set) NamespaceWaypoint(namespace string) (waypoint *istio.Object, known bool) {
-	return s.meshDetails.resolveWaypoint(namespace, nil), s.meshDetails.hasNamespace(namespace)
+	return s.parsedMeshResources.resolveWaypoint(namespace, nil), s.parsedMeshResources.hasNamespace(namespace)
 }
 
 func (m *parsedMeshResources) resolveWaypoint(namespace string, own labels) *istio.Object {

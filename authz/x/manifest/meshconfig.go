@@ -32,7 +32,7 @@ func hasMostlyMeshConfigFields(n *documentNode) bool {
 	return n.memberValue("meshConfig") != nil || 2*count > len(n.objectMembers)
 }
 
-func isMeshConfigField(m objectMember) bool {
+func isMeshConfigField(m yamlMappingEntry) bool {
 	fields := (&meshconfig.MeshConfig{}).ProtoReflect().Descriptor().Fields()
 	return fields.ByJSONName(m.name) != nil || fields.ByName(protoreflect.Name(m.name)) != nil
 }
@@ -44,10 +44,10 @@ func isMeshConfigMap(name string) bool { return name == "istio" || strings.HasPr
 // readConfigMap reads the MeshConfig from istiod's ConfigMap, which is named
 // istio or istio-<revision>.
 func (r *manifestReader) readConfigMap(o *kubeObject) {
-	r.recordPlaceholderValues(o.rootNode.memberValue("data"))
+	r.recordFluxSubstitutionValues(o.rootNode.memberValue("data"))
 	mesh := o.rootNode.memberValue("data").memberValue("mesh")
 	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != kindString {
-		r.recordIgnoredInput(o.location, o.String(), "does not contain a MeshConfig")
+		r.recordUnusedFileOrObject(o.location, o.String(), "does not contain a MeshConfig")
 		return
 	}
 	first := mesh.line
@@ -78,7 +78,7 @@ func (r *manifestReader) readConfigMap(o *kubeObject) {
 func (r *manifestReader) readInstallConfig(o *kubeObject) {
 	r.skipPoliciesInHelmValues(o)
 	if !installsIstiod(chartNameOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
-		r.recordIgnoredInput(o.location, o.String(), "does not install istiod")
+		r.recordUnusedFileOrObject(o.location, o.String(), "does not install istiod")
 		return
 	}
 	for _, path := range []string{"meshConfig", "values.meshConfig", "source.helm.valuesObject.meshConfig"} {
@@ -97,19 +97,19 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 		path, n = "meshConfig", inner
 	}
 	if r.fileFoundByDirectoryWalk {
-		n = r.dropIrrelevantInvalidFields(path, n, at)
+		n = r.dropUndecodableNonAuthzFields(path, n, at)
 	}
 	config := &meshconfig.MeshConfig{}
 	p.decodeProto(path, n, config, true)
-	if r.resultSet.MeshConfig != nil {
-		if !sameMeshConfig(r.resultSet.MeshConfig, config) {
+	if r.manifestsReadSoFar.MeshConfig != nil {
+		if !sameMeshConfig(r.manifestsReadSoFar.MeshConfig, config) {
 			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
 				duplicateDefinitionHint)
 			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
 		}
 		return
 	}
-	r.resultSet.MeshConfig, r.meshConfigLocation = config, at
+	r.manifestsReadSoFar.MeshConfig, r.meshConfigLocation = config, at
 }
 
 // policyRelevantFields lists the MeshConfig fields that affect authorization.
@@ -120,15 +120,15 @@ var policyRelevantFields = []string{
 // dropIrrelevantInvalidFields returns a copy of the MeshConfig n without the
 // fields that cannot be decoded and do not affect authorization. A repository
 // can contain MeshConfigs for many Istio releases.
-func (r *manifestReader) dropIrrelevantInvalidFields(path string, n *documentNode, at SourceLocation) *documentNode {
+func (r *manifestReader) dropUndecodableNonAuthzFields(path string, n *documentNode, at SourceLocation) *documentNode {
 	out := *n
-	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m objectMember) bool {
+	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m yamlMappingEntry) bool {
 		one := objectDecoder{root: n}
-		one.decodeProto(path, &documentNode{line: m.line, kind: kindObject, objectMembers: []objectMember{m}},
+		one.decodeProto(path, &documentNode{line: m.line, kind: kindObject, objectMembers: []yamlMappingEntry{m}},
 			&meshconfig.MeshConfig{}, true)
 		left := len(one.errs) > 0 && SuggestName(m.name, policyRelevantFields) == ""
 		if left {
-			r.recordIgnoredInput(at, "MeshConfig "+m.name, one.errs[0].Problem)
+			r.recordUnusedFileOrObject(at, "MeshConfig "+m.name, one.errs[0].Problem)
 		}
 		return left
 	})

@@ -41,8 +41,8 @@ func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNo
 		mtlsMode:       spec.memberValue("mtls").stringField("mode"),
 		mtlsModeByPort: map[string]string{},
 	}
-	if textUnlessPlaceholder(namespace) == "" && r.options.SkipUnreadableInput {
-		r.recordSkippedInput(SkippedInput{
+	if emptyIfHasTemplateVariable(namespace) == "" && r.options.SkipUnreadableInput {
+		r.recordSkippedManifest(SkippedManifest{
 			File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: skipReasonPlaceholders,
 		}, n.toJSON())
 		return
@@ -53,10 +53,10 @@ func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNo
 			p.mtlsModeByPort[m.name] = m.value.stringField("mode")
 		}
 	}
-	if r.resultSet.peerAuthentications == nil {
-		r.resultSet.peerAuthentications = map[string][]peerAuthentication{}
+	if r.manifestsReadSoFar.peerAuthentications == nil {
+		r.manifestsReadSoFar.peerAuthentications = map[string][]peerAuthentication{}
 	}
-	r.resultSet.peerAuthentications[namespace] = append(r.resultSet.peerAuthentications[namespace], p)
+	r.manifestsReadSoFar.peerAuthentications[namespace] = append(r.manifestsReadSoFar.peerAuthentications[namespace], p)
 }
 
 // MTLSModes returns the mutual TLS modes that a port of the workload w may
@@ -118,10 +118,10 @@ const (
 // savePodAnnotations saves the pod annotations before resolveWaypoints discards
 // them.
 func (r *manifestReader) savePodAnnotations() {
-	r.resultSet.podAnnotations = map[istio.Object]labels{}
-	for i := range r.resultSet.meshDetails.workloads {
-		if w := &r.resultSet.meshDetails.workloads[i]; len(w.annotations) > 0 {
-			r.resultSet.podAnnotations[workloadObject(w.Namespace, w.Name)] = w.annotations
+	r.manifestsReadSoFar.podAnnotations = map[istio.Object]labels{}
+	for i := range r.manifestsReadSoFar.parsedMeshResources.workloads {
+		if w := &r.manifestsReadSoFar.parsedMeshResources.workloads[i]; len(w.annotations) > 0 {
+			r.manifestsReadSoFar.podAnnotations[workloadObject(w.Namespace, w.Name)] = w.annotations
 		}
 	}
 }

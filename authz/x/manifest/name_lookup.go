@@ -21,12 +21,12 @@ func (s *Set) Targets() []istio.Object {
 			Name: s.Mesh.Gateways[i].Name,
 		})
 	}
-	return append(out, s.referencedTargets()...)
+	return append(out, s.objectsInPolicyTargetRefs()...)
 }
 
 // HasKindInNamespace reports whether the input has an object of the given kind
 // in namespace. The kind must be Service, ServiceEntry or Gateway.
-func (s *Set) HasKindInNamespace(kind, namespace string) bool {
+func (s *Set) NamespaceHasObjectOfKind(kind, namespace string) bool {
 	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool {
 		return o.Kind == kind && o.Namespace == namespace
 	}) ||
@@ -36,13 +36,15 @@ func (s *Set) HasKindInNamespace(kind, namespace string) bool {
 
 // HasWorkloadPolicies reports whether any policy has no targetRefs and
 // therefore applies to pods.
-func (s *Set) HasWorkloadPolicies() bool { return len(s.index().workloadPolicyIndexesByNamespace) > 0 }
+func (s *Set) HasWorkloadPolicies() bool {
+	return len(s.lazyLookupTables().selectorPoliciesByNamespace) > 0
+}
 
 // HasNamespace reports whether the input defines the named namespace or has a
 // workload, policy or target in it.
 func (s *Set) HasNamespace(name string) bool {
-	return s.meshDetails.hasNamespace(name) ||
-		len(s.index().workloadsByNamespace[name])+len(s.index().workloadPolicyIndexesByNamespace[name]) > 0 ||
+	return s.parsedMeshResources.hasNamespace(name) ||
+		len(s.lazyLookupTables().workloadsByNamespace[name])+len(s.lazyLookupTables().selectorPoliciesByNamespace[name]) > 0 ||
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 

@@ -50,7 +50,7 @@ func (c *ParseCache) parse(s SourceFile) parsedFile {
 // parsed YAML node n. If there is none, it calls decode(msg) and returns msg.
 // Only messages that decode successfully are cached. Their nodes are then
 // emptied, because in a large directory they would take up half of the cache.
-func cachedSpec[M proto.Message](c *ParseCache, n *documentNode, msg M, decode func(M) bool) M {
+func decodeSpecWithCache[M proto.Message](c *ParseCache, n *documentNode, msg M, decode func(M) bool) M {
 	if c == nil || n == nil {
 		decode(msg)
 		return msg

@@ -93,7 +93,7 @@ func (p *documentParser) parseYAML(text []byte) *documentNode {
 	}
 	if err != nil {
 		line, problem := splitYAMLError(err)
-		if at, cause := FindCopyPasteCharacter(text); at > 0 {
+		if at, cause := FindCharacterThatBreaksYAML(text); at > 0 {
 			line, problem = at, "invalid YAML: "+cause
 		}
 		p.reportError(p.lineOffset+line, "%s", problem)
@@ -109,7 +109,7 @@ func (p *documentParser) parseYAML(text []byte) *documentNode {
 // introduce into YAML and that parser errors do not identify, such as tabs and
 // no-break spaces. It returns the 1-based line number and a description, or 0
 // if there is no such character. Call it only for text that failed to parse.
-func FindCopyPasteCharacter(text []byte) (line int, cause string) {
+func FindCharacterThatBreaksYAML(text []byte) (line int, cause string) {
 	for l := range bytes.Lines(text) {
 		line++
 		if bytes.HasPrefix(bytes.TrimLeft(l, " "), []byte("\t")) {
@@ -190,8 +190,8 @@ func (p *documentParser) convertYAMLNode(y *yaml.Node) *documentNode {
 const maxLinearSearchMembers = 16
 
 func (p *documentParser) convertMapping(n *documentNode, y *yaml.Node) {
-	var merged []objectMember
-	n.objectMembers = make([]objectMember, 0, len(y.Content)/2)
+	var merged []yamlMappingEntry
+	n.objectMembers = make([]yamlMappingEntry, 0, len(y.Content)/2)
 	has := func(name string) bool { return n.memberValue(name) != nil }
 	if len(y.Content) > 2*maxLinearSearchMembers {
 		known := make(map[string]bool, len(y.Content)/2)
@@ -209,7 +209,7 @@ func (p *documentParser) convertMapping(n *documentNode, y *yaml.Node) {
 			p.reportError(line, "keys must be strings")
 			continue
 		case key.ShortTag() == "!!merge":
-			merged = append(merged, p.membersFromYAMLMergeKey(value)...)
+			merged = append(merged, p.expandYAMLMergeKey(value)...)
 			continue
 		case key.ShortTag() == "!!bool" || isYAML11Bool(key):
 			p.reportError(line, "Kubernetes parses the key %s as a boolean; put it in quotes", key.Value)
@@ -219,7 +219,7 @@ func (p *documentParser) convertMapping(n *documentNode, y *yaml.Node) {
 			p.reportError(line, "duplicate key %s", strconv.Quote(key.Value))
 			continue
 		}
-		n.objectMembers = append(n.objectMembers, objectMember{key.Value, line, p.convertYAMLNode(value)})
+		n.objectMembers = append(n.objectMembers, yamlMappingEntry{key.Value, line, p.convertYAMLNode(value)})
 	}
 	// The object's own members take precedence over merged ones.
 	for _, m := range merged {
@@ -229,10 +229,10 @@ func (p *documentParser) convertMapping(n *documentNode, y *yaml.Node) {
 	}
 }
 
-func (p *documentParser) membersFromYAMLMergeKey(value *yaml.Node) []objectMember {
+func (p *documentParser) expandYAMLMergeKey(value *yaml.Node) []yamlMappingEntry {
 	n := p.convertYAMLNode(value)
 	if n.kind == kindList {
-		var all []objectMember
+		var all []yamlMappingEntry
 		for _, item := range n.listItems {
 			all = append(all, item.objectMembers...)
 		}
@@ -260,7 +260,7 @@ func isYAML11Bool(y *yaml.Node) bool {
 func (p *documentParser) convertScalar(n *documentNode, y *yaml.Node) {
 	defer func() {
 		if (n.kind == kindNumber || n.kind == kindBool) && n.scalarText != y.Value {
-			n.objectMembers = []objectMember{{name: y.Value, value: &documentNode{}}}
+			n.objectMembers = []yamlMappingEntry{{name: y.Value, value: &documentNode{}}}
 		}
 	}()
 	if isYAML11Bool(y) {
@@ -354,16 +354,16 @@ func (e *jsonError) Error() string { return e.problem }
 
 type jsonReader struct {
 	*json.Decoder
-	data                  []byte
-	line                  int
-	lineCountedUpToOffset int // lines are counted up to this byte
+	data                    []byte
+	line                    int
+	bytesScannedForNewlines int // lines are counted up to this byte
 }
 
 // currentLine returns the line number of the most recently read token.
 func (r *jsonReader) currentLine() int {
 	end := min(int(r.InputOffset()), len(r.data))
-	r.line += bytes.Count(r.data[r.lineCountedUpToOffset:end], []byte("\n"))
-	r.lineCountedUpToOffset = end
+	r.line += bytes.Count(r.data[r.bytesScannedForNewlines:end], []byte("\n"))
+	r.bytesScannedForNewlines = end
 	return r.line
 }
 
@@ -414,7 +414,7 @@ func (r *jsonReader) readObject(n *documentNode) error {
 		if token == json.Delim('}') {
 			return nil
 		}
-		m := objectMember{name: fmt.Sprint(token), line: r.currentLine()}
+		m := yamlMappingEntry{name: fmt.Sprint(token), line: r.currentLine()}
 		if token, err = r.Token(); err != nil {
 			return toUnexpectedEOF(err)
 		}

@@ -11,20 +11,20 @@ type sourceSpan struct {
 	jsonStreamIndex int  // index in the JSON stream
 	// listItemNumber is the object's 1-based position in a List, or 0 if the
 	// object is the document itself.
-	listItemNumber int
+	positionInKubeList int
 }
 
 // A sourceReparser parses an object's source again when a caller needs the line
 // number of a field. Keeping the nodes of every policy in a large directory
 // would use more memory than everything else combined. The last document is
 // cached because the next lookup is usually in the same document.
-type sourceReparser struct {
+type fieldLineFinder struct {
 	mu         sync.Mutex
 	cachedSpan sourceSpan
 	cachedRoot *documentNode
 }
 
-func (a *sourceReparser) reparse(p *sourceSpan) *documentNode {
+func (a *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.cachedRoot == nil || &a.cachedSpan.data[0] != &p.data[0] || a.cachedSpan.jsonStreamIndex != p.jsonStreamIndex {
@@ -37,8 +37,8 @@ func (a *sourceReparser) reparse(p *sourceSpan) *documentNode {
 			a.cachedRoot = values[p.jsonStreamIndex]
 		}
 	}
-	if p.listItemNumber > 0 {
-		return a.cachedRoot.memberValue("items").listItems[p.listItemNumber-1]
+	if p.positionInKubeList > 0 {
+		return a.cachedRoot.memberValue("items").listItems[p.positionInKubeList-1]
 	}
 	return a.cachedRoot
 }

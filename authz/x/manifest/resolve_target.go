@@ -90,7 +90,7 @@ func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 		if err != nil {
 			return o, err
 		}
-		if wrong := s.meshDetails.invalidObjects[o]; wrong != nil && s.findService(o) == nil {
+		if wrong := s.parsedMeshResources.errorsOfInvalidObjects[o]; wrong != nil && s.findService(o) == nil {
 			return o, wrong
 		}
 		return o, cmp.Or(s.checkServiceExists(o), s.conflictError(o))
@@ -125,7 +125,7 @@ func AmbiguousTargetError(all []istio.Object) error {
 // name is then probably misspelled, and evaluating it would give a misleading
 // result.
 func (s *Set) checkServiceExists(o istio.Object) error {
-	if o.Kind != "Service" || s.findService(o) != nil || s.IsInTargetRefs(o) {
+	if o.Kind != "Service" || s.findService(o) != nil || s.IsTargetRefOfAnyPolicy(o) {
 		return nil
 	}
 	nearest, least := istio.Object{}, 0
@@ -273,7 +273,7 @@ func (s *Set) CandidateTargets() []istio.Object {
 			served[*svc.Waypoint] = true
 		}
 	}
-	named := s.referencedTargets()
+	named := s.objectsInPolicyTargetRefs()
 	for _, o := range named {
 		if o.Kind == "Service" || o.Kind == "ServiceEntry" {
 			add(o)
@@ -291,11 +291,13 @@ func (s *Set) CandidateTargets() []istio.Object {
 }
 
 // referencedTargets returns the objects that policies list in targetRefs.
-func (s *Set) referencedTargets() []istio.Object { return s.index().referencedTargets }
+func (s *Set) objectsInPolicyTargetRefs() []istio.Object {
+	return s.lazyLookupTables().objectsInPolicyTargetRefs
+}
 
 // IsInTargetRefs reports whether any policy lists o in its targetRefs.
-func (s *Set) IsInTargetRefs(o istio.Object) bool {
-	return s.index().policiesByScope[AttachmentScope{Object: o}] != nil
+func (s *Set) IsTargetRefOfAnyPolicy(o istio.Object) bool {
+	return s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: o}] != nil
 }
 
 // A PolicyAttachmentSpec is the spec of an AuthorizationPolicy or
@@ -356,19 +358,19 @@ func (s *Set) haveSamePolicies(all []istio.Object) bool {
 // applicablePolicyIndexes returns the indexes of the policies that target o or
 // its waypoint.
 func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
-	indexes := s.index().policiesByScope[AttachmentScope{Object: o}]
-	waypoint := s.declaredWaypointOfService(o)
+	indexes := s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: o}]
+	waypoint := s.waypointConfiguredForService(o)
 	if waypoint == nil {
 		return indexes
 	}
-	indexes = slices.Concat(indexes, s.index().policiesByScope[AttachmentScope{Object: *waypoint}])
+	indexes = slices.Concat(indexes, s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: *waypoint}])
 	slices.Sort(indexes)
 	return slices.Compact(indexes)
 }
 
 // Port returns the port of the Service o with the given number. It returns
 // false if the input has no such port.
-func (s *Set) Port(o istio.Object, number uint16) (istio.Port, bool) {
+func (s *Set) FindServicePort(o istio.Object, number uint16) (istio.Port, bool) {
 	if svc := s.findService(o); svc != nil {
 		for _, p := range svc.Ports {
 			if p.Number == number {
@@ -390,7 +392,9 @@ func (s *Set) Ports(o istio.Object) []istio.Port {
 // ServiceAddress returns the address that clients of o dial: the clusterIP of a
 // Service or the first address of a ServiceEntry. The result is invalid if the
 // input has no address.
-func (s *Set) ServiceAddress(o istio.Object) netip.Addr { return s.meshDetails.serviceAddresses[o] }
+func (s *Set) ServiceAddress(o istio.Object) netip.Addr {
+	return s.parsedMeshResources.serviceAddresses[o]
+}
 
 // SingleServicePort returns the port number of the Service o if it has exactly
 // one port, and 0 otherwise.
@@ -401,7 +405,7 @@ func (s *Set) SingleServicePort(o istio.Object) uint16 {
 	return 0
 }
 
-func (s *Set) declaredWaypointOfService(o istio.Object) *istio.Object {
+func (s *Set) waypointConfiguredForService(o istio.Object) *istio.Object {
 	if svc := s.findService(o); svc != nil {
 		return svc.Waypoint
 	}
@@ -440,7 +444,7 @@ func (s *Set) waypointOf(t *Target, waypointOverride string) (istio.Object, erro
 				ObjectName(t.Object), w.Namespace, w.Name, missing))
 		return istio.Object{Namespace: w.Namespace, Name: w.Name}, nil
 	}
-	all := s.index().cachedWaypoints()
+	all := s.lazyLookupTables().findWaypointsOnce()
 	switch len(all) {
 	case 0:
 		return istio.Object{}, nil // no policy can apply through a waypoint
@@ -473,13 +477,13 @@ func (s *Set) findWaypoints() []istio.Object {
 			all = append(all, istio.Object{Namespace: w.Namespace, Name: w.Name})
 		}
 	}
-	named := slices.Clone(s.referencedTargets())
+	named := slices.Clone(s.objectsInPolicyTargetRefs())
 	for i := range s.Authentications {
 		named = append(named, TargetRefsInNamespace(s.Authentications[i].Namespace, s.Authentications[i].Spec)...)
 	}
 	for _, o := range named {
 		if at := (istio.Object{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Gateway" &&
-			s.Gateway(o.Namespace, o.Name) == nil && !slices.Contains(all, at) {
+			s.GatewayByName(o.Namespace, o.Name) == nil && !slices.Contains(all, at) {
 			all = append(all, at)
 		}
 	}

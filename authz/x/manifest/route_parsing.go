@@ -22,7 +22,7 @@ var routingKindReaders = map[string]func(r *manifestReader, at SourceLocation, n
 // label.
 func (r *manifestReader) readIstioGateway(_ SourceLocation, n *documentNode) {
 	if selector := stringMap(n.memberValue("spec").memberValue("selector")); len(selector) > 0 {
-		r.resultSet.meshDetails.istioGatewaySelectors = append(r.resultSet.meshDetails.istioGatewaySelectors,
+		r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors = append(r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors,
 			selector)
 	}
 }
@@ -79,10 +79,10 @@ func (r *manifestReader) readVirtualService(at SourceLocation, n *documentNode) 
 		if rewrite == nil {
 			continue
 		}
-		route := RewriteRoute{
+		route := URLRewriteRoute{
 			Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hosts")),
 			rewrittenHost: rewrite.stringField("authority"),
-			Gateways:      gateways, matches: matches, siblingRouteMatches: competing,
+			Gateways:      gateways, matches: matches, matchesOfCompetingRoutes: competing,
 		}
 		route.Line = rewrite.line
 		route.rewrite.prefixReplacement = rewrite.stringField("uri")
@@ -111,7 +111,7 @@ func virtualServiceMatches(all []*documentNode, precedingCount int) []routeMatch
 	for i, m := range all {
 		match := routeMatch{
 			path: parseStringMatch(m.memberValue("uri")), method: parseStringMatch(m.memberValue("method")),
-			host: parseStringMatch(m.memberValue("authority")), precedenceRank: [6]int{precedingCount + i},
+			host: parseStringMatch(m.memberValue("authority")), precedenceSortKey: [6]int{precedingCount + i},
 		}
 		for _, field := range m.objectMembers {
 			switch field.name {
@@ -144,7 +144,7 @@ var backreferencePattern = regexp.MustCompile(`\\(\d)`)
 // destination Services. It ignores a route that rewrites nothing. The argument
 // mesh is true if the route applies to traffic within the mesh. If such a route
 // also has gateways, a second copy without them is stored for that traffic.
-func (r *manifestReader) addRoute(one RewriteRoute, mesh bool) {
+func (r *manifestReader) addRoute(one URLRewriteRoute, mesh bool) {
 	if len(one.Destinations) == 0 || one.rewrittenHost == "" && one.rewrite == (pathRewrite{}) {
 		return
 	}
@@ -154,11 +154,11 @@ func (r *manifestReader) addRoute(one RewriteRoute, mesh bool) {
 		if slices.Contains(one.Destinations[:i], to) {
 			continue
 		}
-		r.resultSet.meshDetails.rewriteRoutesByService[to] = append(r.resultSet.meshDetails.rewriteRoutesByService[to],
+		r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to] = append(r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to],
 			&one)
 		if mesh && len(one.Gateways) > 0 {
-			r.resultSet.meshDetails.rewriteRoutesByService[to] = append(
-				r.resultSet.meshDetails.rewriteRoutesByService[to], &forMesh)
+			r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to] = append(
+				r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to], &forMesh)
 		}
 	}
 }
@@ -212,10 +212,10 @@ func (r *manifestReader) readHTTPRoute(at SourceLocation, n *documentNode) {
 	// The rules of all routes with the same parents and hostnames compete with
 	// each other.
 	table := fmt.Sprint(gateways, parents, stringList(spec.memberValue("hostnames")))
-	if r.resultSet.meshDetails.routeMatchesByParent[table] == nil {
-		r.resultSet.meshDetails.routeMatchesByParent[table] = new([]routeMatch)
+	if r.manifestsReadSoFar.parsedMeshResources.httpRouteMatchesByParentAndHost[table] == nil {
+		r.manifestsReadSoFar.parsedMeshResources.httpRouteMatchesByParentAndHost[table] = new([]routeMatch)
 	}
-	competing := r.resultSet.meshDetails.routeMatchesByParent[table]
+	competing := r.manifestsReadSoFar.parsedMeshResources.httpRouteMatchesByParentAndHost[table]
 	for _, rule := range spec.memberValue("rules").elements() {
 		matches := httpRouteMatches(rule.memberValue("matches").elements(), len(*competing))
 		*competing = append(*competing, matches...)
@@ -224,10 +224,10 @@ func (r *manifestReader) readHTTPRoute(at SourceLocation, n *documentNode) {
 			if filter.stringField("type") != "URLRewrite" || rewrite == nil {
 				continue
 			}
-			route := RewriteRoute{
+			route := URLRewriteRoute{
 				Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hostnames")),
 				rewrittenHost: rewrite.stringField("hostname"), Gateways: gateways, matches: matches,
-				siblingRouteMatches: competing,
+				matchesOfCompetingRoutes: competing,
 			}
 			route.Line = filter.line
 			route.rewrite = pathRewrite{
@@ -283,7 +283,7 @@ func httpRouteMatches(all []*documentNode, precedingCount int) []routeMatch {
 		} else if m.path.regex != nil {
 			kind = 2
 		}
-		m.precedenceRank = [6]int{
+		m.precedenceSortKey = [6]int{
 			kind, -len(strings.TrimSuffix(m.path.prefix, "/")), -min(len(m.method.exact), 1), -len(m.headers),
 			-len(m.queryParams), precedingCount + i,
 		}

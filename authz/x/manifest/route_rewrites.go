@@ -16,7 +16,7 @@ import (
 // path or host of requests. The next proxy evaluates its policies against the
 // rewritten request. Other routing features do not affect authorization, so
 // this package neither reads nor validates them.
-type RewriteRoute struct {
+type URLRewriteRoute struct {
 	Name string // such as "VirtualService shop/cart"
 	SourceLocation
 	// Gateways lists the gateways that the route applies to, as namespace/name.
@@ -31,7 +31,7 @@ type RewriteRoute struct {
 	rewrittenHost string // "" keeps the original host
 	// siblingRouteMatches holds the matches of all rules among which the proxy
 	// chooses, including rules that rewrite nothing.
-	siblingRouteMatches *[]routeMatch
+	matchesOfCompetingRoutes *[]routeMatch
 }
 
 // A routeMatch holds the conditions of a route match that can be evaluated from
@@ -45,7 +45,7 @@ type routeMatch struct {
 	hasUnknownConditions bool
 	// precedenceRank orders the matches that apply to a request. The lowest
 	// rank wins.
-	precedenceRank [6]int
+	precedenceSortKey [6]int
 }
 
 // A headerOrParamMatch is a condition on a header or query parameter.
@@ -141,7 +141,7 @@ func (p *pathRewrite) apply(path string, matchedCondition *stringMatch) string {
 // Rewrite returns the host and path of q after the route is applied. The result
 // changed is false if the route does not match q, if another rule takes
 // precedence, or if the rewrite has no effect.
-func (r *RewriteRoute) Rewrite(q *query.Query) (host, path string, changed bool) {
+func (r *URLRewriteRoute) Rewrite(q *query.Query) (host, path string, changed bool) {
 	name, _, _ := strings.Cut(strings.ToLower(q.Host), ":")
 	if len(r.hosts) > 0 && !slices.ContainsFunc(r.hosts, func(h string) bool { return matchesHost(h, name) }) {
 		return q.Host, q.Path, false
@@ -152,7 +152,7 @@ func (r *RewriteRoute) Rewrite(q *query.Query) (host, path string, changed bool)
 			matchedCondition = m
 		}
 	}
-	if matchedCondition == nil || slices.ContainsFunc(*r.siblingRouteMatches, func(m routeMatch) bool {
+	if matchedCondition == nil || slices.ContainsFunc(*r.matchesOfCompetingRoutes, func(m routeMatch) bool {
 		return !m.hasUnknownConditions && m.precedes(matchedCondition) && m.matchesRequest(q)
 	}) {
 		return q.Host, q.Path, false
@@ -162,13 +162,13 @@ func (r *RewriteRoute) Rewrite(q *query.Query) (host, path string, changed bool)
 }
 
 func (m *routeMatch) precedes(other *routeMatch) bool {
-	return slices.Compare(m.precedenceRank[:], other.precedenceRank[:]) < 0
+	return slices.Compare(m.precedenceSortKey[:], other.precedenceSortKey[:]) < 0
 }
 
 // GuessRequestsBeforeRewrite inverts the route's rewrite. It returns requests
 // that a client might send so that the destination receives q. They are
 // guesses, which the caller must verify.
-func (r *RewriteRoute) GuessRequestsBeforeRewrite(q query.Query) []query.Query {
+func (r *URLRewriteRoute) GuessOriginalRequests(q query.Query) []query.Query {
 	var out []query.Query
 	for i := range r.matches {
 		m, from := &r.matches[i], q
@@ -200,13 +200,13 @@ func (r *RewriteRoute) GuessRequestsBeforeRewrite(q query.Query) []query.Query {
 
 // DeduplicationKey returns a string that is equal for routes with the same
 // behavior, regardless of where they are defined.
-func (r *RewriteRoute) DeduplicationKey() string {
+func (r *URLRewriteRoute) BehaviorFingerprint() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, r.Gateways, r.hosts, r.rewrittenHost, r.rewrite.prefixReplacement, r.rewrite.fullPathReplacement,
 		r.rewrite.pattern,
 		r.rewrite.substitution)
-	for _, m := range slices.Concat(r.matches, *r.siblingRouteMatches) {
-		fmt.Fprint(&b, m.hasUnknownConditions, m.precedenceRank)
+	for _, m := range slices.Concat(r.matches, *r.matchesOfCompetingRoutes) {
+		fmt.Fprint(&b, m.hasUnknownConditions, m.precedenceSortKey)
 		for _, t := range slices.Concat([]headerOrParamMatch{
 			{stringMatch: m.path}, {stringMatch: m.method}, {stringMatch: m.host},
 		}, m.headers, m.queryParams) {
@@ -230,17 +230,17 @@ func matchesHost(pattern, name string) bool {
 
 // RewriteRoutesTo returns the routes that rewrite requests to the given
 // Service.
-func (s *Set) RewriteRoutesTo(service istio.Object) []*RewriteRoute {
-	return s.meshDetails.rewriteRoutesByService[service]
+func (s *Set) URLRewriteRoutesForService(service istio.Object) []*URLRewriteRoute {
+	return s.parsedMeshResources.rewriteRoutesByService[service]
 }
 
 // HasGatewayRoutes reports whether a route that rewrites requests is attached
 // to a gateway for which the manifests contain no Gateway API Gateway.
-func (s *Set) HasGatewayRoutes() bool {
-	for _, all := range s.meshDetails.rewriteRoutesByService {
+func (s *Set) HasURLRewriteAtUnknownGateway() bool {
+	for _, all := range s.parsedMeshResources.rewriteRoutesByService {
 		for _, r := range all {
 			for _, g := range r.Gateways {
-				if namespace, name, _ := strings.Cut(g, "/"); s.Gateway(namespace, name) == nil {
+				if namespace, name, _ := strings.Cut(g, "/"); s.GatewayByName(namespace, name) == nil {
 					return true
 				}
 			}

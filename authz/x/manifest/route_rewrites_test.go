@@ -83,7 +83,7 @@ func TestRouteRewriteMatchesEnvoy(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := c.path
-		for _, r := range set.RewriteRoutesTo(istio.Object{Kind: "Service", Namespace: "a", Name: "b"}) {
+		for _, r := range set.URLRewriteRoutesForService(istio.Object{Kind: "Service", Namespace: "a", Name: "b"}) {
 			_, got, _ = r.Rewrite(&query.Query{
 				Method: "GET", Host: "api.example.com", Path: c.path,
 				Headers: []query.Header{{Name: "X-Team", Value: "a"}},

@@ -10,21 +10,21 @@ import (
 
 // A manifestSetIndex holds lookup tables for a Set, so that the cost of a
 // lookup does not grow with the size of the input. It is built on first use.
-type manifestSetIndex struct {
+type manifestLookupTables struct {
 	once                             sync.Once
 	serviceIndexByObject             map[istio.Object]int
 	policyIndexByName                map[string]int
-	policiesByScope                  map[AttachmentScope][]int
-	workloadPolicyIndexesByNamespace map[string][]int // those without targetRefs, by namespace
+	policiesByScope                  map[PolicyAttachmentScope][]int
+	selectorPoliciesByNamespace      map[string][]int // those without targetRefs, by namespace
 	workloadsByNamespace             map[string][]int
 	workloadsByLabel                 map[labelKey][]int
 	servicesBySelector               map[labelKey][]int
 	gatewayIndexByName               map[string]int
 	authenticationIndexesByNamespace map[string][]int // by namespace
 	// hasGatewayTargetRefs is true if any policy targets a Gateway.
-	hasGatewayTargetRefs bool
-	referencedTargets    []istio.Object        // from targetRefs, in policy order
-	cachedWaypoints      func() []istio.Object // memoizes Set.findWaypoints
+	hasGatewayTargetRefs      bool
+	objectsInPolicyTargetRefs []istio.Object        // from targetRefs, in policy order
+	findWaypointsOnce         func() []istio.Object // memoizes Set.findWaypoints
 }
 
 // A labelKey identifies a label name and value within a namespace.
@@ -48,11 +48,11 @@ func candidateIndexesForLabels(indexesByLabel map[labelKey][]int, namespace stri
 	return out
 }
 
-func (s *Set) index() *manifestSetIndex {
+func (s *Set) lazyLookupTables() *manifestLookupTables {
 	x := &s.lookupIndex
 	x.once.Do(func() {
 		x.serviceIndexByObject, x.policyIndexByName = map[istio.Object]int{}, map[string]int{}
-		x.policiesByScope, x.workloadPolicyIndexesByNamespace, x.workloadsByNamespace = map[AttachmentScope][]int{},
+		x.policiesByScope, x.selectorPoliciesByNamespace, x.workloadsByNamespace = map[PolicyAttachmentScope][]int{},
 			map[string][]int{},
 			map[string][]int{}
 		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // the first definition of a name wins
@@ -66,20 +66,20 @@ func (s *Set) index() *manifestSetIndex {
 			refs := TargetRefs(p)
 			for j, o := range refs {
 				if !slices.Contains(refs[:j], o) {
-					indexesByLabel := AttachmentScope{Object: o}
+					indexesByLabel := PolicyAttachmentScope{Object: o}
 					if x.policiesByScope[indexesByLabel] == nil {
-						x.referencedTargets = append(x.referencedTargets, o)
+						x.objectsInPolicyTargetRefs = append(x.objectsInPolicyTargetRefs, o)
 					}
 					x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 					x.hasGatewayTargetRefs = x.hasGatewayTargetRefs || o.Kind == "Gateway"
 				}
 			}
 			if len(refs) == 0 {
-				x.workloadPolicyIndexesByNamespace[p.Namespace] = append(
-					x.workloadPolicyIndexesByNamespace[p.Namespace], i)
-				indexesByLabel := AttachmentScope{Object: workloadObject(p.Namespace, "")}
+				x.selectorPoliciesByNamespace[p.Namespace] = append(
+					x.selectorPoliciesByNamespace[p.Namespace], i)
+				indexesByLabel := PolicyAttachmentScope{Object: workloadObject(p.Namespace, "")}
 				for k, v := range p.Spec.GetSelector().GetMatchLabels() {
-					indexesByLabel.SelectorLabel = max(indexesByLabel.SelectorLabel, k+"="+v)
+					indexesByLabel.LastPodSelectorLabel = max(indexesByLabel.LastPodSelectorLabel, k+"="+v)
 				}
 				x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 			}
@@ -93,7 +93,7 @@ func (s *Set) index() *manifestSetIndex {
 		for i := len(s.Mesh.Gateways) - 1; i >= 0; i-- {
 			x.gatewayIndexByName[s.Mesh.Gateways[i].Namespace+"/"+s.Mesh.Gateways[i].Name] = i
 		}
-		x.workloadsByLabel, x.servicesBySelector, x.cachedWaypoints = map[labelKey][]int{}, map[labelKey][]int{},
+		x.workloadsByLabel, x.servicesBySelector, x.findWaypointsOnce = map[labelKey][]int{}, map[labelKey][]int{},
 			sync.OnceValue(s.findWaypoints)
 		enter := func(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string, i int) {
 			for name, value := range labels {
@@ -116,7 +116,7 @@ func (s *Set) index() *manifestSetIndex {
 // findService returns the Service or ServiceEntry o, or nil if it is not in the
 // input.
 func (s *Set) findService(o istio.Object) *istio.Service {
-	if i, ok := s.index().serviceIndexByObject[o]; ok {
+	if i, ok := s.lazyLookupTables().serviceIndexByObject[o]; ok {
 		return &s.Mesh.Services[i]
 	}
 	return nil
@@ -129,15 +129,15 @@ func (s *Set) Service(o istio.Object) *istio.Service { return s.findService(o) }
 // Policy returns the named AuthorizationPolicy, or nil if it is not in the
 // input.
 func (s *Set) Policy(namespace, name string) *Policy {
-	if i, ok := s.index().policyIndexByName[namespace+"/"+name]; ok {
+	if i, ok := s.lazyLookupTables().policyIndexByName[namespace+"/"+name]; ok {
 		return &s.Policies[i]
 	}
 	return nil
 }
 
 // Gateway returns the named Gateway, or nil if it is not in the input.
-func (s *Set) Gateway(namespace, name string) *istio.Gateway {
-	if i, ok := s.index().gatewayIndexByName[namespace+"/"+name]; ok {
+func (s *Set) GatewayByName(namespace, name string) *istio.Gateway {
+	if i, ok := s.lazyLookupTables().gatewayIndexByName[namespace+"/"+name]; ok {
 		return &s.Mesh.Gateways[i]
 	}
 	return nil
@@ -145,14 +145,14 @@ func (s *Set) Gateway(namespace, name string) *istio.Gateway {
 
 // HasGatewayTargetRefs reports whether any policy has a Gateway in its
 // targetRefs.
-func (s *Set) HasGatewayTargetRefs() bool { return s.index().hasGatewayTargetRefs }
+func (s *Set) AnyPolicyTargetsGateway() bool { return s.lazyLookupTables().hasGatewayTargetRefs }
 
 // SelectorPolicies returns the policies with a non-empty selector that can
 // apply to pods in namespace, including those in the root namespace.
-func (s *Set) SelectorPolicies(namespace string) []*Policy {
-	indexes := s.index().workloadPolicyIndexesByNamespace[namespace]
+func (s *Set) PoliciesWithWorkloadSelector(namespace string) []*Policy {
+	indexes := s.lazyLookupTables().selectorPoliciesByNamespace[namespace]
 	if root := s.RootNamespace(); root != namespace {
-		indexes = slices.Concat(indexes, s.index().workloadPolicyIndexesByNamespace[root])
+		indexes = slices.Concat(indexes, s.lazyLookupTables().selectorPoliciesByNamespace[root])
 	}
 	var out []*Policy
 	for _, i := range indexes {
@@ -166,7 +166,7 @@ func (s *Set) SelectorPolicies(namespace string) []*Policy {
 // Workloads returns the workloads in namespace.
 func (s *Set) Workloads(namespace string) []*istio.Workload {
 	var out []*istio.Workload
-	for _, i := range s.index().workloadsByNamespace[namespace] {
+	for _, i := range s.lazyLookupTables().workloadsByNamespace[namespace] {
 		out = append(out, &s.Mesh.Workloads[i])
 	}
 	return out
@@ -179,7 +179,7 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 		return s.Workloads(namespace)
 	}
 	var out []*istio.Workload
-	for _, i := range candidateIndexesForLabels(s.index().workloadsByLabel, namespace, labels) {
+	for _, i := range candidateIndexesForLabels(s.lazyLookupTables().workloadsByLabel, namespace, labels) {
 		if w := &s.Mesh.Workloads[i]; matchesSelector(labels, w.Labels) {
 			out = append(out, w)
 		}
@@ -190,13 +190,13 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 // HasServiceSelecting reports whether namespace has a Service whose selector
 // includes all of the given labels, and which therefore routes to pods with
 // those labels.
-func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bool {
+func (s *Set) HasServiceForPodLabels(namespace string, labels map[string]string) bool {
 	if len(labels) == 0 {
 		return slices.ContainsFunc(s.Mesh.Services, func(one istio.Service) bool {
 			return one.Namespace == namespace && len(one.Selector) > 0
 		})
 	}
-	return slices.ContainsFunc(candidateIndexesForLabels(s.index().servicesBySelector, namespace, labels),
+	return slices.ContainsFunc(candidateIndexesForLabels(s.lazyLookupTables().servicesBySelector, namespace, labels),
 		func(i int) bool {
 			return matchesSelector(labels, s.Mesh.Services[i].Selector)
 		})
@@ -229,7 +229,7 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 		}
 		return indexes
 	}
-	for _, scope := range s.AttachmentScopesFor(t) {
+	for _, scope := range s.PolicyScopesThatApplyToProxy(t) {
 		indexes = append(indexes, s.PolicyIndexesInScope(scope)...)
 	}
 	slices.Sort(indexes)
@@ -240,36 +240,36 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 // that targetRefs names, or a group of pods. A group of pods is represented as
 // an Object of kind Workload without a name. It contains the pods of a
 // namespace, optionally only those with one label.
-type AttachmentScope struct {
+type PolicyAttachmentScope struct {
 	istio.Object
 	// SelectorLabel is the selector's last label in sort order, such as
 	// app=cart.
-	SelectorLabel string
+	LastPodSelectorLabel string
 }
 
 // PolicyIndexesInScope returns the indexes in s.Policies of the policies that
 // are attached to the given targetRef object or group of pods.
-func (s *Set) PolicyIndexesInScope(scope AttachmentScope) []int {
-	return s.index().policiesByScope[scope]
+func (s *Set) PolicyIndexesInScope(scope PolicyAttachmentScope) []int {
+	return s.lazyLookupTables().policiesByScope[scope]
 }
 
 // AttachmentScopesFor returns the objects and groups of pods to which a policy
 // may be attached in order to apply to the proxy t. Pass them to
 // [Set.PolicyIndexesInScope] to find all such policies.
-func (s *Set) AttachmentScopesFor(t *istio.Target) []AttachmentScope {
-	out := make([]AttachmentScope, 0, 8) // enough for a pod with three labels
+func (s *Set) PolicyScopesThatApplyToProxy(t *istio.Target) []PolicyAttachmentScope {
+	out := make([]PolicyAttachmentScope, 0, 8) // enough for a pod with three labels
 	for _, o := range t.Objects {
-		out = append(out, AttachmentScope{Object: o})
+		out = append(out, PolicyAttachmentScope{Object: o})
 	}
 	if t.Gateway.Name != "" {
-		out = append(out, AttachmentScope{
+		out = append(out, PolicyAttachmentScope{
 			Object: istio.Object{
 				Group: gatewayGroup, Kind: "Gateway", Namespace: t.Gateway.Namespace, Name: t.Gateway.Name,
 			},
 		})
 	}
 	if t.Workload == nil || t.Gateway.Name != "" {
-		out = append(out, AttachmentScope{
+		out = append(out, PolicyAttachmentScope{
 			Object: istio.Object{
 				Group: gatewayGroup, Kind: "GatewayClass", Namespace: t.RootNamespace, Name: istio.WaypointClass,
 			},
@@ -282,7 +282,7 @@ func (s *Set) AttachmentScopesFor(t *istio.Target) []AttachmentScope {
 		}
 		for _, namespace := range slices.Compact([]string{w.Namespace, t.RootNamespace}) {
 			for _, label := range labels {
-				out = append(out, AttachmentScope{workloadObject(namespace, ""), label})
+				out = append(out, PolicyAttachmentScope{workloadObject(namespace, ""), label})
 			}
 		}
 	}
@@ -299,7 +299,7 @@ func (s *Set) AuthenticationsFor(t *Target) []*RequestAuthentication {
 	slices.Sort(namespaces)
 	var indexes []int
 	for _, namespace := range slices.Compact(namespaces) {
-		indexes = append(indexes, s.index().authenticationIndexesByNamespace[namespace]...)
+		indexes = append(indexes, s.lazyLookupTables().authenticationIndexesByNamespace[namespace]...)
 	}
 	slices.Sort(indexes)
 	var out []*RequestAuthentication

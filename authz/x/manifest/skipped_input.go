@@ -14,12 +14,12 @@ import (
 
 // A SkippedInputImpact classifies a manifest that could not be evaluated, such
 // as a Helm template, by how it could change authorization decisions.
-type SkippedInputImpact uint8
+type SkippedManifestAuthzImpact uint8
 
 // The classes of skipped input, from the least to the most significant.
 const (
 	// ImpactNone means that the input shows no sign of affecting a decision.
-	ImpactNone SkippedInputImpact = iota
+	ImpactNone SkippedManifestAuthzImpact = iota
 	// ImpactEnforcingProxies means that the input can change which proxies
 	// enforce which policies.
 	ImpactEnforcingProxies
@@ -33,26 +33,26 @@ const (
 // A SkippedInput describes relevant input that could not be evaluated, such as
 // a policy in a Helm template. A caller that sets [Options.SkipUnreadableInput]
 // must report it.
-type SkippedInput struct {
+type SkippedManifest struct {
 	File string `json:"file"`
 	// Line starts at 1. It is 0 if the whole file was skipped.
 	Line int `json:"line,omitempty"`
 	// Reason completes a sentence whose subject is the file.
-	Reason string             `json:"reason"`
-	Impact SkippedInputImpact `json:"-"`
+	Reason string                     `json:"reason"`
+	Impact SkippedManifestAuthzImpact `json:"-"`
 	// Digest changes whenever the skipped text, or a value that would be
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
 
 	// policyScopes has one entry per skipped policy. If it is empty, the
 	// policies can apply to any target.
-	policyScopes []skippedPolicyScope
+	skippedPolicies []templatedPolicySummary
 	// possiblyDefinedObjects lists the Services, Gateways and Namespaces that
 	// the skipped input may define.
-	possiblyDefinedObjects []istio.Object
+	objectsItMayDefine []istio.Object
 	// placeholderNames lists the names of the ${...} placeholders in the
 	// skipped input.
-	placeholderNames []string
+	templateVariableNames []string
 	// kustomizationDir is the directory of the kustomization that the skipped
 	// input belongs to.
 	kustomizationDir string
@@ -61,42 +61,44 @@ type SkippedInput struct {
 // A skippedPolicyScope holds the namespace, action and target Services of a
 // policy that was skipped because it contains template placeholders. A field is
 // empty if its value is not a literal and is therefore unknown.
-type skippedPolicyScope struct {
-	namespace, action string
-	services          []string
+type templatedPolicySummary struct {
+	namespace, action  string
+	targetServiceNames []string
 }
 
 // Location returns the location of the skipped input.
-func (k *SkippedInput) Location() SourceLocation { return SourceLocation{File: k.File, Line: k.Line} }
+func (k *SkippedManifest) Location() SourceLocation {
+	return SourceLocation{File: k.File, Line: k.Line}
+}
 
 // CanOnlyDenyMore reports whether applying k, a manifest that could not be
 // evaluated, could only cause additional requests to be denied, and could not
 // allow any.
-func (k *SkippedInput) CanOnlyDenyMore() bool {
-	return len(k.policyScopes) > 0 && !slices.ContainsFunc(k.policyScopes, func(s skippedPolicyScope) bool {
+func (k *SkippedManifest) CannotAllowMoreRequests() bool {
+	return len(k.skippedPolicies) > 0 && !slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
 	})
 }
 
 // OnlyAddsPolicies reports whether the skipped input consists of complete
 // policies, as opposed to patches that may modify the policies that were read.
-func (k *SkippedInput) OnlyAddsPolicies() bool {
-	return len(k.policyScopes) > 0 &&
-		!slices.ContainsFunc(k.policyScopes, func(s skippedPolicyScope) bool { return s.action == "" })
+func (k *SkippedManifest) HasOnlyWholePoliciesNotPatches() bool {
+	return len(k.skippedPolicies) > 0 &&
+		!slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
 }
 
 // SkippedInputAffects reports whether k, a manifest that could not be
 // evaluated, could change an authorization decision for the given target. The
 // optional argument waypoint names a waypoint to consider in addition to the
 // one that the target's labels select.
-func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint ...istio.Object) bool {
+func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Object, waypoint ...istio.Object) bool {
 	if k.Impact < ImpactUnknown {
-		return slices.ContainsFunc(k.possiblyDefinedObjects, func(o istio.Object) bool {
+		return slices.ContainsFunc(k.objectsItMayDefine, func(o istio.Object) bool {
 			if o.Kind == "Namespace" {
-				return o.Name == target.Namespace && !s.meshDetails.hasNamespace(o.Name)
+				return o.Name == target.Namespace && !s.parsedMeshResources.hasNamespace(o.Name)
 			}
 			return o.Kind == target.Kind && o.Name == target.Name &&
-				s.findService(target) == nil && s.Gateway(target.Namespace, target.Name) == nil
+				s.findService(target) == nil && s.GatewayByName(target.Namespace, target.Name) == nil
 		})
 	}
 	namespaces := []string{"", target.Namespace, s.RootNamespace()}
@@ -104,19 +106,19 @@ func (s *Set) SkippedInputAffects(k *SkippedInput, target istio.Object, waypoint
 		namespaces = append(namespaces, w.Namespace)
 	}
 	inherited, _ := s.NamespaceWaypoint(target.Namespace)
-	for _, w := range []*istio.Object{s.declaredWaypointOfService(target), inherited} {
+	for _, w := range []*istio.Object{s.waypointConfiguredForService(target), inherited} {
 		if w != nil {
 			namespaces = append(namespaces, w.Namespace)
 		}
 	}
-	return len(k.policyScopes) == 0 || slices.ContainsFunc(k.policyScopes, func(scope skippedPolicyScope) bool {
+	return len(k.skippedPolicies) == 0 || slices.ContainsFunc(k.skippedPolicies, func(scope templatedPolicySummary) bool {
 		return scope.action != "AUDIT" && slices.Contains(namespaces, scope.namespace) &&
-			(scope.services == nil || slices.Contains(scope.services, target.Name))
+			(scope.targetServiceNames == nil || slices.Contains(scope.targetServiceNames, target.Name))
 	})
 }
 
 // textUnlessPlaceholder returns text, or "" if text contains a placeholder.
-func textUnlessPlaceholder(text string) string {
+func emptyIfHasTemplateVariable(text string) string {
 	if placeholderPattern.MatchString(text) {
 		return ""
 	}
@@ -125,12 +127,12 @@ func textUnlessPlaceholder(text string) string {
 
 // skippedPolicyScopeOf extracts the literal namespace, action and target
 // Services from the policy n, which contains placeholders.
-func skippedPolicyScopeOf(n *documentNode) skippedPolicyScope {
-	scope := skippedPolicyScope{
-		namespace: textUnlessPlaceholder(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
+func summarizeTemplatedPolicy(n *documentNode) templatedPolicySummary {
+	scope := templatedPolicySummary{
+		namespace: emptyIfHasTemplateVariable(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
 	}
 	spec := n.memberValue("spec")
-	if action := textUnlessPlaceholder(spec.stringField("action")); action != "" {
+	if action := emptyIfHasTemplateVariable(spec.stringField("action")); action != "" {
 		scope.action = action
 	}
 	// It can remove the identity that a DENY matches.
@@ -142,12 +144,12 @@ func skippedPolicyScopeOf(n *documentNode) skippedPolicyScope {
 		refs = []*documentNode{ref}
 	}
 	for _, ref := range refs {
-		name, kind := textUnlessPlaceholder(ref.stringField("name")), ref.stringField("kind")
+		name, kind := emptyIfHasTemplateVariable(ref.stringField("name")), ref.stringField("kind")
 		if name == "" || kind != "Service" && kind != "ServiceEntry" {
-			scope.services = nil
+			scope.targetServiceNames = nil
 			break
 		}
-		scope.services = append(scope.services, name)
+		scope.targetServiceNames = append(scope.targetServiceNames, name)
 	}
 	return scope
 }
@@ -175,42 +177,42 @@ func hasPolicies(text []byte) bool {
 
 // recordSkippedInput adds k, a manifest that could not be evaluated, to
 // Set.SkippedInputs. It computes k.Digest from text, the manifest's content.
-func (r *manifestReader) recordSkippedInput(k SkippedInput, text []byte) {
+func (r *manifestReader) recordSkippedManifest(k SkippedManifest, text []byte) {
 	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
 	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
-		k.placeholderNames = append(k.placeholderNames, string(m[1]))
+		k.templateVariableNames = append(k.templateVariableNames, string(m[1]))
 	}
-	r.resultSet.SkippedInputs = append(r.resultSet.SkippedInputs, k)
+	r.manifestsReadSoFar.SkippedInputs = append(r.manifestsReadSoFar.SkippedInputs, k)
 }
 
 // skipFile omits a file that cannot be parsed, and records it as skipped input
 // if it looks relevant.
 func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	r.recordNonManifestInput(SourceLocation{File: file}, "file", reason)
-	k := SkippedInput{File: file, Reason: reason}
+	k := SkippedManifest{File: file, Reason: reason}
 	switch {
 	case hasPolicies(text):
-		k.Impact, k.policyScopes = ImpactPolicy, r.policyScopesInHelmTemplate(text)
-		if k.policyScopes == nil && !bytes.Contains(text, []byte("overlay/")) &&
+		k.Impact, k.skippedPolicies = ImpactPolicy, r.policyScopesInHelmTemplate(text)
+		if k.skippedPolicies == nil && !bytes.Contains(text, []byte("overlay/")) &&
 			!bytes.Contains(text, []byte("PeerAuth")) {
 			// It adds policies, but modifies none.
-			k.policyScopes = []skippedPolicyScope{{action: "ALLOW"}}
+			k.skippedPolicies = []templatedPolicySummary{{action: "ALLOW"}}
 		}
 	case enforcingProxySettingsPattern.Match(text):
-		k.Impact, k.possiblyDefinedObjects = ImpactEnforcingProxies, objectsInUnparsedText(text)
+		k.Impact, k.objectsItMayDefine = ImpactEnforcingProxies, guessKubeObjectsInRawText(text)
 	case reason == skipReasonInvalidYAML:
-		if k.possiblyDefinedObjects = objectsInUnparsedText(text); k.possiblyDefinedObjects == nil {
+		if k.objectsItMayDefine = guessKubeObjectsInRawText(text); k.objectsItMayDefine == nil {
 			return
 		}
 	default:
 		return
 	}
-	r.recordSkippedInput(k, append(chartHelpersAndValues(file, text), text...))
+	r.recordSkippedManifest(k, append(readHelmTemplateDependencies(file, text), text...))
 }
 
 // objectsInUnparsedText returns the Services, Gateways and Namespaces that
 // unparsed text may define.
-func objectsInUnparsedText(text []byte) []istio.Object {
+func guessKubeObjectsInRawText(text []byte) []istio.Object {
 	var objects []istio.Object
 	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
@@ -227,19 +229,19 @@ func objectsInUnparsedText(text []byte) []istio.Object {
 
 // skipPolicy adds the policy o to Set.SkippedInputs instead of evaluating it,
 // because it contains an unresolved template placeholder.
-func (r *manifestReader) skipPolicy(o *kubeObject, problem string) {
+func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	r.recordNonManifestInput(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")
-	r.recordSkippedInput(SkippedInput{
+	r.recordSkippedManifest(SkippedManifest{
 		File: at.File, Line: at.Line, Impact: ImpactPolicy,
-		policyScopes: []skippedPolicyScope{skippedPolicyScopeOf(o.rootNode)},
-		Reason:       fmt.Sprintf("has %s, in which %s", o, problem),
+		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.rootNode)},
+		Reason:          fmt.Sprintf("has %s, in which %s", o, problem),
 	}, o.rootNode.toJSON())
 }
 
 // recordPlaceholderValues remembers values that Flux may substitute for
 // placeholders.
-func (r *manifestReader) recordPlaceholderValues(values *documentNode) {
+func (r *manifestReader) recordFluxSubstitutionValues(values *documentNode) {
 	for name, value := range stringMap(values) {
 		r.placeholderValues[name] = append(r.placeholderValues[name], value)
 	}
@@ -249,13 +251,13 @@ func (r *manifestReader) recordPlaceholderValues(values *documentNode) {
 // their possible impact on decisions, highest first. It also adds the values of
 // their ${...} variables to their digests, so that a changed value is detected
 // as a change to the policies that use it.
-func (r *manifestReader) finalizeSkippedInputs() {
-	slices.SortStableFunc(r.resultSet.SkippedInputs, func(a, b SkippedInput) int {
+func (r *manifestReader) sortAndHashSkippedManifests() {
+	slices.SortStableFunc(r.manifestsReadSoFar.SkippedInputs, func(a, b SkippedManifest) int {
 		return cmp.Compare(b.Impact, a.Impact)
 	})
-	for i := range r.resultSet.SkippedInputs {
-		k := &r.resultSet.SkippedInputs[i]
-		for _, name := range k.placeholderNames {
+	for i := range r.manifestsReadSoFar.SkippedInputs {
+		k := &r.manifestsReadSoFar.SkippedInputs[i]
+		for _, name := range k.templateVariableNames {
 			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.placeholderValues[name], "\x00")...))
 		}
 	}

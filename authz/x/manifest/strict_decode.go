@@ -30,7 +30,7 @@ func listItemPath(list string, i int) string { return list + "[" + strconv.Itoa(
 
 // ignoredField is the type of a struct field that is accepted in the input but
 // not read.
-type ignoredField struct{}
+type acceptedButUnreadField struct{}
 
 // A nodeUnmarshaler decodes itself from a node. Its method returns an error
 // message, or "" on success.
@@ -48,7 +48,7 @@ func (p *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Valu
 	if n.kind == kindNull { // null is treated as absent
 		return
 	}
-	if v.Type() == reflect.TypeFor[ignoredField]() {
+	if v.Type() == reflect.TypeFor[acceptedButUnreadField]() {
 		return
 	}
 	if own, ok := v.Addr().Interface().(nodeUnmarshaler); ok {

@@ -13,7 +13,7 @@ import (
 // "waypoint demo" command needs more kinds than a [Set] holds, and reads them
 // as Resources in order to share this package's parser, types and error
 // messages.
-type Resource struct {
+type UndecodedResource struct {
 	SourceLocation
 	// APIVersion and Kind are both empty if the document is not a Kubernetes
 	// object.
@@ -29,9 +29,9 @@ type Resource struct {
 // ReadResources parses source and returns its objects, with lists replaced by
 // their items. If some documents are invalid, it returns the others together
 // with an error of type [Errors].
-func ReadResources(source SourceFile) ([]*Resource, error) {
+func ReadResources(source SourceFile) ([]*UndecodedResource, error) {
 	result := parseSource(source)
-	var all []*Resource
+	var all []*UndecodedResource
 	var add func(at SourceLocation, n *documentNode, kind, version string)
 	add = func(at SourceLocation, n *documentNode, kind, version string) {
 		kind, version = cmp.Or(n.stringField("kind"), kind), cmp.Or(n.stringField("apiVersion"), version)
@@ -42,7 +42,7 @@ func ReadResources(source SourceFile) ([]*Resource, error) {
 			return
 		}
 		metadata := n.memberValue("metadata")
-		r := &Resource{
+		r := &UndecodedResource{
 			SourceLocation: at, APIVersion: version, Kind: kind, root: n,
 			Namespace: cmp.Or(metadata.stringField("namespace"), defaultNamespace), Name: metadata.stringField("name"),
 		}
@@ -64,7 +64,7 @@ func ReadResources(source SourceFile) ([]*Resource, error) {
 }
 
 // String returns the kind and name, such as "Service shop/cart".
-func (r *Resource) String() string {
+func (r *UndecodedResource) String() string {
 	switch {
 	case r.Name == "":
 		return r.Kind
@@ -75,7 +75,7 @@ func (r *Resource) String() string {
 }
 
 // Group returns the API group, which is empty for core kinds such as Service.
-func (r *Resource) Group() string {
+func (r *UndecodedResource) Group() string {
 	if group, _, ok := strings.Cut(r.APIVersion, "/"); ok {
 		return group
 	}
@@ -84,12 +84,12 @@ func (r *Resource) Group() string {
 
 // Errorf returns an error for the field at path, such as "spec.rules[0]", with
 // the file and line.
-func (r *Resource) Errorf(path, format string, args ...any) error {
+func (r *UndecodedResource) Errorf(path, format string, args ...any) error {
 	return r.collectDecodeErrors(func(p *objectDecoder) { p.addErrorAt(path, format, args...) })
 }
 
 // collectDecodeErrors calls decode and returns the problems that it records.
-func (r *Resource) collectDecodeErrors(decode func(*objectDecoder)) error {
+func (r *UndecodedResource) collectDecodeErrors(decode func(*objectDecoder)) error {
 	p := objectDecoder{root: r.root}
 	decode(&p)
 	if len(p.errs) == 0 {
@@ -103,13 +103,13 @@ func (r *Resource) collectDecodeErrors(decode func(*objectDecoder)) error {
 
 // DecodeMetadata validates everything except the spec, and sets r.Labels. The
 // object may have the top-level fields in extra.
-func (r *Resource) DecodeMetadata(extra ...string) error {
+func (r *UndecodedResource) DecodeMetadata(extra ...string) error {
 	return r.collectDecodeErrors(func(p *objectDecoder) {
 		rest := *r.root
-		rest.objectMembers = slices.DeleteFunc(slices.Clone(rest.objectMembers), func(m objectMember) bool {
+		rest.objectMembers = slices.DeleteFunc(slices.Clone(rest.objectMembers), func(m yamlMappingEntry) bool {
 			return slices.Contains(extra, m.name)
 		})
-		var h objectEnvelope
+		var h kubeObjectWithUndecodedSpec
 		p.decode("", &rest, &h)
 		if r.Labels = h.Metadata.Labels; r.Name == "" && len(p.errs) == 0 {
 			p.addErrorAt("metadata", "name is missing")
@@ -120,7 +120,7 @@ func (r *Resource) DecodeMetadata(extra ...string) error {
 // DecodeSpec decodes the spec into the struct that v points to. Fields are
 // matched by their json tags, and an unknown field is an error. A blank field
 // with the tag `others:"a b"` accepts the fields a and b without reading them.
-func (r *Resource) DecodeSpec(v any) error {
+func (r *UndecodedResource) DecodeSpec(v any) error {
 	return r.collectDecodeErrors(func(p *objectDecoder) {
 		if spec := r.root.memberValue("spec"); spec != nil {
 			p.decode("spec", spec, v)
@@ -130,12 +130,12 @@ func (r *Resource) DecodeSpec(v any) error {
 
 // DecodeProtoSpec decodes the spec into a message of Istio's API, with the
 // rules that istiod uses.
-func (r *Resource) DecodeProtoSpec(m proto.Message) error {
+func (r *UndecodedResource) DecodeProtoSpec(m proto.Message) error {
 	return r.collectDecodeErrors(func(p *objectDecoder) { p.decodeProto("spec", r.root.memberValue("spec"), m, false) })
 }
 
 // JSON returns the whole object as JSON.
-func (r *Resource) JSON() []byte { return r.root.toJSON() }
+func (r *UndecodedResource) JSON() []byte { return r.root.toJSON() }
 
 // RawJSON is a field of any type that [Resource.DecodeSpec] stores as JSON. It
 // is nil if the field is absent or null.
@@ -163,7 +163,7 @@ type ServicePortInfo struct {
 }
 
 // DecodeService decodes the spec of a Service.
-func (r *Resource) DecodeService() (*ServiceInfo, error) {
+func (r *UndecodedResource) DecodeService() (*ServiceInfo, error) {
 	var spec serviceSpec
 	if err := r.DecodeSpec(&spec); err != nil {
 		return nil, err
@@ -198,12 +198,12 @@ type ContainerPortInfo struct {
 	Port     uint16 `json:"containerPort"`
 	Protocol string `json:"protocol"`
 
-	_ ignoredField `others:"hostPort hostIP"`
+	_ acceptedButUnreadField `others:"hostPort hostIP"`
 }
 
 // DecodePods decodes the spec of a Pod, or of a controller with a pod template.
 // [Resource.DecodeMetadata] must be called first.
-func (r *Resource) DecodePods() (*PodInfo, error) {
+func (r *UndecodedResource) DecodePods() (*PodInfo, error) {
 	var spec workloadSpec
 	info, pod, path := &PodInfo{Replicas: 1, Labels: r.Labels}, &spec.Template.Spec, "spec"
 	var err error

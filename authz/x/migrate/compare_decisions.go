@@ -13,19 +13,19 @@ import (
 
 // A migrationState describes which steps of a namespace's migration from
 // sidecars to a waypoint have been completed.
-type migrationState struct {
-	appliedFileCount    int  // number of Plan.Files applied
-	servicesUseWaypoint bool // the Services use the waypoint
-	podsRestarted       bool // the pods no longer have sidecars
-	oldResourcesDeleted bool // Plan.ReplacedResources has been deleted
+type sidecarMigrationProgress struct {
+	appliedManifestFileCount   int  // number of Plan.Files applied
+	servicesSwitchedToWaypoint bool // the Services use the waypoint
+	podsRestarted              bool // the pods no longer have sidecars
+	oldResourcesDeleted        bool // Plan.ReplacedResources has been deleted
 }
 
 // meshAtMigrationState returns the manifests of the mesh as they would be after
 // the migration steps that s marks as completed. It parses the plan's generated
 // files, so the result contains exactly the manifests that the user applies.
-func (p *Plan) meshAtMigrationState(s migrationState) (*manifest.Set, error) {
+func (p *SidecarToWaypointPlan) manifestsAfterCompletedSteps(s sidecarMigrationProgress) (*manifest.Set, error) {
 	var sources []manifest.SourceFile
-	for _, f := range p.Files[:s.appliedFileCount] {
+	for _, f := range p.Files[:s.appliedManifestFileCount] {
 		sources = append(sources, manifest.SourceFile{Name: f.Name, Data: f.YAML})
 	}
 	added, err := manifest.Read(sources, manifest.Options{})
@@ -61,7 +61,7 @@ func (p *Plan) meshAtMigrationState(s migrationState) (*manifest.Set, error) {
 	}
 	for i := range set.Mesh.Services {
 		svc := &set.Mesh.Services[i]
-		if s.servicesUseWaypoint && svc.Kind == "Service" && svc.Namespace == p.Namespace &&
+		if s.servicesSwitchedToWaypoint && svc.Kind == "Service" && svc.Namespace == p.Namespace &&
 			slices.Contains(p.Services, svc.Name) {
 			svc.Waypoint = waypoint
 		}
@@ -79,19 +79,19 @@ func (p *Plan) meshAtMigrationState(s migrationState) (*manifest.Set, error) {
 type DecisionDifference struct {
 	// Target is a Service, a Gateway, or a workload whose pods are called
 	// directly.
-	Target  string                      `json:"target"`
-	TCP     bool                        `json:"tcp"`
-	Changes []policydiff.DecisionChange `json:"changes"`
+	DestinationName string                      `json:"target"`
+	TCP             bool                        `json:"tcp"`
+	Changes         []policydiff.DecisionChange `json:"changes"`
 	// SearchLimitReached is true if the search for changes reached its limit.
-	SearchLimitReached bool `json:"truncated,omitempty"`
+	ChangeListIsIncomplete bool `json:"truncated,omitempty"`
 }
 
 // CompareDecisions returns the authorization decisions that differ between the
 // mesh with sidecars and the fully migrated mesh. It omits one expected
 // difference: after the migration, the waypoint itself may connect to the pods.
-func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
-	after, err := p.meshAtMigrationState(migrationState{
-		appliedFileCount: len(p.Files), servicesUseWaypoint: true, podsRestarted: true, oldResourcesDeleted: true,
+func (p *SidecarToWaypointPlan) CompareDecisions() ([]DecisionDifference, error) {
+	after, err := p.manifestsAfterCompletedSteps(sidecarMigrationProgress{
+		appliedManifestFileCount: len(p.Files), servicesSwitchedToWaypoint: true, podsRestarted: true, oldResourcesDeleted: true,
 	})
 	if err != nil {
 		return nil, err
@@ -100,9 +100,9 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 	if err != nil {
 		return nil, err
 	}
-	clients := proxypath.ClientsWithDistinctProxyPaths(after) // These clients bypass the waypoint.
+	clients := proxypath.RepresentativeClientIdentities(after) // These clients bypass the waypoint.
 	var differences []DecisionDifference
-	for _, target := range p.callableTargets() {
+	for _, target := range p.requestDestinationsInNamespace() {
 		for _, tcp := range []bool{false, true} {
 			options := policydiff.Options{ExtraClientIdentities: clients}
 			for _, port := range p.originalMesh.Ports(target) {
@@ -117,7 +117,7 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 				options.DefaultRequest.Port = options.Ports[0]
 			}
 			name := manifest.ObjectName(target)
-			pathOptions := proxypath.Options{
+			pathOptions := proxypath.ClientAndDestinationOptions{
 				TargetOptions: manifest.TargetOptions{TargetName: name, TCP: tcp}, SkipTargetNameCheck: true,
 			}
 			report, err := policydiff.Compare(policydiff.PolicyRevision{
@@ -142,7 +142,7 @@ func (p *Plan) CompareDecisions() ([]DecisionDifference, error) {
 
 // callableTargets returns the Services, workloads and Gateways in the namespace
 // that a client can call.
-func (p *Plan) callableTargets() (targets []istio.Object) {
+func (p *SidecarToWaypointPlan) requestDestinationsInNamespace() (targets []istio.Object) {
 	add := func(o istio.Object) {
 		if o.Namespace == p.Namespace && !slices.Contains(targets, o) {
 			targets = append(targets, o)
@@ -156,8 +156,8 @@ func (p *Plan) callableTargets() (targets []istio.Object) {
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		add(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name})
 	}
-	for _, o := range proxypath.Targets(p.originalMesh) {
-		if g := p.originalMesh.Gateway(o.Namespace, o.Name); o.Kind != "Gateway" || g != nil && !g.IsWaypoint() {
+	for _, o := range proxypath.DestinationsAffectedByPolicies(p.originalMesh) {
+		if g := p.originalMesh.GatewayByName(o.Namespace, o.Name); o.Kind != "Gateway" || g != nil && !g.IsWaypoint() {
 			add(o)
 		}
 	}

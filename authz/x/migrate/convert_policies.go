@@ -18,9 +18,9 @@ const maxTargetRefs = 16
 // convertResource adds to the migration plan the waypoint and ztunnel resources
 // that replace s, a policy that sidecars currently enforce.
 func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
-	var covered []*migratedService
+	var covered []*serviceWithWorkloads
 	for _, svc := range p.services {
-		if svc.usesWaypoint && svc.selectorCoverage(s.selector) == selectsAllPods {
+		if svc.usesWaypoint && svc.selectsNoneSomeOrAllPods(s.selector) == selectsAllPods {
 			covered = append(covered, svc)
 		}
 	}
@@ -40,16 +40,16 @@ func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
 // recordEnforcementGaps records a limitation in the plan for each case in which
 // the resource s is not enforced in the same way after the migration. The
 // argument covered lists the Services whose waypoint will enforce s.
-func (p *migrationPlanner) recordEnforcementGaps(s sidecarPolicyResource, covered []*migratedService) {
-	selectsAny := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
-		return svc.selectorCoverage(s.selector) != selectsNoPods
+func (p *migrationPlanner) recordEnforcementGaps(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
+	selectsAny := slices.ContainsFunc(p.services, func(svc *serviceWithWorkloads) bool {
+		return svc.selectsNoneSomeOrAllPods(s.selector) != selectsNoPods
 	})
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		if !w.IsSelectedBy(s.selector) {
 			continue
 		}
 		selectsAny = true
-		hasService := slices.ContainsFunc(p.services, func(svc *migratedService) bool {
+		hasService := slices.ContainsFunc(p.services, func(svc *serviceWithWorkloads) bool {
 			return slices.Contains(svc.workloads, w)
 		})
 		if !hasService && !w.Gateway && s.needsHTTP() {
@@ -96,27 +96,27 @@ func (p *migrationPlanner) unusedResourceName(s sidecarPolicyResource, suffix st
 	return name
 }
 
-func targetRefs(services []*migratedService) (refs []*typev1beta1.PolicyTargetReference) {
+func targetRefs(services []*serviceWithWorkloads) (refs []*typev1beta1.PolicyTargetReference) {
 	for _, s := range services {
 		refs = append(refs, &typev1beta1.PolicyTargetReference{Kind: "Service", Name: s.Name})
 	}
 	return refs
 }
 
-func (p *migrationPlanner) addWaypointAuthentications(s sidecarPolicyResource, covered []*migratedService) {
+func (p *migrationPlanner) addWaypointAuthentications(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
 	for services := range slices.Chunk(covered, maxTargetRefs) {
-		spec := proto.CloneOf(s.authentication)
+		spec := proto.CloneOf(s.requestAuthenticationSpec)
 		spec.Selector, spec.TargetRefs = nil, targetRefs(services)
-		p.outputYAMLFiles[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
+		p.generatedYAMLByFileKind[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
 	}
 }
 
 // addWaypointPolicies adds the waypoint policies that replace s. Services whose
 // port mappings yield the same rules share one policy.
-func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered []*migratedService) {
+func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
 	type group struct {
 		spec     *securityv1beta1.AuthorizationPolicy
-		services []*migratedService
+		services []*serviceWithWorkloads
 	}
 	var groups []*group
 	byRules := map[string]*group{}
@@ -125,7 +125,7 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 		spec.Selector = nil
 		if usesPorts(spec) {
 			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool {
-				return !p.portMappingOf(svc).translateRulePorts(r)
+				return !p.mapPodPortsToServicePorts(svc).translateRulePorts(r)
 			})
 		}
 		if len(spec.Rules) == 0 && spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
@@ -142,7 +142,7 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 	for _, g := range groups {
 		for services := range slices.Chunk(g.services, maxTargetRefs) {
 			g.spec.TargetRefs = targetRefs(services)
-			p.outputYAMLFiles[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), g.spec)
+			p.generatedYAMLByFileKind[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), g.spec)
 		}
 	}
 }
@@ -182,6 +182,6 @@ func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource) {
 	default: // AUDIT does not affect decisions.
 	}
 	if len(spec.Rules) > 0 {
-		p.outputYAMLFiles[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
+		p.generatedYAMLByFileKind[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // l4Source returns the part of a source that ztunnel can evaluate.
-func l4Source(s *securityv1beta1.Source) *securityv1beta1.Source {
+func ruleSourceWithoutL7Fields(s *securityv1beta1.Source) *securityv1beta1.Source {
 	s = proto.CloneOf(s)
 	if s != nil {
 		s.RequestPrincipals, s.NotRequestPrincipals, s.RemoteIpBlocks, s.NotRemoteIpBlocks = nil, nil, nil, nil
@@ -18,19 +18,19 @@ func l4Source(s *securityv1beta1.Source) *securityv1beta1.Source {
 }
 
 // l4Operation returns the part of an operation that ztunnel can evaluate.
-func l4Operation(o *securityv1beta1.Operation) *securityv1beta1.Operation {
+func ruleOperationWithoutL7Fields(o *securityv1beta1.Operation) *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()}
 }
 
 func sourceNeedsHTTP(f *securityv1beta1.Rule_From) bool {
-	return proto.Size(l4Source(f.GetSource())) != proto.Size(f.GetSource())
+	return proto.Size(ruleSourceWithoutL7Fields(f.GetSource())) != proto.Size(f.GetSource())
 }
 
 func operationNeedsHTTP(t *securityv1beta1.Rule_To) bool {
-	return proto.Size(l4Operation(t.GetOperation())) != proto.Size(t.GetOperation())
+	return proto.Size(ruleOperationWithoutL7Fields(t.GetOperation())) != proto.Size(t.GetOperation())
 }
 
-func conditionNeedsHTTP(c *securityv1beta1.Condition) bool {
+func whenConditionRequiresL7(c *securityv1beta1.Condition) bool {
 	return !slices.Contains([]string{
 		"source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port",
 	}, c.GetKey())
@@ -38,7 +38,7 @@ func conditionNeedsHTTP(c *securityv1beta1.Condition) bool {
 
 func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
 	return slices.ContainsFunc(r.GetFrom(), sourceNeedsHTTP) || slices.ContainsFunc(r.GetTo(), operationNeedsHTTP) ||
-		slices.ContainsFunc(r.GetWhen(), conditionNeedsHTTP)
+		slices.ContainsFunc(r.GetWhen(), whenConditionRequiresL7)
 }
 
 // stripL7Conditions removes from the DENY rule r the HTTP conditions, which
@@ -46,12 +46,12 @@ func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
 // connection that could carry a request that the original rule denies.
 func stripL7Conditions(r *securityv1beta1.Rule) {
 	for _, f := range r.From {
-		f.Source = l4Source(f.GetSource())
+		f.Source = ruleSourceWithoutL7Fields(f.GetSource())
 	}
 	for _, t := range r.To {
-		t.Operation = l4Operation(t.GetOperation())
+		t.Operation = ruleOperationWithoutL7Fields(t.GetOperation())
 	}
-	r.When = slices.DeleteFunc(r.When, conditionNeedsHTTP)
+	r.When = slices.DeleteFunc(r.When, whenConditionRequiresL7)
 	dropEmptySourcesAndOperations(r)
 }
 
@@ -70,7 +70,7 @@ func dropEmptySourcesAndOperations(r *securityv1beta1.Rule) {
 func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
 	return slices.ContainsFunc(spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return slices.ContainsFunc(r.GetTo(), func(t *securityv1beta1.Rule_To) bool {
-			return proto.Size(l4Operation(t.GetOperation())) > 0
+			return proto.Size(ruleOperationWithoutL7Fields(t.GetOperation())) > 0
 		}) ||
 			slices.ContainsFunc(r.GetWhen(), func(c *securityv1beta1.Condition) bool {
 				return c.GetKey() == "destination.port"
@@ -80,12 +80,12 @@ func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
 
 // A servicePortsByPodPort maps each pod port to the Service ports that route to
 // it.
-type servicePortsByPodPort map[uint64][]string
+type podToServicePortMap map[uint64][]string
 
 // portMappingOf returns the mapping from pod ports to the ports of the Service
 // s. It returns nil if a target port is unknown or differs between workloads.
-func (p *migrationPlanner) portMappingOf(s *migratedService) servicePortsByPodPort {
-	ports := servicePortsByPodPort{}
+func (p *migrationPlanner) mapPodPortsToServicePorts(s *serviceWithWorkloads) podToServicePortMap {
+	ports := podToServicePortMap{}
 	for _, port := range s.Ports {
 		target := p.originalMesh.PodPort(s.Object, port.Number, s.workloads[0])
 		for _, w := range s.workloads {
@@ -101,17 +101,17 @@ func (p *migrationPlanner) portMappingOf(s *migratedService) servicePortsByPodPo
 // translateRulePorts replaces the pod ports of r with Service ports. It returns
 // false if the rule can no longer match, because the Service does not expose
 // its ports.
-func (m servicePortsByPodPort) translateRulePorts(r *securityv1beta1.Rule) bool {
+func (m podToServicePortMap) translateRulePorts(r *securityv1beta1.Rule) bool {
 	canMatch, hadTo := true, len(r.To) > 0
 	r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
 		o := t.GetOperation()
-		return o != nil && !m.translatePortLists(&o.Ports, &o.NotPorts)
+		return o != nil && !m.rewritePortsAndNotPorts(&o.Ports, &o.NotPorts)
 	})
 	r.When = slices.DeleteFunc(r.When, func(c *securityv1beta1.Condition) bool {
 		if c.GetKey() != "destination.port" {
 			return false
 		}
-		canMatch = m.translatePortLists(&c.Values, &c.NotValues) && canMatch
+		canMatch = m.rewritePortsAndNotPorts(&c.Values, &c.NotValues) && canMatch
 		return len(c.Values)+len(c.NotValues) == 0
 	})
 	canMatch = canMatch && hadTo == (len(r.To) > 0)
@@ -121,7 +121,7 @@ func (m servicePortsByPodPort) translateRulePorts(r *securityv1beta1.Rule) bool 
 
 // translatePortLists translates a list of ports and its negated counterpart in
 // place. It returns false if the positive list becomes empty as a result.
-func (m servicePortsByPodPort) translatePortLists(ports, notPorts *[]string) bool {
+func (m podToServicePortMap) rewritePortsAndNotPorts(ports, notPorts *[]string) bool {
 	hadPorts := len(*ports) > 0
 	for _, list := range []*[]string{ports, notPorts} {
 		var translated []string

@@ -28,7 +28,7 @@ import (
 )
 
 // A Plan describes the migration of one namespace from sidecars to a waypoint.
-type Plan struct {
+type SidecarToWaypointPlan struct {
 	Namespace string
 	// Waypoint is the name of the waypoint's Gateway. The plan creates the
 	// Gateway unless it is already in the input.
@@ -39,7 +39,7 @@ type Plan struct {
 	// Services are the names of the Services that will use the waypoint.
 	Services []string
 	// Files are the manifests to apply, in order. Empty files are omitted.
-	Files []File
+	Files []StepManifestFile
 	// ReplacedResources lists the resources that are deleted at the end.
 	ReplacedResources []istio.Object
 	// Limitations describes the parts of the policies that could not be
@@ -50,7 +50,7 @@ type Plan struct {
 }
 
 // A File holds the manifests for one step of the migration.
-type File struct {
+type StepManifestFile struct {
 	Name string
 	Kind FileKind
 	YAML []byte
@@ -74,7 +74,7 @@ const (
 
 // A migratedService is a Service in the migrated namespace, together with the
 // workloads that it selects.
-type migratedService struct {
+type serviceWithWorkloads struct {
 	*istio.Service
 	workloads []*istio.Workload
 	// workloadMissingFromInput is true if the input has no workload for the
@@ -88,9 +88,9 @@ type migratedService struct {
 // that the namespace's sidecars enforce and that must be converted.
 type sidecarPolicyResource struct {
 	istio.Object
-	selector       *typev1beta1.WorkloadSelector
-	policy         *istio.Policy                          // nil for a RequestAuthentication
-	authentication *securityv1beta1.RequestAuthentication // nil for a policy
+	selector                  *typev1beta1.WorkloadSelector
+	policy                    *istio.Policy                          // nil for a RequestAuthentication
+	requestAuthenticationSpec *securityv1beta1.RequestAuthentication // nil for a policy
 }
 
 func (s sidecarPolicyResource) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
@@ -104,15 +104,15 @@ func (s sidecarPolicyResource) needsHTTP() bool {
 
 // A migrationPlanner holds the state of one call to [New].
 type migrationPlanner struct {
-	*Plan
-	services        []*migratedService
-	usedNames       map[string]bool // existing and generated resource names
-	outputYAMLFiles [3]yamlStream
+	*SidecarToWaypointPlan
+	services                []*serviceWithWorkloads
+	usedNames               map[string]bool // existing and generated resource names
+	generatedYAMLByFileKind [3]yamlStream
 }
 
 // New plans the migration of a namespace to the waypoint with the given name.
-func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
-	p := &migrationPlanner{Plan: &Plan{Namespace: namespace, Waypoint: waypoint}, usedNames: map[string]bool{}}
+func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan, error) {
+	p := &migrationPlanner{SidecarToWaypointPlan: &SidecarToWaypointPlan{Namespace: namespace, Waypoint: waypoint}, usedNames: map[string]bool{}}
 	var err error
 	if p.originalMesh, err = assumeSidecarsInNamespace(set, namespace); err != nil {
 		return nil, err
@@ -130,14 +130,14 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 		p.convertResource(s)
 	}
 	for kind, name := range [...]string{"1-waypoint.yaml", "2-ztunnel.yaml", "3-deny-direct-access.yaml"} {
-		if p.outputYAMLFiles[kind].err != nil {
-			return nil, p.outputYAMLFiles[kind].err
+		if p.generatedYAMLByFileKind[kind].err != nil {
+			return nil, p.generatedYAMLByFileKind[kind].err
 		}
-		if text := p.outputYAMLFiles[kind].text; len(text) > 0 {
-			p.Files = append(p.Files, File{Name: name, Kind: FileKind(kind), YAML: text})
+		if text := p.generatedYAMLByFileKind[kind].text; len(text) > 0 {
+			p.Files = append(p.Files, StepManifestFile{Name: name, Kind: FileKind(kind), YAML: text})
 		}
 	}
-	return p.Plan, nil
+	return p.SidecarToWaypointPlan, nil
 }
 
 // assumeSidecarsInNamespace returns set, or a copy in which the pods of
@@ -145,7 +145,7 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 // plane mode. It returns an error if the input shows that there are no
 // sidecars.
 func assumeSidecarsInNamespace(set *manifest.Set, namespace string) (*manifest.Set, error) {
-	mode := set.NamespaceMode(namespace)
+	mode := set.NamespaceDataplaneMode(namespace)
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
 	if mode != istio.ModeUnknown {
 		if mode != istio.HasSidecar && !slices.ContainsFunc(set.Workloads(namespace), hasSidecar) {
@@ -176,9 +176,9 @@ func (p *migrationPlanner) addLimitation(format string, args ...any) {
 
 func (p *migrationPlanner) addGateway() error {
 	account := p.Waypoint
-	switch g := p.originalMesh.Gateway(p.Namespace, p.Waypoint); {
+	switch g := p.originalMesh.GatewayByName(p.Namespace, p.Waypoint); {
 	case g == nil:
-		p.outputYAMLFiles[WaypointFile].addGateway(p.Namespace, p.Waypoint)
+		p.generatedYAMLByFileKind[WaypointFile].addGateway(p.Namespace, p.Waypoint)
 	case !g.IsWaypoint() || !g.Takes("service"):
 		return fmt.Errorf("the Gateway %s/%s is not a waypoint for Services; choose another name with --waypoint",
 			p.Namespace, p.Waypoint)
@@ -204,7 +204,7 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 		s.selector = spec.GetSelector()
 		labels := s.selector.GetMatchLabels()
 		if len(labels) > 0 &&
-			(p.originalMesh.IsGateway(s.Namespace, labels) || p.originalMesh.SelectsGateway(s.Namespace, labels)) {
+			(p.originalMesh.IsGateway(s.Namespace, labels) || p.originalMesh.SelectorMatchesGatewayPods(s.Namespace, labels)) {
 			return
 		}
 		sources = append(sources, s)
@@ -218,8 +218,8 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 	}
 	for _, a := range p.originalMesh.Authentications {
 		add(sidecarPolicyResource{
-			Object:         istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name},
-			authentication: a.Spec,
+			Object:                    istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name},
+			requestAuthenticationSpec: a.Spec,
 		}, a.Spec)
 	}
 	return sources
@@ -227,15 +227,15 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 
 // A selectorPodCoverage indicates whether a selector matches none, some or all
 // of a Service's pods.
-type selectorPodCoverage int
+type selectedPodsExtent int
 
 const (
-	selectsNoPods selectorPodCoverage = iota
+	selectsNoPods selectedPodsExtent = iota
 	selectsSomePods
 	selectsAllPods
 )
 
-func (s *migratedService) selectorCoverage(selector *typev1beta1.WorkloadSelector) selectorPodCoverage {
+func (s *serviceWithWorkloads) selectsNoneSomeOrAllPods(selector *typev1beta1.WorkloadSelector) selectedPodsExtent {
 	selected := 0
 	for _, w := range s.workloads {
 		if w.IsSelectedBy(selector) {
@@ -264,7 +264,7 @@ func (s *migratedService) selectorCoverage(selector *typev1beta1.WorkloadSelecto
 // policies could allow more than before.
 func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
 	for i := range p.originalMesh.Mesh.Services {
-		s := &migratedService{Service: &p.originalMesh.Mesh.Services[i]}
+		s := &serviceWithWorkloads{Service: &p.originalMesh.Mesh.Services[i]}
 		if s.Namespace != p.Namespace || len(s.Selector) == 0 || p.originalMesh.IsGateway(s.Namespace, s.Selector) {
 			continue
 		}
@@ -279,7 +279,7 @@ func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResou
 		if s.usesWaypoint = reason == ""; s.usesWaypoint {
 			p.Services = append(p.Services, s.Name)
 		} else if slices.ContainsFunc(sources, func(x sidecarPolicyResource) bool {
-			return x.needsHTTP() && s.selectorCoverage(x.selector) != selectsNoPods
+			return x.needsHTTP() && s.selectsNoneSomeOrAllPods(x.selector) != selectsNoPods
 		}) {
 			p.addLimitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s",
 				s.Kind, s.Namespace, s.Name, reason)
@@ -290,7 +290,7 @@ func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResou
 
 // waypointIneligibleReason returns the reason why s cannot use the waypoint, or
 // "" if it can.
-func (p *migrationPlanner) waypointIneligibleReason(s *migratedService, sources []sidecarPolicyResource) string {
+func (p *migrationPlanner) waypointIneligibleReason(s *serviceWithWorkloads, sources []sidecarPolicyResource) string {
 	switch {
 	case s.Kind != "Service":
 		return "only Kubernetes Services are converted"
@@ -298,12 +298,12 @@ func (p *migrationPlanner) waypointIneligibleReason(s *migratedService, sources 
 		return "it is headless, so clients connect to its pods directly"
 	}
 	for _, x := range sources {
-		switch covered := s.selectorCoverage(x.selector); {
+		switch covered := s.selectsNoneSomeOrAllPods(x.selector); {
 		case covered == selectsSomePods && s.workloadMissingFromInput:
 			return fmt.Sprintf("the input does not show whether %s selects its pods; add the workload's manifest", x)
 		case covered == selectsSomePods:
 			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
-		case covered == selectsAllPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portMappingOf(s) == nil:
+		case covered == selectsAllPods && x.policy != nil && usesPorts(x.policy.Spec) && p.mapPodPortsToServicePorts(s) == nil:
 			return fmt.Sprintf(
 				"%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
 		}

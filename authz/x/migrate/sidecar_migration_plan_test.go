@@ -86,7 +86,7 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 	if strings.HasPrefix(target, "Workload") {
 		q.Port = []uint16{7070, 8080, 9090, 5432}[r.IntN(4)]
 	}
-	if q.TCP = q.Port == 5432; q.TCP {
+	if q.IsTCPConnection = q.Port == 5432; q.IsTCPConnection {
 		return target, q
 	}
 	q.Method, q.Path, q.Host = pick(r, "GET", "POST"), pick(r, "/", "/admin"), "cart"
@@ -99,9 +99,9 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 	return target, q
 }
 
-func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) proxypath.Decision {
+func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) proxypath.AuthzDecision {
 	t.Helper()
-	result, err := j.Evaluate(proxypath.Options{
+	result, err := j.Evaluate(proxypath.ClientAndDestinationOptions{
 		TargetOptions: manifest.TargetOptions{TargetName: target}, SkipTargetNameCheck: true,
 	}, &q)
 	if err != nil {
@@ -120,7 +120,7 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 //     waypoint's connections.
 //   - No step of the migration allows a request that the sidecars denied.
 func TestMigrationPreservesDecisions(t *testing.T) {
-	words := map[proxypath.Decision]string{
+	words := map[proxypath.AuthzDecision]string{
 		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied,
 		proxypath.DependsOnProxyPath: policydiff.DependsOnProxyPath,
 	}
@@ -140,16 +140,16 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		var states []migrationState
+		var states []sidecarMigrationProgress
 		for files := range len(plan.Files) + 1 {
-			states = append(states, migrationState{appliedFileCount: files})
+			states = append(states, sidecarMigrationProgress{appliedManifestFileCount: files})
 		}
 		all := len(plan.Files)
-		states = append(states, migrationState{all, true, false, false}, migrationState{all, true, true, false},
-			migrationState{all, true, true, true})
+		states = append(states, sidecarMigrationProgress{all, true, false, false}, sidecarMigrationProgress{all, true, true, false},
+			sidecarMigrationProgress{all, true, true, true})
 		var judges []*proxypath.Evaluator
 		for _, s := range states {
-			set, err := plan.meshAtMigrationState(s)
+			set, err := plan.manifestsAfterCompletedSteps(s)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -180,7 +180,7 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 				fail("the waypoint decides differently")
 			}
 			if !slices.ContainsFunc(differences, func(d DecisionDifference) bool {
-				return d.Target == target && d.TCP == q.TCP &&
+				return d.DestinationName == target && d.TCP == q.IsTCPConnection &&
 					slices.ContainsFunc(d.Changes, func(c policydiff.DecisionChange) bool {
 						return c.Before.Result == words[before] && c.After.Result == words[after]
 					})

@@ -39,7 +39,7 @@ import (
 type PolicyRevision struct {
 	Manifests   *manifest.Set
 	PathOptions pathnorm.Options // the mesh's path normalization
-	Options     proxypath.Options
+	Options     proxypath.ClientAndDestinationOptions
 }
 
 // Options configures [Compare].
@@ -64,16 +64,16 @@ type Report struct {
 	Changes []DecisionChange `json:"changes"`
 	// PolicyEdits lists the policies that were added, removed or changed and
 	// that apply to the target on either side.
-	PolicyEdits []PolicyEdit     `json:"edits"`
-	Coverage    witness.Coverage `json:"coverage"`
+	PolicyEdits []PolicyEdit               `json:"edits"`
+	Coverage    witness.PolicyRuleCoverage `json:"coverage"`
 }
 
 // A DecisionChange describes a group of requests whose authorization decision
 // differs between the old and the new policies. All requests in the group have
 // the same old decision and deciding policy, and the same new ones.
 type DecisionChange struct {
-	Before Decision `json:"before"`
-	After  Decision `json:"after"`
+	Before AuthzOutcome `json:"before"`
+	After  AuthzOutcome `json:"after"`
 	// ExampleRequest is the simplest request in the group.
 	ExampleRequest query.Query `json:"-"`
 	// CheckCommandArgs are the "waypoint authz check" arguments that reproduce
@@ -87,7 +87,7 @@ type DecisionChange struct {
 
 // A Decision is the outcome of a request under either the old or the new
 // policies.
-type Decision struct {
+type AuthzOutcome struct {
 	// Result is one of [Allowed], [Denied], [DelegatedToProvider] and
 	// [DependsOnProxyPath]. Delegated means that the request passes if an
 	// extension provider allows it. Depends means that the outcome depends on
@@ -98,7 +98,7 @@ type Decision struct {
 	DecidedBy string `json:"by"`
 	// Source identifies the deciding rule. It is the zero value if no rule
 	// matched.
-	Source authz.Source `json:"source,omitzero"`
+	DecidingRule authz.Source `json:"source,omitzero"`
 }
 
 // The values of [Decision.Result].
@@ -137,21 +137,21 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("after: %w", err)
 	}
-	for side, j := range map[string]*revisionEvaluator{"before": was, "after": is} {
-		for _, p := range j.proxiesOnRequestPaths() {
-			if _, err := j.RulesFor(p); err != nil {
+	for side, j := range map[string]*oldOrNewPolicyEvaluator{"before": was, "after": is} {
+		for _, p := range j.allProxiesBeforeDestination() {
+			if _, err := j.CompiledRulesForProxy(p); err != nil {
 				return nil, fmt.Errorf("%s: %w", side, err)
 			}
 		}
 	}
 	edits, changed := diffPolicies(was.policies, is.policies)
 	report := &Report{PolicyEdits: edits}
-	if len(edits) == 0 && was.decisionEquivalenceKey() == is.decisionEquivalenceKey() {
+	if len(edits) == 0 && was.fingerprintProxiesAndPolicies() == is.fingerprintProxiesAndPolicies() {
 		return report, nil
 	}
 	issuers := slices.Concat(was.jwtIssuers, is.jwtIssuers)
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		Target: is.requestGenerationTarget(), PathOptions: after.PathOptions, DefaultRequest: o.DefaultRequest,
+		PolicyCompileSettings: is.settingsForGeneratingRequests(), PathOptions: after.PathOptions, DefaultRequestAttributes: o.DefaultRequest,
 		JWTIssuers: issuers,
 		Ports:      o.Ports, MaxRequests: o.MaxRequests,
 	})
@@ -166,7 +166,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	const maxClientsPerPath = 3
 	tried := map[[2]string]int{{}: maxClientsPerPath}
 	for _, client := range o.ExtraClientIdentities {
-		pathKeys := [2]string{was.cacheKeyForClient(client), is.cacheKeyForClient(client)}
+		pathKeys := [2]string{was.fingerprintProxiesUsedByClient(client), is.fingerprintProxiesUsedByClient(client)}
 		if tried[pathKeys]++; tried[pathKeys] > maxClientsPerPath {
 			continue
 		}
@@ -177,10 +177,10 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	}
 	found.Coverage.RequestCount = len(found.Queries)
 	report.Coverage = found.Coverage
-	at := map[[2]Decision]int{}
+	at := map[[2]AuthzOutcome]int{}
 	for i := range found.Queries {
 		q := &found.Queries[i]
-		pair := [2]Decision{was.decide(q), is.decide(q)}
+		pair := [2]AuthzOutcome{was.authorizeRequest(q), is.authorizeRequest(q)}
 		if was.err != nil {
 			return nil, fmt.Errorf("before: %w", was.err)
 		}
@@ -188,7 +188,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 			return nil, fmt.Errorf("after: %w", is.err)
 		}
 		if pair[0].Result == pair[1].Result &&
-			(pair[0].Result != DelegatedToProvider || pair[0].Source.Provider == pair[1].Source.Provider) {
+			(pair[0].Result != DelegatedToProvider || pair[0].DecidingRule.Provider == pair[1].DecidingRule.Provider) {
 			continue
 		}
 		j, known := at[pair]
@@ -203,7 +203,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		}
 		// The search yields simple requests first, so a later request replaces
 		// the witness only if it specifies fewer attributes.
-		if queryComplexity(q) < queryComplexity(&c.ExampleRequest) {
+		if requestComplexityScore(q) < requestComplexityScore(&c.ExampleRequest) {
 			c.ExampleRequest = *q
 		}
 	}
@@ -217,7 +217,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 			cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
 	})
 	for i := range report.PolicyEdits {
-		if err := report.markIfEditChangesDecisions(&report.PolicyEdits[i], was, is); err != nil {
+		if err := report.flagEditIfItCausesDecisionChange(&report.PolicyEdits[i], was, is); err != nil {
 			return nil, err
 		}
 	}
@@ -228,13 +228,13 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 // send so that route rewrites turn them into the given requests. They are
 // needed because test requests are generated from the paths and hosts in
 // policies, which a proxy matches after the rewrite.
-func requestsBeforeRouteRewrite(all []query.Query, sides ...*revisionEvaluator) []query.Query {
+func requestsBeforeRouteRewrite(all []query.Query, sides ...*oldOrNewPolicyEvaluator) []query.Query {
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
 		for _, j := range sides {
-			for _, r := range j.Manifests.RewriteRoutesTo(j.possibleProxyPaths.Destination) {
-				if !all[i].TCP {
-					out = append(out, r.GuessRequestsBeforeRewrite(all[i])...)
+			for _, r := range j.Manifests.URLRewriteRoutesForService(j.proxyPathsToDestination.Destination) {
+				if !all[i].IsTCPConnection {
+					out = append(out, r.GuessOriginalRequests(all[i])...)
 				}
 			}
 		}
@@ -245,7 +245,7 @@ func requestsBeforeRouteRewrite(all []query.Query, sides ...*revisionEvaluator) 
 // queryComplexity measures how many attributes q specifies. A client without an
 // identity counts as more complex than one with an identity, because it is less
 // plausible.
-func queryComplexity(q *query.Query) int {
+func requestComplexityScore(q *query.Query) int {
 	n := len(q.CheckCommandArgs())
 	if q.ClientIdentity == "" {
 		n += 3
@@ -268,12 +268,12 @@ const maxRequestsPerClient = 5000
 // isolation, by applying it to the old policies and by reverting it in the new
 // ones. The edit is a cause if either step alters the decision for one of the
 // sampled requests.
-func (r *Report) markIfEditChangesDecisions(e *PolicyEdit, was, is *revisionEvaluator) error {
-	for _, side := range [][2]*revisionEvaluator{{was, is}, {is, was}} {
+func (r *Report) flagEditIfItCausesDecisionChange(e *PolicyEdit, was, is *oldOrNewPolicyEvaluator) error {
+	for _, side := range [][2]*oldOrNewPolicyEvaluator{{was, is}, {is, was}} {
 		swapped := side[0].withOnePolicyReplaced(e, side[1].Manifests)
 		for _, c := range r.Changes {
 			for i := range c.sampleRequests {
-				a, b := swapped.decide(&c.sampleRequests[i]).Result, side[0].decide(&c.sampleRequests[i]).Result
+				a, b := swapped.authorizeRequest(&c.sampleRequests[i]).Result, side[0].authorizeRequest(&c.sampleRequests[i]).Result
 				if err := cmp.Or(swapped.err, side[0].err); err != nil {
 					return err
 				}
@@ -287,7 +287,7 @@ func (r *Report) markIfEditChangesDecisions(e *PolicyEdit, was, is *revisionEval
 	return nil
 }
 
-func (v Decision) permissiveness() int {
+func (v AuthzOutcome) permissiveness() int {
 	return map[string]int{Denied: 0, DependsOnProxyPath: 1, DelegatedToProvider: 2, Allowed: 3}[v.Result]
 }
 
@@ -328,6 +328,6 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 
 // PermissivenessDelta returns a positive number if c makes the policies more
 // permissive, and a negative number if it makes them more restrictive.
-func (c *DecisionChange) PermissivenessDelta() int {
+func (c *DecisionChange) ChangeInPermissiveness() int {
 	return c.After.permissiveness() - c.Before.permissiveness()
 }

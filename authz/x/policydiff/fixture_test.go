@@ -39,7 +39,7 @@ func compareAndFormat(t *testing.T, before, after string) string {
 	}
 	c := report.Coverage
 	fmt.Fprintf(&b, "%d of %d alternatives, %d of %d clauses\n", c.MatchedAlternativeCount, c.RuleAlternativeCount,
-		c.IsolatedClauseCount, c.ClauseCount)
+		c.IndividuallyTestedClauseCount, c.ClauseCount)
 	return b.String()
 }
 
@@ -51,7 +51,7 @@ func newPolicyRevision(t *testing.T, text string) policydiff.PolicyRevision {
 	}
 	return policydiff.PolicyRevision{
 		Manifests:   set,
-		Options:     proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}},
+		Options:     proxypath.ClientAndDestinationOptions{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}},
 		PathOptions: pathnorm.Base,
 	}
 }

@@ -15,25 +15,25 @@ import (
 
 // A revisionEvaluator evaluates requests against one of the two policy sets
 // that are being compared: the one before the change or the one after it.
-type revisionEvaluator struct {
+type oldOrNewPolicyEvaluator struct {
 	proxypath.Evaluator
-	options            proxypath.Options
-	possibleProxyPaths *proxypath.Plan
-	policies           []istio.Policy // enforced by some proxy on the path
-	jwtIssuers         []string       // JWT issuers that those proxies accept
-	err                error          // evaluation error; aborts the comparison
+	options                 proxypath.ClientAndDestinationOptions
+	proxyPathsToDestination *proxypath.PossiblePaths
+	policies                []istio.Policy // enforced by some proxy on the path
+	jwtIssuers              []string       // JWT issuers that those proxies accept
+	err                     error          // evaluation error; aborts the comparison
 }
 
-func newRevisionEvaluator(s PolicyRevision) (*revisionEvaluator, error) {
-	j := &revisionEvaluator{
-		Evaluator: proxypath.Evaluator{Manifests: s.Manifests, PathOptions: s.PathOptions}, options: s.Options,
+func newRevisionEvaluator(s PolicyRevision) (*oldOrNewPolicyEvaluator, error) {
+	j := &oldOrNewPolicyEvaluator{
+		Evaluator: proxypath.Evaluator{Manifests: s.Manifests, URLPathNormalization: s.PathOptions}, options: s.Options,
 	}
 	var err error
-	if j.possibleProxyPaths, err = j.Plan(s.Options); err != nil {
+	if j.proxyPathsToDestination, err = j.PossibleProxyPaths(s.Options); err != nil {
 		return nil, err
 	}
 	var indexes []int
-	for _, p := range j.proxiesOnRequestPaths() {
+	for _, p := range j.allProxiesBeforeDestination() {
 		for _, i := range s.Manifests.PolicyIndexesFor(&p.Target.Target) {
 			if policy := &s.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 				indexes = append(indexes, i)
@@ -52,11 +52,11 @@ func newRevisionEvaluator(s PolicyRevision) (*revisionEvaluator, error) {
 	return j, nil
 }
 
-func (j *revisionEvaluator) proxiesOnRequestPaths() []*proxypath.Proxy {
+func (j *oldOrNewPolicyEvaluator) allProxiesBeforeDestination() []*proxypath.Proxy {
 	var out []*proxypath.Proxy
-	for i := range j.possibleProxyPaths.Paths {
-		for k := range j.possibleProxyPaths.Paths[i].Proxies {
-			out = append(out, &j.possibleProxyPaths.Paths[i].Proxies[k])
+	for i := range j.proxyPathsToDestination.Paths {
+		for k := range j.proxyPathsToDestination.Paths[i].Proxies {
+			out = append(out, &j.proxyPathsToDestination.Paths[i].Proxies[k])
 		}
 	}
 	return out
@@ -70,7 +70,7 @@ func (j *revisionEvaluator) proxiesOnRequestPaths() []*proxypath.Proxy {
 // same proxies enforce the same, unchanged policies before and after. The
 // callback isPolicyChanged reports whether the policy with the given
 // namespace/name has changed.
-func ComparisonKey(
+func DestinationPolicyFingerprint(
 	before, after PolicyRevision, isPolicyChanged func(policy string) bool,
 ) (key string, same bool, err error) {
 	was, err := newRevisionEvaluator(before)
@@ -81,7 +81,7 @@ func ComparisonKey(
 	if err != nil {
 		return "", false, err
 	}
-	a, b := was.decisionEquivalenceKey(), is.decisionEquivalenceKey()
+	a, b := was.fingerprintProxiesAndPolicies(), is.fingerprintProxiesAndPolicies()
 	same = a == b &&
 		!slices.ContainsFunc(is.policies, func(p istio.Policy) bool {
 			return isPolicyChanged(p.Namespace + "/" + p.Name)
@@ -92,31 +92,31 @@ func ComparisonKey(
 // decisionEquivalenceKey returns a summary of the proxies and policies that
 // apply to the evaluator's destination. Two evaluators with equal keys make the
 // same decisions, provided that the contents of their policies are unchanged.
-func (j *revisionEvaluator) decisionEquivalenceKey() string {
-	return j.cacheKeyForProxyPaths(j.possibleProxyPaths) + j.rewriteRoutesCacheKey()
+func (j *oldOrNewPolicyEvaluator) fingerprintProxiesAndPolicies() string {
+	return j.fingerprintProxyPaths(j.proxyPathsToDestination) + j.fingerprintURLRewrites()
 }
 
 // rewriteRoutesCacheKey returns a summary of the routes that rewrite requests
 // before they reach the destination. Two evaluators have equal keys if their
 // routes perform the same rewrites.
-func (j *revisionEvaluator) rewriteRoutesCacheKey() string {
+func (j *oldOrNewPolicyEvaluator) fingerprintURLRewrites() string {
 	var all []string
-	for _, r := range j.Manifests.RewriteRoutesTo(j.possibleProxyPaths.Destination) {
-		all = append(all, r.DeduplicationKey())
+	for _, r := range j.Manifests.URLRewriteRoutesForService(j.proxyPathsToDestination.Destination) {
+		all = append(all, r.BehaviorFingerprint())
 	}
 	slices.Sort(all)
 	return strings.Join(all, "")
 }
 
-func (j *revisionEvaluator) cacheKeyForProxyPaths(plan *proxypath.Plan) string {
+func (j *oldOrNewPolicyEvaluator) fingerprintProxyPaths(plan *proxypath.PossiblePaths) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.PathOptions, plan.TCP, plan.Port, j.jwtIssuers)
+	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.URLPathNormalization, plan.TCP, plan.DestinationPort, j.jwtIssuers)
 	for _, w := range plan.Paths {
 		fmt.Fprintf(&b, "\n%v", w.ConditionDescription != "")
 		for i := range w.Proxies {
 			p := &w.Proxies[i]
 			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.PrecedingWaypointIdentity, p.Target.TCP,
-				p.Target.TrustDomains, len(p.RewriteRoutes), p.NoClientIdentity)
+				p.Target.TrustDomains, len(p.URLRewritesByEarlierProxies), p.NoClientIdentity)
 			fmt.Fprint(&b, p.RejectionReason != "")
 			var names []string
 			for _, i := range j.Manifests.PolicyIndexesFor(&p.Target.Target) {
@@ -137,28 +137,28 @@ func (j *revisionEvaluator) cacheKeyForProxyPaths(plan *proxypath.Plan) string {
 // cacheKeyForClient returns a string that is equal for clients whose requests
 // are evaluated by the same proxies. It returns "" if client takes the same
 // path as an unknown client.
-func (j *revisionEvaluator) cacheKeyForClient(client string) string {
+func (j *oldOrNewPolicyEvaluator) fingerprintProxiesUsedByClient(client string) string {
 	o := j.options
-	o.Client = client
-	plan, err := j.Plan(o)
-	if err != nil || plan == j.possibleProxyPaths ||
-		j.cacheKeyForProxyPaths(plan) == j.cacheKeyForProxyPaths(j.possibleProxyPaths) {
+	o.ClientIdentity = client
+	plan, err := j.PossibleProxyPaths(o)
+	if err != nil || plan == j.proxyPathsToDestination ||
+		j.fingerprintProxyPaths(plan) == j.fingerprintProxyPaths(j.proxyPathsToDestination) {
 		return ""
 	}
-	if len(j.Manifests.RewriteRoutesTo(plan.Destination)) > 0 {
+	if len(j.Manifests.URLRewriteRoutesForService(plan.Destination)) > 0 {
 		return client // each gateway has different routes
 	}
-	return j.cacheKeyForProxyPaths(plan)
+	return j.fingerprintProxyPaths(plan)
 }
 
 // requestGenerationTarget returns the settings for generating test requests:
 // the Istio version, the trust domains, the root namespace and the protocol. It
 // names no proxy, because the requests are generated as the client sends them,
 // regardless of which proxies enforce the policies.
-func (j *revisionEvaluator) requestGenerationTarget() istio.Target {
+func (j *oldOrNewPolicyEvaluator) settingsForGeneratingRequests() istio.Target {
 	t := istio.Target{
 		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Manifests.RootNamespace(),
-		TCP: j.possibleProxyPaths.TCP,
+		TCP: j.proxyPathsToDestination.TCP,
 	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = j.Manifests.TrustDomains()
@@ -169,9 +169,9 @@ func (j *revisionEvaluator) requestGenerationTarget() istio.Target {
 // withOnePolicyReplaced returns a copy of j in which one policy, identified by
 // e, is replaced with its version from the manifest set passed as the second
 // argument. If that set does not have the policy, the copy omits it.
-func (j *revisionEvaluator) withOnePolicyReplaced(e *PolicyEdit, other *manifest.Set) *revisionEvaluator {
+func (j *oldOrNewPolicyEvaluator) withOnePolicyReplaced(e *PolicyEdit, other *manifest.Set) *oldOrNewPolicyEvaluator {
 	out := *j
-	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, PathOptions: j.PathOptions,
+	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, URLPathNormalization: j.URLPathNormalization,
 		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 			policies = slices.DeleteFunc(slices.Clone(policies), func(p istio.Policy) bool {
 				return p.Namespace == e.Namespace && p.Name == e.Name
@@ -184,15 +184,15 @@ func (j *revisionEvaluator) withOnePolicyReplaced(e *PolicyEdit, other *manifest
 	return &out
 }
 
-func (j *revisionEvaluator) decide(q *query.Query) Decision {
+func (j *oldOrNewPolicyEvaluator) authorizeRequest(q *query.Query) AuthzOutcome {
 	result, err := j.Evaluate(j.options, q)
 	if err != nil {
 		j.err = err
-		return Decision{}
+		return AuthzOutcome{}
 	}
 	decision, decider := result.Decision()
-	out := Decision{
-		Result: map[proxypath.Decision]string{
+	out := AuthzOutcome{
+		Result: map[proxypath.AuthzDecision]string{
 			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: DelegatedToProvider,
 			proxypath.DependsOnProxyPath: DependsOnProxyPath,
 		}[decision],
@@ -211,10 +211,10 @@ func (j *revisionEvaluator) decide(q *query.Query) Decision {
 	}
 	switch v := decider.Verdict; {
 	case decision == proxypath.DelegateToProvider:
-		out.DecidedBy, out.Source = fmt.Sprintf("%s, delegated to provider %s",
+		out.DecidedBy, out.DecidingRule = fmt.Sprintf("%s, delegated to provider %s",
 			ruleName(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
 	case v.Policy != "":
-		out.DecidedBy, out.Source = ruleName(v.Source, v.Policy), v.Source
+		out.DecidedBy, out.DecidingRule = ruleName(v.Source, v.Policy), v.Source
 	case !v.Allowed:
 		out.DecidedBy = "no ALLOW policy matches"
 	case v.Stage < 0:

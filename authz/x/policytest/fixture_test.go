@@ -37,7 +37,7 @@ func runTable(t *testing.T, policies, table string) (text, junit string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	against := policytest.Environment{Manifests: set, PathOptions: pathnorm.Base}
+	against := policytest.MeshUnderTest{Manifests: set, PathOptions: pathnorm.Base}
 	result, err := against.Run(cases)
 	if err != nil {
 		return "error:\n" + err.Error() + "\n", ""

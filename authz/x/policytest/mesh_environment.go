@@ -11,7 +11,7 @@ import (
 
 // An Environment is the mesh, as described by its manifests, against which test
 // cases are run.
-type Environment struct {
+type MeshUnderTest struct {
 	Manifests *manifest.Set
 	// TargetOptions selects the target for cases that do not name one.
 	TargetOptions manifest.TargetOptions
@@ -23,7 +23,7 @@ type Environment struct {
 
 // Run evaluates each case at every proxy that its request passes through. If a
 // policy is invalid, it returns an error that includes the policy's location.
-func (a *Environment) Run(cases []Case) (*Result, error) {
+func (a *MeshUnderTest) Run(cases []Case) (*Result, error) {
 	policies := a.Manifests.IstioPolicies()
 	// Report invalid policies even if no case exercises them.
 	if _, err := istio.Compile(policies,
@@ -31,8 +31,8 @@ func (a *Environment) Run(cases []Case) (*Result, error) {
 		return nil, a.Manifests.AddSourceLocationsToErrors(err)
 	}
 	r := &policyTestRunner{
-		Environment: a, evaluator: proxypath.Evaluator{Manifests: a.Manifests, PathOptions: a.PathOptions},
-		coverage: newCoverageTracker(policies), coverageProbesByProxy: map[*proxypath.ProxyRules][]ruleCoverageProbe{},
+		MeshUnderTest: a, evaluator: proxypath.Evaluator{Manifests: a.Manifests, URLPathNormalization: a.PathOptions},
+		coverage: newCoverageTracker(policies), ruleCoverageRecordersByProxy: map[*proxypath.ProxyRules][]ruleCoverageRecorder{},
 	}
 	out := &Result{}
 	for _, c := range cases {
@@ -48,7 +48,7 @@ func (a *Environment) Run(cases []Case) (*Result, error) {
 
 // reasonInPolicyTerms rewrites r, the reason why a clause did or did not match,
 // so that it uses AuthorizationPolicy terms instead of those of Envoy RBAC.
-func reasonInPolicyTerms(r authz.Reason) authz.Reason {
+func translateRBACReasonToIstioTerms(r authz.Reason) authz.Reason {
 	// istiod compiles a policy without rules to a rule that matches nothing.
 	if r.Attribute == "any" {
 		return authz.Reason{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}

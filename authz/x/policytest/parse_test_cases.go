@@ -62,7 +62,7 @@ func Parse(file string, data []byte) ([]Case, error) {
 	if err := d.Decode(&doc); err == io.EOF || err == nil && len(doc.Content) == 0 {
 		return nil, Errors{{File: file, Line: 1, Problem: "no test cases found"}}
 	} else if err != nil {
-		if line, cause := manifest.FindCopyPasteCharacter(data); line > 0 {
+		if line, cause := manifest.FindCharacterThatBreaksYAML(data); line > 0 {
 			return nil, Errors{{File: file, Line: line, Problem: "invalid YAML: " + cause}}
 		}
 		return nil, Errors{{File: file, Problem: strings.TrimPrefix(err.Error(), "yaml: ")}}
@@ -115,17 +115,17 @@ func (e Errors) Error() string {
 type testTableParser struct {
 	file                 string
 	errors               Errors
-	defaultRequestFields requestFieldSetters
-	clientsByName        map[string]namedClientOrOperation
+	defaultRequestFields testRequestOverrides
+	clientsByName        map[string]testCaseFromOrToEntry
 	yamlMergeKeyCount    int
 }
 
 // A namedClientOrOperation is one entry of a test case's "from" list (a client)
 // or "to" list (an operation), together with the name under which test reports
 // show it.
-type namedClientOrOperation struct {
-	name                string
-	requestFieldSetters requestFieldSetters
+type testCaseFromOrToEntry struct {
+	name             string
+	requestOverrides testRequestOverrides
 }
 
 func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...any) {
@@ -134,7 +134,7 @@ func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...a
 
 // parseTable parses the top-level object of the document.
 func (p *testTableParser) parseTable(n *yaml.Node) []Case {
-	p.clientsByName = map[string]namedClientOrOperation{}
+	p.clientsByName = map[string]testCaseFromOrToEntry{}
 	var cases *yaml.Node
 	p.forEachKnownMember(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
 		switch key {
@@ -146,7 +146,7 @@ func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 				if name == "nobody" {
 					p.addError(v, at, "the name \"nobody\" is reserved for the client without an identity")
 				}
-				p.clientsByName[name] = namedClientOrOperation{name, p.parseClientFields(v, at)}
+				p.clientsByName[name] = testCaseFromOrToEntry{name, p.parseClientFields(v, at)}
 			})
 		case "cases":
 			cases = v
@@ -163,7 +163,7 @@ func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 // combination of client and operation.
 func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 	c := Case{File: p.file, Line: n.Line}
-	var own requestFieldSetters
+	var own testRequestOverrides
 	var from, to, expect *yaml.Node
 	ok := p.forEachKnownMember(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...),
 		func(key string, v *yaml.Node) {
@@ -207,12 +207,12 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 		for j, operation := range operations {
 			one := c
 			one.Expect.Decision = decisions[i][j]
-			for _, f := range []*requestFieldSetters{
-				&p.defaultRequestFields, &own, &caller.requestFieldSetters, &operation.requestFieldSetters,
+			for _, f := range []*testRequestOverrides{
+				&p.defaultRequestFields, &own, &caller.requestOverrides, &operation.requestOverrides,
 			} {
-				f.apply(&one)
+				f.applyToTestCase(&one)
 			}
-			if !one.Query.TCP {
+			if !one.Query.IsTCPConnection {
 				if one.Query.Method == "" {
 					one.Query.Method = "GET"
 				}
@@ -240,7 +240,7 @@ func joinNonEmpty(parts ...string) string {
 // names to decisions. In the latter case, *clients is replaced with the clients
 // of the map.
 func (p *testTableParser) parseDecisionMatrix(
-	n *yaml.Node, at string, clients *[]namedClientOrOperation, operations int, hasFrom bool,
+	n *yaml.Node, at string, clients *[]testCaseFromOrToEntry, operations int, hasFrom bool,
 ) [][]Decision {
 	if n.Kind != yaml.MappingNode {
 		v, ok := p.parseDecision(n, at)
@@ -299,17 +299,17 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 // which is a single entry or a list. It calls the function read for each entry.
 // If n is nil, it returns one entry without fields.
 func (p *testTableParser) parseClientsOrOperations(
-	n *yaml.Node, at string, read func(*yaml.Node, string) namedClientOrOperation,
-) []namedClientOrOperation {
+	n *yaml.Node, at string, read func(*yaml.Node, string) testCaseFromOrToEntry,
+) []testCaseFromOrToEntry {
 	switch {
 	case n == nil:
-		return []namedClientOrOperation{{}}
+		return []testCaseFromOrToEntry{{}}
 	case n.Kind != yaml.SequenceNode:
-		return []namedClientOrOperation{read(n, at)}
+		return []testCaseFromOrToEntry{read(n, at)}
 	case len(n.Content) == 0:
 		p.addError(n, at, "the list must not be empty")
 	}
-	var out []namedClientOrOperation
+	var out []testCaseFromOrToEntry
 	for i, item := range n.Content {
 		out = append(out, read(resolveAlias(item), fmt.Sprintf("%s[%d]", at, i)))
 	}
@@ -326,10 +326,10 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 }
 
 // parseClient parses one client in the "from" list of a test case.
-func (p *testTableParser) parseClient(n *yaml.Node, at string) namedClientOrOperation {
+func (p *testTableParser) parseClient(n *yaml.Node, at string) testCaseFromOrToEntry {
 	if n.Kind != yaml.ScalarNode {
 		f := p.parseClientFields(n, at)
-		return namedClientOrOperation{f.describe(), f}
+		return testCaseFromOrToEntry{f.displayName(), f}
 	}
 	name := p.parseString(n, at)
 	if c, ok := p.clientsByName[name]; ok {
@@ -341,13 +341,13 @@ func (p *testTableParser) parseClient(n *yaml.Node, at string) namedClientOrOper
 			known = append(known, "nobody")
 		}
 		p.addError(n, at, "unknown client %q; defined clients are %s", name, strings.Join(known, ", "))
-		return namedClientOrOperation{}
+		return testCaseFromOrToEntry{}
 	}
-	return namedClientOrOperation{name, p.parseClientFields(n, at)}
+	return testCaseFromOrToEntry{name, p.parseClientFields(n, at)}
 }
 
-func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFieldSetters {
-	var f requestFieldSetters
+func (p *testTableParser) parseClientFields(n *yaml.Node, at string) testRequestOverrides {
+	var f testRequestOverrides
 	if n.Kind == yaml.ScalarNode {
 		p.parseField("source", n, at, &f)
 		return f
@@ -357,34 +357,34 @@ func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFiel
 }
 
 // parseOperation parses one operation in the "to" list of a test case.
-func (p *testTableParser) parseOperation(n *yaml.Node, at string) namedClientOrOperation {
-	var f requestFieldSetters
+func (p *testTableParser) parseOperation(n *yaml.Node, at string) testCaseFromOrToEntry {
+	var f testRequestOverrides
 	if n.Kind != yaml.ScalarNode {
 		p.parseFields(n, at, &f, fromAndToFields)
-		return namedClientOrOperation{f.describe(), f}
+		return testCaseFromOrToEntry{f.displayName(), f}
 	}
 	words := strings.Fields(p.parseString(n, at))
 	switch {
 	case len(words) == 1 && words[0] == "TCP":
-		f.add(func(c *Case) { c.Query.TCP = true })
+		f.addFieldSetter(func(c *Case) { c.Query.IsTCPConnection = true })
 	case len(words) == 2 && strings.HasPrefix(words[1], "/"):
-		f.add(func(c *Case) { c.Query.Method, c.Query.Path = words[0], words[1] })
+		f.addFieldSetter(func(c *Case) { c.Query.Method, c.Query.Path = words[0], words[1] })
 	case len(words) == 1 && strings.HasPrefix(words[0], "/"):
-		f.add(func(c *Case) { c.Query.Path = words[0] })
+		f.addFieldSetter(func(c *Case) { c.Query.Path = words[0] })
 	default:
 		p.addError(n, at,
 			"invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
 	}
-	return namedClientOrOperation{n.Value, f}
+	return testCaseFromOrToEntry{n.Value, f}
 }
 
 // requestFieldSetters holds the functions that apply the request fields of an
 // object to a Case, in order.
-type requestFieldSetters struct{ setters []func(*Case) }
+type testRequestOverrides struct{ setters []func(*Case) }
 
-func (f *requestFieldSetters) add(set func(*Case)) { f.setters = append(f.setters, set) }
+func (f *testRequestOverrides) addFieldSetter(set func(*Case)) { f.setters = append(f.setters, set) }
 
-func (f *requestFieldSetters) apply(c *Case) {
+func (f *testRequestOverrides) applyToTestCase(c *Case) {
 	for _, set := range f.setters {
 		set(c)
 	}
@@ -392,9 +392,9 @@ func (f *requestFieldSetters) apply(c *Case) {
 
 // describe returns a display name for a test case's client or operation, made
 // of the request fields that f sets.
-func (f *requestFieldSetters) describe() string {
+func (f *testRequestOverrides) displayName() string {
 	var c Case
-	f.apply(&c)
+	f.applyToTestCase(&c)
 	var words []string
 	add := func(s string) {
 		if s != "" {
@@ -409,7 +409,7 @@ func (f *requestFieldSetters) describe() string {
 		add(h.Name + ": " + h.Value)
 	}
 	if rest := (query.Query{Claims: q.Claims, SourceIP: q.SourceIP, RemoteIP: q.RemoteIP, Port: q.Port,
-		TCP: q.TCP}); len(rest.CheckCommandArgs()) > 0 {
+		IsTCPConnection: q.IsTCPConnection}); len(rest.CheckCommandArgs()) > 0 {
 		add(rest.ShellArgs())
 	}
 	return strings.Join(words, " ")

@@ -13,7 +13,7 @@ import (
 // combination is covered if a test request matches it and is not stopped by a
 // policy that is evaluated earlier. For example, a request that a DENY policy
 // denies covers no ALLOW rule.
-type Coverage struct {
+type PolicyRuleCoverage struct {
 	// RuleAlternativeCount is the number of alternatives in the policies that
 	// target a Service or Gateway, or that select the pods of some case.
 	RuleAlternativeCount    int `json:"alternatives"`
@@ -39,7 +39,7 @@ type UncoveredRuleAlternative struct {
 
 // Percent returns the percentage of the rules' "from" and "to" combinations
 // that the test cases exercise, or 100 if the policies have none.
-func (c Coverage) Percent() float64 {
+func (c PolicyRuleCoverage) Percent() float64 {
 	if c.RuleAlternativeCount == 0 {
 		return 100
 	}
@@ -49,7 +49,7 @@ func (c Coverage) Percent() float64 {
 // A coverageTracker records which combinations of "from" and "to" entries in
 // the policy rules are exercised by the test cases.
 type coverageTracker struct {
-	ruleAlternatives         []dnf.RuleAlternative
+	ruleAlternatives         []dnf.ExpandedRule
 	isRuleAlternativeCovered []bool
 	// policyAppliesToSomeCase records, for each policy, whether some case has a
 	// target that the policy applies to or hits the policy at a later proxy.
@@ -75,11 +75,11 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 // A ruleCoverageProbe detects the test requests that exercise one combination
 // of a rule's "from" and "to" entries. It holds the combination's matcher,
 // compiled for one proxy, and pointers to its flags in the coverageTracker.
-type ruleCoverageProbe struct {
-	matcher               dnf.Matcher
-	actionEvaluationOrder int // see actionOrder
-	ruleCovered           *bool
-	policyApplied         *bool
+type ruleCoverageRecorder struct {
+	ruleMatcher             dnf.Matcher
+	policyActionPrecedence  int // see actionOrder
+	isRuleCoveredByTest     *bool
+	isPolicyExercisedByTest *bool
 }
 
 // actionOrder returns the position of action in the order of evaluation.
@@ -91,17 +91,17 @@ func actionOrder(action string) int {
 // matches it. The verdict v for the request must show that evaluation reached
 // the rule's action. For example, a request that a DENY policy denies covers no
 // ALLOW rule.
-func (a *ruleCoverageProbe) recordHit(r *authz.Request, v *authz.Verdict) {
-	if *a.ruleCovered || !a.matcher.Match(r) {
+func (a *ruleCoverageRecorder) recordHit(r *authz.Request, v *authz.Verdict) {
+	if *a.isRuleCoveredByTest || !a.ruleMatcher.Match(r) {
 		return
 	}
-	if v.Allowed || actionOrder(decidingAction(v)) >= a.actionEvaluationOrder {
-		*a.ruleCovered, *a.policyApplied = true, true
+	if v.Allowed || actionOrder(actionOfDecidingPolicy(v)) >= a.policyActionPrecedence {
+		*a.isRuleCoveredByTest, *a.isPolicyExercisedByTest = true, true
 	}
 }
 
 // decidingAction returns the action of the policy that produced v.
-func decidingAction(v *authz.Verdict) string {
+func actionOfDecidingPolicy(v *authz.Verdict) string {
 	if v.Source.Provider != "" {
 		return "CUSTOM"
 	}
@@ -111,8 +111,8 @@ func decidingAction(v *authz.Verdict) string {
 // probesForPolicies returns the coverage probes for the policies that have the
 // given indexes and apply to the proxy t. There is one probe for each
 // combination of a rule's "from" and "to" entries.
-func (c *coverageTracker) probesForPolicies(indexes []int, t istio.Target) ([]ruleCoverageProbe, error) {
-	var out []ruleCoverageProbe
+func (c *coverageTracker) newRecordersForPolicyRules(indexes []int, t istio.Target) ([]ruleCoverageRecorder, error) {
+	var out []ruleCoverageRecorder
 	for _, i := range indexes {
 		rules, err := istio.Compile(c.policies[i:i+1], t)
 		if err != nil {
@@ -134,7 +134,7 @@ func (c *coverageTracker) probesForPolicies(indexes []int, t istio.Target) ([]ru
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", a.Location(), err)
 			}
-			out = append(out, ruleCoverageProbe{
+			out = append(out, ruleCoverageRecorder{
 				m, actionOrder(a.Action().String()), &c.isRuleAlternativeCovered[j], &c.policyAppliesToSomeCase[i],
 			})
 		}
@@ -142,8 +142,8 @@ func (c *coverageTracker) probesForPolicies(indexes []int, t istio.Target) ([]ru
 	return out, nil
 }
 
-func (c *coverageTracker) result() Coverage {
-	var out Coverage
+func (c *coverageTracker) result() PolicyRuleCoverage {
+	var out PolicyRuleCoverage
 	for i := range c.policies {
 		if p := &c.policies[i]; !hasTargetRefs(p) && !c.policyAppliesToSomeCase[i] {
 			out.ExcludedPolicies = append(out.ExcludedPolicies, p.Namespace+"/"+p.Name)
@@ -179,7 +179,7 @@ func hasTargetRefs(p *istio.Policy) bool {
 // about a, which is one combination of a rule's "from" and "to" entries. It is
 // the most specific field that distinguishes a from the policy's other
 // combinations.
-func ruleAlternativeFieldPath(a *dnf.RuleAlternative) string {
+func ruleAlternativeFieldPath(a *dnf.ExpandedRule) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {
 	case a.ToIndex > 0 || a.FromIndex < 0 && a.ToIndex >= 0:

@@ -16,9 +16,9 @@ import (
 type Result struct {
 	// SkippedInput lists the skipped input that the outcomes depend on. The
 	// caller sets it.
-	SkippedInput []manifest.SkippedInput
+	SkippedInput []manifest.SkippedManifest
 	Outcomes     []CaseOutcome
-	Coverage     Coverage
+	Coverage     PolicyRuleCoverage
 }
 
 // A CaseOutcome is the result of one test case.
@@ -50,15 +50,15 @@ func (r *Result) FailedCount() int {
 
 // A policyTestRunner holds the state of one call to [Environment.Run].
 type policyTestRunner struct {
-	*Environment
-	evaluator             proxypath.Evaluator
-	coverage              coverageTracker
-	coverageProbesByProxy map[*proxypath.ProxyRules][]ruleCoverageProbe
+	*MeshUnderTest
+	evaluator                    proxypath.Evaluator
+	coverage                     coverageTracker
+	ruleCoverageRecordersByProxy map[*proxypath.ProxyRules][]ruleCoverageRecorder
 }
 
 func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 	o := CaseOutcome{Case: c}
-	options := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
+	options := proxypath.ClientAndDestinationOptions{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
 	if c.TargetName != "" {
 		options.TargetName = c.TargetName
 	}
@@ -70,8 +70,8 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 		o.Err = err
 		return o, nil //nolint:nilerr // fails the case, not the run
 	}
-	o.Case.TargetName, o.Case.Query.Port, o.Case.Query.TCP = manifest.ObjectName(result.Destination),
-		result.Port, result.TCP
+	o.Case.TargetName, o.Case.Query.Port, o.Case.Query.IsTCPConnection = manifest.ObjectName(result.Destination),
+		result.DestinationPort, result.TCP
 	if err := r.recordCoverage(result); err != nil {
 		return o, err
 	}
@@ -79,12 +79,12 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 	if decision == proxypath.DependsOnProxyPath {
 		o.Err = fmt.Errorf("cannot determine which proxies enforce the policies: %s. Add the Namespace, the Service "+
 			"and its pods to the input, or use --pods ambient or --pods sidecar", result.DescribeOutcomes())
-		if result.PathVariesByPod {
+		if result.DependsOnlyOnReceivingPod {
 			o.Err = fmt.Errorf("the decision differs between pods: %s", result.DescribeOutcomes())
 		}
 		return o, nil
 	}
-	o.ActualDecision = map[proxypath.Decision]Decision{
+	o.ActualDecision = map[proxypath.AuthzDecision]Decision{
 		proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated,
 	}[decision]
 	if proxyResult == nil {
@@ -101,13 +101,13 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 	if o.ActualDecision == Delegated {
 		decided = *proxyResult.Verdict.Custom
 	}
-	o.DecidedBy = describeDecisionSource(decided, proxyResult.Verdict)
+	o.DecidedBy = nameOfDecidingRule(decided, proxyResult.Verdict)
 	if proxyResult.Enforcer != istio.ByWaypoint {
 		o.DecidedBy += ", at " + proxyResult.String()
 	}
 	o.Passed = o.ActualDecision == c.Expect.Decision && matchesExpectedPolicy(c.Expect.DecidedBy, decided)
 	if !o.Passed {
-		o.FailureReasons = r.explainFailure(proxyResult.Rules.Chain.Explain(proxyResult.Request), c.Expect)
+		o.FailureReasons = r.explainFailure(proxyResult.Rules.AuthzFilterChain.Explain(proxyResult.Request), c.Expect)
 	}
 	return o, nil
 }
@@ -115,24 +115,24 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 // recordCoverage marks the parts of policy rules that a test request exercises,
 // at each proxy that the request reaches. The argument a is the result of
 // evaluating the request.
-func (r *policyTestRunner) recordCoverage(a *proxypath.Result) error {
-	for _, proxyResult := range a.ProxyResults {
+func (r *policyTestRunner) recordCoverage(a *proxypath.AuthzResultsByPath) error {
+	for _, proxyResult := range a.ResultsByPathAndProxy {
 		for i := range proxyResult {
 			s := &proxyResult[i]
-			probes, known := r.coverageProbesByProxy[s.Rules]
+			probes, known := r.ruleCoverageRecordersByProxy[s.Rules]
 			if !known {
 				var err error
-				if probes, err = r.coverage.probesForPolicies(r.Manifests.PolicyIndexesFor(&s.Target.Target),
+				if probes, err = r.coverage.newRecordersForPolicyRules(r.Manifests.PolicyIndexesFor(&s.Target.Target),
 					s.Target.Target); err != nil {
 					return err
 				}
-				r.coverageProbesByProxy[s.Rules] = probes
+				r.ruleCoverageRecordersByProxy[s.Rules] = probes
 			}
 			// Later proxies see the waypoint as the client, so most of their
 			// rules cannot be hit.
 			if i == 0 {
 				for _, a := range probes {
-					*a.policyApplied = true
+					*a.isPolicyExercisedByTest = true
 				}
 			}
 			if s.RejectReason != "" {
@@ -152,7 +152,7 @@ func (r *policyTestRunner) recordCoverage(a *proxypath.Result) error {
 // describeDecisionSource returns the name of the policy rule that made the
 // decision d, in the format of [Expectation.DecidedBy]. If no rule matched, it
 // returns a text such as "none: no ALLOW policy matches".
-func describeDecisionSource(d authz.Decision, v authz.Verdict) string {
+func nameOfDecidingRule(d authz.Decision, v authz.Verdict) string {
 	switch {
 	case !d.Source.IsZero():
 		return fmt.Sprintf("%s/%s[%d]", d.Source.Namespace, d.Source.Name, d.Source.Rule)
@@ -235,7 +235,7 @@ func (r *policyTestRunner) describeMatch(reasons []authz.Reason) string {
 	}
 	var parts []string
 	for _, x := range reasons {
-		x = reasonInPolicyTerms(x)
+		x = translateRBACReasonToIstioTerms(x)
 		parts = append(parts, x.Attribute+" "+x.Got)
 	}
 	return strings.Join(parts, ", ")
@@ -245,7 +245,7 @@ func (r *policyTestRunner) describeMismatch(reasons []authz.Reason) string {
 	var parts []string
 	for _, x := range reasons {
 		if x.AnyOf == nil {
-			parts = append(parts, reasonInPolicyTerms(x).String())
+			parts = append(parts, translateRBACReasonToIstioTerms(x).String())
 			continue
 		}
 		var any []string

@@ -9,13 +9,13 @@ import (
 
 // A FieldLocationFunc returns the position of a field of the policy with the
 // given index, such as policies/cart.yaml:12.
-type FieldLocationFunc func(policy int, field string) string
+type PolicyFieldFileAndLineFunc func(policy int, field string) string
 
 // WriteText writes each failed test case as a diff, followed by the parts of
 // policy rules that no case exercises and a summary. The last line is "<n>
 // passed, <n> failed". The function locateField supplies the file positions of
 // policy fields, and may be nil.
-func (r *Result) WriteText(w io.Writer, locateField FieldLocationFunc) error {
+func (r *Result) WriteText(w io.Writer, locateField PolicyFieldFileAndLineFunc) error {
 	var b strings.Builder
 	for _, o := range r.Outcomes {
 		if !o.Passed {

@@ -11,7 +11,7 @@ import (
 )
 
 // A clientProfile describes how a client's requests enter the mesh.
-type clientProfile struct {
+type clientDataplaneConfig struct {
 	// waypointBypassReason explains why the client's requests bypass waypoints.
 	// It is empty if they do not.
 	waypointBypassReason string
@@ -27,31 +27,31 @@ type clientProfile struct {
 	gatewayName string
 	// sidecarExcludedOutboundPorts lists the destination ports that bypass the
 	// client's sidecar.
-	sidecarExcludedOutboundPorts string
+	outboundPortsBypassingSidecar string
 }
 
 // proxyPathCacheKey returns a cache key that differs for clients whose requests
 // pass through different proxies. It is "" for a client about which nothing is
 // known.
-func (c clientProfile) proxyPathCacheKey() string {
-	if c == (clientProfile{}) {
+func (c clientDataplaneConfig) proxyPathCacheKey() string {
+	if c == (clientDataplaneConfig{}) {
 		return ""
 	}
 	return fmt.Sprint(c.waypointBypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, c.gatewayName, " ",
-		c.sidecarExcludedOutboundPorts)
+		c.outboundPortsBypassingSidecar)
 }
 
 // classifyClient returns the profile of the client with the given identity,
 // based on the pods and gateways in the input that have that identity. It also
 // recognizes classic gateways by the name of their service account.
-func classifyClient(set *manifest.Set, called istio.Object, identity string) clientProfile {
+func classifyClient(set *manifest.Set, called istio.Object, identity string) clientDataplaneConfig {
 	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
 	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" {
-		return clientProfile{}
+		return clientDataplaneConfig{}
 	}
 	namespace, account := parts[2], parts[4]
-	ofGateway := func(name string) clientProfile {
-		c := clientProfile{isGateway: true}
+	ofGateway := func(name string) clientDataplaneConfig {
+		c := clientDataplaneConfig{isGateway: true}
 		if !set.IngressUsesWaypoint(called) {
 			c.waypointBypassReason = fmt.Sprintf(
 				"%s belongs to %s, which bypasses waypoints; to change that, label the Service "+
@@ -83,32 +83,32 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 		return ofGateway("an ingress gateway (assumed from its name)")
 	}
 	if len(modes) != 1 {
-		return clientProfile{}
+		return clientDataplaneConfig{}
 	}
 	switch modes[0] {
 	case istio.HasSidecar:
-		return clientProfile{
-			hasSidecar: true, sidecarExcludedOutboundPorts: excluded,
+		return clientDataplaneConfig{
+			hasSidecar: true, outboundPortsBypassingSidecar: excluded,
 			waypointBypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
 		}
 	case istio.NotInMesh:
-		return clientProfile{outsideMesh: true,
+		return clientDataplaneConfig{outsideMesh: true,
 			waypointBypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
 				"have no identity and bypass waypoints", identity)}
 	}
-	return clientProfile{}
+	return clientDataplaneConfig{}
 }
 
 // ClientsWithDistinctProxyPaths returns client identities from the manifests
 // whose requests may pass through different proxies than those of an unknown
 // client. The result includes the gateways, one client with a sidecar, and one
 // client outside the mesh.
-func ClientsWithDistinctProxyPaths(set *manifest.Set) []string {
+func RepresentativeClientIdentities(set *manifest.Set) []string {
 	var out []string
 	known := map[string]bool{}
 	add := func(key, namespace, account string) {
 		id := set.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + account
-		if !known[key] && classifyClient(set, istio.Object{}, id) != (clientProfile{}) {
+		if !known[key] && classifyClient(set, istio.Object{}, id) != (clientDataplaneConfig{}) {
 			known[key] = true
 			out = append(out, id)
 		}
@@ -127,7 +127,7 @@ func ClientsWithDistinctProxyPaths(set *manifest.Set) []string {
 		}
 	}
 	// The classic gateway is installed with Istio and is rarely in the input.
-	if set.HasGatewayRoutes() {
+	if set.HasURLRewriteAtUnknownGateway() {
 		add("gateway", set.RootNamespace(), "istio-ingressgateway-service-account")
 	}
 	return out

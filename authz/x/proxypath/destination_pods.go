@@ -12,31 +12,31 @@ import (
 
 // A destinationPodCandidate describes pods that may be the destination of a
 // request.
-type destinationPodCandidate struct {
+type possibleDestinationPods struct {
 	istio.Workload
-	object             istio.Object
-	assumedToExistNote string // "" if the pods are known to exist
+	kubeObjectRef             istio.Object
+	noteIfPodsAreHypothetical string // "" if the pods are known to exist
 }
 
 // findWorkloadPaths adds the possible sequences of proxies for a request to a
 // workload. It is used for pods that are called by IP address or that have no
 // Service in the manifests.
 func (f *pathFinder) findWorkloadPaths() {
-	o := f.plan.Destination
-	var cases []destinationPodCandidate
+	o := f.foundPaths.Destination
+	var cases []possibleDestinationPods
 	for _, w := range f.manifests.Workloads(o.Namespace) {
 		if w.Name == o.Name {
-			cases = append(cases, destinationPodCandidate{Workload: *w, object: o})
+			cases = append(cases, possibleDestinationPods{Workload: *w, kubeObjectRef: o})
 		}
 	}
 	if cases == nil {
 		waypoint, _ := f.manifests.NamespaceWaypoint(o.Namespace)
-		cases = []destinationPodCandidate{
+		cases = []possibleDestinationPods{
 			{
 				Workload: istio.Workload{
-					Namespace: o.Namespace, Labels: parseLabels(o.Name), Mode: f.manifests.NamespaceMode(o.Namespace),
+					Namespace: o.Namespace, Labels: parseLabels(o.Name), Mode: f.manifests.NamespaceDataplaneMode(o.Namespace),
 					Waypoint: waypoint,
-				}, object: o,
+				}, kubeObjectRef: o,
 			},
 		}
 	}
@@ -51,7 +51,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	if at == nil || f.client.waypointBypassReason != "" || f.manifests.IsGateway(w.Namespace, w.Labels) {
 		return nil
 	}
-	switch g := f.manifests.Gateway(at.Namespace, at.Name); {
+	switch g := f.manifests.GatewayByName(at.Namespace, at.Name); {
 	case g == nil && w.Labels["istio.io/use-waypoint"] != "" &&
 		(f.manifests.Mesh.Partial || !f.manifests.HasNamespace(at.Namespace)):
 		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint "+
@@ -59,12 +59,12 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
 		return nil
 	}
-	t := f.newTarget(f.plan.Destination)
+	t := f.newTarget(f.foundPaths.Destination)
 	t.Gateway = istio.Object{Namespace: at.Namespace, Name: at.Name}
 	return []Proxy{
 		{
-			Enforcer: istio.ByWaypoint, GatewayOrWorkload: *at, Target: t, Port: f.plan.Port,
-			RewriteRoutes: f.rewritingRoutes(false),
+			Enforcer: istio.ByWaypoint, GatewayOrWorkload: *at, Target: t, Port: f.foundPaths.DestinationPort,
+			URLRewritesByEarlierProxies: f.urlRewriteRoutesPerProxy(false),
 		},
 	}
 }
@@ -101,8 +101,8 @@ func formatLabels(labels map[string]string) string {
 // the manifests contain no matching workload, only the labels in the Service's
 // selector are known. The result then also includes hypothetical pods with the
 // additional labels that policies select.
-func (f *pathFinder) servicePods() []destinationPodCandidate {
-	o := f.plan.Destination
+func (f *pathFinder) servicePods() []possibleDestinationPods {
+	o := f.foundPaths.Destination
 	svc := f.manifests.Service(o)
 	if svc == nil {
 		return f.guessPodsByName()
@@ -110,41 +110,41 @@ func (f *pathFinder) servicePods() []destinationPodCandidate {
 	if len(svc.Selector) == 0 {
 		return nil // external or manually listed endpoints
 	}
-	var out []destinationPodCandidate
+	var out []possibleDestinationPods
 	for _, w := range f.manifests.WorkloadsWithLabels(o.Namespace, svc.Selector) {
-		out = append(out, destinationPodCandidate{
-			Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
+		out = append(out, possibleDestinationPods{
+			Workload: *w, kubeObjectRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
 		})
 	}
 	if len(out) > 0 {
 		return out
 	}
-	return f.withHypotheticalPodLabels(destinationPodCandidate{
+	return f.guessPodLabelsFromSelectors(possibleDestinationPods{
 		Workload: istio.Workload{
-			Namespace: o.Namespace, Labels: svc.Selector, Mode: f.manifests.NamespaceMode(o.Namespace),
+			Namespace: o.Namespace, Labels: svc.Selector, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace),
 		},
-		object: o,
+		kubeObjectRef: o,
 	}, func(map[string]string) bool { return true })
 }
 
 // guessPodsByName guesses the pods of a Service that is not in the input. It
 // uses a workload with the Service's name, or else pods that have this name as
 // a label value.
-func (f *pathFinder) guessPodsByName() []destinationPodCandidate {
-	o := f.plan.Destination
+func (f *pathFinder) guessPodsByName() []possibleDestinationPods {
+	o := f.foundPaths.Destination
 	for _, w := range f.manifests.Workloads(o.Namespace) {
 		if w.Name == o.Name {
 			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
 				manifest.ObjectName(o), w.Namespace, w.Name)
-			return []destinationPodCandidate{
-				{Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
+			return []possibleDestinationPods{
+				{Workload: *w, kubeObjectRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
 			}
 		}
 	}
-	base := destinationPodCandidate{
-		Workload: istio.Workload{Namespace: o.Namespace, Mode: f.manifests.NamespaceMode(o.Namespace)}, object: o,
+	base := possibleDestinationPods{
+		Workload: istio.Workload{Namespace: o.Namespace, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace)}, kubeObjectRef: o,
 	}
-	return f.withHypotheticalPodLabels(base, func(labels map[string]string) bool {
+	return f.guessPodLabelsFromSelectors(base, func(labels map[string]string) bool {
 		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
 	})
 }
@@ -154,11 +154,11 @@ func (f *pathFinder) guessPodsByName() []destinationPodCandidate {
 // policy selector that the pods could match, with that selector's labels added.
 // The callback canHaveLabels reports whether the pods can have the labels of a
 // selector.
-func (f *pathFinder) withHypotheticalPodLabels(
-	base destinationPodCandidate, canHaveLabels func(labels map[string]string) bool,
-) []destinationPodCandidate {
-	out := []destinationPodCandidate{base}
-	for _, p := range f.manifests.SelectorPolicies(base.Namespace) {
+func (f *pathFinder) guessPodLabelsFromSelectors(
+	base possibleDestinationPods, canHaveLabels func(labels map[string]string) bool,
+) []possibleDestinationPods {
+	out := []possibleDestinationPods{base}
+	for _, p := range f.manifests.PoliciesWithWorkloadSelector(base.Namespace) {
 		more := p.Spec.GetSelector().GetMatchLabels()
 		if matchesSelector(base.Labels, more) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {
 			continue
@@ -169,15 +169,15 @@ func (f *pathFinder) withHypotheticalPodLabels(
 			with.Labels = map[string]string{}
 		}
 		maps.Copy(with.Labels, more)
-		with.assumedToExistNote = "its pods have " + formatLabels(more)
-		if !slices.ContainsFunc(out, func(c destinationPodCandidate) bool {
-			return c.assumedToExistNote == with.assumedToExistNote
+		with.noteIfPodsAreHypothetical = "its pods have " + formatLabels(more)
+		if !slices.ContainsFunc(out, func(c possibleDestinationPods) bool {
+			return c.noteIfPodsAreHypothetical == with.noteIfPodsAreHypothetical
 		}) {
 			out = append(out, with)
 		}
 	}
 	if len(out) > 1 {
-		out[0].assumedToExistNote = "no policy selects its pods by label"
+		out[0].noteIfPodsAreHypothetical = "no policy selects its pods by label"
 	}
 	return out
 }
@@ -203,9 +203,9 @@ func labelsConflict(labels, selector map[string]string) bool {
 // addPathsToPods adds one sequence of proxies to the result for each of the
 // possible destination pods. Each sequence starts with precedingProxies. Pods
 // that are subject to the same policies share one sequence.
-func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinationPodCandidate) {
+func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDestinationPods) {
 	type group struct {
-		path Path
+		path ProxySequence
 		key  string
 	}
 	var groups []group
@@ -213,29 +213,29 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinatio
 	for i := range cases {
 		c := &cases[i]
 		for _, mode := range f.possibleDataplaneModes(c, len(precedingProxies) > 0) {
-			p, enforced := f.proxyForPods(c, mode, precedingProxies)
-			transports := f.possibleTransports(&p)
+			p, enforced := f.proxyServingDestinationPods(c, mode, precedingProxies)
+			transports := f.possibleInboundConnectionModes(&p)
 			uncertain = uncertain || len(transports) > 1
 			for _, t := range transports {
-				p.NoClientIdentity, p.RejectionReason = t.plaintext, t.rejectionReason
-				w := Path{ConditionDescription: c.assumedToExistNote, Proxies: slices.Clone(precedingProxies)}
-				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
+				p.NoClientIdentity, p.RejectionReason = t.plaintext, t.reasonProxyClosesConnection
+				w := ProxySequence{ConditionDescription: c.noteIfPodsAreHypothetical, Proxies: slices.Clone(precedingProxies)}
+				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.reasonProxyClosesConnection != "")
 				if decides {
 					w.Proxies, key = append(w.Proxies, p),
-						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
-					if f.assumedWaypointNote != "" {
-						f.addNote("%s", f.assumedWaypointNote)
-						f.assumedWaypointNote = ""
+						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.reasonProxyClosesConnection)
+					if f.guessedWaypointNameWarning != "" {
+						f.addNote("%s", f.guessedWaypointNameWarning)
+						f.guessedWaypointNameWarning = ""
 					}
 				}
 				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
 					p.Enforcer != istio.ByGateway {
-					w.ConditionDescription = joinConditionDescriptions(c.assumedToExistNote, map[istio.Mode]string{
+					w.ConditionDescription = joinConditionDescriptions(c.noteIfPodsAreHypothetical, map[istio.Mode]string{
 						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
 					}[mode])
 				}
 				if w.ConditionDescription == "" && len(cases) > 1 {
-					w.ConditionDescription = "the request goes to " + describePods(c.object)
+					w.ConditionDescription = "the request goes to " + describePods(c.kubeObjectRef)
 				}
 				w.ConditionDescription = joinConditionDescriptions(w.ConditionDescription, t.conditionDescription)
 				if !slices.ContainsFunc(groups, func(g group) bool { return g.key == key }) {
@@ -244,17 +244,17 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []destinatio
 			}
 		}
 	}
-	f.plan.PathVariesByPod = !uncertain && !slices.ContainsFunc(cases, func(c destinationPodCandidate) bool {
-		return c.assumedToExistNote != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
+	f.foundPaths.DependsOnlyOnReceivingPod = !uncertain && !slices.ContainsFunc(cases, func(c possibleDestinationPods) bool {
+		return c.noteIfPodsAreHypothetical != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
 	})
 	if len(groups) == 0 {
-		groups = []group{{path: Path{Proxies: precedingProxies}}}
+		groups = []group{{path: ProxySequence{Proxies: precedingProxies}}}
 	}
 	if len(groups) == 1 {
 		groups[0].path.ConditionDescription = ""
 	}
 	for _, g := range groups {
-		f.addPath(g.path)
+		f.addProxySequenceToResult(g.path)
 	}
 }
 
@@ -268,7 +268,7 @@ func joinConditionDescriptions(a, b string) string {
 // possibleDataplaneModes returns the data plane modes that the pods c may have.
 // Pods behind a waypoint are assumed to be in ambient mode if their mode is
 // unknown.
-func (f *pathFinder) possibleDataplaneModes(c *destinationPodCandidate, behindWaypoint bool) []istio.Mode {
+func (f *pathFinder) possibleDataplaneModes(c *possibleDestinationPods, behindWaypoint bool) []istio.Mode {
 	switch {
 	case f.manifests.IsGateway(c.Namespace, c.Labels):
 		return []istio.Mode{istio.HasSidecar} // a gateway is an Envoy too
@@ -286,7 +286,7 @@ func (f *pathFinder) possibleDataplaneModes(c *destinationPodCandidate, behindWa
 // it.
 func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 	account := waypoint.GatewayOrWorkload.Name
-	if g := set.Gateway(waypoint.GatewayOrWorkload.Namespace, waypoint.GatewayOrWorkload.Name); g != nil &&
+	if g := set.GatewayByName(waypoint.GatewayOrWorkload.Namespace, waypoint.GatewayOrWorkload.Name); g != nil &&
 		g.ServiceAccount != "" {
 		account = g.ServiceAccount
 	}
@@ -296,8 +296,8 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 // proxyForPods returns the sidecar, ztunnel or gateway that serves the
 // candidate pods c in the given data plane mode. The second result lists the
 // policies that this proxy enforces, and is "" if there are none.
-func (f *pathFinder) proxyForPods(
-	c *destinationPodCandidate, mode istio.Mode, precedingProxies []Proxy,
+func (f *pathFinder) proxyServingDestinationPods(
+	c *possibleDestinationPods, mode istio.Mode, precedingProxies []Proxy,
 ) (p Proxy, enforced string) {
 	if mode == istio.NotInMesh {
 		return p, ""
@@ -305,10 +305,10 @@ func (f *pathFinder) proxyForPods(
 	w := c.Workload
 	w.Mode = mode
 	p = Proxy{
-		Enforcer: istio.ByZtunnel, GatewayOrWorkload: c.object, Target: f.newTarget(f.plan.Destination),
+		Enforcer: istio.ByZtunnel, GatewayOrWorkload: c.kubeObjectRef, Target: f.newTarget(f.foundPaths.Destination),
 		NoClientIdentity: f.client.outsideMesh,
 	}
-	p.RewriteRoutes = f.rewritingRoutes(len(precedingProxies) > 0)
+	p.URLRewritesByEarlierProxies = f.urlRewriteRoutesPerProxy(len(precedingProxies) > 0)
 	if mode == istio.HasSidecar {
 		p.Enforcer = istio.BySidecar
 	}
@@ -316,8 +316,8 @@ func (f *pathFinder) proxyForPods(
 		p.Enforcer = istio.ByGateway
 	}
 	p.Target.Workload = &w
-	if f.plan.Port != 0 {
-		p.Port = f.manifests.PodPort(f.plan.Destination, f.plan.Port, &w)
+	if f.foundPaths.DestinationPort != 0 {
+		p.Port = f.manifests.PodPort(f.foundPaths.Destination, f.foundPaths.DestinationPort, &w)
 	}
 	if len(precedingProxies) > 0 {
 		p.PrecedingWaypointIdentity = WaypointIdentity(f.manifests, &precedingProxies[len(precedingProxies)-1])

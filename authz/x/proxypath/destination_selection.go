@@ -23,10 +23,10 @@ var workloadKinds = []string{
 func (f *pathFinder) resolveTarget() (istio.Object, error) {
 	if f.TargetName == "" {
 		if len(f.manifests.CandidateTargets()) == 0 && f.manifests.HasWorkloadPolicies() {
-			return f.defaultTargetForSelectorPolicies()
+			return f.inferDestinationFromSelectors()
 		}
 		if len(f.manifests.CandidateTargets()) == 0 && f.hasGatewayClassPolicy() {
-			return f.gatewayClassTargets()[0], nil // the same policies apply to all of them
+			return f.destinationsOfGatewayClassPolicy()[0], nil // the same policies apply to all of them
 		}
 		return f.manifests.ChooseTarget(f.TargetOptions)
 	}
@@ -93,7 +93,7 @@ func (f *pathFinder) serviceNames(namespace string) []string {
 // there.
 func (f *pathFinder) checkTargetName(o istio.Object) error {
 	all := f.manifests.Targets()
-	if slices.Contains(all, o) || o.Name == placeholderName {
+	if slices.Contains(all, o) || o.Name == anyNamespaceOrGatewayName {
 		return nil
 	}
 	var names, same []string
@@ -111,8 +111,8 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 	}
 	near := manifest.SuggestName(o.Name, same)
 	if len(names) == 0 ||
-		near == "" && f.manifests.HasNamespace(o.Namespace) && !f.manifests.HasKindInNamespace(o.Kind, o.Namespace) {
-		if o.Kind == "Gateway" && !f.isUsedAsWaypoint(o) {
+		near == "" && f.manifests.HasNamespace(o.Namespace) && !f.manifests.NamespaceHasObjectOfKind(o.Kind, o.Namespace) {
+		if o.Kind == "Gateway" && !f.isGatewayNamedByUseWaypointLabel(o) {
 			return fmt.Errorf("%s is not in the input, and no policy targets it; add its manifest to the input",
 				manifest.ObjectName(o))
 		}
@@ -129,7 +129,7 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 
 // isUsedAsWaypoint reports whether a label in the input selects gateway as a
 // waypoint.
-func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
+func (f *pathFinder) isGatewayNamedByUseWaypointLabel(gateway istio.Object) bool {
 	inherited, _ := f.manifests.NamespaceWaypoint(gateway.Namespace)
 	return inherited != nil && *inherited == gateway ||
 		slices.ContainsFunc(f.manifests.Mesh.Services, func(s istio.Service) bool {
@@ -140,23 +140,23 @@ func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
 // A selectorPolicyTarget is a destination to which policies without targetRefs
 // apply. Its modeAndPoliciesKey identifies the data plane mode and the policies
 // that are enforced there.
-type selectorPolicyTarget struct {
+type destinationOfSelectorPolicies struct {
 	istio.Object
-	modeAndPoliciesKey string
+	enforcementFingerprint string
 }
 
 // defaultTargetForSelectorPolicies chooses a default destination for manifests
 // whose policies select pods instead of using targetRefs. It returns the
 // destination to which those policies apply. It returns an error if there is
 // none, or if there are several that are enforced differently.
-func (f *pathFinder) defaultTargetForSelectorPolicies() (istio.Object, error) {
-	all := f.selectorPolicyTargets(false)
+func (f *pathFinder) inferDestinationFromSelectors() (istio.Object, error) {
+	all := f.destinationsMatchedBySelectors(false)
 	switch {
 	case len(all) == 0:
 		return istio.Object{}, errors.New("no policy applies to any Service or workload in the input; specify a " +
 			"target with --for")
-	case slices.ContainsFunc(all, func(t selectorPolicyTarget) bool {
-		return t.modeAndPoliciesKey != all[0].modeAndPoliciesKey
+	case slices.ContainsFunc(all, func(t destinationOfSelectorPolicies) bool {
+		return t.enforcementFingerprint != all[0].enforcementFingerprint
 	}):
 		var names []istio.Object
 		for _, t := range all {
@@ -173,8 +173,8 @@ func (f *pathFinder) defaultTargetForSelectorPolicies() (istio.Object, error) {
 //     use a waypoint,
 //   - the Services and workloads whose pods policies select, and
 //   - the pods that are known only from the selector of a policy.
-func Targets(set *manifest.Set) []istio.Object {
-	f := &pathFinder{manifests: set, plan: &Plan{}}
+func DestinationsAffectedByPolicies(set *manifest.Set) []istio.Object {
+	f := &pathFinder{manifests: set, foundPaths: &PossiblePaths{}}
 	out := set.CandidateTargets()
 	known := map[istio.Object]bool{}
 	for _, o := range out {
@@ -186,7 +186,7 @@ func Targets(set *manifest.Set) []istio.Object {
 			out = append(out, o)
 		}
 	}
-	for _, t := range f.selectorPolicyTargets(true) {
+	for _, t := range f.destinationsMatchedBySelectors(true) {
 		add(t.Object)
 	}
 	for i := range set.Mesh.Workloads {
@@ -202,8 +202,8 @@ func Targets(set *manifest.Set) []istio.Object {
 		}
 	}
 	if f.hasGatewayClassPolicy() {
-		for _, o := range f.gatewayClassTargets() {
-			if o.Kind != "Gateway" || len(out) == 0 || o.Name != placeholderName && len(set.Mesh.Services) == 0 {
+		for _, o := range f.destinationsOfGatewayClassPolicy() {
+			if o.Kind != "Gateway" || len(out) == 0 || o.Name != anyNamespaceOrGatewayName && len(set.Mesh.Services) == 0 {
 				add(o)
 			}
 		}
@@ -215,7 +215,7 @@ func Targets(set *manifest.Set) []istio.Object {
 // GatewayClass may apply to, other than Services that are labeled to use a
 // waypoint. These are, in order, the Services whose waypoint is unknown, the
 // waypoints, and a placeholder that represents any waypoint.
-func (f *pathFinder) gatewayClassTargets() []istio.Object {
+func (f *pathFinder) destinationsOfGatewayClassPolicy() []istio.Object {
 	var out []istio.Object
 	for i := range f.manifests.Mesh.Services {
 		if s := &f.manifests.Mesh.Services[i]; s.WaypointUnknown {
@@ -228,7 +228,7 @@ func (f *pathFinder) gatewayClassTargets() []istio.Object {
 		}
 	}
 	return append(out, istio.Object{
-		Group: gatewayGroup, Kind: "Gateway", Namespace: f.manifests.RootNamespace(), Name: placeholderName,
+		Group: gatewayGroup, Kind: "Gateway", Namespace: f.manifests.RootNamespace(), Name: anyNamespaceOrGatewayName,
 	})
 }
 
@@ -236,8 +236,8 @@ func (f *pathFinder) gatewayClassTargets() []istio.Object {
 // policies without targetRefs. If there are none, or if the argument all is
 // true, it also returns the workloads without a Service and the pods that are
 // known only from the selector of a policy.
-func (f *pathFinder) selectorPolicyTargets(all bool) []selectorPolicyTarget {
-	var out []selectorPolicyTarget
+func (f *pathFinder) destinationsMatchedBySelectors(all bool) []destinationOfSelectorPolicies {
+	var out []destinationOfSelectorPolicies
 	known := map[istio.Object]bool{}
 	add := func(o istio.Object, w istio.Workload) {
 		if known[o] {
@@ -254,7 +254,7 @@ func (f *pathFinder) selectorPolicyTargets(all bool) []selectorPolicyTarget {
 		}
 		if some {
 			known[o] = true
-			out = append(out, selectorPolicyTarget{o, enforced})
+			out = append(out, destinationOfSelectorPolicies{o, enforced})
 		}
 	}
 	served := map[*istio.Workload]bool{}
@@ -270,7 +270,7 @@ func (f *pathFinder) selectorPolicyTargets(all bool) []selectorPolicyTarget {
 		}
 		if !found {
 			add(s.Object, istio.Workload{
-				Namespace: s.Namespace, Labels: s.Selector, Mode: f.manifests.NamespaceMode(s.Namespace),
+				Namespace: s.Namespace, Labels: s.Selector, Mode: f.manifests.NamespaceDataplaneMode(s.Namespace),
 			})
 		}
 	}
@@ -295,8 +295,8 @@ func (f *pathFinder) selectorPolicyTargets(all bool) []selectorPolicyTarget {
 // given labels, or a Service or Gateway whose pods would have them.
 func (f *pathFinder) hasPodsWithLabels(namespace string, labels map[string]string) bool {
 	return len(f.manifests.WorkloadsWithLabels(namespace, labels)) > 0 ||
-		len(labels) > 0 && f.manifests.SelectsGateway(namespace, labels) ||
-		f.manifests.HasServiceSelecting(namespace, labels)
+		len(labels) > 0 && f.manifests.SelectorMatchesGatewayPods(namespace, labels) ||
+		f.manifests.HasServiceForPodLabels(namespace, labels)
 }
 
 // addSyntheticWorkloadTargets calls add for each policy without targetRefs,
@@ -314,12 +314,12 @@ func (f *pathFinder) addSyntheticWorkloadTargets(all bool, add func(istio.Object
 			namespace = f.Namespace // the policy is mesh-wide
 		}
 		labels := maps.Clone(p.Spec.GetSelector().GetMatchLabels())
-		if !all && len(labels) == 0 && len(f.manifests.SelectorPolicies(namespace)) > 0 {
+		if !all && len(labels) == 0 && len(f.manifests.PoliciesWithWorkloadSelector(namespace)) > 0 {
 			// Policies with a selector give more specific targets, and this
 			// policy applies to those too.
 			continue
 		}
 		add(istio.Object{Kind: "Workload", Namespace: namespace, Name: formatLabels(labels)},
-			istio.Workload{Namespace: namespace, Labels: labels, Mode: f.manifests.NamespaceMode(namespace)})
+			istio.Workload{Namespace: namespace, Labels: labels, Mode: f.manifests.NamespaceDataplaneMode(namespace)})
 	}
 }

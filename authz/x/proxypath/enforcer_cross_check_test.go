@@ -37,7 +37,7 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 				if w.Mode == istio.ModeUnknown || w.Gateway {
 					continue
 				}
-				plan, err := Find(set, Options{
+				plan, err := FindPossiblePaths(set, ClientAndDestinationOptions{
 					TargetOptions:       manifest.TargetOptions{TargetName: "Workload/" + w.Namespace + "/" + w.Name},
 					SkipTargetNameCheck: true,
 				})
@@ -45,7 +45,7 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 					t.Fatal(err)
 				}
 				own := istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
-				decides := slices.ContainsFunc(plan.Paths, func(path Path) bool {
+				decides := slices.ContainsFunc(plan.Paths, func(path ProxySequence) bool {
 					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
 						return x.GatewayOrWorkload == own && x.Target.IsTargetedBy(p.Namespace, p.Spec)
 					})
@@ -64,21 +64,21 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 				if s.WaypointUnknown {
 					continue
 				}
-				plan, err := Find(set, Options{
+				plan, err := FindPossiblePaths(set, ClientAndDestinationOptions{
 					TargetOptions:       manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)},
 					SkipTargetNameCheck: true,
 				})
 				if err != nil {
 					t.Fatal(err)
 				}
-				decides := slices.ContainsFunc(plan.Paths, func(path Path) bool {
+				decides := slices.ContainsFunc(plan.Paths, func(path ProxySequence) bool {
 					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
 						return x.Enforcer == istio.ByWaypoint && x.Target.IsTargetedBy(p.Namespace, p.Spec)
 					})
 				})
 				led := false // subject to policies for the whole waypoint
 				if s.Waypoint != nil {
-					g := set.Gateway(s.Waypoint.Namespace, s.Waypoint.Name)
+					g := set.GatewayByName(s.Waypoint.Namespace, s.Waypoint.Name)
 					if g == nil {
 						continue // the Gateway is assumed to exist
 					}

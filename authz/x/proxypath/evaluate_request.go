@@ -18,8 +18,8 @@ import (
 // rules, so it must not be used by several goroutines concurrently. Its fields
 // must not be modified after the first method call.
 type Evaluator struct {
-	Manifests   *manifest.Set
-	PathOptions pathnorm.Options
+	Manifests            *manifest.Set
+	URLPathNormalization pathnorm.Options
 	// TransformPolicies, if non-nil, is called with the policies of a proxy and
 	// returns the policies to evaluate instead.
 	TransformPolicies func(*Proxy, []istio.Policy) []istio.Policy
@@ -32,20 +32,20 @@ type Evaluator struct {
 	// request is rejected before policies are evaluated.
 	Authenticate func(p *Proxy, seen *query.Query) (rejection string, err error)
 
-	planCache            map[planCacheKey]*Plan
-	proxyPathKeyByClient map[clientDestinationKey]string
-	compiledRulesCache   map[string]*ProxyRules
-	rulesByProxy         map[*Proxy]*ProxyRules
+	possiblePathsCache      map[possiblePathsCacheKey]*PossiblePaths
+	pathFingerprintByClient map[clientAndDestination]string
+	compiledRulesCache      map[string]*ProxyRules
+	rulesByProxy            map[*Proxy]*ProxyRules
 }
 
-type planCacheKey struct {
+type possiblePathsCacheKey struct {
 	target, waypoint, client string
 	port                     uint16
 	tcp, skipTargetNameCheck bool
 	defaultPodMode           istio.Mode
 }
 
-type clientDestinationKey struct {
+type clientAndDestination struct {
 	destination istio.Object
 	client      string
 }
@@ -57,17 +57,17 @@ const maxCacheEntries = 10_000
 // ProxyRules holds the compiled authorization policies and the JWT rules that a
 // proxy enforces.
 type ProxyRules struct {
-	Chain    authz.Chain
-	JWTRules []jwtsim.Rule
+	AuthzFilterChain authz.Chain
+	JWTRules         []jwtsim.JWTRuleSettings
 }
 
 // A Result holds the authorization outcome of a request for each sequence of
 // proxies that the request may pass through.
-type Result struct {
-	*Plan
+type AuthzResultsByPath struct {
+	*PossiblePaths
 	// ProxyResults holds the result of each proxy on each of the plan's paths,
 	// indexed by path and then by proxy.
-	ProxyResults [][]ProxyResult
+	ResultsByPathAndProxy [][]ProxyResult
 }
 
 // A ProxyResult is the outcome of a request at one proxy. Proxies after a
@@ -86,18 +86,18 @@ type ProxyResult struct {
 }
 
 // A Decision is the overall outcome of a request.
-type Decision string
+type AuthzDecision string
 
 // The possible decisions.
 const (
-	Allow Decision = "ALLOW"
-	Deny  Decision = "DENY"
+	Allow AuthzDecision = "ALLOW"
+	Deny  AuthzDecision = "DENY"
 	// DelegateToProvider means that the request passes if an extension provider
 	// (action CUSTOM) allows it.
-	DelegateToProvider Decision = "ASK"
+	DelegateToProvider AuthzDecision = "ASK"
 	// DependsOnProxyPath means that the outcome depends on facts that the input
 	// does not show, or on which pod receives the request.
-	DependsOnProxyPath Decision = "DEPENDS"
+	DependsOnProxyPath AuthzDecision = "DEPENDS"
 )
 
 // Evaluate evaluates q at every proxy on every path that it may take. The
@@ -106,13 +106,13 @@ const (
 //
 // It returns an error if the policies are invalid or if the destination cannot
 // be determined.
-func (j *Evaluator) Evaluate(o Options, q *query.Query) (*Result, error) {
-	o.Client, o.Port, o.TCP = q.ClientIdentity, q.Port, o.TCP || q.TCP
-	plan, err := j.Plan(o)
+func (j *Evaluator) Evaluate(o ClientAndDestinationOptions, q *query.Query) (*AuthzResultsByPath, error) {
+	o.ClientIdentity, o.Port, o.TCP = q.ClientIdentity, q.Port, o.TCP || q.IsTCPConnection
+	plan, err := j.PossibleProxyPaths(o)
 	if err != nil {
 		return nil, err
 	}
-	out := &Result{Plan: plan}
+	out := &AuthzResultsByPath{PossiblePaths: plan}
 	for i := range plan.Paths {
 		w := &plan.Paths[i]
 		results := make([]ProxyResult, len(w.Proxies))
@@ -121,7 +121,7 @@ func (j *Evaluator) Evaluate(o Options, q *query.Query) (*Result, error) {
 				return nil, err
 			}
 		}
-		out.ProxyResults = append(out.ProxyResults, results)
+		out.ResultsByPathAndProxy = append(out.ResultsByPathAndProxy, results)
 	}
 	return out, nil
 }
@@ -129,79 +129,79 @@ func (j *Evaluator) Evaluate(o Options, q *query.Query) (*Result, error) {
 func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, error) {
 	out := ProxyResult{Proxy: p}
 	var err error
-	if out.Rules, err = j.RulesFor(p); err != nil {
+	if out.Rules, err = j.CompiledRulesForProxy(p); err != nil {
 		return out, err
 	}
-	seen := p.RequestAsSeenByProxy(*q)
+	seen := p.RequestAfterEarlierProxies(*q)
 	switch {
 	case j.Authenticate != nil:
 		out.RejectReason, err = j.Authenticate(p, &seen)
-	case !j.SkipAuthentication && !seen.TCP:
+	case !j.SkipAuthentication && !seen.IsTCPConnection:
 		out.RejectReason = jwtsim.SimulateJWTFilter(&seen, j.Manifests, out.Rules.JWTRules)
 	}
 	if out.RejectReason = cmp.Or(p.RejectionReason, out.RejectReason); out.RejectReason != "" || err != nil {
 		return out, err
 	}
-	request, err := seen.ToAuthzRequest(j.PathOptions)
+	request, err := seen.ToAuthzRequest(j.URLPathNormalization)
 	if err != nil {
 		out.RejectReason = err.Error()
 		return out, nil //nolint:nilerr // a rejection is a result, not an error
 	}
-	out.Request, out.Verdict = request, out.Rules.Chain.Decide(request)
+	out.Request, out.Verdict = request, out.Rules.AuthzFilterChain.Decide(request)
 	return out, nil
 }
 
 // Plan returns the sequences of proxies that a request may pass through between
 // the client and the destination that o describes. It is like [Find], but
 // caches its results for later calls.
-func (j *Evaluator) Plan(o Options) (*Plan, error) {
-	client := o.Client
-	o.Client = ""
-	plan, err := j.cachedPlan(planCacheKey{target: o.TargetName}, o)
+func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*PossiblePaths, error) {
+	client := o.ClientIdentity
+	o.ClientIdentity = ""
+	plan, err := j.findPathsWithCache(possiblePathsCacheKey{target: o.TargetName}, o)
 	if err != nil || client == "" {
 		return plan, err
 	}
-	key := clientDestinationKey{plan.Destination, client}
-	kind, known := j.proxyPathKeyByClient[key]
+	key := clientAndDestination{plan.Destination, client}
+	kind, known := j.pathFingerprintByClient[key]
 	if !known {
-		if j.proxyPathKeyByClient == nil || len(j.proxyPathKeyByClient) >= maxCacheEntries {
-			j.proxyPathKeyByClient = map[clientDestinationKey]string{}
+		if j.pathFingerprintByClient == nil || len(j.pathFingerprintByClient) >= maxCacheEntries {
+			j.pathFingerprintByClient = map[clientAndDestination]string{}
 		}
 		kind = classifyClient(j.Manifests, plan.Destination, client).proxyPathCacheKey()
-		j.proxyPathKeyByClient[key] = kind
+		j.pathFingerprintByClient[key] = kind
 	}
 	// An unknown client takes the default path.
 	if kind == "" {
 		return plan, nil
 	}
-	o.Client = client
-	return j.cachedPlan(planCacheKey{target: o.TargetName, client: kind}, o)
+	o.ClientIdentity = client
+	return j.findPathsWithCache(possiblePathsCacheKey{target: o.TargetName, client: kind}, o)
 }
 
-func (j *Evaluator) cachedPlan(key planCacheKey, o Options) (*Plan, error) {
+func (j *Evaluator) findPathsWithCache(key possiblePathsCacheKey, o ClientAndDestinationOptions) (*PossiblePaths, error) {
 	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
 		o.SkipTargetNameCheck,
 		o.DefaultPodMode
-	if plan := j.planCache[key]; plan != nil {
+	if plan := j.possiblePathsCache[key]; plan != nil {
 		return plan, nil
 	}
-	plan, err := Find(j.Manifests, o)
+	plan, err := FindPossiblePaths(j.Manifests, o)
 	if err != nil {
 		return nil, err
 	}
-	if j.planCache == nil || len(j.planCache) >= maxCacheEntries {
-		j.planCache, j.rulesByProxy = map[planCacheKey]*Plan{}, nil
+	if j.possiblePathsCache == nil || len(j.possiblePathsCache) >= maxCacheEntries {
+		j.possiblePathsCache, j.rulesByProxy = map[possiblePathsCacheKey]*PossiblePaths{}, nil
 	}
-	j.planCache[key] = plan
+	j.possiblePathsCache[key] = plan
 	return plan, nil
 }
 
 // RulesFor returns the compiled rules that p enforces.
-func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
+func (j *Evaluator) CompiledRulesForProxy(p *Proxy) (*ProxyRules, error) {
 	if r := j.rulesByProxy[p]; r != nil {
 		return r, nil
 	}
-	key := p.compiledRulesCacheKey()
+	key := p.authzConfigFingerprint()
 	out := j.compiledRulesCache[key]
 	if out == nil {
 		policies := j.Manifests.PoliciesFor(&p.Target.Target)
@@ -213,7 +213,7 @@ func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 			return nil, j.Manifests.AddSourceLocationsToErrors(err)
 		}
 		out = &ProxyRules{JWTRules: jwtsim.JWTRulesForTarget(j.Manifests, &p.Target)}
-		if out.Chain, err = rules.Chain(); err != nil {
+		if out.AuthzFilterChain, err = rules.Chain(); err != nil {
 			return nil, err
 		}
 		if j.compiledRulesCache == nil || len(j.compiledRulesCache) >= maxCacheEntries {
@@ -230,7 +230,7 @@ func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 
 // compiledRulesCacheKey returns a key that is equal for proxies that enforce
 // the same rules and can see the same request attributes.
-func (p *Proxy) compiledRulesCacheKey() string {
+func (p *Proxy) authzConfigFingerprint() string {
 	t := &p.Target
 	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.PrecedingWaypointIdentity != "",
 		p.NoClientIdentity)
@@ -251,12 +251,12 @@ func (p *Proxy) compiledRulesCacheKey() string {
 //   - the first proxy
 //
 // It returns nil if results is empty.
-func DecidingProxy(results []ProxyResult) *ProxyResult {
+func ResultOfDecidingProxy(results []ProxyResult) *ProxyResult {
 	for _, qualifies := range []func(*ProxyResult) bool{
 		func(s *ProxyResult) bool { return !s.isAllowed() },
 		func(s *ProxyResult) bool { return s.Verdict.Custom != nil },
 		func(s *ProxyResult) bool { return s.Verdict.Policy != "" },
-		func(s *ProxyResult) bool { return len(s.Rules.Chain) > 0 },
+		func(s *ProxyResult) bool { return len(s.Rules.AuthzFilterChain) > 0 },
 		func(*ProxyResult) bool { return true },
 	} {
 		for i := range results {
@@ -271,7 +271,7 @@ func DecidingProxy(results []ProxyResult) *ProxyResult {
 func (s *ProxyResult) isAllowed() bool { return s.RejectReason == "" && s.Verdict.Allowed }
 
 // Decision returns the decision of this proxy alone.
-func (s *ProxyResult) Decision() Decision {
+func (s *ProxyResult) Decision() AuthzDecision {
 	switch {
 	case !s.isAllowed():
 		return Deny
@@ -286,10 +286,10 @@ func (s *ProxyResult) Decision() Decision {
 // [DependsOnProxyPath]. The second result is the deciding proxy of the first
 // sequence that has any policy. It is nil if no proxy enforces anything or if
 // the decision is DependsOnProxyPath.
-func (a *Result) Decision() (Decision, *ProxyResult) {
-	out, by := Decision(""), (*ProxyResult)(nil)
-	for _, results := range a.ProxyResults {
-		one, d := Allow, DecidingProxy(results)
+func (a *AuthzResultsByPath) Decision() (AuthzDecision, *ProxyResult) {
+	out, by := AuthzDecision(""), (*ProxyResult)(nil)
+	for _, results := range a.ResultsByPathAndProxy {
+		one, d := Allow, ResultOfDecidingProxy(results)
 		if d != nil {
 			one = d.Decision()
 		}
@@ -297,7 +297,7 @@ func (a *Result) Decision() (Decision, *ProxyResult) {
 			return DependsOnProxyPath, nil
 		}
 		out = one
-		if by == nil || len(by.Rules.Chain) == 0 && d != nil {
+		if by == nil || len(by.Rules.AuthzFilterChain) == 0 && d != nil {
 			by = d
 		}
 	}
@@ -308,11 +308,11 @@ func (a *Result) Decision() (Decision, *ProxyResult) {
 // decision for each sequence of proxies that the request may pass through,
 // together with the condition under which that happens, such as "the pods have
 // sidecars".
-func (a *Result) DescribeOutcomes() string {
+func (a *AuthzResultsByPath) DescribeOutcomes() string {
 	var parts []string
-	for i, results := range a.ProxyResults {
+	for i, results := range a.ResultsByPathAndProxy {
 		one := Allow
-		if d := DecidingProxy(results); d != nil {
+		if d := ResultOfDecidingProxy(results); d != nil {
 			one = d.Decision()
 		}
 		parts = append(parts, fmt.Sprintf("%s if %s", one, a.Paths[i].ConditionDescription))

@@ -12,36 +12,36 @@ import (
 
 // A pathFinder holds the state of one call to [Find].
 type pathFinder struct {
-	Options
-	manifests *manifest.Set
-	plan      *Plan
-	client    clientProfile
+	ClientAndDestinationOptions
+	manifests  *manifest.Set
+	foundPaths *PossiblePaths
+	client     clientDataplaneConfig
 	// assumedWaypointNote is a pending note that the waypoint's name was
 	// guessed. It is added to the plan only if a later proxy checks the
 	// waypoint's identity.
-	assumedWaypointNote string
+	guessedWaypointNameWarning string
 }
 
 // Find returns the paths that a request can take from the client to the
 // destination that o describes. If the destination is ambiguous or unknown, the
 // error lists the options or suggests a similar name.
-func Find(set *manifest.Set, o Options) (*Plan, error) {
-	f := &pathFinder{Options: o, manifests: set, plan: &Plan{Port: o.Port}}
+func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*PossiblePaths, error) {
+	f := &pathFinder{ClientAndDestinationOptions: o, manifests: set, foundPaths: &PossiblePaths{DestinationPort: o.Port}}
 	var err error
-	if f.plan.Destination, err = f.resolveTarget(); err != nil {
+	if f.foundPaths.Destination, err = f.resolveTarget(); err != nil {
 		return nil, err
 	}
-	if f.client = classifyClient(set, f.plan.Destination, o.Client); f.client.outsideMesh {
+	if f.client = classifyClient(set, f.foundPaths.Destination, o.ClientIdentity); f.client.outsideMesh {
 		f.addNote("%s", f.client.waypointBypassReason)
 	}
-	if f.plan.Port == 0 {
-		f.plan.Port = set.SingleServicePort(f.plan.Destination)
+	if f.foundPaths.DestinationPort == 0 {
+		f.foundPaths.DestinationPort = set.SingleServicePort(f.foundPaths.Destination)
 	}
-	declared, known := set.Port(f.plan.Destination, f.plan.Port)
+	declared, known := set.FindServicePort(f.foundPaths.Destination, f.foundPaths.DestinationPort)
 	asTCP := known && !declared.HTTP && !f.TCP
 	f.TCP = f.TCP || asTCP
-	f.plan.TCP = f.TCP
-	switch f.plan.Destination.Kind {
+	f.foundPaths.TCP = f.TCP
+	switch f.foundPaths.Destination.Kind {
 	case "Gateway":
 		f.findGatewayPaths()
 	case "Workload":
@@ -52,19 +52,19 @@ func Find(set *manifest.Set, o Options) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.plan.Port != o.Port {
-		f.addNote("using port %d, the only port of %s", f.plan.Port, manifest.ObjectName(f.plan.Destination))
+	if f.foundPaths.DestinationPort != o.Port {
+		f.addNote("using port %d, the only port of %s", f.foundPaths.DestinationPort, manifest.ObjectName(f.foundPaths.Destination))
 	}
 	if asTCP {
 		f.addNote("port %d of %s is not declared as HTTP, so a %s cannot see the method, path, host or headers",
-			f.plan.Port, manifest.ObjectName(f.plan.Destination), f.plan.firstProxyKind())
+			f.foundPaths.DestinationPort, manifest.ObjectName(f.foundPaths.Destination), f.foundPaths.firstProxyTypeName())
 	}
-	return f.plan, nil
+	return f.foundPaths, nil
 }
 
 // firstProxyKind returns the kind of the plan's first proxy, such as
 // "waypoint", for use in a message.
-func (p *Plan) firstProxyKind() string {
+func (p *PossiblePaths) firstProxyTypeName() string {
 	for _, w := range p.Paths {
 		if len(w.Proxies) > 0 {
 			return w.Proxies[0].Enforcer.String()
@@ -74,7 +74,7 @@ func (p *Plan) firstProxyKind() string {
 }
 
 func (f *pathFinder) addNote(format string, args ...any) {
-	f.plan.AssumptionNotes = append(f.plan.AssumptionNotes, fmt.Sprintf(format, args...))
+	f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, fmt.Sprintf(format, args...))
 }
 
 // newTarget returns a target for o with the mesh-wide settings needed to
@@ -93,44 +93,44 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 
 // addPath adds w, one sequence of proxies that the request may pass through, to
 // the result. It first sets the extension providers of those proxies.
-func (f *pathFinder) addPath(w Path) {
+func (f *pathFinder) addProxySequenceToResult(w ProxySequence) {
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
 		for _, note := range f.manifests.SetExtensionProviders(&p.Target) {
-			if !slices.Contains(f.plan.AssumptionNotes, note) {
-				f.plan.AssumptionNotes = append(f.plan.AssumptionNotes, note)
+			if !slices.Contains(f.foundPaths.AssumptionNotes, note) {
+				f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, note)
 			}
 		}
 	}
-	f.plan.Paths = append(f.plan.Paths, w)
+	f.foundPaths.Paths = append(f.foundPaths.Paths, w)
 }
 
 // findGatewayPaths adds the paths for a Gateway destination. They represent the
 // traffic that enters the mesh through an ingress gateway, or all traffic
 // through a waypoint.
 func (f *pathFinder) findGatewayPaths() {
-	o := f.plan.Destination
-	p := Proxy{Enforcer: istio.ByWaypoint, GatewayOrWorkload: o, Port: f.plan.Port, Target: f.gatewayTarget(o, false)}
-	if g := f.manifests.Gateway(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
+	o := f.foundPaths.Destination
+	p := Proxy{Enforcer: istio.ByWaypoint, GatewayOrWorkload: o, Port: f.foundPaths.DestinationPort, Target: f.gatewayTarget(o, false)}
+	if g := f.manifests.GatewayByName(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
 		p.Enforcer, p.Target = istio.ByGateway, f.gatewayTarget(o, true)
-	} else if g == nil && o.Name != placeholderName && !strings.Contains(o.Name, "waypoint") && !f.isUsedAsWaypoint(o) {
+	} else if g == nil && o.Name != anyNamespaceOrGatewayName && !strings.Contains(o.Name, "waypoint") && !f.isGatewayNamedByUseWaypointLabel(o) {
 		// Policies without targetRefs apply to an ingress gateway but not to a
 		// waypoint. If there are such policies, the Gateway's unknown class
 		// matters.
 		ingress := Proxy{
-			Enforcer: istio.ByGateway, GatewayOrWorkload: o, Port: f.plan.Port, Target: f.gatewayTarget(o, true),
+			Enforcer: istio.ByGateway, GatewayOrWorkload: o, Port: f.foundPaths.DestinationPort, Target: f.gatewayTarget(o, true),
 		}
 		if slices.ContainsFunc(f.manifests.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
 		}) {
-			f.addPath(Path{ConditionDescription: "the Gateway is a waypoint", Proxies: []Proxy{p}})
-			f.addPath(Path{
+			f.addProxySequenceToResult(ProxySequence{ConditionDescription: "the Gateway is a waypoint", Proxies: []Proxy{p}})
+			f.addProxySequenceToResult(ProxySequence{
 				ConditionDescription: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress},
 			})
 			return
 		}
 	}
-	f.addPath(Path{Proxies: []Proxy{p}})
+	f.addProxySequenceToResult(ProxySequence{Proxies: []Proxy{p}})
 }
 
 // gatewayTarget returns the description of the Gateway o for which its policies
@@ -156,12 +156,12 @@ func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest
 // findServicePaths adds the paths to a Service or ServiceEntry: through its
 // waypoint, if it has one, and then to its pods.
 func (f *pathFinder) findServicePaths() error {
-	if s := f.manifests.Service(f.plan.Destination); s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
+	if s := f.manifests.Service(f.foundPaths.Destination); s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
 		cases := f.servicePods()
-		if cases[0].object.Kind != "Workload" {
+		if cases[0].kubeObjectRef.Kind != "Workload" {
 			cases[0].Waypoint, _ = f.manifests.NamespaceWaypoint(s.Namespace)
 		}
-		if s.Waypoint != nil || f.manifests.IsInTargetRefs(s.Object) {
+		if s.Waypoint != nil || f.manifests.IsTargetRefOfAnyPolicy(s.Object) {
 			f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the "+
 				"Service do not "+
 				"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
@@ -186,10 +186,10 @@ func (f *pathFinder) findServicePaths() error {
 // serviceWaypoint returns the waypoint that handles the Service's traffic, or
 // nil if there is none.
 func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
-	o := f.plan.Destination
+	o := f.foundPaths.Destination
 	svc := f.manifests.Service(o)
 	forAll := f.hasGatewayClassPolicy()
-	named := f.manifests.IsInTargetRefs(o) ||
+	named := f.manifests.IsTargetRefOfAnyPolicy(o) ||
 		f.manifests.HasAuthentication(&manifest.Target{
 			Object: o, Target: istio.Target{RootNamespace: f.manifests.RootNamespace()},
 		})
@@ -208,13 +208,13 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	choice := f.TargetOptions
 	choice.TargetName = manifest.ObjectName(o)
 	t, err := f.manifests.ResolveTarget(choice)
-	if err != nil && (named || f.manifests.HasGatewayTargetRefs()) {
+	if err != nil && (named || f.manifests.AnyPolicyTargetsGateway()) {
 		return nil, err
 	}
 	if (err != nil || t.Gateway.Name == "") && !named && !forAll {
 		return nil, nil //nolint:nilerr // no policy depends on the waypoint
 	}
-	f.plan.AssumptionNotes = append(f.plan.AssumptionNotes, t.AssumptionNotes...)
+	f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, t.AssumptionNotes...)
 	t.TCP = f.TCP
 	switch {
 	case t.Gateway.Name == "" && !named:
@@ -224,7 +224,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 			"does not show "+
 			"whether it has one", manifest.ObjectName(o))
 	case t.Gateway.Name == "":
-		f.assumedWaypointNote = fmt.Sprintf(
+		f.guessedWaypointNameWarning = fmt.Sprintf(
 			"assuming that %s uses waypoint %s/waypoint, because a policy targets it; override "+
 				"with --waypoint", manifest.ObjectName(o), o.Namespace)
 	}
@@ -233,15 +233,15 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 		Name: cmp.Or(t.Gateway.Name, "waypoint"),
 	}
 	return &Proxy{
-		Enforcer: istio.ByWaypoint, GatewayOrWorkload: at, Target: t, Port: f.plan.Port,
-		RewriteRoutes: f.rewritingRoutes(false),
+		Enforcer: istio.ByWaypoint, GatewayOrWorkload: at, Target: t, Port: f.foundPaths.DestinationPort,
+		URLRewritesByEarlierProxies: f.urlRewriteRoutesPerProxy(false),
 	}, nil
 }
 
 // hasGatewayClassPolicy reports whether a policy targets the waypoint
 // GatewayClass, and therefore all waypoints.
 func (f *pathFinder) hasGatewayClassPolicy() bool {
-	return f.manifests.IsInTargetRefs(istio.Object{
+	return f.manifests.IsTargetRefOfAnyPolicy(istio.Object{
 		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.manifests.RootNamespace(), Name: istio.WaypointClass,
 	})
 }
@@ -258,7 +258,7 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 		return "does not use a waypoint"
 	}
 	name := s.Waypoint.Namespace + "/" + s.Waypoint.Name
-	switch g := f.manifests.Gateway(s.Waypoint.Namespace, s.Waypoint.Name); {
+	switch g := f.manifests.GatewayByName(s.Waypoint.Namespace, s.Waypoint.Name); {
 	case g == nil && !f.manifests.Mesh.Partial && f.manifests.HasNamespace(s.Waypoint.Namespace):
 		return "is labeled to use waypoint " + name + ", which does not exist"
 	case g != nil && !g.IsWaypoint():
@@ -273,9 +273,9 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 // rewrite a request before the next proxy sees it. The result has one list for
 // each proxy that applies such rules. That proxy is the client's sidecar or
 // gateway or, if behindWaypoint is true, the waypoint.
-func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.RewriteRoute {
-	var ofGateway, ofMesh []*manifest.RewriteRoute
-	for _, r := range f.manifests.RewriteRoutesTo(f.plan.Destination) {
+func (f *pathFinder) urlRewriteRoutesPerProxy(behindWaypoint bool) [][]*manifest.URLRewriteRoute {
+	var ofGateway, ofMesh []*manifest.URLRewriteRoute
+	for _, r := range f.manifests.URLRewriteRoutesForService(f.foundPaths.Destination) {
 		switch {
 		case len(r.Gateways) == 0 && (behindWaypoint || f.client.hasSidecar):
 			ofMesh = append(ofMesh, r)
@@ -284,6 +284,6 @@ func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.RewriteR
 			ofGateway = append(ofGateway, r)
 		}
 	}
-	return slices.DeleteFunc([][]*manifest.RewriteRoute{ofGateway, ofMesh},
-		func(r []*manifest.RewriteRoute) bool { return r == nil })
+	return slices.DeleteFunc([][]*manifest.URLRewriteRoute{ofGateway, ofMesh},
+		func(r []*manifest.URLRewriteRoute) bool { return r == nil })
 }

@@ -10,9 +10,9 @@ import (
 
 // An EnforcementLoss describes a policy that is enforced for an object in one
 // state of the mesh but by no proxy in the next state.
-type EnforcementLoss struct {
+type NoLongerEnforcedPolicy struct {
 	// Policy identifies the AuthorizationPolicy or RequestAuthentication.
-	Policy istio.Object
+	PolicyRef istio.Object
 	// Target is the Service or ServiceEntry whose requests the policy no longer
 	// applies to. It is the zero value if the policy is no longer enforced for
 	// anything.
@@ -21,8 +21,8 @@ type EnforcementLoss struct {
 
 // String returns a description such as "AuthorizationPolicy shop/read for
 // Service shop/cart".
-func (l EnforcementLoss) String() string {
-	text := l.Policy.String()
+func (l NoLongerEnforcedPolicy) String() string {
+	text := l.PolicyRef.String()
 	if l.Target.Name != "" {
 		text += " for " + l.Target.String()
 	}
@@ -33,8 +33,8 @@ func (l EnforcementLoss) String() string {
 // change of labels, Gateways or policies leaves unenforced. Both sets must
 // contain all resources that the change affects. A policy that was not enforced
 // before is not reported.
-func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
-	var out []EnforcementLoss
+func FindPoliciesNoLongerEnforced(before, after *manifest.Set) ([]NoLongerEnforcedPolicy, error) {
+	var out []NoLongerEnforcedPolicy
 	reported := map[istio.Object]bool{}
 	for _, s := range before.Mesh.Services {
 		if after.Service(s.Object) == nil {
@@ -50,7 +50,7 @@ func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 		}
 		for _, p := range enforcedBefore {
 			if !slices.Contains(enforcedAfter, p) {
-				out = append(out, EnforcementLoss{p, s.Object})
+				out = append(out, NoLongerEnforcedPolicy{p, s.Object})
 				reported[p] = true
 			}
 		}
@@ -66,7 +66,7 @@ func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 		next := after.Policy(p.Namespace, p.Name)
 		if !reported[o] && next != nil && len(enforcedThen(&p.Policy).By) > 0 &&
 			len(enforcedNow(&next.Policy).By) == 0 {
-			out = append(out, EnforcementLoss{Policy: o})
+			out = append(out, NoLongerEnforcedPolicy{PolicyRef: o})
 		}
 	}
 	return out, nil
@@ -75,7 +75,7 @@ func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 // enforcedPolicies returns the policies and RequestAuthentications that some
 // proxy on the path to the Service o enforces.
 func enforcedPolicies(set *manifest.Set, o istio.Object) (out []istio.Object, err error) {
-	plan, err := Find(set, Options{
+	plan, err := FindPossiblePaths(set, ClientAndDestinationOptions{
 		TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipTargetNameCheck: true,
 	})
 	if err != nil {

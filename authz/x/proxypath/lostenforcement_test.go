@@ -57,7 +57,7 @@ spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {namespace
 
 // TestLostEnforcement verifies that a change of labels or Gateways reports the
 // policies that stop being enforced, but not those that were never enforced.
-func TestLostEnforcement(t *testing.T) {
+func TestReportsPoliciesThatChangeLeavesUnenforced(t *testing.T) {
 	read := func(namespace, cart, traffic string, without ...string) *manifest.Set {
 		t.Helper()
 		text := strings.NewReplacer("NAMESPACE", namespace, "CART", cart, "FOR", traffic).Replace(shopMesh)
@@ -94,7 +94,7 @@ func TestLostEnforcement(t *testing.T) {
 		},
 		"nobody enforced them before": {read("none", "none", "service"), read("none", "none", "service"), ""},
 	} {
-		lost, err := LostEnforcement(c.before, c.after)
+		lost, err := FindPoliciesNoLongerEnforced(c.before, c.after)
 		var got []string
 		for _, l := range lost {
 			got = append(got, fmt.Sprint(l))

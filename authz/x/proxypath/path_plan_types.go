@@ -36,7 +36,7 @@ import (
 )
 
 // Options describes the client and the destination of a request.
-type Options struct {
+type ClientAndDestinationOptions struct {
 	// TargetOptions selects the destination. Here its TargetName field may also
 	// name a workload, as Deployment/<namespace>/<name> or
 	// Pod/<namespace>/<label>=<value>,... with one or more labels.
@@ -46,7 +46,7 @@ type Options struct {
 	Port uint16
 	// Client is the client's identity, with or without the spiffe:// prefix. It
 	// is empty for a client that is only known to be in the mesh.
-	Client string
+	ClientIdentity string
 	// DefaultPodMode is the data plane mode of pods for which the input does
 	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
 	// one path for each possible mode.
@@ -59,21 +59,21 @@ type Options struct {
 
 // A Plan lists the sequences of proxies that a request may pass through to
 // reach its destination.
-type Plan struct {
+type PossiblePaths struct {
 	// Destination is the object that the client calls: a Service, ServiceEntry,
 	// Gateway or Workload.
 	Destination istio.Object
 	// Port is Options.Port or, if that is 0, the Service's only port.
-	Port uint16
+	DestinationPort uint16
 	// TCP is true if the port is not an HTTP port or if the options specified
 	// TCP.
 	TCP bool
 	// Paths has one element, unless the input leaves something unspecified or
 	// the destination's pods differ.
-	Paths []Path
+	Paths []ProxySequence
 	// PathVariesByPod is true if the input leaves nothing unspecified, so that
 	// the path of a request depends only on which pod receives it.
-	PathVariesByPod bool
+	DependsOnlyOnReceivingPod bool
 	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
 	MayRequireMTLS bool
 	// AssumptionNotes describes the assumptions that were made to find the
@@ -83,7 +83,7 @@ type Plan struct {
 
 // A Path is the sequence of proxies that evaluate a request. It has no proxies
 // if no policy is enforced.
-type Path struct {
+type ProxySequence struct {
 	// ConditionDescription describes when a request takes this path, such as
 	// "the pods have sidecars". It is empty if the path is certain.
 	ConditionDescription string
@@ -113,15 +113,15 @@ type Proxy struct {
 	// RewriteRoutes holds the routes that rewrite the path and host before the
 	// proxy sees the request. It has one list for each preceding proxy, in
 	// order.
-	RewriteRoutes [][]*manifest.RewriteRoute
+	URLRewritesByEarlierProxies [][]*manifest.URLRewriteRoute
 }
 
 // RequestAsSeenByProxy returns the client's request q as the proxy p sees it.
 // Earlier proxies may have changed the request. For example, a route may have
 // rewritten the path, and behind a waypoint the client identity is that of the
 // waypoint.
-func (p *Proxy) RequestAsSeenByProxy(q query.Query) query.Query {
-	q.TCP = p.Target.TCP || p.Enforcer == istio.ByZtunnel
+func (p *Proxy) RequestAfterEarlierProxies(q query.Query) query.Query {
+	q.IsTCPConnection = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port
 	if p.Enforcer != istio.ByWaypoint {
 		q.DestinationIP = netip.Addr{} // the pod's address, which is unknown
@@ -132,9 +132,9 @@ func (p *Proxy) RequestAsSeenByProxy(q query.Query) query.Query {
 	if p.PrecedingWaypointIdentity != "" {
 		q.ClientIdentity, q.SourceIP = p.PrecedingWaypointIdentity, netip.Addr{}
 	}
-	for _, ofProxy := range p.RewriteRoutes {
+	for _, ofProxy := range p.URLRewritesByEarlierProxies {
 		for _, r := range ofProxy {
-			if host, path, changed := r.Rewrite(&q); changed && !q.TCP {
+			if host, path, changed := r.Rewrite(&q); changed && !q.IsTCPConnection {
 				q.Host, q.Path = host, path
 				break
 			}

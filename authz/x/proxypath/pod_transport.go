@@ -11,7 +11,7 @@ import (
 
 // A podTransport describes how a connection arrives at a pod: with mutual TLS
 // or in plaintext, and through the pod's sidecar or bypassing it.
-type podTransport struct {
+type inboundConnectionMode struct {
 	// conditionDescription describes when this transport is used. It is empty
 	// if this is the only possible transport.
 	conditionDescription string
@@ -20,7 +20,7 @@ type podTransport struct {
 	// plaintext is true if the connection has no client identity.
 	plaintext bool
 	// rejectionReason explains why the proxy closes the connection, if it does.
-	rejectionReason string
+	reasonProxyClosesConnection string
 }
 
 const (
@@ -31,7 +31,7 @@ const (
 // IsPortCondition reports whether a [Path] with the given ConditionDescription
 // depends on a per-port setting: the mutual TLS mode, or whether the sidecar
 // intercepts the port.
-func IsPortCondition(condition string) bool {
+func PathDependsOnPerPortSetting(condition string) bool {
 	return strings.Contains(condition, sidecarBypassConditionText) ||
 		strings.Contains(condition, mtlsModeConditionPrefix)
 }
@@ -40,42 +40,42 @@ func IsPortCondition(condition string) bool {
 // sidecar or ztunnel p: with mutual TLS, in plaintext, or bypassing the
 // sidecar. They depend on PeerAuthentications and on the ports that sidecars
 // intercept.
-func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
+func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectionMode {
 	w := p.Target.Workload
 	if w == nil || p.Enforcer == istio.ByGateway {
-		return []podTransport{{plaintext: p.NoClientIdentity}}
+		return []inboundConnectionMode{{plaintext: p.NoClientIdentity}}
 	}
 	sidecar := p.Enforcer == istio.BySidecar
-	var all []podTransport
+	var all []inboundConnectionMode
 	if annotation := f.manifests.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" &&
 		p.PrecedingWaypointIdentity == "" {
 		if p.Port != 0 {
 			f.addNoteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
 				p.Port, p, annotation)
-			return []podTransport{{bypassesSidecar: true}}
+			return []inboundConnectionMode{{bypassesSidecar: true}}
 		}
-		all = append(all, podTransport{
+		all = append(all, inboundConnectionMode{
 			conditionDescription: sidecarBypassConditionText + " (" + annotation + ")", bypassesSidecar: true,
 		})
 	}
 	if p.PrecedingWaypointIdentity != "" { // A waypoint always uses mutual TLS.
-		return []podTransport{{}}
+		return []inboundConnectionMode{{}}
 	}
-	plaintext := f.sendsPlaintext(p)
+	plaintext := f.clientConnectsWithoutMTLS(p)
 	for _, m := range f.manifests.MTLSModes(w, p.Port) {
-		t := podTransport{conditionDescription: mtlsModeConditionPrefix + m.Mode, plaintext: plaintext}
+		t := inboundConnectionMode{conditionDescription: mtlsModeConditionPrefix + m.Mode, plaintext: plaintext}
 		switch {
 		case m.Mode == manifest.MTLSStrict:
-			f.plan.MayRequireMTLS = true
+			f.foundPaths.MayRequireMTLS = true
 			if plaintext {
-				t.rejectionReason = m.PeerAuthenticationName +
+				t.reasonProxyClosesConnection = m.PeerAuthenticationName +
 					" requires mutual TLS, so the plaintext connection is closed"
 			}
 		case m.Mode == manifest.MTLSDisable && sidecar: // ztunnel does not support DISABLE.
 			t.plaintext = true
 			f.addNoteOnce("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
 		}
-		if !slices.ContainsFunc(all, func(o podTransport) bool {
+		if !slices.ContainsFunc(all, func(o inboundConnectionMode) bool {
 			o.conditionDescription = t.conditionDescription
 			return o == t
 		}) {
@@ -90,16 +90,16 @@ func (f *pathFinder) possibleTransports(p *Proxy) []podTransport {
 
 // sendsPlaintext reports whether the client connects to a pod without mutual
 // TLS.
-func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
+func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 	if f.client.outsideMesh {
 		return true
 	}
-	if manifest.PortListContains(f.client.sidecarExcludedOutboundPorts, f.plan.Port) {
+	if manifest.PortListContains(f.client.outboundPortsBypassingSidecar, f.foundPaths.DestinationPort) {
 		f.addNoteOnce("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
-			"connection has no identity", f.plan.Port)
+			"connection has no identity", f.foundPaths.DestinationPort)
 		return true
 	}
-	if f.plan.Destination.Kind != "Workload" || f.TargetName == "" || p.Enforcer != istio.BySidecar {
+	if f.foundPaths.Destination.Kind != "Workload" || f.TargetName == "" || p.Enforcer != istio.BySidecar {
 		return false
 	}
 	// A sidecar uses mutual TLS for a pod IP only if the pod belongs to a
@@ -130,7 +130,7 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 }
 
 func (f *pathFinder) addNoteOnce(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(f.plan.AssumptionNotes, text) {
-		f.plan.AssumptionNotes = append(f.plan.AssumptionNotes, text)
+	if text := fmt.Sprintf(format, args...); !slices.Contains(f.foundPaths.AssumptionNotes, text) {
+		f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, text)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // placeholderName represents an arbitrary namespace or Gateway that is not in
 // the input.
-const placeholderName = "*"
+const anyNamespaceOrGatewayName = "*"
 
 // TargetsPolicyAlwaysAppliesTo returns destinations to which a policy certainly
 // applies, regardless of the rest of the mesh. The policy, which may be a
@@ -20,23 +20,23 @@ const placeholderName = "*"
 // destination is a pod with exactly the labels of the selector. If another
 // policy applies to all of these destinations, it applies wherever this policy
 // does.
-func TargetsPolicyAlwaysAppliesTo(
+func GuaranteedDestinationsOfPolicy(
 	set *manifest.Set, namespace string, spec manifest.PolicyAttachmentSpec,
 ) []manifest.Target {
-	f := &pathFinder{manifests: set, plan: &Plan{}}
+	f := &pathFinder{manifests: set, foundPaths: &PossiblePaths{}}
 	refs := manifest.TargetRefsInNamespace(namespace, spec)
 	if len(refs) == 0 {
-		return f.targetsSelectorAlwaysMatches(namespace, spec)
+		return f.guaranteedDestinationsOfSelector(namespace, spec)
 	}
 	var out []manifest.Target
 	for _, o := range refs {
 		switch o.Kind {
 		case "GatewayClass":
 			out = append(out, f.gatewayTarget(istio.Object{
-				Group: gatewayGroup, Kind: "Gateway", Namespace: placeholderName, Name: placeholderName,
+				Group: gatewayGroup, Kind: "Gateway", Namespace: anyNamespaceOrGatewayName, Name: anyNamespaceOrGatewayName,
 			}, false))
 		case "Gateway":
-			g := set.Gateway(o.Namespace, o.Name)
+			g := set.GatewayByName(o.Namespace, o.Name)
 			waypoint := g != nil && g.IsWaypoint()
 			if g == nil || waypoint {
 				out = append(out, f.gatewayTarget(o, false))
@@ -60,10 +60,10 @@ func TargetsPolicyAlwaysAppliesTo(
 // spec without targetRefs. The target is a pod in ambient mode, or a pod with a
 // sidecar if ztunnel would not enforce the policy. Sidecars enforce every
 // policy that ztunnel does.
-func (f *pathFinder) targetsSelectorAlwaysMatches(namespace string, spec manifest.PolicyAttachmentSpec) []manifest.Target {
+func (f *pathFinder) guaranteedDestinationsOfSelector(namespace string, spec manifest.PolicyAttachmentSpec) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
 	if namespace == f.manifests.RootNamespace() {
-		w.Namespace = placeholderName // the policy is mesh-wide
+		w.Namespace = anyNamespaceOrGatewayName // the policy is mesh-wide
 	}
 	t := f.newTarget(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: formatLabels(w.Labels)})
 	t.Workload = &w
@@ -82,11 +82,11 @@ func PoliciesMayOverlap(
 ) bool {
 	names := func(by []manifest.Target, namespace string, spec manifest.PolicyAttachmentSpec) bool {
 		return slices.ContainsFunc(by, func(t manifest.Target) bool {
-			return t.IsTargetedBy(namespace, spec) || mayUseGateway(set, &t, manifest.TargetRefsInNamespace(namespace, spec))
+			return t.IsTargetedBy(namespace, spec) || serviceMayUseReferencedWaypoint(set, &t, manifest.TargetRefsInNamespace(namespace, spec))
 		})
 	}
-	if names(TargetsPolicyAlwaysAppliesTo(set, namespace, spec), otherNamespace, other) ||
-		names(TargetsPolicyAlwaysAppliesTo(set, otherNamespace, other), namespace, spec) {
+	if names(GuaranteedDestinationsOfPolicy(set, namespace, spec), otherNamespace, other) ||
+		names(GuaranteedDestinationsOfPolicy(set, otherNamespace, other), namespace, spec) {
 		return true
 	}
 	root := set.RootNamespace()
@@ -97,7 +97,7 @@ func PoliciesMayOverlap(
 
 // mayUseGateway reports whether t is a Service with an unknown waypoint and
 // refs includes a Gateway that could be that waypoint.
-func mayUseGateway(set *manifest.Set, t *manifest.Target, refs []istio.Object) bool {
+func serviceMayUseReferencedWaypoint(set *manifest.Set, t *manifest.Target, refs []istio.Object) bool {
 	if len(t.Objects) == 0 || t.Gateway.Name != "" {
 		return false
 	}

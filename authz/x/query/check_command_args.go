@@ -18,7 +18,7 @@ func (q *Query) CheckCommandArgs() []string {
 		}
 	}
 	add("source", q.Identity())
-	if q.TCP {
+	if q.IsTCPConnection {
 		out = append(out, "--tcp")
 	} else {
 		add("method", q.Method)
@@ -68,7 +68,7 @@ func (q *Query) ShellArgs() string {
 // cluster.local/ns/shop/sa/web".
 func (q *Query) String() string {
 	var words []string
-	if q.TCP {
+	if q.IsTCPConnection {
 		words = append(words, "TCP")
 	} else {
 		words = append(words, dashIfEmpty(q.Method), q.Host+dashIfEmpty(q.Path))
@@ -93,7 +93,7 @@ func (q *Query) String() string {
 	for _, h := range q.Headers {
 		words = append(words, "with", h.Name+": "+h.Value)
 	}
-	if q.Claims != nil && !q.TCP {
+	if q.Claims != nil && !q.IsTCPConnection {
 		words = append(words, "with JWT claims", compactJSON(q.Claims))
 	}
 	if q.ServerName != "" {

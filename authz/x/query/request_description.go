@@ -28,7 +28,7 @@ import (
 type Query struct {
 	// TCP is true for a non-HTTP connection. The fields from Method to Claims
 	// are then ignored.
-	TCP bool
+	IsTCPConnection bool
 
 	// ClientIdentity is the client's identity, with or without the spiffe://
 	// prefix. It is empty for a client without an identity.
@@ -85,7 +85,7 @@ func (q *Query) Identity() string {
 // normalizes the path with the given options. The result shares memory with q.
 func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	r := &authz.Request{
-		HTTP: !q.TCP, SourceIP: q.SourceIP, DirectRemoteIP: q.SourceIP, RemoteIP: q.RemoteIP,
+		HTTP: !q.IsTCPConnection, SourceIP: q.SourceIP, DirectRemoteIP: q.SourceIP, RemoteIP: q.RemoteIP,
 		ServerName: strings.ToLower(q.ServerName),
 	}
 	if r.RemoteIP.IsValid() {
@@ -99,7 +99,7 @@ func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 		r.Destination = netip.AddrPortFrom(placeholderDestination, q.Port)
 	}
 	if id := q.Identity(); id != "" {
-		r.FilterState = peerFilterState(id)
+		r.FilterState = peerIdentityFilterState(id)
 	}
 	m, err := q.buildMetadata()
 	if err != nil {
@@ -108,7 +108,7 @@ func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	if m != nil {
 		r.Metadata = m
 	}
-	if q.TCP {
+	if q.IsTCPConnection {
 		return r, nil
 	}
 	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(q.Path), paths)
@@ -117,7 +117,7 @@ func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	}
 	r.Method, r.Scheme, r.Authority, r.Path, r.PathNormalized = q.Method, q.Scheme, q.Host, path, true
 	if len(q.Headers) > 0 {
-		r.Headers = headerList(q.Headers)
+		r.Headers = requestHeaderList(q.Headers)
 	}
 	return r, nil
 }
@@ -140,7 +140,7 @@ func (q *Query) buildMetadata() (dynamicMetadata, error) {
 			return nil, err
 		}
 	}
-	if q.Claims != nil && !q.TCP {
+	if q.Claims != nil && !q.IsTCPConnection {
 		if err := set("envoy.filters.http.jwt_authn", map[string]any{"payload": q.Claims}); err != nil {
 			return nil, err
 		}
@@ -148,16 +148,16 @@ func (q *Query) buildMetadata() (dynamicMetadata, error) {
 	return m, nil
 }
 
-type peerFilterState string
+type peerIdentityFilterState string
 
-func (p peerFilterState) FilterState(key string) (string, bool) {
+func (p peerIdentityFilterState) FilterState(key string) (string, bool) {
 	return string(p), key == authz.PeerPrincipal
 }
 
-type headerList []Header
+type requestHeaderList []Header
 
 // Header implements [authz.Headers].
-func (h headerList) Header(name string, i int) (string, bool) {
+func (h requestHeaderList) Header(name string, i int) (string, bool) {
 	for _, line := range h {
 		if strings.EqualFold(line.Name, name) {
 			if i == 0 {

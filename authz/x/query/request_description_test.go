@@ -48,7 +48,7 @@ func TestRequestHasAllAttributes(t *testing.T) {
 		r.DirectRemoteIP.String() != "10.0.0.1" {
 		t.Errorf("%v %v %v", r.Destination, r.RemoteIP, r.DirectRemoteIP)
 	}
-	q.TCP = true
+	q.IsTCPConnection = true
 	if r, err = q.ToAuthzRequest(pathnorm.Base); err != nil || r.HTTP ||
 		r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn") != nil {
 		t.Errorf("%+v %v", r, err)

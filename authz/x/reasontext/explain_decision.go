@@ -61,7 +61,7 @@ func neverMatches(reasons []authz.Reason) bool {
 // RuleName returns the name of the rule s as users write it, such as "shop/read
 // rules[0]". If s is zero because istiod did not generate the rule, it returns
 // name unchanged.
-func RuleName(name string, s authz.Source) string {
+func PolicyRuleDisplayName(name string, s authz.Source) string {
 	if s.IsZero() {
 		return name
 	}
@@ -72,7 +72,7 @@ func explainedRuleName(p *authz.PolicyExplanation) string {
 	if p.Policy == "" { // see authz.CompileOrdered
 		return "(unnamed)"
 	}
-	return RuleName(p.Policy, p.Source)
+	return PolicyRuleDisplayName(p.Policy, p.Source)
 }
 
 func formatRuleCount(n int) string {
@@ -89,7 +89,7 @@ func describeMatch(reasons []authz.Reason) string {
 		r := &reasons[i]
 		name, got, wanted := reasonNameAndValues(r)
 		switch {
-		case got == UnknownValue:
+		case got == UnknownAttributeValueText:
 			parts = append(parts, name+" is "+got+" and could be "+wanted)
 		case got == wanted:
 			parts = append(parts, name+" is "+got)

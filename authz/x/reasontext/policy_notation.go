@@ -180,7 +180,7 @@ func FormatActualValue(name, text string) string {
 	if value, uncertain := strings.CutSuffix(text, " (ambiguous)"); uncertain {
 		switch {
 		case value == "unknown":
-			return UnknownValue
+			return UnknownAttributeValueText
 		case strings.Contains(value, " and "):
 			return value + " (repeated header; each value is checked)"
 		}
@@ -201,4 +201,4 @@ func FormatActualValue(name, text string) string {
 // UnknownValue is shown for an attribute that every request has but whose value
 // was not provided. An ALLOW rule does not match such a value, and a DENY rule
 // does.
-const UnknownValue = "unknown"
+const UnknownAttributeValueText = "unknown"

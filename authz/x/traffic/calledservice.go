@@ -18,7 +18,7 @@ const maxTrackedServices = 100_000
 // LogReader learns this mapping from requests whose host names the Service that
 // they were routed to. Until it has seen such a request, it uses the host if
 // that is a Service name.
-func (r *LogReader) setOriginallyCalledService(e *LogEntry) {
+func (r *LogReader) setServiceHostBeforeRouting(e *LogEntry) {
 	known := r.servicesByIP[e.DestinationIP]
 	switch {
 	case !e.DestinationIP.IsValid() || e.ServiceHost != "" && !e.loggedAtWaypoint:

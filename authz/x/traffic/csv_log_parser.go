@@ -35,11 +35,11 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 	}
 	plain := false // some line parses as an entry by itself
 	for line := range bytes.SplitSeq(start[:min(len(start), 4096)], []byte("\n")) {
-		plain = plain || r.cloneForTrialParse().readEntries(string(line), 0, func(*LogEntry) {}) > 0
+		plain = plain || r.cloneWithSeparateStats().readEntries(string(line), 0, func(*LogEntry) {}) > 0
 	}
 	quiet := rune(0)
 	for _, comma := range csvSeparators {
-		t := &csvParser{logReader: r.cloneForTrialParse(), separator: comma}
+		t := &csvParser{logReader: r.cloneWithSeparateStats(), separator: comma}
 		rows := t.newRowReader(bytes.NewReader(start))
 		for i := 0; !plain || i < 3 || t.columnNames != nil; i++ {
 			row, err := rows.Read()
@@ -66,7 +66,7 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 
 // cloneForTrialParse returns a LogReader with the same settings for trial
 // parsing. Using it does not affect r's statistics.
-func (r *LogReader) cloneForTrialParse() *LogReader {
+func (r *LogReader) cloneWithSeparateStats() *LogReader {
 	names := *r.jsonFieldMapper
 	names.fieldNameByJSONKey = map[string]string{}
 	return &LogReader{textLogFormats: r.textLogFormats, jsonFieldMapper: &names, servicesByIP: map[netip.Addr]string{}}
@@ -110,7 +110,7 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 		case t.readRow(row, onEntry) > 0:
 		case !before && !httpRequestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
 			// A title or a header row.
-			isProxyLogLine(row[columnIndexesLongestFirst(row)[0]]), slices.Equal(row, t.columnNames):
+			isProxyLogLine(row[sortCSVColumnsByValueLength(row)[0]]), slices.Equal(row, t.columnNames):
 			t.logReader.countProxyLogLine()
 		default:
 			t.logReader.countUnparsedLine(whole)
@@ -121,7 +121,7 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 // readLogLineFromCSVCells looks for a whole log line in the cells of the CSV
 // row, longest cell first, and calls onEntry for the line's entries.
 func (r *LogReader) readLogLineFromCSVCells(row []string, depth int, onEntry func(*LogEntry)) int {
-	for _, i := range columnIndexesLongestFirst(row) {
+	for _, i := range sortCSVColumnsByValueLength(row) {
 		if strings.ContainsAny(row[i], " {/") {
 			if n := r.readEntries(row[i], depth, onEntry); n > 0 {
 				return n
@@ -196,7 +196,7 @@ func setNestedValue(object map[string]any, path []string, value string) {
 
 // columnIndexesLongestFirst returns the indexes of row, ordered from the
 // longest string to the shortest.
-func columnIndexesLongestFirst(row []string) []int {
+func sortCSVColumnsByValueLength(row []string) []int {
 	out := make([]int, len(row))
 	for i := range out {
 		out[i] = i

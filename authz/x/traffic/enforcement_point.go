@@ -10,7 +10,7 @@ import (
 
 // service returns the Service or ServiceEntry o from the input, or nil if it is
 // missing.
-func (s *PolicyGenerator) service(o istio.Object) *istio.Service {
+func (s *PolicyGenerator) findServiceInManifests(o istio.Object) *istio.Service {
 	if s.Mesh == nil {
 		return nil
 	}
@@ -20,22 +20,22 @@ func (s *PolicyGenerator) service(o istio.Object) *istio.Service {
 // enforcementPoint decides whether a generated rule for the logged request e
 // must be enforced at the waypoint of the Service o or at its pods. It also
 // returns the port that the enforcing proxy sees, or zero if that is unknown.
-func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyDestination, uint16) {
-	svc := s.service(o)
+func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (generatedPolicyTarget, uint16) {
+	svc := s.findServiceInManifests(o)
 	// Sidecars and gateways bypass waypoints.
-	to := policyDestination{
-		o, e.loggedByDestinationProxy || e.loggedByClientProxy ||
+	to := generatedPolicyTarget{
+		o, e.isFromDestinationSidecarOrZtunnel || e.loggedByClientProxy ||
 			svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown,
 	}
 	if svc != nil && len(svc.Selector) == 0 {
-		to.enforcedAtPods = false // There are no pods to select.
+		to.targetsPodsNotWaypoint = false // There are no pods to select.
 	}
 	switch {
-	case !to.enforcedAtPods:
+	case !to.targetsPodsNotWaypoint:
 		return to, e.Port
-	case e.loggedByDestinationProxy && e.dialedPort != 0:
+	case e.isFromDestinationSidecarOrZtunnel && e.dialedPort != 0:
 		return to, e.dialedPort
-	case svc == nil && e.TCP:
+	case svc == nil && e.IsTCPConnection:
 		// Assume that the pods listen on the Service's port.
 		return to, e.Port
 	case svc == nil || e.Port == 0:
@@ -52,14 +52,14 @@ func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyD
 	return to, port
 }
 
-func (s *PolicyGenerator) usesZtunnel(to policyDestination) bool {
-	return to.enforcedAtPods && s.service(to.Object) != nil && s.Mesh.NamespaceMode(to.Namespace) == istio.Ambient
+func (s *PolicyGenerator) usesZtunnel(to generatedPolicyTarget) bool {
+	return to.targetsPodsNotWaypoint && s.findServiceInManifests(to.Object) != nil && s.Mesh.NamespaceDataplaneMode(to.Namespace) == istio.Ambient
 }
 
 // hasSeveralPorts reports whether the given destination has more than one port,
 // so that its HTTP rules must specify ports to be exact.
-func (s *PolicyGenerator) hasSeveralPorts(to policyDestination) bool {
-	if svc := s.service(to.Object); svc != nil && len(svc.Ports) > 1 {
+func (s *PolicyGenerator) hasSeveralPorts(to generatedPolicyTarget) bool {
+	if svc := s.findServiceInManifests(to.Object); svc != nil && len(svc.Ports) > 1 {
 		return true
 	}
 	all := map[uint16]bool{}
@@ -88,17 +88,17 @@ func formatPorts(ports []uint16) (names []string) {
 // traffic to the Service o, at its waypoint and at its pods. The map holds the
 // request counts for all destinations.
 func (s *PolicyGenerator) policiesFor(
-	o istio.Object, all map[policyDestination]map[observedRequestKey]int,
+	o istio.Object, all map[generatedPolicyTarget]map[observedRequestKey]int,
 ) (out []GeneratedPolicy) {
-	svc, name := s.service(o), o.Name
+	svc, name := s.findServiceInManifests(o), o.Name
 	if o.Kind == "ServiceEntry" {
 		name += "-serviceentry" // A Service may have the same name.
 	}
-	atWaypoint, atPods := policyDestination{o, false}, policyDestination{o, true}
+	atWaypoint, atPods := generatedPolicyTarget{o, false}, generatedPolicyTarget{o, true}
 	if all[atWaypoint] != nil {
 		p := s.buildPolicy(atWaypoint, all[atWaypoint])
 		p.Name = name + "-as-seen"
-		p.PodsUnprotected = all[atPods] == nil && (svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
+		p.LacksPolicyForDirectPodAccess = all[atPods] == nil && (svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
 		out, name = append(out, p), name+"-pods"
 	}
 	var waypoint string
@@ -114,7 +114,7 @@ func (s *PolicyGenerator) policiesFor(
 		p.Selector = svc.Selector
 	}
 	if waypoint != "" {
-		p.Rules = slices.Insert(p.Rules, 0, GeneratedRule{Principals: []string{waypoint}, Operations: []Operation{}})
+		p.Rules = slices.Insert(p.Rules, 0, GeneratedRule{Principals: []string{waypoint}, Operations: []PolicyRuleOperation{}})
 	}
 	return append(out, p)
 }

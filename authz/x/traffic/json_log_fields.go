@@ -57,41 +57,41 @@ var (
 )
 
 // fieldsByFlagName maps the names that the --field flag accepts to log fields.
-var fieldsByFlagName = map[string]logField{
+var logFieldsByCLIName = map[string]logField{
 	"method": fieldMethod, "path": fieldPath, "host": fieldHost, "identity": fieldIdentity, "address": fieldRemoteAddr,
 	"destination": fieldLocalAddr, "cluster": fieldCluster, "status": fieldStatus,
 }
 
-type logFieldWithPriority struct {
-	field       logField
-	keyPriority int
+type jsonKeyMapping struct {
+	accessLogField       logField
+	rankAmongSynonymKeys int
 }
 
 // A jsonFieldMapper determines which keys of a JSON access log hold which
 // request attributes, such as the method or the path. It also records the keys
 // that it has used, so that they can be shown to the user.
 type jsonFieldMapper struct {
-	fieldsByName       map[string]logFieldWithPriority // by normalized key
-	fieldNameByJSONKey map[string]string               // key in the log to field name, for display
+	fieldsByName       map[string]jsonKeyMapping // by normalized key
+	fieldNameByJSONKey map[string]string         // key in the log to field name, for display
 	// longestValueInLastObject is the longest string value in the most recently
 	// parsed object.
-	longestValueInLastObject string
+	longestStringInLastJSONObject string
 }
 
 func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
-	n := &jsonFieldMapper{fieldsByName: map[string]logFieldWithPriority{}, fieldNameByJSONKey: map[string]string{}}
+	n := &jsonFieldMapper{fieldsByName: map[string]jsonKeyMapping{}, fieldNameByJSONKey: map[string]string{}}
 	for field, all := range jsonFieldNames {
 		for rank, name := range all {
-			n.fieldsByName[name] = logFieldWithPriority{field, rank + 1}
+			n.fieldsByName[name] = jsonKeyMapping{field, rank + 1}
 		}
 	}
 	for field, name := range chosen {
-		f, ok := fieldsByFlagName[field]
+		f, ok := logFieldsByCLIName[field]
 		if !ok {
 			return nil, fmt.Errorf("unknown field %q: must be method, path, host, identity, address, destination, "+
 				"cluster or status", field)
 		}
-		n.fieldsByName[normalizeKey(name)] = logFieldWithPriority{f, 0}
+		n.fieldsByName[normalizeKey(name)] = jsonKeyMapping{f, 0}
 	}
 	return n, nil
 }
@@ -109,10 +109,10 @@ func normalizeKey(s string) string {
 }
 
 type jsonFieldCandidate struct {
-	keyPriority int
-	name        string
-	value       string
-	parentPath  string // keys of the enclosing objects
+	rankAmongSynonymKeys int
+	name                 string
+	value                string
+	enclosingJSONKeyPath string // keys of the enclosing objects
 }
 
 // parseObject parses a JSON object into e and reports whether the object is a
@@ -120,7 +120,7 @@ type jsonFieldCandidate struct {
 // the caller to parse, or "" if there is none.
 func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bool, text string) {
 	all := map[logField]jsonFieldCandidate{}
-	n.longestValueInLastObject = ""
+	n.longestStringInLastJSONObject = ""
 	n.collectFieldCandidates(object, "", "", all, &text, 0)
 	if _, has := all[fieldMethod]; !has && text != "" {
 		return false, text
@@ -129,12 +129,12 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	path, hasPath := all[fieldPath]
 	if _, has := all[fieldCluster]; !has &&
 		// A collector's "path" key is the path of the log file.
-		(!hasPath || !hasMethod && path.keyPriority > 0 &&
-			httpRequestLinePattern.MatchString(n.longestValueInLastObject)) {
-		return false, n.longestValueInLastObject // the line can be under any key
+		(!hasPath || !hasMethod && path.rankAmongSynonymKeys > 0 &&
+			httpRequestLinePattern.MatchString(n.longestStringInLastJSONObject)) {
+		return false, n.longestStringInLastJSONObject // the line can be under any key
 	}
-	if host := all[fieldHost]; host.keyPriority > 0 &&
-		normalizeKey(strings.TrimPrefix(host.name, host.parentPath)) == "host" && host.parentPath != method.parentPath {
+	if host := all[fieldHost]; host.rankAmongSynonymKeys > 0 &&
+		normalizeKey(strings.TrimPrefix(host.name, host.enclosingJSONKeyPath)) == "host" && host.enclosingJSONKeyPath != method.enclosingJSONKeyPath {
 		// It is the host on which the collector ran.
 		delete(all, fieldHost)
 	}
@@ -146,7 +146,7 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 			}
 		}
 	}
-	return e.deriveAndValidate(), ""
+	return e.fillDerivedFieldsAndValidate(), ""
 }
 
 func (n *jsonFieldMapper) collectFieldCandidates(
@@ -168,8 +168,8 @@ func (n *jsonFieldMapper) collectFieldCandidates(
 			n.collectFieldCandidates(v, key, whole+".", into, text, depth+1)
 		case string:
 			n.addFieldCandidate(key, full, whole, v, into)
-			if len(v) > len(n.longestValueInLastObject) {
-				n.longestValueInLastObject = v
+			if len(v) > len(n.longestStringInLastJSONObject) {
+				n.longestStringInLastJSONObject = v
 			}
 			if slices.Contains(embeddedLogLineKeys, key) && len(v) > len(*text) {
 				*text = v
@@ -187,30 +187,30 @@ func (n *jsonFieldMapper) addFieldCandidate(key, within, name, value string, int
 	if !ok {
 		return
 	}
-	if p.keyPriority > 0 && p.field == fieldIdentity && value != "" && value != "-" &&
+	if p.rankAmongSynonymKeys > 0 && p.accessLogField == fieldIdentity && value != "" && value != "-" &&
 		!strings.Contains(value, "/ns/") {
 		return // another tool's principal
 	}
-	if _, err := strconv.ParseUint(value, 10, 16); p.keyPriority > 0 && p.field == fieldStatus && err != nil {
+	if _, err := strconv.ParseUint(value, 10, 16); p.rankAmongSynonymKeys > 0 && p.accessLogField == fieldStatus && err != nil {
 		return // a severity, not an HTTP status
 	}
-	if p.keyPriority > 0 && p.field == fieldCluster && strings.Count(value, "|") != 3 {
+	if p.rankAmongSynonymKeys > 0 && p.accessLogField == fieldCluster && strings.Count(value, "|") != 3 {
 		return // a Kubernetes cluster or route name
 	}
-	if p.keyPriority > 0 &&
-		(p.field == fieldRemoteAddr || p.field == fieldLocalAddr || p.field == fieldDirectRemoteAddr) {
+	if p.rankAmongSynonymKeys > 0 &&
+		(p.accessLogField == fieldRemoteAddr || p.accessLogField == fieldLocalAddr || p.accessLogField == fieldDirectRemoteAddr) {
 		if _, ok := new(LogEntry).parseAddress(value); !ok {
 			return
 		}
 	}
-	if had, ok := into[p.field]; !ok || p.keyPriority < had.keyPriority ||
-		p.keyPriority == had.keyPriority && name < had.name {
-		into[p.field] = jsonFieldCandidate{p.keyPriority, name, value, within}
+	if had, ok := into[p.accessLogField]; !ok || p.rankAmongSynonymKeys < had.rankAmongSynonymKeys ||
+		p.rankAmongSynonymKeys == had.rankAmongSynonymKeys && name < had.name {
+		into[p.accessLogField] = jsonFieldCandidate{p.rankAmongSynonymKeys, name, value, within}
 	}
 }
 
 func fieldFlagName(f logField) string {
-	for word, field := range fieldsByFlagName {
+	for word, field := range logFieldsByCLIName {
 		if field == f {
 			return word
 		}

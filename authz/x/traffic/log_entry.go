@@ -34,11 +34,11 @@ import (
 
 // An AttributeSet is a bit set of request attributes that policies can match
 // on.
-type AttributeSet uint16
+type RequestAttributeMask uint16
 
 // The request attributes that a log may contain.
 const (
-	Method AttributeSet = 1 << iota
+	Method RequestAttributeMask = 1 << iota
 	Path
 	Host
 	Identity
@@ -58,7 +58,7 @@ var fieldDisplayNames = []string{
 	"SNI", "user agent", "tokens or other headers",
 }
 
-func (f AttributeSet) String() string {
+func (f RequestAttributeMask) String() string {
 	var out []string
 	for i, name := range fieldDisplayNames {
 		if f&(1<<i) != 0 {
@@ -73,7 +73,7 @@ type LogEntry struct {
 	query.Query
 	// LoggedAttributes is the set of attributes that the log contains. The
 	// other fields of Query are meaningless.
-	LoggedAttributes AttributeSet
+	AttributesPresentInLog RequestAttributeMask
 	// ServiceHost is the host name of the destination, taken from the cluster
 	// or route name. It is empty if the log does not identify the destination.
 	ServiceHost string
@@ -96,7 +96,7 @@ type LogEntry struct {
 	loggedAtWaypoint bool
 	// loggedByDestinationProxy is true if the entry was logged by the
 	// destination's sidecar or ztunnel.
-	loggedByDestinationProxy bool
+	isFromDestinationSidecarOrZtunnel bool
 	// loggedByClientProxy is true if the entry was logged by the client's
 	// sidecar or by a gateway. identityNotLogged is true if the log format has
 	// an identity field that is empty for this reason: a sidecar applies its
@@ -138,10 +138,10 @@ func (e *LogEntry) setField(f logField, value string) {
 	}
 	switch f {
 	case fieldMethod:
-		e.LoggedAttributes |= Method
+		e.AttributesPresentInLog |= Method
 		e.Method, e.malformed = value, e.malformed || !isMethodToken(value)
 	case fieldPath:
-		e.LoggedAttributes |= Path
+		e.AttributesPresentInLog |= Path
 		// A full URL.
 		if scheme, rest, ok := strings.Cut(value, "://"); ok && (scheme == "http" || scheme == "https") {
 			_, path, _ := strings.Cut(rest, "/")
@@ -149,38 +149,38 @@ func (e *LogEntry) setField(f logField, value string) {
 		}
 		e.Path = value
 	case fieldHost:
-		e.LoggedAttributes |= Host
+		e.AttributesPresentInLog |= Host
 		e.Host, e.malformed = value, e.malformed || strings.ContainsAny(value, " \t\"\\")
 	case fieldIdentity:
 		// %FILTER_STATE% writes JSON unless PLAIN is specified.
 		if len(value) > 2 && value[0] == '"' {
 			value = strings.Trim(value, `"`)
 		}
-		e.LoggedAttributes |= Identity
+		e.AttributesPresentInLog |= Identity
 		e.ClientIdentity, e.malformed = value, e.malformed || !absent && !isIdentity(value)
 	case fieldDirectRemoteAddr:
 		if a, ok := e.parseAddress(value); ok {
-			e.LoggedAttributes |= SourceIP
+			e.AttributesPresentInLog |= SourceIP
 			e.SourceIP = a.Addr()
 		}
 	case fieldRemoteAddr:
 		// For a proxy that does not trust x-forwarded-for, such as a waypoint,
 		// this is also the address of the direct peer.
 		if a, ok := e.parseAddress(value); ok {
-			e.LoggedAttributes |= RemoteIP
+			e.AttributesPresentInLog |= RemoteIP
 			e.RemoteIP = a.Addr()
-			if e.LoggedAttributes&SourceIP == 0 {
-				e.LoggedAttributes |= SourceIP
+			if e.AttributesPresentInLog&SourceIP == 0 {
+				e.AttributesPresentInLog |= SourceIP
 				e.SourceIP = a.Addr()
 			}
 		}
 	case fieldLocalAddr:
 		if a, ok := e.parseAddress(value); ok && a.Port() != 0 {
-			e.LoggedAttributes |= DestinationIP | Port
+			e.AttributesPresentInLog |= DestinationIP | Port
 			e.DestinationIP, e.Port, e.dialedPort = a.Addr(), cmp.Or(e.Port, a.Port()), a.Port()
 		}
 	case fieldSNI:
-		e.LoggedAttributes |= SNI
+		e.AttributesPresentInLog |= SNI
 		e.ServerName = value
 		// This is the SNI used between sidecars. Nothing else in an inbound log
 		// identifies the Service.
@@ -188,7 +188,7 @@ func (e *LogEntry) setField(f logField, value string) {
 			e.parseClusterName(strings.ReplaceAll(value, "_.", "|"))
 		}
 	case fieldUserAgent:
-		e.LoggedAttributes |= UserAgent
+		e.AttributesPresentInLog |= UserAgent
 		if !absent {
 			e.Headers = append(e.Headers, query.Header{Name: "user-agent", Value: value})
 		}
@@ -198,7 +198,7 @@ func (e *LogEntry) setField(f logField, value string) {
 	case fieldPort:
 		port, err := strconv.ParseUint(value, 10, 16)
 		if e.malformed = e.malformed || err != nil && !absent; port != 0 {
-			e.LoggedAttributes |= Port
+			e.AttributesPresentInLog |= Port
 			e.Port, e.dialedPort = cmp.Or(e.Port, uint16(port)), uint16(port)
 		}
 	case fieldStatus:
@@ -215,13 +215,13 @@ func (e *LogEntry) setField(f logField, value string) {
 // istiod's format, <direction>|<port>|<subset or protocol>|<host>.
 func (e *LogEntry) parseClusterName(name string) {
 	parts := strings.Split(strings.TrimSuffix(name, ";"), "|")
-	e.loggedByDestinationProxy = e.loggedByDestinationProxy || len(parts) == 4 && parts[0] == "inbound"
+	e.isFromDestinationSidecarOrZtunnel = e.isFromDestinationSidecarOrZtunnel || len(parts) == 4 && parts[0] == "inbound"
 	if len(parts) != 4 || parts[3] == "" || e.ServiceHost != "" {
 		return
 	}
 	e.ServiceHost, e.loggedAtWaypoint = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
 	if port, err := strconv.ParseUint(parts[1], 10, 16); err == nil && port != 0 {
-		e.LoggedAttributes |= Port
+		e.AttributesPresentInLog |= Port
 		e.Port = uint16(port)
 	}
 }
@@ -229,22 +229,22 @@ func (e *LogEntry) parseClusterName(name string) {
 // deriveAndValidate completes the log entry e after all fields of its line have
 // been parsed. It sets the request attributes that depend on several fields,
 // and reports whether e is a valid entry.
-func (e *LogEntry) deriveAndValidate() (ok bool) {
+func (e *LogEntry) fillDerivedFieldsAndValidate() (ok bool) {
 	if e.malformed {
 		return false
 	}
-	if e.identityNotLogged = e.loggedByClientProxy && e.LoggedAttributes&Identity != 0 &&
+	if e.identityNotLogged = e.loggedByClientProxy && e.AttributesPresentInLog&Identity != 0 &&
 		e.ClientIdentity == ""; e.identityNotLogged {
-		e.LoggedAttributes &^= Identity
+		e.AttributesPresentInLog &^= Identity
 	}
-	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedByDestinationProxy && e.ServiceHost == "" &&
+	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.isFromDestinationSidecarOrZtunnel && e.ServiceHost == "" &&
 		strings.HasSuffix(host, ".svc.cluster.local") {
 		// A sidecar's inbound cluster name has no host.
 		e.ServiceHost = host
 	}
-	e.TCP = e.LoggedAttributes&Method != 0 && e.Method == "" || e.LoggedAttributes&(Method|Path) == 0
-	if e.TCP {
-		return e.ServiceHost != "" || e.LoggedAttributes&(Port|Identity) != 0
+	e.IsTCPConnection = e.AttributesPresentInLog&Method != 0 && e.Method == "" || e.AttributesPresentInLog&(Method|Path) == 0
+	if e.IsTCPConnection {
+		return e.ServiceHost != "" || e.AttributesPresentInLog&(Port|Identity) != 0
 	}
 	if strings.ContainsFunc(e.Path, func(c rune) bool { return c <= ' ' || c == '"' || c == 0x7f }) {
 		// These characters are invalid in a request line and in HTTP/2 (RFC

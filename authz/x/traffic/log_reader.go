@@ -70,7 +70,7 @@ type ReadStats struct {
 	JSONFieldNames []string
 	// ObservationWindows describe the periods covered by the output of
 	// "waypoint authz observe".
-	ObservationWindows []ObservationWindow
+	ObservedTimeRanges []ObservationWindow
 }
 
 // A LogReader parses access logs, one file after another, and accumulates
@@ -263,7 +263,7 @@ func (r *LogReader) emitEntry(e *LogEntry, onEntry func(*LogEntry)) int {
 	}
 	r.Stats.LineCount++
 	r.Stats.EntryCount++
-	r.setOriginallyCalledService(e)
+	r.setServiceHostBeforeRouting(e)
 	onEntry(e)
 	return 1
 }
@@ -284,12 +284,12 @@ var proxyLogPattern = regexp.MustCompile(
 // jsonLevelPattern matches a proxy's application log line in JSON format.
 // Collectors also add a level to access logs, so a line that matches
 // httpRequestLinePattern is not treated as an application log line.
-var jsonLevelPattern, httpRequestLinePattern = regexp.MustCompile(`"level": ?"[A-Za-z]+"`),
+var jsonLogLevelFieldPattern, httpRequestLinePattern = regexp.MustCompile(`"level": ?"[A-Za-z]+"`),
 	regexp.MustCompile(`[A-Z] /\S* HTTP/\d`)
 
 func isProxyLogLine(text string) bool {
 	return strings.TrimSpace(text) == "" || proxyLogPattern.MatchString(text) ||
-		jsonLevelPattern.MatchString(text) && !httpRequestLinePattern.MatchString(text)
+		jsonLogLevelFieldPattern.MatchString(text) && !httpRequestLinePattern.MatchString(text)
 }
 
 func truncateUTF8(s string, limit int) string {

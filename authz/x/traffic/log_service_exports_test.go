@@ -249,7 +249,7 @@ func TestReadZtunnelLog(t *testing.T) {
 		t.Fatalf("%d entries, %+v", len(all), stats)
 	}
 	for i, e := range all {
-		if !e.TCP || e.Port != 9080 || e.ClientIdentity != "spiffe://cluster.local/ns/default/sa/curl" ||
+		if !e.IsTCPConnection || e.Port != 9080 || e.ClientIdentity != "spiffe://cluster.local/ns/default/sa/curl" ||
 			e.SourceIP.String() != "10.244.1.12" || e.ServiceHost != "cart.shop.svc.cluster.local" ||
 			e.WasDenied != (i == 2) {
 			t.Errorf("%+v", e)
@@ -309,7 +309,7 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 func TestLogCollectorHostIsNotRequestHost(t *testing.T) {
 	if all, _ := readLog(t, traffic.LogReaderOptions{},
 		`{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
-		all[0].LoggedAttributes&traffic.Host != 0 {
+		all[0].AttributesPresentInLog&traffic.Host != 0 {
 		t.Errorf("%+v", all)
 	}
 }

@@ -104,7 +104,7 @@ func (r *LogReader) readNestedObject(v map[string]any, depth int, onEntry func(*
 			continue
 		}
 		var e LogEntry
-		if ok, _ := r.jsonFieldMapper.parseObject(inner, &e); ok && e.LoggedAttributes&(Method|Path) == Method|Path {
+		if ok, _ := r.jsonFieldMapper.parseObject(inner, &e); ok && e.AttributesPresentInLog&(Method|Path) == Method|Path {
 			return r.emitEntry(&e, onEntry)
 		}
 		if n := r.readNestedObject(inner, depth+1, onEntry); n > 0 {
@@ -186,7 +186,7 @@ func (r *LogReader) countUnparsedElement(v any) {
 	}
 	line, isText := v.(string)
 	if row := stringElements(v); len(row) > 0 {
-		line, isText = row[columnIndexesLongestFirst(row)[0]], true
+		line, isText = row[sortCSVColumnsByValueLength(row)[0]], true
 	}
 	if isText {
 		r.countNonEntryLine(line)

@@ -21,19 +21,19 @@ type ObservationWindow struct {
 	End        time.Time `json:"end"`
 	Namespaces []string  `json:"namespaces"`
 	// PeriodsWithoutMetrics are the periods without metrics.
-	PeriodsWithoutMetrics []Period `json:"gaps,omitempty"`
+	PeriodsWithoutMetrics []TimeRange `json:"gaps,omitempty"`
 	// Warnings lists the warnings from Prometheus that the result may be
 	// incomplete.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
 // A Period is a span of time.
-type Period struct {
+type TimeRange struct {
 	Start time.Time `json:"start"`
 	End   time.Time `json:"end"`
 }
 
-func (p Period) String() string {
+func (p TimeRange) String() string {
 	return p.Start.UTC().Format(time.RFC3339) + " to " + p.End.UTC().Format(time.RFC3339)
 }
 
@@ -47,7 +47,7 @@ const (
 // A ClientDestinationPair is a pair of a client and a destination that the
 // client called, according to Istio's Prometheus metrics.
 type ClientDestinationPair struct {
-	Reporter string `json:"reporter"`
+	IstioReporterLabel string `json:"reporter"`
 	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
 	Protocol string `json:"protocol"`
 	// ClientIdentity is the client's identity. If the client has none,
@@ -80,39 +80,39 @@ type ObservedCall struct {
 // ToLogEntry returns c as an access log entry.
 func (c *ObservedCall) ToLogEntry() *LogEntry {
 	e := &LogEntry{
-		LoggedAttributes: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied, RequestCount: c.Count,
+		AttributesPresentInLog: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied, RequestCount: c.Count,
 		destinationNamespace: c.Namespace,
 	}
-	e.ClientIdentity, e.TCP = c.ClientIdentity, c.Protocol == "tcp"
-	if e.loggedByDestinationProxy = c.Reporter == ReporterDestination; e.loggedByDestinationProxy && c.Workload != "" {
+	e.ClientIdentity, e.IsTCPConnection = c.ClientIdentity, c.Protocol == "tcp"
+	if e.isFromDestinationSidecarOrZtunnel = c.IstioReporterLabel == ReporterDestination; e.isFromDestinationSidecarOrZtunnel && c.Workload != "" {
 		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
 	}
-	e.protocolUnknown = e.loggedByDestinationProxy && e.TCP
+	e.protocolUnknown = e.isFromDestinationSidecarOrZtunnel && e.IsTCPConnection
 	if c.Port != 0 {
-		e.LoggedAttributes, e.Port, e.dialedPort = e.LoggedAttributes|Port, c.Port, c.Port
+		e.AttributesPresentInLog, e.Port, e.dialedPort = e.AttributesPresentInLog|Port, c.Port, c.Port
 	}
 	return e
 }
 
-type observedCallsLineHeader struct {
-	Format string `json:"format"`
-	Kind   string `json:"kind"`
+type jsonLineTypeFields struct {
+	FileFormatName string `json:"format"`
+	RecordKind     string `json:"kind"`
 }
 
 // WriteCalls writes the output of "waypoint authz observe" as JSON Lines: the
 // observed time period and the calls between clients and destinations in it.
 // Each line names the format, so files can be concatenated and filtered.
-func WriteCalls(w io.Writer, window ObservationWindow, calls []ObservedCall) error {
+func WriteObservedCallsAsJSONLines(w io.Writer, window ObservationWindow, calls []ObservedCall) error {
 	out := json.NewEncoder(w)
 	err := out.Encode(struct {
-		observedCallsLineHeader
+		jsonLineTypeFields
 		ObservationWindow
-	}{observedCallsLineHeader{ObservedCallsFormatID, "window"}, window})
+	}{jsonLineTypeFields{ObservedCallsFormatID, "window"}, window})
 	for i := 0; i < len(calls) && err == nil; i++ {
 		err = out.Encode(struct {
-			observedCallsLineHeader
+			jsonLineTypeFields
 			ObservedCall
-		}{observedCallsLineHeader{ObservedCallsFormatID, "call"}, calls[i]})
+		}{jsonLineTypeFields{ObservedCallsFormatID, "call"}, calls[i]})
 	}
 	return err
 }
@@ -132,7 +132,7 @@ func (r *LogReader) readObservedCallsLine(v map[string]any, onEntry func(*LogEnt
 		return 0
 	}
 	var line struct {
-		observedCallsLineHeader
+		jsonLineTypeFields
 		ObservationWindow
 		ObservedCall
 	}
@@ -140,13 +140,13 @@ func (r *LogReader) readObservedCallsLine(v map[string]any, onEntry func(*LogEnt
 	if err != nil || json.Unmarshal(text, &line) != nil {
 		return 0
 	}
-	if line.Kind == "window" {
-		r.Stats.ObservationWindows = append(r.Stats.ObservationWindows, line.ObservationWindow)
+	if line.RecordKind == "window" {
+		r.Stats.ObservedTimeRanges = append(r.Stats.ObservedTimeRanges, line.ObservationWindow)
 		return 1
 	}
 	_, hasSource := v["source"]
-	valid := line.Kind == "call" && hasSource && (line.ClientIdentity == "" || isIdentity(line.ClientIdentity)) &&
-		(line.Reporter == ReporterWaypoint || line.Reporter == ReporterDestination) &&
+	valid := line.RecordKind == "call" && hasSource && (line.ClientIdentity == "" || isIdentity(line.ClientIdentity)) &&
+		(line.IstioReporterLabel == ReporterWaypoint || line.IstioReporterLabel == ReporterDestination) &&
 		(line.Protocol == "http" || line.Protocol == "tcp") && line.Count > 0 && line.Count <= MaxCallCount
 	if !valid {
 		return 0

@@ -39,7 +39,7 @@ func replaceIDsWithWildcards(path string) string {
 // allows any other value, so the function is more cautious than
 // replaceIDsWithWildcards. It keeps page names, and it keeps a path with only
 // one segment, because /{*} would allow every top-level page of the server.
-func replaceIDsWithWildcardsStrictly(path string) string {
+func wildcardObviousIDsInPath(path string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
 		if isIDSegment(s) && !isFileNameSegment(s) && !isSingleSegment(segments) {

@@ -30,27 +30,27 @@ type PolicyGenerator struct {
 	// address.
 	ClientIdentifiedByIP bool
 
-	requestCounts          map[observedRequestKey]int
-	requestKeyLimitReached bool // collapsing paths frees no more space
+	requestCounts           map[observedRequestKey]int
+	tooManyDistinctRequests bool // collapsing paths frees no more space
 	// portsByDestination holds the ports that each client used, per
 	// destination. Zero represents an unknown port.
-	portsByDestination map[policyDestination]map[string][]uint16
+	portsByDestination map[generatedPolicyTarget]map[string][]uint16
 }
 
 // A policyDestination identifies what one generated policy protects: either a
 // Service, for which the waypoint enforces the policy, or the Service's pods.
-type policyDestination struct {
+type generatedPolicyTarget struct {
 	istio.Object
-	enforcedAtPods bool
+	targetsPodsNotWaypoint bool
 }
 
 // An observedRequestKey groups logged requests that have the same destination,
 // client, method and path, so that they can be counted together.
 type observedRequestKey struct {
-	service policyDestination
-	client  string // "" if the log has no identity
-	method  string // "" for a connection, or if the request is unknown
-	path    string // or the port of a connection; "" if neither is known
+	destination generatedPolicyTarget
+	client      string // "" if the log has no identity
+	method      string // "" for a connection, or if the request is unknown
+	path        string // or the port of a connection; "" if neither is known
 }
 
 // maxRequestKeys limits the number of distinct combinations of destination,
@@ -89,11 +89,11 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 		return
 	}
 	to, port := s.enforcementPoint(e, service)
-	key := observedRequestKey{service: to, client: e.clientName()}
+	key := observedRequestKey{destination: to, client: e.clientName()}
 	switch {
-	case !e.TCP && e.RequestCount == 0 && !s.usesZtunnel(to):
+	case !e.IsTCPConnection && e.RequestCount == 0 && !s.usesZtunnel(to):
 		path, _ := normalizePath(e.Path)
-		key.method, key.path = e.Method, replaceIDsWithWildcardsStrictly(path)
+		key.method, key.path = e.Method, wildcardObviousIDsInPath(path)
 	case port != 0:
 		key.path = strconv.Itoa(int(port))
 	}
@@ -103,13 +103,13 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 	}
 	if s.requestCounts == nil {
 		s.requestCounts, s.portsByDestination = map[observedRequestKey]int{},
-			map[policyDestination]map[string][]uint16{}
+			map[generatedPolicyTarget]map[string][]uint16{}
 	}
 	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
-		if !s.requestKeyLimitReached {
+		if !s.tooManyDistinctRequests {
 			s.requestCounts = wildcardHighCardinalitySegments(s.requestCounts, wildcardThresholdWhenFull)
 			// Collapsing again for every new entry would take quadratic time.
-			s.requestKeyLimitReached = len(s.requestCounts) > maxRequestKeys*3/4
+			s.tooManyDistinctRequests = len(s.requestCounts) > maxRequestKeys*3/4
 		}
 		if len(s.requestCounts) >= maxRequestKeys {
 			s.recordSkipped(skipReasonTooManyPaths, e)
@@ -142,7 +142,7 @@ func skipReason(e *LogEntry, service istio.Object) string {
 	case client == "nobody":
 		return skipReasonNoIdentity
 	case client != "" && !isLiteralPolicyPath(client),
-		!e.TCP && e.RequestCount == 0 && (!valid || !isLiteralPolicyPath(path) || !isLiteralPolicyPath(e.Method)):
+		!e.IsTCPConnection && e.RequestCount == 0 && (!valid || !isLiteralPolicyPath(path) || !isLiteralPolicyPath(e.Method)):
 		return skipReasonNotExpressibleInPolicy
 	}
 	return ""
@@ -184,7 +184,7 @@ func wildcardHighCardinalitySegments(all map[observedRequestKey]int, threshold i
 	for changed := true; changed; {
 		changed = false
 		type spot struct {
-			service policyDestination
+			service generatedPolicyTarget
 			around  string
 		}
 		// repeated: names seen more than once.
@@ -198,7 +198,7 @@ func wildcardHighCardinalitySegments(all map[observedRequestKey]int, threshold i
 					continue
 				}
 				around := strings.Join(segments[:i], "/") + "/\x00/" + strings.Join(segments[i+1:], "/")
-				if f(i, spot{k.service, around}, segments) {
+				if f(i, spot{k.destination, around}, segments) {
 					return
 				}
 			}
@@ -253,7 +253,7 @@ type GeneratedPolicy struct {
 	Name string `json:"name"`
 	// SelectsPods is true if the policy selects the Service's pods instead of
 	// being enforced at its waypoint.
-	SelectsPods bool `json:"pods,omitempty"`
+	UsesWorkloadSelector bool `json:"pods,omitempty"`
 	// Selector holds the labels of the Service's pods, if the mesh is known.
 	Selector map[string]string `json:"selector,omitempty"`
 	// EnforcedByZtunnel is true if ztunnel enforces the policy, which therefore
@@ -266,7 +266,7 @@ type GeneratedPolicy struct {
 	// PodsUnprotected is true if the policy is enforced at a waypoint and no
 	// policy was generated for the pods, because the Service is not in the
 	// input.
-	PodsUnprotected bool `json:"podsOpen,omitempty"`
+	LacksPolicyForDirectPodAccess bool `json:"podsOpen,omitempty"`
 	// OmittedRareRequests lists the infrequent requests that the rules do not
 	// allow, and AllowedRareRequests lists those that they do.
 	OmittedRareRequests []ObservedRequest `json:"rare,omitempty"`
@@ -278,19 +278,19 @@ type GeneratedPolicy struct {
 // A GeneratedRule allows a group of clients to perform the same operations.
 type GeneratedRule struct {
 	// Principals lists the clients. It is empty if the log has no identities.
-	Principals   []string    `json:"principals,omitempty"`
-	Operations   []Operation `json:"operations"`
-	RequestCount int         `json:"requests"`
+	Principals   []string              `json:"principals,omitempty"`
+	Operations   []PolicyRuleOperation `json:"operations"`
+	RequestCount int                   `json:"requests"`
 }
 
 // An Operation is a set of methods on a set of paths or, for non-HTTP
 // connections, a set of ports.
-type Operation struct {
-	Methods      []string `json:"methods,omitempty"`
-	Paths        []string `json:"paths,omitempty"`
-	NotPaths     []string `json:"notPaths,omitempty"`
-	Ports        []string `json:"ports,omitempty"`
-	RequestCount int      `json:"requests"`
+type PolicyRuleOperation struct {
+	Methods              []string `json:"methods,omitempty"`
+	Paths                []string `json:"paths,omitempty"`
+	NotPaths             []string `json:"notPaths,omitempty"`
+	Ports                []string `json:"ports,omitempty"`
+	ObservedRequestCount int      `json:"requests"`
 }
 
 // An ObservedRequest is one kind of request in the log, together with its
@@ -304,12 +304,12 @@ type ObservedRequest struct {
 
 // Policies returns the generated policies, sorted by Service.
 func (s *PolicyGenerator) Policies() []GeneratedPolicy {
-	all := map[policyDestination]map[observedRequestKey]int{}
+	all := map[generatedPolicyTarget]map[observedRequestKey]int{}
 	for k, n := range wildcardHighCardinalitySegments(s.requestCounts, maxSegmentValuesBeforeWildcard) {
-		if all[k.service] == nil {
-			all[k.service] = map[observedRequestKey]int{}
+		if all[k.destination] == nil {
+			all[k.destination] = map[observedRequestKey]int{}
 		}
-		all[k.service][k] = n
+		all[k.destination][k] = n
 	}
 	services := map[string]istio.Object{}
 	for to := range all {
@@ -327,8 +327,8 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 // such requests, whereas a vulnerability scanner has hundreds.
 const maxRareRequestsPerClient = 20
 
-func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequestKey]int) GeneratedPolicy {
-	p := GeneratedPolicy{Service: to.Object, TargetName: manifest.ObjectName(to.Object), SelectsPods: to.enforcedAtPods}
+func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observedRequestKey]int) GeneratedPolicy {
+	p := GeneratedPolicy{Service: to.Object, TargetName: manifest.ObjectName(to.Object), UsesWorkloadSelector: to.targetsPodsNotWaypoint}
 	for _, n := range all {
 		p.RequestCount += n
 	}
@@ -368,9 +368,9 @@ func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequ
 	rules := map[string]*GeneratedRule{}
 	var order []*GeneratedRule
 	for _, client := range slices.Sorted(maps.Keys(clients)) {
-		r := GeneratedRule{Operations: []Operation{}}
+		r := GeneratedRule{Operations: []PolicyRuleOperation{}}
 		// Otherwise, the client may send anything.
-		if clients[client][observedRequestKey{service: to, client: client}] == 0 {
+		if clients[client][observedRequestKey{destination: to, client: client}] == 0 {
 			r.Operations = buildOperations(clients[client], literal)
 		} else if client == "" {
 			continue // The rule would allow everything.
@@ -395,7 +395,7 @@ func (s *PolicyGenerator) buildPolicy(to policyDestination, all map[observedRequ
 			order = append(order, known)
 		} else {
 			for i := range r.Operations {
-				known.Operations[i].RequestCount += r.Operations[i].RequestCount
+				known.Operations[i].ObservedRequestCount += r.Operations[i].ObservedRequestCount
 			}
 		}
 		for _, n := range clients[client] {
@@ -441,13 +441,13 @@ func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string 
 // The second argument maps each wildcard path to the literal paths that it also
 // matches. Such a literal path is excluded from the operation unless the client
 // requested it with the operation's methods.
-func buildOperations(counts map[observedRequestKey]int, literal map[string][]string) []Operation {
+func buildOperations(counts map[observedRequestKey]int, literal map[string][]string) []PolicyRuleOperation {
 	methods, count := map[string][]string{}, map[string]int{}
-	var out []Operation
-	ports := Operation{}
+	var out []PolicyRuleOperation
+	ports := PolicyRuleOperation{}
 	for _, k := range slices.SortedFunc(maps.Keys(counts), compareRequestKeys) {
 		if k.method == "" {
-			ports.Ports, ports.RequestCount = append(ports.Ports, k.path), ports.RequestCount+counts[k]
+			ports.Ports, ports.ObservedRequestCount = append(ports.Ports, k.path), ports.ObservedRequestCount+counts[k]
 			continue
 		}
 		methods[k.path] = append(methods[k.path], k.method)
@@ -488,9 +488,9 @@ func buildOperations(counts map[observedRequestKey]int, literal map[string][]str
 		if !ok {
 			i = len(out)
 			byMethods[key] = i
-			out = append(out, Operation{Methods: methods[path], NotPaths: not})
+			out = append(out, PolicyRuleOperation{Methods: methods[path], NotPaths: not})
 		}
-		out[i].Paths, out[i].RequestCount = append(out[i].Paths, path), out[i].RequestCount+count[path]
+		out[i].Paths, out[i].ObservedRequestCount = append(out[i].Paths, path), out[i].ObservedRequestCount+count[path]
 	}
 	if len(ports.Ports) > 0 {
 		out = append(out, ports)

@@ -27,7 +27,7 @@ func WriteYAML(w io.Writer, policies []GeneratedPolicy, skipped map[string]int) 
 			"identities, add to accessLogFormat:\n" +
 			"# %FILTER_STATE(io.istio.peer_principal:PLAIN)% for waypoints, %DOWNSTREAM_PEER_URI_SAN% for sidecars.\n")
 	}
-	for _, reason := range keysByDescendingCount(skipped) {
+	for _, reason := range mapKeysSortedByCountDescending(skipped) {
 		fmt.Fprintf(&b, "# Skipped %s: %s\n", formatRequestCount(skipped[reason]), reason)
 	}
 	for i := range policies {
@@ -37,7 +37,7 @@ func WriteYAML(w io.Writer, policies []GeneratedPolicy, skipped map[string]int) 
 	return err
 }
 
-func keysByDescendingCount(m map[string]int) []string {
+func mapKeysSortedByCountDescending(m map[string]int) []string {
 	var out []string
 	for k := range m {
 		out = append(out, k)
@@ -80,7 +80,7 @@ func (p *GeneratedPolicy) writeYAML(b *strings.Builder) {
 	} else {
 		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", formatRequestCount(p.RequestCount), p.TargetName)
 	}
-	if p.PodsUnprotected {
+	if p.LacksPolicyForDirectPodAccess {
 		b.WriteString(
 			"# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
 	}
@@ -116,7 +116,7 @@ metadata:
 		for _, name := range slices.Sorted(maps.Keys(p.Selector)) {
 			fmt.Fprintf(b, "      %s: %s\n", yamlScalar(name), yamlScalar(p.Selector[name]))
 		}
-	} else if p.SelectsPods {
+	} else if p.UsesWorkloadSelector {
 		fmt.Fprintf(b, "  selector: # the log is from the pods' own proxies, which ignore targetRefs\n"+
 			"    matchLabels:\n      app: %s # assumed label; compare it with the Service's selector\n",
 			yamlScalar(p.Service.Name))
@@ -149,7 +149,7 @@ func (p *GeneratedPolicy) annotationsYAML() string {
 	}
 	var rules, reasons []string
 	if slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool {
-		return slices.ContainsFunc(r.Operations, func(o Operation) bool { return len(o.NotPaths) > 0 })
+		return slices.ContainsFunc(r.Operations, func(o PolicyRuleOperation) bool { return len(o.NotPaths) > 0 })
 	}) {
 		rules, reasons = append(rules, "path-bypass"), append(reasons, "notPaths excludes paths that the log shows "+
 			"only for other clients")
@@ -158,7 +158,7 @@ func (p *GeneratedPolicy) annotationsYAML() string {
 		rules, reasons = append(rules, "selector-behind-waypoint"), append(reasons, "these clients bypass the waypoint")
 	}
 	if len(rules) > 0 {
-		text += fmt.Sprintf("    %s: %s # %s\n", lint.DisableAnnotation, strings.Join(rules, ","),
+		text += fmt.Sprintf("    %s: %s # %s\n", lint.DisableLintRulesAnnotation, strings.Join(rules, ","),
 			strings.Join(reasons, "; "))
 	}
 	if text == "" {
@@ -197,7 +197,7 @@ func (r *GeneratedRule) writeYAML(b *strings.Builder) {
 	}
 	fmt.Fprintf(b, "%sto:\n", start)
 	for _, op := range r.Operations {
-		fmt.Fprintf(b, "    - operation: # %s\n", formatRequestCount(op.RequestCount))
+		fmt.Fprintf(b, "    - operation: # %s\n", formatRequestCount(op.ObservedRequestCount))
 		if len(op.Methods) > 0 {
 			fmt.Fprintf(b, "        methods: [%s]\n", strings.Join(yamlScalars(op.Methods), ", "))
 		}

@@ -36,7 +36,7 @@ func TestReadLogFormats(t *testing.T) {
 	for _, c := range []struct {
 		name, log string
 		options   traffic.LogReaderOptions
-		lacks     traffic.AttributeSet
+		lacks     traffic.RequestAttributeMask
 	}{
 		{"Istio's text", istioLogLine, traffic.LogReaderOptions{}, traffic.Identity},
 		{
@@ -84,8 +84,8 @@ func TestReadLogFormats(t *testing.T) {
 				o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
 				t.Errorf("%+v", e)
 			}
-			if e.LoggedAttributes&c.lacks != 0 {
-				t.Errorf("it has the %s", e.LoggedAttributes&c.lacks)
+			if e.AttributesPresentInLog&c.lacks != 0 {
+				t.Errorf("it has the %s", e.AttributesPresentInLog&c.lacks)
 			}
 		})
 	}
@@ -102,7 +102,7 @@ func utf16Text(s string) string {
 
 // TestClientCannotForgeFields verifies that a crafted user agent cannot
 // override the fields that follow it in the line.
-func TestClientCannotForgeFields(t *testing.T) {
+func TestCraftedUserAgentCannotForgeAccessLogFields(t *testing.T) {
 	forged := `x" "id" "other:80" "10.1.1.1:1" inbound-vip|80|http|other.shop.svc.cluster.local 10.0.0.1:1 10.96.0.1:80 10.0.0.2:1 - default`
 	all, _ := readLog(t, traffic.LogReaderOptions{}, strings.Replace(istioLogLine, "curl/8", forged, 1))
 	if len(all) != 1 || all[0].Host != "cart:80" || all[0].ServiceHost != "cart.shop.svc.cluster.local" {
@@ -116,7 +116,7 @@ func TestReadTCPConnection(t *testing.T) {
 	tcp := strings.NewReplacer("GET /cart/1?x=1 HTTP/2", "- - -", "cart:80", "-", "|80|http|", "|3306|tcp|", " 200 ",
 		" 0 ").Replace(istioLogLine)
 	all, stats := readLog(t, traffic.LogReaderOptions{}, tcp)
-	if len(all) != 1 || !all[0].TCP || all[0].Port != 3306 {
+	if len(all) != 1 || !all[0].IsTCPConnection || all[0].Port != 3306 {
 		t.Fatalf("%+v %+v", all, stats)
 	}
 	var s traffic.PolicyGenerator
@@ -324,7 +324,7 @@ func TestReroutedRequestKeepsCalledService(t *testing.T) {
 
 // TestReadIndentedJSONLog verifies that multi-line JSON objects, as jq and
 // editors write them, are read both by themselves and in arrays.
-func TestReadIndentedJSONLog(t *testing.T) {
+func TestReadsMultiLineJSONLogEntries(t *testing.T) {
 	one := "{\n  \"method\": \"GET\",\n  \"path\": \"/cart\"\n}"
 	for name, c := range map[string]struct {
 		log     string

@@ -50,19 +50,19 @@ type Replayer struct {
 	PathOptions    pathnorm.Options
 	// AssumptionNotes describes the assumptions that were made during
 	// evaluation.
-	AssumptionNotes []string
+	EvaluationAssumptions []string
 
-	evaluatorsByLoggedAttributes map[AttributeSet]*strictAndPermissiveEvaluators
+	evaluatorCacheByLogFieldSet map[RequestAttributeMask]*worstAndBestCaseEvaluators
 }
 
 // A strictAndPermissiveEvaluators holds two policy evaluators for access log
 // entries that lack some request attributes. Where a policy tests a missing
 // attribute, the strict evaluator assumes the result that favors denying the
 // request, and the permissive evaluator the result that favors allowing it.
-type strictAndPermissiveEvaluators struct {
+type worstAndBestCaseEvaluators struct {
 	strict, permissive *proxypath.Evaluator
 	// Unknown attributes the proxy's policies use.
-	unloggedAttributesUsedBy func(*proxypath.Proxy) AttributeSet
+	neededAttributesMissingFromLog func(*proxypath.Proxy) RequestAttributeMask
 }
 
 // maxCachedProxies limits the number of proxies for which a Replayer caches
@@ -73,7 +73,7 @@ const maxCachedProxies = 10_000
 // IsForTarget reports whether the log entry e may be a request to the
 // destination selected by p.TargetOptions. It returns false if the log shows
 // that another Service was called.
-func (p *Replayer) IsForTarget(e *LogEntry) bool {
+func (p *Replayer) EntryMayBeForSelectedService(e *LogEntry) bool {
 	if p.TargetOptions.TargetName == "" || e.ServiceHost == "" {
 		return true
 	}
@@ -97,10 +97,10 @@ func (p *Replayer) IsForTarget(e *LogEntry) bool {
 // [Unknown].
 func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	if e.ResolveIdentity(p.Manifests) {
-		p.addNote(IdentityByAddressNote)
+		p.addNote(ClientIdentifiedByIPWarning)
 	}
 	o, known := e.Target(p.Manifests)
-	options := proxypath.Options{
+	options := proxypath.ClientAndDestinationOptions{
 		TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode,
 		SkipTargetNameCheck: p.TargetOptions.TargetName == "",
 	}
@@ -112,8 +112,8 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 			"the destination is not a Service; add its ServiceEntry to the input, or specify the target with --for")
 	}
 	q := p.requestAsSentByClient(e, options.TargetName)
-	options.TCP = q.TCP
-	j := p.evaluatorsFor(e.LoggedAttributes)
+	options.TCP = q.IsTCPConnection
+	j := p.evaluatorsForLogFields(e.AttributesPresentInLog)
 	permissiveResult, err := j.permissive.Evaluate(options, &q)
 	if wrong := (manifest.Errors)(nil); err != nil && options.TargetName == "" && !errors.As(err, &wrong) {
 		return ReplayResult{}, errors.New("the log does not identify the destination Service; specify it with --for")
@@ -133,9 +133,9 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 		return ReplayResult{}, err
 	}
 	var out ReplayResult
-	for i := range permissiveResult.ProxyResults {
+	for i := range permissiveResult.ResultsByPathAndProxy {
 		from := 0
-		if results := permissiveResult.ProxyResults[i]; e.loggedByDestinationProxy && len(results) > 0 &&
+		if results := permissiveResult.ResultsByPathAndProxy[i]; e.isFromDestinationSidecarOrZtunnel && len(results) > 0 &&
 			results[0].Enforcer == istio.ByWaypoint &&
 			e.clientName() == proxypath.WaypointIdentity(p.Manifests, results[0].Proxy) {
 			// The connection is from the waypoint, which evaluated a client
@@ -144,7 +144,7 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 			p.addNote("connections from a waypoint to the pods are evaluated only against the pods' policies; replay " +
 				"the waypoint's own log to check its policies")
 		}
-		a := j.combineResults(strictResult.ProxyResults[i][from:], permissiveResult.ProxyResults[i][from:])
+		a := j.mergeIntoSingleDecision(strictResult.ResultsByPathAndProxy[i][from:], permissiveResult.ResultsByPathAndProxy[i][from:])
 		if i > 0 && a.Decision != out.Decision {
 			return ReplayResult{
 				Decision: Unknown, Explain: constantStringFunc(
@@ -163,12 +163,12 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 // the Service's, and ztunnel logs every request as a TCP connection.
 func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query {
 	q := e.Query
-	q.TCP = q.TCP && !e.protocolUnknown
-	if e.RequestCount > 0 && !q.TCP {
+	q.IsTCPConnection = q.IsTCPConnection && !e.protocolUnknown
+	if e.RequestCount > 0 && !q.IsTCPConnection {
 		// Placeholders: e.Has says that both are unknown.
 		q.Method, q.Path = "GET", "/"
 	}
-	if e.loggedByDestinationProxy && e.dialedPort != 0 {
+	if e.isFromDestinationSidecarOrZtunnel && e.dialedPort != 0 {
 		o, _ := manifest.ParseObjectInNamespace(called,
 			p.TargetOptions.Namespace) //nolint:errcheck // only a Service has ports to map
 		q.Port = cmp.Or(p.Manifests.ServicePort(o, e.dialedPort), e.dialedPort)
@@ -177,8 +177,8 @@ func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query
 }
 
 func (p *Replayer) addNote(text string) {
-	if len(p.AssumptionNotes) < 20 && !slices.Contains(p.AssumptionNotes, text) {
-		p.AssumptionNotes = append(p.AssumptionNotes, text)
+	if len(p.EvaluationAssumptions) < 20 && !slices.Contains(p.EvaluationAssumptions, text) {
+		p.EvaluationAssumptions = append(p.EvaluationAssumptions, text)
 	}
 }
 
@@ -186,35 +186,35 @@ func (p *Replayer) addNote(text string) {
 // the request attributes in loggedFields. Where a policy tests a missing
 // attribute, one evaluator assumes the result that favors denying the request,
 // and the other the result that favors allowing it.
-func (p *Replayer) evaluatorsFor(loggedFields AttributeSet) *strictAndPermissiveEvaluators {
-	if j := p.evaluatorsByLoggedAttributes[loggedFields]; j != nil {
+func (p *Replayer) evaluatorsForLogFields(loggedFields RequestAttributeMask) *worstAndBestCaseEvaluators {
+	if j := p.evaluatorCacheByLogFieldSet[loggedFields]; j != nil {
 		return j
 	}
 	with := func(unknownMatches func(policyAction) bool) *proxypath.Evaluator {
-		return &proxypath.Evaluator{Manifests: p.Manifests, PathOptions: p.PathOptions, SkipAuthentication: true,
+		return &proxypath.Evaluator{Manifests: p.Manifests, URLPathNormalization: p.PathOptions, SkipAuthentication: true,
 			TransformPolicies: func(proxy *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 				out, _ := rewritePoliciesForUnloggedAttributes(policies,
-					attributesKnownAtProxy(proxy, loggedFields), unknownMatches)
+					attributesLoggedOrInvisibleToProxy(proxy, loggedFields), unknownMatches)
 				return out
 			}}
 	}
-	known := map[*proxypath.Proxy]AttributeSet{}
-	j := &strictAndPermissiveEvaluators{strict: with(unloggedMatchesWhenStrict), permissive: with(unloggedMatchesWhenPermissive),
-		unloggedAttributesUsedBy: func(proxy *proxypath.Proxy) AttributeSet {
+	known := map[*proxypath.Proxy]RequestAttributeMask{}
+	j := &worstAndBestCaseEvaluators{strict: with(worstCaseAssumesConditionMatches), permissive: with(bestCaseAssumesConditionMatches),
+		neededAttributesMissingFromLog: func(proxy *proxypath.Proxy) RequestAttributeMask {
 			missing, ok := known[proxy]
 			if !ok {
 				_, missing = rewritePoliciesForUnloggedAttributes(p.Manifests.PoliciesFor(&proxy.Target.Target),
-					attributesKnownAtProxy(proxy, loggedFields), unloggedMatchesWhenStrict)
+					attributesLoggedOrInvisibleToProxy(proxy, loggedFields), worstCaseAssumesConditionMatches)
 				if len(known) < maxCachedProxies {
 					known[proxy] = missing
 				}
 			}
 			return missing
 		}}
-	if p.evaluatorsByLoggedAttributes == nil {
-		p.evaluatorsByLoggedAttributes = map[AttributeSet]*strictAndPermissiveEvaluators{}
+	if p.evaluatorCacheByLogFieldSet == nil {
+		p.evaluatorCacheByLogFieldSet = map[RequestAttributeMask]*worstAndBestCaseEvaluators{}
 	}
-	p.evaluatorsByLoggedAttributes[loggedFields] = j
+	p.evaluatorCacheByLogFieldSet[loggedFields] = j
 	return j
 }
 
@@ -222,7 +222,7 @@ func (p *Replayer) evaluatorsFor(loggedFields AttributeSet) *strictAndPermissive
 // log entry at the proxy p needs no assumptions. They are the attributes in
 // loggedFields, plus those that p cannot see anyway, such as HTTP attributes at
 // a ztunnel. The port is included only if p.Port is set.
-func attributesKnownAtProxy(p *proxypath.Proxy, loggedFields AttributeSet) AttributeSet {
+func attributesLoggedOrInvisibleToProxy(p *proxypath.Proxy, loggedFields RequestAttributeMask) RequestAttributeMask {
 	if p.Port != 0 {
 		loggedFields |= Port
 	} else {
@@ -251,11 +251,11 @@ func attributesKnownAtProxy(p *proxypath.Proxy, loggedFields AttributeSet) Attri
 // result per proxy that the request passes through. strictResult assumes that
 // unlogged attributes work against the request, and permissiveResult assumes
 // that they work in its favor. The decision is Unknown if they disagree.
-func (j *strictAndPermissiveEvaluators) combineResults(
+func (j *worstAndBestCaseEvaluators) mergeIntoSingleDecision(
 	strictResult, permissiveResult []proxypath.ProxyResult,
 ) ReplayResult {
 	out := ReplayResult{Decision: Allowed}
-	var open AttributeSet
+	var open RequestAttributeMask
 	for i := range permissiveResult {
 		s, b := &strictResult[i], &permissiveResult[i]
 		if b.RejectReason != "" {
@@ -264,19 +264,19 @@ func (j *strictAndPermissiveEvaluators) combineResults(
 		switch v := &s.Verdict; {
 		case v.Allowed:
 			if out.DecidedBy == "" {
-				out.DecidedBy = reasontext.RuleName(v.Policy, v.Source)
+				out.DecidedBy = reasontext.PolicyRuleDisplayName(v.Policy, v.Source)
 			}
 			if v.Custom != nil {
 				out.ExtAuthzProvider = v.Custom.Source.Provider
 			}
 		case !b.Verdict.Allowed:
-			return ReplayResult{Decision: Denied, DecidedBy: reasontext.RuleName(b.Verdict.Policy, b.Verdict.Source),
+			return ReplayResult{Decision: Denied, DecidedBy: reasontext.PolicyRuleDisplayName(b.Verdict.Policy, b.Verdict.Source),
 				Explain: func() string {
-					return proxyMessagePrefix(b.Proxy) +
-						reasontext.Explain(b.Rules.Chain[b.Verdict.Stage].Enforced.Why(b.Request, 1000))
+					return proxyNamePrefixUnlessWaypoint(b.Proxy) +
+						reasontext.Explain(b.Rules.AuthzFilterChain[b.Verdict.Stage].Enforced.Why(b.Request, 1000))
 				}}
 		default:
-			open |= j.unloggedAttributesUsedBy(b.Proxy)
+			open |= j.neededAttributesMissingFromLog(b.Proxy)
 		}
 	}
 	if open != 0 {
@@ -287,7 +287,7 @@ func (j *strictAndPermissiveEvaluators) combineResults(
 
 func constantStringFunc(s string) func() string { return func() string { return s } }
 
-func proxyMessagePrefix(p *proxypath.Proxy) string {
+func proxyNamePrefixUnlessWaypoint(p *proxypath.Proxy) string {
 	if p.Enforcer == istio.ByWaypoint {
 		return ""
 	}
@@ -308,8 +308,8 @@ func (p *Replayer) Validate() error {
 		p.addNote("RequestAuthentication resources are ignored because access logs do not contain tokens")
 	}
 	if p.TargetOptions.TargetName != "" {
-		_, err = proxypath.Find(p.Manifests,
-			proxypath.Options{TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode})
+		_, err = proxypath.FindPossiblePaths(p.Manifests,
+			proxypath.ClientAndDestinationOptions{TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode})
 	}
 	return err
 }

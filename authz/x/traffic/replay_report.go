@@ -14,28 +14,28 @@ import (
 type ReplayReport struct {
 	// AllowedCount, DeniedCount and UnknownCount count the requests with each
 	// decision.
-	AllowedCount int `json:"allowed"`
-	DeniedCount  int `json:"denied"`
-	UnknownCount int `json:"unknown"`
+	AllowedCount            int `json:"allowed"`
+	DeniedCount             int `json:"denied"`
+	UndecidableRequestCount int `json:"unknown"`
 	// Groups lists the denied requests and those with an unknown decision or,
 	// if two sets of policies are compared, the requests whose decision
 	// changes. After [ReplayReport.SortGroups], the most frequent group is
 	// first.
-	Groups []*RequestGroup `json:"groups"`
+	Groups []*SimilarRequestGroup `json:"groups"`
 	// AllowedCountByRule counts the allowed requests by deciding rule. The key
 	// "" counts requests to which no policy applies, or that are allowed only
 	// because no DENY policy matches.
 	AllowedCountByRule map[string]int `json:"allowedBy"`
 	// UngroupedCount counts the requests that are not in Groups because the
 	// limit of 1,000 groups was reached.
-	UngroupedCount int `json:"more,omitempty"`
+	RequestsBeyondGroupLimit int `json:"more,omitempty"`
 
-	groupsByKey map[requestGroupKey]*RequestGroup
+	groupsByKey map[requestGroupKey]*SimilarRequestGroup
 }
 
 // A RequestGroup is a set of similar requests from one client that all have the
 // same decision.
-type RequestGroup struct {
+type SimilarRequestGroup struct {
 	requestGroupKey
 	Count int `json:"count"`
 	// FailedCount counts the requests in the group that were logged with a
@@ -48,7 +48,7 @@ type RequestGroup struct {
 	Example string `json:"example"`
 	// FromMetrics is true if the requests were derived from metrics, which have
 	// no method or path.
-	FromMetrics bool `json:"summary,omitempty"`
+	IsDerivedFromMetrics bool `json:"summary,omitempty"`
 }
 
 type requestGroupKey struct {
@@ -67,7 +67,7 @@ type requestGroupKey struct {
 	// {*}.
 	Path string `json:"path,omitempty"`
 	// DecidedBy is the deciding rule. It is empty if no rule matches.
-	DecidedBy string `json:"by,omitempty"`
+	DecidingPolicyRule string `json:"by,omitempty"`
 }
 
 const maxRequestGroups = 1000
@@ -90,28 +90,28 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 	case Denied:
 		r.DeniedCount += e.effectiveRequestCount()
 	case Unknown:
-		r.UnknownCount += e.effectiveRequestCount()
+		r.UndecidableRequestCount += e.effectiveRequestCount()
 	}
 	if previous == nil && a.Decision == Allowed || previous != nil && previous.Decision == a.Decision {
 		return
 	}
 	key := requestGroupKey{
-		Decision: a.Decision, Client: e.clientName(), Service: e.targetName(), DecidedBy: a.DecidedBy,
+		Decision: a.Decision, Client: e.clientName(), Service: e.destinationName(), DecidingPolicyRule: a.DecidedBy,
 	}
 	if previous != nil {
 		key.PreviousDecision = previous.Decision
 	}
-	if !e.TCP && e.RequestCount == 0 {
+	if !e.IsTCPConnection && e.RequestCount == 0 {
 		path, _ := normalizePath(e.Path)
 		key.Method, key.Path = e.Method, replaceIDsWithWildcards(path)
 	}
 	g := r.groupsByKey[key]
 	if g == nil {
 		if len(r.groupsByKey) == maxRequestGroups {
-			r.UngroupedCount += e.effectiveRequestCount()
+			r.RequestsBeyondGroupLimit += e.effectiveRequestCount()
 			return
 		}
-		g = &RequestGroup{requestGroupKey: key, Example: e.String(), FromMetrics: e.RequestCount > 0}
+		g = &SimilarRequestGroup{requestGroupKey: key, Example: e.String(), IsDerivedFromMetrics: e.RequestCount > 0}
 		if explain := a.Explain; explain != nil {
 			g.Reason = explain()
 		} else if previous != nil && previous.Explain != nil {
@@ -121,7 +121,7 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 			}
 		}
 		if r.groupsByKey == nil {
-			r.groupsByKey = map[requestGroupKey]*RequestGroup{}
+			r.groupsByKey = map[requestGroupKey]*SimilarRequestGroup{}
 		}
 		r.groupsByKey[key] = g
 		r.Groups = append(r.Groups, g)
@@ -135,7 +135,7 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 // SortGroups sorts r.Groups by descending request count. Call it after the last
 // call to Add.
 func (r *ReplayReport) SortGroups() {
-	slices.SortStableFunc(r.Groups, func(a, b *RequestGroup) int {
+	slices.SortStableFunc(r.Groups, func(a, b *SimilarRequestGroup) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count),
 			strings.Compare(a.Service+a.Path+a.Method+a.Client, b.Service+b.Path+b.Method+b.Client))
 	})
@@ -143,7 +143,7 @@ func (r *ReplayReport) SortGroups() {
 
 func (e *LogEntry) clientName() string {
 	switch {
-	case e.LoggedAttributes&Identity == 0:
+	case e.AttributesPresentInLog&Identity == 0:
 		return ""
 	case e.ClientIdentity == "":
 		return "nobody"
@@ -151,7 +151,7 @@ func (e *LogEntry) clientName() string {
 	return strings.TrimPrefix(e.ClientIdentity, "spiffe://")
 }
 
-func (e *LogEntry) targetName() string {
+func (e *LogEntry) destinationName() string {
 	if o, ok := e.ServiceObject(); ok {
 		return manifest.ObjectName(o)
 	}

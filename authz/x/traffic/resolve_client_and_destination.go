@@ -11,12 +11,12 @@ import (
 // ResolveIdentity fills in a missing client identity from the Pod in set that
 // has the client's address. It reports whether it did so.
 func (e *LogEntry) ResolveIdentity(set *manifest.Set) bool {
-	if set == nil || e.LoggedAttributes&Identity != 0 || e.LoggedAttributes&SourceIP == 0 {
+	if set == nil || e.AttributesPresentInLog&Identity != 0 || e.AttributesPresentInLog&SourceIP == 0 {
 		return false
 	}
-	principal := set.PrincipalForIP(e.SourceIP)
+	principal := set.PrincipalOfPodWithIP(e.SourceIP)
 	if principal != "" {
-		e.LoggedAttributes, e.ClientIdentity, e.identityNotLogged = e.LoggedAttributes|Identity, principal, false
+		e.AttributesPresentInLog, e.ClientIdentity, e.identityNotLogged = e.AttributesPresentInLog|Identity, principal, false
 	}
 	return principal != ""
 }
@@ -61,7 +61,7 @@ func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 
 // HasClientIdentity reports whether the client has the given identity.
 func (e *LogEntry) HasClientIdentity(principal string) bool {
-	return e.LoggedAttributes&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
+	return e.AttributesPresentInLog&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
 }
 
 // effectiveRequestCount returns the number of requests that e represents.
@@ -69,5 +69,5 @@ func (e *LogEntry) effectiveRequestCount() int { return max(e.RequestCount, 1) }
 
 // IdentityByAddressNote is the warning to show if [LogEntry.ResolveIdentity]
 // supplied an identity.
-const IdentityByAddressNote = "clients were identified by the IP addresses of Pods in the input; a reused address " +
+const ClientIdentifiedByIPWarning = "clients were identified by the IP addresses of Pods in the input; a reused address " +
 	"can result in the wrong identity"

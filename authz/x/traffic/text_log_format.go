@@ -50,7 +50,7 @@ type TextLogFormat struct {
 	// clientControlledFieldIndex is the index of the field that holds a
 	// client-controlled header and so can contain anything, including quotes.
 	// It is -1 if there is no such field.
-	clientControlledFieldIndex int
+	untrustedHeaderFieldIndex int
 	// lineRegexp parses a line by the syntax of its fields, which is slower
 	// than splitting it. It is needed if the separators do not show where the
 	// fields end.
@@ -67,7 +67,7 @@ var commandOperatorPattern = regexp.MustCompile(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)
 func ParseFormat(text string) (*TextLogFormat, error) {
 	// Undo the escapes of a quoted YAML string.
 	text = strings.TrimSpace(strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`).Replace(text))
-	f := &TextLogFormat{clientControlledFieldIndex: -1}
+	f := &TextLogFormat{untrustedHeaderFieldIndex: -1}
 	var forms []string
 	at, literal := 0, ""
 	for _, m := range commandOperatorPattern.FindAllStringSubmatchIndex(text, -1) {
@@ -97,8 +97,8 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			f.needsRegexpParsing = true
 		}
 		if name == "REQ" && (argument == "user-agent" ||
-			f.clientControlledFieldIndex < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
-			f.clientControlledFieldIndex = len(f.fields)
+			f.untrustedHeaderFieldIndex < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
+			f.untrustedHeaderFieldIndex = len(f.fields)
 		}
 		form := fieldValueRegexp(field, name)
 		f.needsRegexpParsing = f.needsRegexpParsing ||
@@ -204,7 +204,7 @@ func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
 		return false
 	}
 	last := len(f.fields) - 1
-	free := f.clientControlledFieldIndex
+	free := f.untrustedHeaderFieldIndex
 	if free < 0 {
 		free = last
 	}
@@ -228,5 +228,5 @@ func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
 		rest = rest[:at]
 	}
 	f.setField(e, free, rest)
-	return e.deriveAndValidate()
+	return e.fillDerivedFieldsAndValidate()
 }

@@ -19,19 +19,19 @@ import (
 // Rules keep their indexes, so that decisions name the rule in the original
 // file.
 func rewritePoliciesForUnloggedAttributes(
-	policies []istio.Policy, knownFields AttributeSet, unknownMatches func(policyAction) bool,
-) (out []istio.Policy, missing AttributeSet) {
+	policies []istio.Policy, knownFields RequestAttributeMask, unknownMatches func(policyAction) bool,
+) (out []istio.Policy, missing RequestAttributeMask) {
 	for _, p := range policies {
-		a := unloggedAttributeRuleRewriter{
-			loggedAttributes: knownFields, assumeUnloggedConditionsMatch: unknownMatches(p.Spec.GetAction()),
+		a := missingLogFieldRuleSimplifier{
+			loggedAttributes: knownFields, treatMissingFieldsAsMatching: unknownMatches(p.Spec.GetAction()),
 		}
-		a.assumptionFavorsDenial = a.assumeUnloggedConditionsMatch != unloggedMatchesWhenPermissive(p.Spec.GetAction())
+		a.resolvesUnknownsTowardDeny = a.treatMissingFieldsAsMatching != bestCaseAssumesConditionMatches(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
 		// Keep the original selector, because a copy may select different pods.
 		// See istio.SelectsNobody.
 		spec.Selector = p.Spec.GetSelector()
 		for i, rule := range spec.GetRules() {
-			if !a.simplifyRule(rule) {
+			if !a.dropConditionsOnMissingFields(rule) {
 				spec.Rules[i] = neverMatchingRule(spec.GetAction())
 			}
 		}
@@ -46,11 +46,13 @@ func rewritePoliciesForUnloggedAttributes(
 // that the log lacks should be assumed to match, if the goal is to favor
 // allowing the request. That is true only in an ALLOW policy.
 // unloggedMatchesWhenStrict returns the opposite.
-func unloggedMatchesWhenPermissive(a policyAction) bool {
+func bestCaseAssumesConditionMatches(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-func unloggedMatchesWhenStrict(a policyAction) bool { return !unloggedMatchesWhenPermissive(a) }
+func worstCaseAssumesConditionMatches(a policyAction) bool {
+	return !bestCaseAssumesConditionMatches(a)
+}
 
 // neverMatchingRule returns a rule that matches no request at any proxy, for a
 // policy with the given action. CUSTOM policies need a different rule because
@@ -76,16 +78,16 @@ func neverMatchingRule(of policyAction) *securityv1beta1.Rule {
 
 type policyAction = securityv1beta1.AuthorizationPolicy_Action
 
-type unloggedAttributeRuleRewriter struct {
-	loggedAttributes, unloggedAttributesUsed AttributeSet
-	assumeUnloggedConditionsMatch            bool
-	assumptionFavorsDenial                   bool
+type missingLogFieldRuleSimplifier struct {
+	loggedAttributes, unloggedAttributesUsed RequestAttributeMask
+	treatMissingFieldsAsMatching             bool
+	resolvesUnknownsTowardDeny               bool
 }
 
 // shouldDropCondition reports whether a policy condition on the attribute f
 // must be removed because the log does not contain f. It also adds a missing
 // attribute to a.unloggedAttributesUsed.
-func (a *unloggedAttributeRuleRewriter) shouldDropCondition(f AttributeSet) bool {
+func (a *missingLogFieldRuleSimplifier) shouldDropConditionOnAttribute(f RequestAttributeMask) bool {
 	if a.loggedAttributes&f != 0 {
 		return false
 	}
@@ -93,16 +95,16 @@ func (a *unloggedAttributeRuleRewriter) shouldDropCondition(f AttributeSet) bool
 	// Proxies already resolve an unknown address or port against the request,
 	// so in strict mode such a condition is kept. Without it, the rest of the
 	// rule might have no condition that ztunnel evaluates.
-	return !a.assumptionFavorsDenial || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
+	return !a.resolvesUnknownsTowardDeny || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
 // simplifyRule removes from the policy rule r the conditions on request
 // attributes that the log does not contain. It returns false if such conditions
 // are assumed not to match and the rule therefore cannot match.
-func (a *unloggedAttributeRuleRewriter) simplifyRule(r *securityv1beta1.Rule) bool {
+func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
-			return !a.clearUnloggedAttributeLists(sourceValueLists(f.GetSource()))
+			return !a.clearRuleFieldsMissingFromLog(sourceValueLists(f.GetSource()))
 		})
 		if len(r.From) == 0 {
 			return false
@@ -115,7 +117,7 @@ func (a *unloggedAttributeRuleRewriter) simplifyRule(r *securityv1beta1.Rule) bo
 	}
 	if len(r.GetTo()) > 0 {
 		r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
-			return !a.clearUnloggedAttributeLists(operationValueLists(t.GetOperation()))
+			return !a.clearRuleFieldsMissingFromLog(fieldsOfRuleOperation(t.GetOperation()))
 		})
 		if len(r.To) == 0 {
 			return false
@@ -128,39 +130,39 @@ func (a *unloggedAttributeRuleRewriter) simplifyRule(r *securityv1beta1.Rule) bo
 	}
 	dropped := false
 	r.When = slices.DeleteFunc(r.When, func(c *securityv1beta1.Condition) bool {
-		if !a.shouldDropCondition(attributeForConditionKey(c.GetKey())) {
+		if !a.shouldDropConditionOnAttribute(attributeForConditionKey(c.GetKey())) {
 			return false
 		}
 		dropped = true
 		return true
 	})
-	return !dropped || a.assumeUnloggedConditionsMatch
+	return !dropped || a.treatMissingFieldsAsMatching
 }
 
 // clearUnloggedAttributeLists empties the fields of a rule's "from" or "to"
 // entry that test request attributes missing from the log. It returns false if
 // such fields are assumed not to match and the entry therefore cannot match.
-func (a *unloggedAttributeRuleRewriter) clearUnloggedAttributeLists(all []attributeValueList) bool {
+func (a *missingLogFieldRuleSimplifier) clearRuleFieldsMissingFromLog(all []policyRuleFieldRef) bool {
 	ok := true
 	for _, l := range all {
-		if len(*l.values) > 0 && a.shouldDropCondition(l.attribute) {
-			*l.values = nil
-			ok = a.assumeUnloggedConditionsMatch
+		if len(*l.fieldValues) > 0 && a.shouldDropConditionOnAttribute(l.testedRequestAttribute) {
+			*l.fieldValues = nil
+			ok = a.treatMissingFieldsAsMatching
 		}
 	}
 	return ok
 }
 
-type attributeValueList struct {
-	attribute AttributeSet
-	values    *[]string
+type policyRuleFieldRef struct {
+	testedRequestAttribute RequestAttributeMask
+	fieldValues            *[]string
 }
 
-func sourceValueLists(s *securityv1beta1.Source) []attributeValueList {
+func sourceValueLists(s *securityv1beta1.Source) []policyRuleFieldRef {
 	if s == nil {
 		return nil
 	}
-	return []attributeValueList{
+	return []policyRuleFieldRef{
 		{Identity, &s.Principals}, {Identity, &s.NotPrincipals}, {Identity, &s.Namespaces},
 		{Identity, &s.NotNamespaces}, {Identity, &s.ServiceAccounts},
 		{Identity, &s.NotServiceAccounts}, {Identity, &s.TrustDomains}, {Identity, &s.NotTrustDomains},
@@ -170,17 +172,17 @@ func sourceValueLists(s *securityv1beta1.Source) []attributeValueList {
 	}
 }
 
-func operationValueLists(o *securityv1beta1.Operation) []attributeValueList {
+func fieldsOfRuleOperation(o *securityv1beta1.Operation) []policyRuleFieldRef {
 	if o == nil {
 		return nil
 	}
-	return []attributeValueList{
+	return []policyRuleFieldRef{
 		{Host, &o.Hosts}, {Host, &o.NotHosts}, {Port, &o.Ports}, {Port, &o.NotPorts}, {Method, &o.Methods},
 		{Method, &o.NotMethods}, {Path, &o.Paths}, {Path, &o.NotPaths},
 	}
 }
 
-func attributeForConditionKey(key string) AttributeSet {
+func attributeForConditionKey(key string) RequestAttributeMask {
 	switch {
 	case key == "source.ip":
 		return SourceIP

@@ -71,7 +71,7 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 		return 0
 	}
 	e := LogEntry{
-		loggedByDestinationProxy: true, protocolUnknown: true,
+		isFromDestinationSidecarOrZtunnel: true, protocolUnknown: true,
 		WasDenied: strings.Contains(field("error"), "policy rejection"),
 	}
 	e.setField(fieldIdentity, field("src.identity"))
@@ -84,7 +84,7 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 	if service := field("dst.service"); service != "-" {
 		e.ServiceHost = strings.ToLower(service)
 	}
-	if !e.deriveAndValidate() {
+	if !e.fillDerivedFieldsAndValidate() {
 		return 0
 	}
 	return r.emitEntry(&e, onEntry)

@@ -21,15 +21,15 @@ const (
 // values in the given policy constraints. Constraints on other attributes are
 // ignored.
 func candidateValues(
-	d dnf.RequestAttribute, constraints []dnf.Constraint, trustDomain string, issuers []string,
-) []candidateValue {
-	var own []dnf.Constraint
+	d dnf.RequestAttribute, constraints []dnf.AttributeConstraint, trustDomain string, issuers []string,
+) []attributeTestValue {
+	var own []dnf.AttributeConstraint
 	for _, t := range constraints {
 		if t.Attribute == d {
 			own = append(own, t)
 		}
 	}
-	var out []candidateValue
+	var out []attributeTestValue
 	switch d.Kind {
 	case dnf.Source:
 		out = identityCandidates(own, trustDomain)
@@ -39,10 +39,10 @@ func candidateValues(
 		out = matchingAndNearMissValues(own, hostVariants)
 		out = append(out, stringCandidates(nonMatchingName+".example")...)
 	case dnf.Path:
-		out = matchingAndNearMissValues(own, pathVariants)
+		out = matchingAndNearMissValues(own, equivalentAndChildURLPaths)
 		out = append(out, stringCandidates("/", "/"+nonMatchingName)...)
 		// Clients never send such paths.
-		out = slices.DeleteFunc(out, func(v candidateValue) bool { return !strings.HasPrefix(v.stringValue, "/") })
+		out = slices.DeleteFunc(out, func(v attributeTestValue) bool { return !strings.HasPrefix(v.stringValue, "/") })
 	case dnf.Port:
 		out = portCandidates(own)
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
@@ -55,20 +55,20 @@ func candidateValues(
 			if strings.HasPrefix(v.stringValue, "[") && strings.HasSuffix(v.stringValue, "]") {
 				v.stringValue = strings.Trim(v.stringValue, "[]")
 			}
-			out = append(out, v, candidateValue{structuredValue: []any{v.stringValue}},
-				candidateValue{structuredValue: []any{nonMatchingValue, v.stringValue}})
+			out = append(out, v, attributeTestValue{structuredValue: []any{v.stringValue}},
+				attributeTestValue{structuredValue: []any{nonMatchingValue, v.stringValue}})
 		}
-		out = append(out, candidateValue{stringValue: nonMatchingValue}, candidateValue{attributeAbsent: true})
+		out = append(out, attributeTestValue{stringValue: nonMatchingValue}, attributeTestValue{attributeAbsent: true})
 	default:
-		out = append(matchingAndNearMissValues(own, nil), candidateValue{stringValue: nonMatchingValue},
-			candidateValue{attributeAbsent: true})
+		out = append(matchingAndNearMissValues(own, nil), attributeTestValue{stringValue: nonMatchingValue},
+			attributeTestValue{attributeAbsent: true})
 	}
 	return dedupeCandidates(out)
 }
 
 // constraintValues returns all values of the given constraints, with the
 // positive values first.
-func constraintValues(constraints []dnf.Constraint) []string {
+func collectValuesAndNotValues(constraints []dnf.AttributeConstraint) []string {
 	var out []string
 	for _, t := range constraints {
 		out = append(out, t.Values...)
@@ -83,8 +83,8 @@ func constraintValues(constraints []dnf.Constraint) []string {
 // constraints, followed by strings that narrowly miss those patterns. If
 // extraVariants is non-nil, it supplies further variants that are specific to
 // the attribute.
-func matchingAndNearMissValues(constraints []dnf.Constraint, extraVariants func(string) []string) []candidateValue {
-	all := constraintValues(constraints)
+func matchingAndNearMissValues(constraints []dnf.AttributeConstraint, extraVariants func(string) []string) []attributeTestValue {
+	all := collectValuesAndNotValues(constraints)
 	var plain, edges []string
 	for _, c := range all {
 		plain = append(plain, exampleStringsForPattern(c)...)
@@ -109,7 +109,7 @@ func matchingAndNearMissValues(constraints []dnf.Constraint, extraVariants func(
 // maxPrefixesAndSuffixes limits how many prefix patterns (a*) and how many
 // suffix patterns (*b) of the policies are combined into test values that match
 // both.
-const maxPrefixesAndSuffixes = 20
+const maxPrefixSuffixPatternsToCombine = 20
 
 // literalPrefixesAndSuffixes returns the literal parts of the prefix patterns
 // and of the suffix patterns among constants.
@@ -117,9 +117,9 @@ func literalPrefixesAndSuffixes(constants []string) (prefixes, suffixes []string
 	for _, c := range constants {
 		switch {
 		case c == "*":
-		case strings.HasSuffix(c, "*") && len(prefixes) < maxPrefixesAndSuffixes:
+		case strings.HasSuffix(c, "*") && len(prefixes) < maxPrefixSuffixPatternsToCombine:
 			prefixes = append(prefixes, c[:len(c)-1])
-		case strings.HasPrefix(c, "*") && len(suffixes) < maxPrefixesAndSuffixes:
+		case strings.HasPrefix(c, "*") && len(suffixes) < maxPrefixSuffixPatternsToCombine:
 			suffixes = append(suffixes, c[1:])
 		}
 	}
@@ -175,7 +175,7 @@ func hostVariants(h string) []string {
 
 // pathVariants returns paths that some servers treat as equivalent to p or as
 // being below p.
-func pathVariants(p string) []string {
+func equivalentAndChildURLPaths(p string) []string {
 	if !strings.HasPrefix(p, "/") {
 		return []string{"/" + p}
 	}
@@ -191,9 +191,9 @@ func pathVariants(p string) []string {
 
 func upperHex(c byte) string { return strings.ToUpper(strconv.FormatUint(uint64(c), 16)) }
 
-func portCandidates(constraints []dnf.Constraint) []candidateValue {
-	var out []candidateValue
-	for _, c := range constraintValues(constraints) {
+func portCandidates(constraints []dnf.AttributeConstraint) []attributeTestValue {
+	var out []attributeTestValue
+	for _, c := range collectValuesAndNotValues(constraints) {
 		n, err := strconv.Atoi(c)
 		if err != nil {
 			continue
@@ -210,14 +210,14 @@ func portCandidates(constraints []dnf.Constraint) []candidateValue {
 
 // addressCandidates returns the first and last address of each range in the
 // given constraints, and the adjacent addresses outside the range.
-func addressCandidates(constraints []dnf.Constraint) []candidateValue {
-	var out []candidateValue
+func addressCandidates(constraints []dnf.AttributeConstraint) []attributeTestValue {
+	var out []attributeTestValue
 	add := func(a netip.Addr) {
 		if a.IsValid() {
 			out = append(out, stringCandidates(a.String())...)
 		}
 	}
-	for _, c := range constraintValues(constraints) {
+	for _, c := range collectValuesAndNotValues(constraints) {
 		p, err := netip.ParsePrefix(c)
 		if err != nil {
 			a, err := netip.ParseAddr(c)

@@ -13,33 +13,33 @@ import (
 // A candidateValue is a value that the test request generator tries for one
 // request attribute, such as a path. Most attributes use only stringValue.
 // Tokens, claims and metadata can use the other fields.
-type candidateValue struct {
-	stringValue         string
-	attributeAbsent     bool
-	structuredValue     any // non-string claim or metadata value
-	jwtIssuerAndSubject tokenIdentity
-	dedupeKey           string // equality key; set by dedupeCandidates
+type attributeTestValue struct {
+	stringValue     string
+	attributeAbsent bool
+	structuredValue any // non-string claim or metadata value
+	jwtPrincipal    jwtIssuerAndSubject
+	dedupeKey       string // equality key; set by dedupeCandidates
 }
 
 // A tokenIdentity is the issuer and subject of a JWT.
-type tokenIdentity struct{ issuer, subject string }
+type jwtIssuerAndSubject struct{ issuer, subject string }
 
-func stringCandidates(list ...string) []candidateValue {
-	var out []candidateValue
+func stringCandidates(list ...string) []attributeTestValue {
+	var out []attributeTestValue
 	for _, s := range list {
-		out = append(out, candidateValue{stringValue: s})
+		out = append(out, attributeTestValue{stringValue: s})
 	}
 	return out
 }
 
 // dedupeCandidates returns the given candidate values without duplicates, and
 // sets the dedupeKey of each.
-func dedupeCandidates(list []candidateValue) []candidateValue {
+func dedupeCandidates(list []attributeTestValue) []attributeTestValue {
 	seen := map[string]bool{}
-	var out []candidateValue
+	var out []attributeTestValue
 	for _, v := range list {
 		if v.dedupeKey = fmt.Sprintf("%v %q %v %q", v.attributeAbsent, v.stringValue, v.structuredValue,
-			v.jwtIssuerAndSubject); !seen[v.dedupeKey] {
+			v.jwtPrincipal); !seen[v.dedupeKey] {
 			seen[v.dedupeKey] = true
 			out = append(out, v)
 		}
@@ -49,7 +49,7 @@ func dedupeCandidates(list []candidateValue) []candidateValue {
 
 // setQueryAttribute sets the request attribute d of q to v. It copies the maps
 // and slices that it changes, so that queries never share mutable state.
-func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateValue) {
+func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v attributeTestValue) {
 	switch d.Kind {
 	case dnf.Source:
 		q.ClientIdentity = v.stringValue
@@ -79,17 +79,17 @@ func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateValue)
 			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.stringValue})
 		}
 	case dnf.Token:
-		q.Claims = withNestedValue(q.Claims, []string{"iss"}, v.jwtIssuerAndSubject.issuer, v.attributeAbsent)
-		q.Claims = withNestedValue(q.Claims, []string{"sub"}, v.jwtIssuerAndSubject.subject, v.attributeAbsent)
+		q.Claims = copyMapWithValueAtPath(q.Claims, []string{"iss"}, v.jwtPrincipal.issuer, v.attributeAbsent)
+		q.Claims = copyMapWithValueAtPath(q.Claims, []string{"sub"}, v.jwtPrincipal.subject, v.attributeAbsent)
 	case dnf.Claim:
-		q.Claims = withNestedValue(q.Claims, strings.Split(d.Name, "]["), v.claimOrMetadataValue(), v.attributeAbsent)
+		q.Claims = copyMapWithValueAtPath(q.Claims, strings.Split(d.Name, "]["), v.claimOrMetadataValue(), v.attributeAbsent)
 	case dnf.Metadata:
 		filter, key, _ := strings.Cut(strings.TrimSuffix(d.Name, "]"), "[")
 		m := map[string]map[string]any{}
 		for k, values := range q.Metadata {
 			m[k] = values
 		}
-		if m[filter] = withNestedValue(m[filter], []string{key}, v.claimOrMetadataValue(),
+		if m[filter] = copyMapWithValueAtPath(m[filter], []string{key}, v.claimOrMetadataValue(),
 			v.attributeAbsent); m[filter] == nil {
 			delete(m, filter)
 		}
@@ -99,7 +99,7 @@ func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateValue)
 	}
 }
 
-func (v candidateValue) claimOrMetadataValue() any {
+func (v attributeTestValue) claimOrMetadataValue() any {
 	if v.structuredValue != nil {
 		return v.structuredValue
 	}
@@ -109,7 +109,7 @@ func (v candidateValue) claimOrMetadataValue() any {
 // withNestedValue returns a copy of the nested maps m in which the key path is
 // set to v, or is removed if absent is true. It returns nil if the result is
 // empty.
-func withNestedValue(m map[string]any, path []string, v any, absent bool) map[string]any {
+func copyMapWithValueAtPath(m map[string]any, path []string, v any, absent bool) map[string]any {
 	out := map[string]any{}
 	for k, old := range m {
 		out[k] = old
@@ -117,7 +117,7 @@ func withNestedValue(m map[string]any, path []string, v any, absent bool) map[st
 	switch {
 	case len(path) > 1:
 		inner, _ := m[path[0]].(map[string]any)
-		if inner = withNestedValue(inner, path[1:], v, absent); inner != nil {
+		if inner = copyMapWithValueAtPath(inner, path[1:], v, absent); inner != nil {
 			out[path[0]] = inner
 		} else {
 			delete(out, path[0])

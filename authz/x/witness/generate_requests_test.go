@@ -51,9 +51,9 @@ func compileChain(t testing.TB, p []istio.Policy) authz.Chain {
 	return c
 }
 
-func mustGenerate(t testing.TB, p []istio.Policy, o witness.Options) *witness.Result {
+func mustGenerate(t testing.TB, p []istio.Policy, o witness.Options) *witness.GeneratedRequests {
 	t.Helper()
-	o.Target.Objects = cartTarget.Objects
+	o.PolicyCompileSettings.Objects = cartTarget.Objects
 	found, err := witness.Generate(p, o)
 	if err != nil {
 		t.Fatal(err)
@@ -86,8 +86,8 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 	p := parsePolicies(t, specWithAllFields)
 	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})
 	c := found.Coverage
-	if c.RuleAlternativeCount != 8 || c.MatchedAlternativeCount != 8 || c.IsolatedClauseCount != c.ClauseCount ||
-		c.SearchLimitReached || len(c.UnmatchedAlternatives) > 0 {
+	if c.RuleAlternativeCount != 8 || c.MatchedAlternativeCount != 8 || c.IndividuallyTestedClauseCount != c.ClauseCount ||
+		c.SearchLimitReached || len(c.RulesWithoutMatchingRequest) > 0 {
 		t.Errorf("%+v", c)
 	}
 	allowed := 0
@@ -114,16 +114,16 @@ func TestUnmatchableRulesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
 	if got := mustGenerate(t, p,
-		witness.Options{}).Coverage.UnmatchedAlternatives; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
+		witness.Options{}).Coverage.RulesWithoutMatchingRequest; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
 	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)
-	found := mustGenerate(t, p, witness.Options{Target: istio.Target{TCP: true}})
-	if got := found.Coverage.UnmatchedAlternatives; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
+	found := mustGenerate(t, p, witness.Options{PolicyCompileSettings: istio.Target{TCP: true}})
+	if got := found.Coverage.RulesWithoutMatchingRequest; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
 	for _, q := range found.Queries {
-		if !q.TCP || q.Method != "" {
+		if !q.IsTCPConnection || q.Method != "" {
 			t.Error(q)
 		}
 	}

@@ -48,13 +48,13 @@ type Options struct {
 	// Target determines how policies are compiled: it supplies the trust
 	// domains, and its TCP field selects connections instead of requests. Its
 	// objects are ignored, because all given policies are used.
-	Target istio.Target
+	PolicyCompileSettings istio.Target
 	// PathOptions is the mesh's path normalization. The zero value is NONE.
 	PathOptions pathnorm.Options
 	// DefaultRequest provides the request attributes that no policy constrains,
 	// such as the host and port of the service. If it lacks a method or a path,
 	// or an identity that policies need, a value is generated.
-	DefaultRequest query.Query
+	DefaultRequestAttributes query.Query
 	// JWTIssuers lists the token issuers that the target's
 	// RequestAuthentications accept. A request with any other token is rejected
 	// before policies are evaluated. If JWTIssuers is nil, any issuer is used.
@@ -69,13 +69,13 @@ type Options struct {
 }
 
 // A Result holds the generated requests and their coverage of the policies.
-type Result struct {
+type GeneratedRequests struct {
 	Queries  []query.Query // no duplicates
-	Coverage Coverage
+	Coverage PolicyRuleCoverage
 }
 
 // Coverage describes how much of the policies the generated requests exercise.
-type Coverage struct {
+type PolicyRuleCoverage struct {
 	RuleAlternativeCount int `json:"alternatives"`
 	// MatchedAlternativeCount is the number of alternatives for which a
 	// matching request was generated.
@@ -83,22 +83,22 @@ type Coverage struct {
 	// ClauseCount is the number of positive and negative value lists in the
 	// alternatives. Isolated is the number of clauses for which a request was
 	// generated that fails only that clause.
-	ClauseCount         int `json:"clauses"`
-	IsolatedClauseCount int `json:"isolated"`
+	ClauseCount                   int `json:"clauses"`
+	IndividuallyTestedClauseCount int `json:"isolated"`
 	// UnmatchedAlternatives lists the alternatives for which no matching
 	// request was found, because they are contradictory or use attributes that
 	// a TCP connection does not have.
-	UnmatchedAlternatives []string `json:"unmatched,omitempty"`
+	RulesWithoutMatchingRequest []string `json:"unmatched,omitempty"`
 	// SearchLimitReached is true if a limit was reached before the search was
 	// complete.
 	SearchLimitReached bool `json:"truncated,omitempty"`
 	RequestCount       int  `json:"requests"`
 }
 
-func (c Coverage) String() string {
+func (c PolicyRuleCoverage) String() string {
 	s := fmt.Sprintf("%d requests generated; %d of %d rule alternatives were matched, and %d of %d conditions were "+
 		"tested in isolation",
-		c.RequestCount, c.MatchedAlternativeCount, c.RuleAlternativeCount, c.IsolatedClauseCount, c.ClauseCount)
+		c.RequestCount, c.MatchedAlternativeCount, c.RuleAlternativeCount, c.IndividuallyTestedClauseCount, c.ClauseCount)
 	if c.SearchLimitReached {
 		s += "; the search stopped at the request limit"
 	}
@@ -108,7 +108,7 @@ func (c Coverage) String() string {
 // Generate returns test requests that exercise the given policies. They include
 // requests that match each rule and requests that narrowly miss it. Generate
 // returns an error if a policy cannot be compiled.
-func Generate(policies []istio.Policy, o Options) (*Result, error) {
+func Generate(policies []istio.Policy, o Options) (*GeneratedRequests, error) {
 	if o.MaxRequests == 0 {
 		o.MaxRequests = DefaultMaxRequests
 	}

@@ -18,15 +18,15 @@ func (i spiffeIdentity) String() string {
 // service accounts are combined into client identities for test requests.
 // Values beyond the limit are still covered, because each rule alternative is
 // also tried with its own values.
-const maxValuesPerSPIFFEComponent = 6
+const maxTestValuesPerSPIFFEIDSegment = 6
 
 // identityCandidates returns the client identities to try: the principals in
 // the given constraints, near misses of them, and every combination of the
 // trust domains, namespaces and service accounts that the constraints contain.
-func identityCandidates(constraints []dnf.Constraint, trustDomain string) []candidateValue {
+func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain string) []attributeTestValue {
 	var domains, namespaces, accounts, exact []string
 	add := func(list *[]string, s string) {
-		if s != "" && !strings.Contains(s, "/") && len(*list) < maxValuesPerSPIFFEComponent &&
+		if s != "" && !strings.Contains(s, "/") && len(*list) < maxTestValuesPerSPIFFEIDSegment &&
 			!slices.Contains(*list, s) {
 			*list = append(*list, s)
 		}
@@ -85,12 +85,12 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 		stringCandidates(spiffeIdentity{
 			nonMatchingValue + ".example", nonMatchingName, nonMatchingServiceAccount,
 		}.String())...)
-	return append(out, candidateValue{attributeAbsent: true}) // no identity
+	return append(out, attributeTestValue{attributeAbsent: true}) // no identity
 }
 
 // constraintNamesAndValues returns each value of the given constraints together
 // with the name of its constraint, with the positive values first.
-func constraintNamesAndValues(constraints []dnf.Constraint) []struct{ name, value string } {
+func constraintNamesAndValues(constraints []dnf.AttributeConstraint) []struct{ name, value string } {
 	var out []struct{ name, value string }
 	for _, t := range constraints {
 		for _, v := range t.Values {
@@ -150,18 +150,18 @@ func parseIdentity(s string) (spiffeIdentity, bool) {
 // tokenCandidates returns the JWT issuer and subject pairs to try: those in the
 // given constraints, their combinations with each other and with unrelated
 // values, and the absence of a token.
-func tokenCandidates(constraints []dnf.Constraint, known []string) []candidateValue {
+func tokenCandidates(constraints []dnf.AttributeConstraint, known []string) []attributeTestValue {
 	issuers, subjects := slices.Clone(known), []string(nil)
-	var out []candidateValue
+	var out []attributeTestValue
 	add := func(list *[]string, more ...string) {
 		for _, s := range more {
-			if len(*list) < maxValuesPerSPIFFEComponent && !slices.Contains(*list, s) {
+			if len(*list) < maxTestValuesPerSPIFFEIDSegment && !slices.Contains(*list, s) {
 				*list = append(*list, s)
 			}
 		}
 	}
 	token := func(issuer, subject string) {
-		out = append(out, candidateValue{jwtIssuerAndSubject: tokenIdentity{issuer, subject}})
+		out = append(out, attributeTestValue{jwtPrincipal: jwtIssuerAndSubject{issuer, subject}})
 	}
 	for _, c := range constraintNamesAndValues(constraints) {
 		switch {
@@ -193,5 +193,5 @@ func tokenCandidates(constraints []dnf.Constraint, known []string) []candidateVa
 			token(iss, sub)
 		}
 	}
-	return append(out, candidateValue{attributeAbsent: true})
+	return append(out, attributeTestValue{attributeAbsent: true})
 }

@@ -15,15 +15,15 @@ import (
 // A requestGenerator holds the state of one call to [Generate], which searches
 // for test requests that exercise a set of policies.
 type requestGenerator struct {
-	options          Options
-	ruleAlternatives []*compiledRuleAlternative
-	defaultQuery     query.Query
+	options             Options
+	expandedPolicyRules []*compiledPolicyRule
+	defaultQuery        query.Query
 	// constrainedAttributes lists the dimensions that any alternative
 	// constrains. The map constraints holds all constraints on each of them.
-	constrainedAttributes  []dnf.RequestAttribute
-	constraintsByAttribute map[dnf.RequestAttribute][]dnf.Constraint
+	attributesTestedByRules    []dnf.RequestAttribute
+	ruleConstraintsByAttribute map[dnf.RequestAttribute][]dnf.AttributeConstraint
 
-	result              Result
+	result              GeneratedRequests
 	seenQueries         map[string]bool
 	attemptedQueryCount int // queries offered, including duplicates
 	ruleEvaluationCount int // see maxRuleEvaluations
@@ -33,36 +33,36 @@ type requestGenerator struct {
 // The generator considers at most maxAttemptsPerQuery times Options.MaxRequests
 // requests, because combinations of many rules produce the same requests
 // repeatedly.
-const maxAttemptsPerQuery = 3
+const maxAttemptsPerGeneratedRequest = 3
 
 // A compiledRuleAlternative is one combination of a policy rule's "from" and
 // "to" entries, together with the compiled matchers that test requests against
 // it.
-type compiledRuleAlternative struct {
-	dnf.RuleAlternative
-	matcher           dnf.Matcher
-	attributeMatchers []*attributeMatcher
+type compiledPolicyRule struct {
+	dnf.ExpandedRule
+	wholeRuleMatcher            dnf.Matcher
+	matchersPerRequestAttribute []*ruleAttributeMatcher
 }
 
 // An attributeMatcher holds the compiled conditions that one policy rule places
 // on one request attribute, such as its paths and notPaths.
-type attributeMatcher struct {
-	attribute          dnf.RequestAttribute
-	matcher            dnf.Matcher
-	clauseMatchers     []dnf.Matcher    // one per values or notValues list
-	candidateValues    []candidateValue // derived from the constraints' constants
-	matchingCandidates []candidateValue // the candidates that match
-	positiveValueCount int              // number of positive values
-	matchResultCache   map[string]bool  // match results by candidateValue.dedupeKey
+type ruleAttributeMatcher struct {
+	attribute                  dnf.RequestAttribute
+	matcher                    dnf.Matcher
+	valuesAndNotValuesMatchers []dnf.Matcher        // one per values or notValues list
+	candidateValues            []attributeTestValue // derived from the constraints' constants
+	matchingTestValues         []attributeTestValue // the candidates that match
+	nonNegatedValueCount       int                  // number of positive values
+	cachedMatchByTestValue     map[string]bool      // match results by candidateValue.dedupeKey
 }
 
-func newRequestGenerator(alternatives []dnf.RuleAlternative, o Options) (*requestGenerator, error) {
+func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGenerator, error) {
 	s := &requestGenerator{
-		options: o, seenQueries: map[string]bool{}, constraintsByAttribute: map[dnf.RequestAttribute][]dnf.Constraint{},
+		options: o, seenQueries: map[string]bool{}, ruleConstraintsByAttribute: map[dnf.RequestAttribute][]dnf.AttributeConstraint{},
 	}
 	known := map[string]bool{}
 	for _, a := range alternatives {
-		if key := a.EquivalenceKey(); known[key] { // unchanged between two compared sets
+		if key := a.DeduplicationKey(); known[key] { // unchanged between two compared sets
 			continue
 		} else {
 			known[key] = true
@@ -70,20 +70,20 @@ func newRequestGenerator(alternatives []dnf.RuleAlternative, o Options) (*reques
 		s.result.Coverage.RuleAlternativeCount++
 		usable, ok := s.applicableConstraints(&a)
 		if !ok {
-			s.result.Coverage.UnmatchedAlternatives = append(s.result.Coverage.UnmatchedAlternatives, a.Location())
+			s.result.Coverage.RulesWithoutMatchingRequest = append(s.result.Coverage.RulesWithoutMatchingRequest, a.Location())
 			continue
 		}
 		a.Constraints = usable
 		for _, t := range usable {
-			if s.constraintsByAttribute[t.Attribute] == nil {
-				s.constrainedAttributes = append(s.constrainedAttributes, t.Attribute)
+			if s.ruleConstraintsByAttribute[t.Attribute] == nil {
+				s.attributesTestedByRules = append(s.attributesTestedByRules, t.Attribute)
 			}
-			s.constraintsByAttribute[t.Attribute] = append(s.constraintsByAttribute[t.Attribute], t)
+			s.ruleConstraintsByAttribute[t.Attribute] = append(s.ruleConstraintsByAttribute[t.Attribute], t)
 		}
-		s.ruleAlternatives = append(s.ruleAlternatives, &compiledRuleAlternative{RuleAlternative: a})
+		s.expandedPolicyRules = append(s.expandedPolicyRules, &compiledPolicyRule{ExpandedRule: a})
 	}
 	s.setDefaults()
-	for _, p := range s.ruleAlternatives {
+	for _, p := range s.expandedPolicyRules {
 		if err := s.compileRuleAlternative(p); err != nil {
 			return nil, fmt.Errorf("%s: %w", p.Location(), err)
 		}
@@ -95,11 +95,11 @@ func newRequestGenerator(alternatives []dnf.RuleAlternative, o Options) (*reques
 // the target proxy can evaluate. On a TCP port, an ALLOW rule with HTTP
 // attributes is dropped, in which case the function returns false. Rules with
 // other actions only lose those attributes.
-func (s *requestGenerator) applicableConstraints(a *dnf.RuleAlternative) ([]dnf.Constraint, bool) {
-	if !s.options.Target.TCP {
+func (s *requestGenerator) applicableConstraints(a *dnf.ExpandedRule) ([]dnf.AttributeConstraint, bool) {
+	if !s.options.PolicyCompileSettings.TCP {
 		return a.Constraints, true
 	}
-	var out []dnf.Constraint
+	var out []dnf.AttributeConstraint
 	for _, t := range a.Constraints {
 		if !t.HTTPOnly {
 			out = append(out, t)
@@ -110,9 +110,9 @@ func (s *requestGenerator) applicableConstraints(a *dnf.RuleAlternative) ([]dnf.
 	return out, true
 }
 
-func (s *requestGenerator) trustDomain() string {
-	if len(s.options.Target.TrustDomains) > 0 {
-		return s.options.Target.TrustDomains[0]
+func (s *requestGenerator) primaryTrustDomain() string {
+	if len(s.options.PolicyCompileSettings.TrustDomains) > 0 {
+		return s.options.PolicyCompileSettings.TrustDomains[0]
 	}
 	return "cluster.local"
 }
@@ -120,9 +120,9 @@ func (s *requestGenerator) trustDomain() string {
 // setDefaults initializes s.defaultQuery from the options. It generates a value
 // for each constrained request attribute that needs one.
 func (s *requestGenerator) setDefaults() {
-	q := s.options.DefaultRequest
-	q.TCP = s.options.Target.TCP
-	if !q.TCP {
+	q := s.options.DefaultRequestAttributes
+	q.IsTCPConnection = s.options.PolicyCompileSettings.TCP
+	if !q.IsTCPConnection {
 		if q.Method == "" {
 			q.Method = "GET"
 		}
@@ -130,10 +130,10 @@ func (s *requestGenerator) setDefaults() {
 			q.Path = "/"
 		}
 	}
-	for _, d := range s.constrainedAttributes {
+	for _, d := range s.attributesTestedByRules {
 		switch {
 		case d.Kind == dnf.Source && q.ClientIdentity == "":
-			q.ClientIdentity = spiffeIdentity{s.trustDomain(), nonMatchingName, nonMatchingServiceAccount}.String()
+			q.ClientIdentity = spiffeIdentity{s.primaryTrustDomain(), nonMatchingName, nonMatchingServiceAccount}.String()
 		case d.Kind == dnf.Host && q.Host == "":
 			q.Host = nonMatchingName + ".example"
 		case d.Kind == dnf.Port && q.Port == 0:
@@ -148,22 +148,22 @@ func (s *requestGenerator) setDefaults() {
 	s.defaultQuery = q
 }
 
-func (s *requestGenerator) compileRuleAlternative(p *compiledRuleAlternative) error {
-	target := s.options.Target
+func (s *requestGenerator) compileRuleAlternative(p *compiledPolicyRule) error {
+	target := s.options.PolicyCompileSettings
 	namespace := p.Policy().Namespace
 	var err error
-	if p.matcher, err = dnf.CompileConstraints(p.Constraints, namespace, target); err != nil {
+	if p.wholeRuleMatcher, err = dnf.CompileConstraints(p.Constraints, namespace, target); err != nil {
 		return err
 	}
-	for _, d := range p.ConstrainedAttributes() {
-		x := &attributeMatcher{attribute: d, matchResultCache: map[string]bool{}}
-		var own, clauses []dnf.Constraint
+	for _, d := range p.TestedRequestAttributes() {
+		x := &ruleAttributeMatcher{attribute: d, cachedMatchByTestValue: map[string]bool{}}
+		var own, clauses []dnf.AttributeConstraint
 		for _, t := range p.Constraints {
 			if t.Attribute != d {
 				continue
 			}
 			own = append(own, t)
-			x.positiveValueCount += len(t.Values)
+			x.nonNegatedValueCount += len(t.Values)
 			if len(t.Values) > 0 {
 				only := t
 				only.NotValues = nil
@@ -182,19 +182,19 @@ func (s *requestGenerator) compileRuleAlternative(p *compiledRuleAlternative) er
 		for _, c := range clauses {
 			m := x.matcher
 			if len(clauses) > 1 {
-				if m, err = dnf.CompileConstraints([]dnf.Constraint{c}, namespace, target); err != nil {
+				if m, err = dnf.CompileConstraints([]dnf.AttributeConstraint{c}, namespace, target); err != nil {
 					return err
 				}
 			}
-			x.clauseMatchers = append(x.clauseMatchers, m)
+			x.valuesAndNotValuesMatchers = append(x.valuesAndNotValuesMatchers, m)
 		}
 		x.candidateValues = s.candidatesForAttribute(d, own)
 		for _, v := range x.candidateValues {
-			if s.acceptsCandidate(x, v) {
-				x.matchingCandidates = append(x.matchingCandidates, v)
+			if s.ruleAcceptsTestValue(x, v) {
+				x.matchingTestValues = append(x.matchingTestValues, v)
 			}
 		}
-		p.attributeMatchers = append(p.attributeMatchers, x)
+		p.matchersPerRequestAttribute = append(p.matchersPerRequestAttribute, x)
 	}
 	return nil
 }
@@ -203,27 +203,27 @@ func (s *requestGenerator) compileRuleAlternative(p *compiledRuleAlternative) er
 // the request attribute d. Ports and JWT issuers are restricted to those that
 // the options permit.
 func (s *requestGenerator) candidatesForAttribute(
-	d dnf.RequestAttribute, constraints []dnf.Constraint,
-) []candidateValue {
+	d dnf.RequestAttribute, constraints []dnf.AttributeConstraint,
+) []attributeTestValue {
 	if d.Kind == dnf.Port && s.options.Ports != nil {
-		var out []candidateValue
+		var out []attributeTestValue
 		for _, p := range s.options.Ports {
 			out = append(out, stringCandidates(strconv.Itoa(int(p)))...)
 		}
 		return dedupeCandidates(out)
 	}
-	values := candidateValues(d, constraints, s.trustDomain(), s.options.JWTIssuers)
+	values := candidateValues(d, constraints, s.primaryTrustDomain(), s.options.JWTIssuers)
 	if d.Kind != dnf.Token || s.options.JWTIssuers == nil {
 		return values
 	}
-	return slices.DeleteFunc(values, func(v candidateValue) bool {
-		return !v.attributeAbsent && !slices.Contains(s.options.JWTIssuers, v.jwtIssuerAndSubject.issuer)
+	return slices.DeleteFunc(values, func(v attributeTestValue) bool {
+		return !v.attributeAbsent && !slices.Contains(s.options.JWTIssuers, v.jwtPrincipal.issuer)
 	})
 }
 
 // valueMatches reports whether a request whose attribute d has the value v
 // satisfies the matcher m. The matcher must test only that attribute.
-func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidateValue) bool {
+func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v attributeTestValue) bool {
 	q := s.defaultQuery
 	setQueryAttribute(&q, d, v)
 	return s.queryMatches(m, &q)
@@ -231,11 +231,11 @@ func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v
 
 // acceptsCandidate reports whether the test value v satisfies x, the conditions
 // that one rule places on a request attribute. The result is cached.
-func (s *requestGenerator) acceptsCandidate(x *attributeMatcher, v candidateValue) bool {
-	ok, known := x.matchResultCache[v.dedupeKey]
+func (s *requestGenerator) ruleAcceptsTestValue(x *ruleAttributeMatcher, v attributeTestValue) bool {
+	ok, known := x.cachedMatchByTestValue[v.dedupeKey]
 	if !known {
 		ok = s.valueMatches(x.matcher, x.attribute, v)
-		x.matchResultCache[v.dedupeKey] = ok
+		x.cachedMatchByTestValue[v.dedupeKey] = ok
 	}
 	return ok
 }
@@ -247,24 +247,24 @@ func (s *requestGenerator) queryMatches(m dnf.Matcher, q *query.Query) bool {
 
 // matcherForAttribute returns the conditions that the rule alternative p places
 // on the request attribute d, or nil if there are none.
-func (p *compiledRuleAlternative) matcherForAttribute(d dnf.RequestAttribute) *attributeMatcher {
-	i := slices.IndexFunc(p.attributeMatchers, func(x *attributeMatcher) bool { return x.attribute == d })
+func (p *compiledPolicyRule) matcherForRequestAttribute(d dnf.RequestAttribute) *ruleAttributeMatcher {
+	i := slices.IndexFunc(p.matchersPerRequestAttribute, func(x *ruleAttributeMatcher) bool { return x.attribute == d })
 	if i < 0 {
 		return nil
 	}
-	return p.attributeMatchers[i]
+	return p.matchersPerRequestAttribute[i]
 }
 
 // addQuery adds q to the result, unless it is a duplicate or is not a valid
 // request. It returns false if the limit has been reached.
-func (s *requestGenerator) addQuery(q query.Query) bool {
+func (s *requestGenerator) addRequestIfNewAndValid(q query.Query) bool {
 	if s.attemptedQueryCount++; len(s.result.Queries) >= s.options.MaxRequests ||
-		s.attemptedQueryCount > maxAttemptsPerQuery*s.options.MaxRequests {
+		s.attemptedQueryCount > maxAttemptsPerGeneratedRequest*s.options.MaxRequests {
 		s.result.Coverage.SearchLimitReached = true
 		return false
 	}
 	if len(s.options.JWTIssuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
-		q.Claims = withNestedValue(q.Claims, []string{"iss"}, s.options.JWTIssuers[0], false)
+		q.Claims = copyMapWithValueAtPath(q.Claims, []string{"iss"}, s.options.JWTIssuers[0], false)
 	}
 	key := strings.Join(q.CheckCommandArgs(), "\x00")
 	if s.seenQueries[key] {

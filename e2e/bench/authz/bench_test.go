@@ -25,7 +25,7 @@ func BenchmarkEngines(b *testing.B) {
 			b.Run(fmt.Sprintf("engine=%s/policies=%d", name, n), func(b *testing.B) {
 				engine := cachedEngine(b, name, n)
 				runWithCPUTime(b, func() {
-					if allowed, err := engine.Decide(RequestMatchingLastPolicy); err != nil || !allowed {
+					if allowed, err := engine.Decide(RequestAllowedOnlyByLastPolicy); err != nil || !allowed {
 						b.Fatal(allowed, err)
 					}
 				})
@@ -52,12 +52,12 @@ func cachedEngine(b *testing.B, name string, n int) Decider {
 
 // cachedExactMatchRBAC returns ExactMatchRBAC(10_000), which it builds only
 // once.
-var cachedExactMatchRBAC = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
+var buildLargeExactMatchRBACOnce = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
 
 // BenchmarkTarget measures the operations that [PerformanceTargets] sets limits
 // for.
 func BenchmarkTarget(b *testing.B) {
-	exactRules, match := cachedExactMatchRBAC()
+	exactRules, match := buildLargeExactMatchRBACOnce()
 	for _, c := range []struct {
 		name  string
 		rules *rbacv3.RBAC

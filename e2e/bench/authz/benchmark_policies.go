@@ -15,15 +15,15 @@ var PolicyCounts = []int{1, 1_000, 10_000}
 
 // A Rule is a policy that all engines can express. It allows Principal to use
 // Method on paths that begin with PathPrefix.
-type Rule struct{ Name, Method, PathPrefix, Principal string }
+type EngineNeutralAllowRule struct{ Name, Method, PathPrefix, Principal string }
 
 // GenerateRules returns n policies. Engines that evaluate policies sequentially
 // do so in name order, and the policy that allows [RequestMatchingLastPolicy]
 // sorts last.
-func GenerateRules(n int) []Rule {
-	rules := make([]Rule, 0, n)
+func GenerateRules(n int) []EngineNeutralAllowRule {
+	rules := make([]EngineNeutralAllowRule, 0, n)
 	for i := range n {
-		rules = append(rules, Rule{
+		rules = append(rules, EngineNeutralAllowRule{
 			Name:       fmt.Sprintf("ns[shop]-policy[p%05d]-rule[0]", n-1-i),
 			Method:     "GET",
 			PathPrefix: fmt.Sprintf("/service%d/", i),
@@ -38,31 +38,31 @@ type Request struct{ Method, Path, Principal string }
 
 // RequestMatchingLastPolicy is a request that only one of the policies from
 // [GenerateRules] allows: the last one in name order.
-var RequestMatchingLastPolicy = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
+var RequestAllowedOnlyByLastPolicy = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
 // ExpectedDecisions returns a set of requests and, for each, whether every
 // engine must allow it under GenerateRules(n).
-func ExpectedDecisions(n int) map[Request]bool {
+func ExpectedAllowedByRequest(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{
-		RequestMatchingLastPolicy: true,
+		RequestAllowedOnlyByLastPolicy: true,
 		{"GET", "/service" + last + "/", "spiffe://cluster.local/ns/shop/sa/client" + last}:                   true,
 		{"GET", "/service" + last + "/a/b", "spiffe://cluster.local/ns/shop/sa/client" + last}:                true,
-		{"POST", RequestMatchingLastPolicy.Path, RequestMatchingLastPolicy.Principal}:                         false,
-		{"DELETE", RequestMatchingLastPolicy.Path, RequestMatchingLastPolicy.Principal}:                       false,
-		{"GET", "/service0", RequestMatchingLastPolicy.Principal}:                                             false,
-		{"GET", "/service00/item", RequestMatchingLastPolicy.Principal}:                                       false,
-		{"GET", "/other/service0/item", RequestMatchingLastPolicy.Principal}:                                  false,
-		{"GET", RequestMatchingLastPolicy.Path, RequestMatchingLastPolicy.Principal + "0000"}:                 false,
-		{"GET", RequestMatchingLastPolicy.Path, "spiffe://cluster.local/ns/shop/sa/client"}:                   false,
-		{"GET", RequestMatchingLastPolicy.Path, ""}:                                                           false,
+		{"POST", RequestAllowedOnlyByLastPolicy.Path, RequestAllowedOnlyByLastPolicy.Principal}:               false,
+		{"DELETE", RequestAllowedOnlyByLastPolicy.Path, RequestAllowedOnlyByLastPolicy.Principal}:             false,
+		{"GET", "/service0", RequestAllowedOnlyByLastPolicy.Principal}:                                        false,
+		{"GET", "/service00/item", RequestAllowedOnlyByLastPolicy.Principal}:                                  false,
+		{"GET", "/other/service0/item", RequestAllowedOnlyByLastPolicy.Principal}:                             false,
+		{"GET", RequestAllowedOnlyByLastPolicy.Path, RequestAllowedOnlyByLastPolicy.Principal + "0000"}:       false,
+		{"GET", RequestAllowedOnlyByLastPolicy.Path, "spiffe://cluster.local/ns/shop/sa/client"}:              false,
+		{"GET", RequestAllowedOnlyByLastPolicy.Path, ""}:                                                      false,
 		{"GET", "/service" + fmt.Sprint(n) + "/", "spiffe://cluster.local/ns/shop/sa/client" + fmt.Sprint(n)}: false,
 	}
 }
 
 // RulesToRBAC returns rules as an Envoy RBAC configuration, in the form that
 // istiod sends.
-func RulesToRBAC(rules []Rule) *rbacv3.RBAC {
+func RulesToRBAC(rules []EngineNeutralAllowRule) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, len(rules))}
 	for _, r := range rules {
 		out.Policies[r.Name] = rbacPolicy(
@@ -99,7 +99,7 @@ func ExactMatchRBAC(n int) (rules *rbacv3.RBAC, match Request) {
 // client.
 func AllowGETOnlyRBAC() *rbacv3.RBAC {
 	return &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"ns[default]-policy[allow-get]-rule[0]": {
-		Permissions: []*rbacv3.Permission{allOf(anyOf(headerPermission(":method", exactMatcher("GET"))))},
+		Permissions: []*rbacv3.Permission{andPermissions(anyOf(headerPermission(":method", exactMatcher("GET"))))},
 		Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{
 			Ids: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}},
 	}}}
@@ -112,7 +112,7 @@ func rbacPolicy(method, path *rbacv3.Permission, principal string) *rbacv3.Polic
 		Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: exactMatcher(principal)},
 	}}}
 	return &rbacv3.Policy{
-		Permissions: []*rbacv3.Permission{allOf(anyOf(method), anyOf(path))},
+		Permissions: []*rbacv3.Permission{andPermissions(anyOf(method), anyOf(path))},
 		Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{
 			Ids: []*rbacv3.Principal{
 				{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{peer}}}},
@@ -120,7 +120,7 @@ func rbacPolicy(method, path *rbacv3.Permission, principal string) *rbacv3.Polic
 	}
 }
 
-func allOf(parts ...*rbacv3.Permission) *rbacv3.Permission {
+func andPermissions(parts ...*rbacv3.Permission) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: parts}}}
 }
 

@@ -18,11 +18,11 @@ import (
 // ManifestDirPolicyCounts lists the policy counts of the manifest directories
 // that "waypoint authz" is run on. The second is ten times the first, so that
 // quadratic growth would be visible.
-var ManifestDirPolicyCounts = []int{2_000, 20_000}
+var CLIBenchmarkPolicyCounts = []int{2_000, 20_000}
 
 // A Subcommand is a subcommand of "waypoint authz" with its arguments and time
 // limits.
-type Subcommand struct {
+type CLIBenchmarkCase struct {
 	Name string
 	// Args are the arguments after the subcommand name. They may contain
 	// placeholders: DIR is the manifest directory, NEW is a copy with one
@@ -30,7 +30,7 @@ type Subcommand struct {
 	Args []string
 	// TimeLimitByPolicyCount holds the maximum run time for each of
 	// ManifestDirPolicyCounts.
-	TimeLimitByPolicyCount [2]time.Duration
+	TimeLimitsForSmallAndLargeInput [2]time.Duration
 	// WantExitCode is the expected exit status. It confirms that the subcommand
 	// produced the expected findings.
 	WantExitCode int
@@ -41,7 +41,7 @@ type Subcommand struct {
 const lintMemoryLimitBytes = 500e6
 
 // Subcommands lists the subcommands that read large directories.
-var Subcommands = []Subcommand{
+var Subcommands = []CLIBenchmarkCase{
 	{
 		"check", []string{"DIR", "--for", sampleService, "--source", sampleClientPrincipal, "--path", "/cart"},
 		[2]time.Duration{time.Second, 6 * time.Second}, 0,
@@ -87,9 +87,9 @@ func MeasureSubcommands(
 	placeholders := strings.NewReplacer("DIR", filepath.Join(dir, "old"), "NEW", filepath.Join(dir, "new"), "CASES",
 		filepath.Join(dir, "cases.yaml"), "LOG", filepath.Join(dir, "access.log"))
 	if err := errors.Join(
-		meshgen.WriteManifests(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, VaryNamespaces: true}),
+		meshgen.WriteManifests(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, UseVariedServicesAndPolicies: true}),
 		meshgen.WriteManifests(filepath.Join(dir, "new"),
-			meshgen.Options{PolicyCount: n, VaryNamespaces: true, ChangeOneRule: true}),
+			meshgen.Options{PolicyCount: n, UseVariedServicesAndPolicies: true, AddMethodToOnePolicyRule: true}),
 		os.WriteFile(filepath.Join(dir, "old", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "new", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "cases.yaml"), []byte(sampleTestCasesYAML), 0o600),
@@ -155,7 +155,7 @@ func generateAccessLog(lines int) string {
 	return b.String()
 }
 
-func (v *Subcommand) run(ctx context.Context, binaryPath string, args []string) (CommandResourceUsage, error) {
+func (v *CLIBenchmarkCase) run(ctx context.Context, binaryPath string, args []string) (CommandResourceUsage, error) {
 	cmd := exec.CommandContext(ctx, binaryPath, args...) // trusted binary and arguments
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -197,21 +197,21 @@ func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
 func (r *Report) checkSubcommands() ([]TargetResult, error) {
 	var out []TargetResult
 	for _, v := range Subcommands {
-		for i, n := range ManifestDirPolicyCounts {
+		for i, n := range CLIBenchmarkPolicyCounts {
 			got, err := r.subcommandSeconds(n, v.Name)
 			if err != nil {
 				return nil, err
 			}
 			t := PerformanceTarget{
 				Description: fmt.Sprintf("`waypoint authz %s` with %s", v.Name, formatPolicyCount(n)),
-				Benchmark:   "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimitByPolicyCount[i].Seconds(),
-				FormattedLimit: "< " + v.TimeLimitByPolicyCount[i].String(),
+				Benchmark:   "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimitsForSmallAndLargeInput[i].Seconds(),
+				FormattedLimit: "< " + v.TimeLimitsForSmallAndLargeInput[i].String(),
 			}
 			out = append(out, TargetResult{t, got, got <= t.Limit})
 		}
 	}
 	most := 0.0
-	for _, run := range r.SubcommandRuns[ManifestDirPolicyCounts[1]]["lint"] {
+	for _, run := range r.SubcommandRuns[CLIBenchmarkPolicyCounts[1]]["lint"] {
 		most = max(most, float64(run.PeakResidentBytes))
 	}
 	t := PerformanceTarget{
@@ -226,16 +226,16 @@ func (r *Report) checkSubcommands() ([]TargetResult, error) {
 func (r *Report) subcommandTable() (string, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n",
-		formatPolicyCount(ManifestDirPolicyCounts[0]), formatPolicyCount(ManifestDirPolicyCounts[1]))
+		formatPolicyCount(CLIBenchmarkPolicyCounts[0]), formatPolicyCount(CLIBenchmarkPolicyCounts[1]))
 	for _, v := range Subcommands {
 		var took [2]float64
-		for i, n := range ManifestDirPolicyCounts {
+		for i, n := range CLIBenchmarkPolicyCounts {
 			var err error
 			if took[i], err = r.subcommandSeconds(n, v.Name); err != nil {
 				return "", err
 			}
 		}
-		last := r.SubcommandRuns[ManifestDirPolicyCounts[1]][v.Name]
+		last := r.SubcommandRuns[CLIBenchmarkPolicyCounts[1]][v.Name]
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", v.Name, formatSeconds(took[0]), formatSeconds(took[1]),
 			formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakResidentBytes), "B/op"))
 	}

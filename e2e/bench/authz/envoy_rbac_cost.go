@@ -38,13 +38,13 @@ type Envoy struct {
 
 // NoRBACPolicyCount can be passed in place of a policy count to the methods of
 // [Envoy]. It selects the baseline listener, which has no RBAC filter.
-const NoRBACPolicyCount = 0
+const BaselineWithoutRBACFilter = 0
 
 // StartEnvoy starts an Envoy with one worker and a listener for each policy
 // count in sizes.
 func StartEnvoy(ctx context.Context, sizes []int) (*Envoy, error) {
 	var listeners []any
-	for _, n := range append([]int{NoRBACPolicyCount}, sizes...) {
+	for _, n := range append([]int{BaselineWithoutRBACFilter}, sizes...) {
 		l, err := buildListener(n)
 		if err != nil {
 			return nil, err
@@ -60,7 +60,7 @@ func StartEnvoy(ctx context.Context, sizes []int) (*Envoy, error) {
 		return nil, err
 	}
 	e := &Envoy{process: p, listenerAddrByPolicyCount: map[int]string{}}
-	for _, n := range append([]int{NoRBACPolicyCount}, sizes...) {
+	for _, n := range append([]int{BaselineWithoutRBACFilter}, sizes...) {
 		if e.listenerAddrByPolicyCount[n], err = p.ListenerAddress(ctx, listenerName(n)); err != nil {
 			return nil, errors.Join(err, p.Stop())
 		}
@@ -85,7 +85,7 @@ func buildListener(n int) (any, error) {
 			"format_string": object{"text_format_source": object{"inline_string": "%REQ(" + principalHeader + ")%"}},
 		}},
 	})}
-	if n != NoRBACPolicyCount {
+	if n != BaselineWithoutRBACFilter {
 		rules, err := toJSON(RulesToRBAC(GenerateRules(n)))
 		if err != nil {
 			return nil, err
@@ -149,7 +149,7 @@ func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (CPUCo
 	var wg sync.WaitGroup
 	errs := make(chan error, loadConnectionCount)
 	for range loadConnectionCount {
-		c, err := dialKeepAliveClient(e.listenerAddrByPolicyCount[n], RequestMatchingLastPolicy)
+		c, err := dialKeepAliveClient(e.listenerAddrByPolicyCount[n], RequestAllowedOnlyByLastPolicy)
 		if err != nil {
 			return CPUCost{}, err
 		}

@@ -24,13 +24,13 @@ func TestEnvoyReturnsExpectedDecisions(t *testing.T) {
 		}
 	}()
 	for _, n := range sizes {
-		for r, want := range ExpectedDecisions(n) {
+		for r, want := range ExpectedAllowedByRequest(n) {
 			if got, err := e.Decide(n, r); err != nil || got != want {
 				t.Errorf("%d policies, %+v: allowed %v, %v; want %v", n, r, got, err, want)
 			}
 		}
 	}
-	cost, err := e.Measure(ctx, NoRBACPolicyCount, 300*time.Millisecond)
+	cost, err := e.Measure(ctx, BaselineWithoutRBACFilter, 300*time.Millisecond)
 	if err != nil || cost.RequestCount == 0 || cost.CPUTime == 0 {
 		t.Errorf("%+v, %v", cost, err)
 	}

@@ -23,7 +23,7 @@ type Decider interface {
 
 // EngineConstructors maps the name of each engine to a function that builds its
 // Decider from a set of rules.
-var EngineConstructors = map[string]func([]Rule) (Decider, error){
+var EngineConstructors = map[string]func([]EngineNeutralAllowRule) (Decider, error){
 	"gowaypoint": newAuthzEngine,
 	"cedar-go":   newCedar,
 	"OPA":        newOPA,
@@ -43,7 +43,7 @@ func (p *principalFilterState) FilterState(key string) (string, bool) {
 	return string(*p), key == authz.PeerPrincipal
 }
 
-func newAuthzEngine(rules []Rule) (Decider, error) {
+func newAuthzEngine(rules []EngineNeutralAllowRule) (Decider, error) {
 	set, err := rbac.Compile(RulesToRBAC(rules))
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (o *authzEngine) Decide(r Request) (bool, error) {
 // for each rule.
 type cedarEngine struct{ policySet *cedar.PolicySet }
 
-func newCedar(rules []Rule) (Decider, error) {
+func newCedar(rules []EngineNeutralAllowRule) (Decider, error) {
 	set := cedar.NewPolicySet()
 	for _, r := range rules {
 		var p cedar.Policy
@@ -95,7 +95,7 @@ func (c cedarEngine) Decide(r Request) (bool, error) {
 // compare.
 type opaEngine struct{ query rego.PreparedEvalQuery }
 
-func newOPA(rules []Rule) (Decider, error) {
+func newOPA(rules []EngineNeutralAllowRule) (Decider, error) {
 	var module strings.Builder
 	module.WriteString("package mesh\n\ndefault allow := false\n")
 	for _, r := range rules {

@@ -13,7 +13,7 @@ func TestPolicyEnginesReturnSameDecisions(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				for r, want := range ExpectedDecisions(n) {
+				for r, want := range ExpectedAllowedByRequest(n) {
 					if got, err := engine.Decide(r); err != nil || got != want {
 						t.Errorf("%d policies, %+v: allowed %v, %v; want %v", n, r, got, err, want)
 					}
@@ -31,7 +31,7 @@ func TestMatchingPolicyIsEvaluatedLast(t *testing.T) {
 		t.Fatal(err)
 	}
 	engine := o.(*authzEngine)
-	if allowed, _ := engine.Decide(RequestMatchingLastPolicy); !allowed {
+	if allowed, _ := engine.Decide(RequestAllowedOnlyByLastPolicy); !allowed {
 		t.Fatal("denied")
 	}
 	if x := engine.policySet.Explain(&engine.request); !x.Policies[len(x.Policies)-1].Matched {

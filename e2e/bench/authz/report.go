@@ -184,7 +184,7 @@ request with and without RBAC, and the difference. A number in parentheses is th
 	}
 	fmt.Fprint(&b, "\n|---|"+strings.Repeat("---|", len(PolicyCounts))+"\n")
 	fmt.Fprintf(&b, "| Envoy, without RBAC |%s\n",
-		strings.Repeat(" "+formatSeconds(r.envoyCPUSecondsPerRequest(NoRBACPolicyCount))+" |", len(PolicyCounts)))
+		strings.Repeat(" "+formatSeconds(r.envoyCPUSecondsPerRequest(BaselineWithoutRBACFilter))+" |", len(PolicyCounts)))
 	ours := func(n int) float64 { return medians[engineBenchmarkName("gowaypoint", n)][cpuSecondsUnit] }
 	row := func(name string, of func(n int) float64) {
 		fmt.Fprintf(&b, "| %s |", name)
@@ -203,7 +203,7 @@ request with and without RBAC, and the difference. A number in parentheses is th
 	}
 	b.WriteByte('\n')
 	row("Envoy, RBAC only", func(n int) float64 {
-		return r.envoyCPUSecondsPerRequest(n) - r.envoyCPUSecondsPerRequest(NoRBACPolicyCount)
+		return r.envoyCPUSecondsPerRequest(n) - r.envoyCPUSecondsPerRequest(BaselineWithoutRBACFilter)
 	})
 	for _, name := range []string{"cedar-go", "OPA", "gowaypoint"} {
 		row(name, func(n int) float64 { return medians[engineBenchmarkName(name, n)][cpuSecondsUnit] })

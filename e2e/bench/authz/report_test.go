@@ -32,10 +32,10 @@ func fakeBenchmarkOutput(decide string) []byte {
 // which lint takes the given time.
 func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandResourceUsage {
 	out := map[int]map[string][]CommandResourceUsage{}
-	for i, n := range ManifestDirPolicyCounts {
+	for i, n := range CLIBenchmarkPolicyCounts {
 		out[n] = map[string][]CommandResourceUsage{}
 		for _, v := range Subcommands {
-			took := v.TimeLimitByPolicyCount[i] / 2
+			took := v.TimeLimitsForSmallAndLargeInput[i] / 2
 			out[n][v.Name] = []CommandResourceUsage{{took, 2 * took, 300e6}}
 		}
 		out[n]["lint"] = []CommandResourceUsage{{lint, 2 * lint, 500e6}}
@@ -49,7 +49,7 @@ func TestReport(t *testing.T) {
 		EngineBenchmarkOutput: fakeBenchmarkOutput("900"), EngineBenchstat: "own\n", LibraryBenchstat: "library\n",
 		Command: "make bench-authz",
 		EnvoyCPUCostsByPolicyCount: map[int][]CPUCost{
-			NoRBACPolicyCount: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
+			BaselineWithoutRBACFilter: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
 			1_000:  {{1000, 150 * time.Millisecond}, {1000, 151 * time.Millisecond}, {1000, 999 * time.Millisecond}},
 			10_000: {{10, 40 * time.Millisecond}},
 		},

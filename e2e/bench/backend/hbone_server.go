@@ -48,7 +48,7 @@ func H2Options() h2.Options {
 	return h2.Options{
 		MaxConcurrentStreams: 200, InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20,
 		MaxHeaderListSize: 64 << 10,
-		KeepaliveInterval: 10 * time.Second, Limits: h2.Limits{ResetBurst: 1 << 30},
+		KeepaliveInterval: 10 * time.Second, AbuseLimits: h2.Limits{MaxStreamResetBurst: 1 << 30},
 	}
 }
 

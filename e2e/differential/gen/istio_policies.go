@@ -19,7 +19,7 @@ import (
 // RBAC filters that istiod would build from them for a waypoint. If network is
 // true, they are network filters. It retries with new objects if the
 // translation fails, because some Istio releases reject some names.
-func (w Generator) RandomIstioPolicySet(network bool) (*pair.PolicySet, error) {
+func (w Generator) RandomIstioPolicySet(network bool) (*pair.FilterChainPolicies, error) {
 	var err error
 	for range 50 {
 		target := istio.Target{
@@ -53,8 +53,8 @@ func (w Generator) RandomIstioPolicySet(network bool) (*pair.PolicySet, error) {
 
 // policySetFromRules returns the RBAC filters of the HTTP chain of rules, or of
 // the network chain if network is true.
-func policySetFromRules(rules *istio.Rules, network bool) (*pair.PolicySet, error) {
-	s := &pair.PolicySet{IsNetworkFilter: network}
+func policySetFromRules(rules *istio.Rules, network bool) (*pair.FilterChainPolicies, error) {
+	s := &pair.FilterChainPolicies{IsNetworkFilter: network}
 	add := func(config *anypb.Any) error {
 		if m := new(httpv3.RBAC); config.MessageIs(m) {
 			err := config.UnmarshalTo(m)
@@ -163,11 +163,11 @@ func (w Generator) randomSource() *securityv1beta1.Source {
 
 func (w Generator) randomOperation() *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{
-		Hosts:    w.randomValuesOrNil(w.wildcardPatternFunc(kindHost)),
-		NotHosts: w.randomValuesOrNil(w.wildcardPatternFunc(kindHost)),
+		Hosts:    w.randomValuesOrNil(w.randomIstioPatternGenerator(kindHost)),
+		NotHosts: w.randomValuesOrNil(w.randomIstioPatternGenerator(kindHost)),
 		Ports:    w.randomValuesOrNil(w.randomPortString), NotPorts: w.randomValuesOrNil(w.randomPortString),
-		Methods:    w.randomValuesOrNil(w.wildcardPatternFunc(kindMethod)),
-		NotMethods: w.randomValuesOrNil(w.wildcardPatternFunc(kindMethod)),
+		Methods:    w.randomValuesOrNil(w.randomIstioPatternGenerator(kindMethod)),
+		NotMethods: w.randomValuesOrNil(w.randomIstioPatternGenerator(kindMethod)),
 		Paths:      w.randomValuesOrNil(w.randomPathPattern), NotPaths: w.randomValuesOrNil(w.randomPathPattern),
 	}
 }
@@ -178,23 +178,23 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 		value func() string
 	}
 	k := pickRandom(w, []key{
-		{"request.headers[x-a]", w.wildcardPatternFunc(kindHeaderValue)},
-		{"request.headers[User-Agent]", w.wildcardPatternFunc(kindHeaderValue)},
-		{"request.headers[:method]", w.wildcardPatternFunc(kindMethod)},
-		{"request.headers[host]", w.wildcardPatternFunc(kindHost)},
+		{"request.headers[x-a]", w.randomIstioPatternGenerator(kindHeaderValue)},
+		{"request.headers[User-Agent]", w.randomIstioPatternGenerator(kindHeaderValue)},
+		{"request.headers[:method]", w.randomIstioPatternGenerator(kindMethod)},
+		{"request.headers[host]", w.randomIstioPatternGenerator(kindHost)},
 		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.randomNamespacePattern},
 		{"source.principal", w.randomPrincipalPattern},
 		{"source.serviceAccount", w.randomServiceAccount}, {"source.trustDomain", w.randomTrustDomainPattern},
 		{"request.auth.principal", w.randomRequestPrincipalPattern},
-		{"request.auth.audiences", w.wildcardPatternFunc(kindClaim)},
-		{"request.auth.presenter", w.wildcardPatternFunc(kindClaim)},
-		{"request.auth.claims[groups]", w.wildcardPatternFunc(kindClaim)},
-		{"request.auth.claims[nested][sub]", w.wildcardPatternFunc(kindClaim)},
+		{"request.auth.audiences", w.randomIstioPatternGenerator(kindClaim)},
+		{"request.auth.presenter", w.randomIstioPatternGenerator(kindClaim)},
+		{"request.auth.claims[groups]", w.randomIstioPatternGenerator(kindClaim)},
+		{"request.auth.claims[nested][sub]", w.randomIstioPatternGenerator(kindClaim)},
 		{"destination.ip", w.randomIPBlock}, {"destination.port", w.randomPortString},
-		{"connection.sni", w.wildcardPatternFunc(kindServerName)},
+		{"connection.sni", w.randomIstioPatternGenerator(kindServerName)},
 		{
 			"experimental.envoy.filters." + pair.NonJWTMetadataNamespace + "[" + pair.NonJWTMetadataKey + "]",
-			w.wildcardPatternFunc(kindClaim),
+			w.randomIstioPatternGenerator(kindClaim),
 		},
 	})
 	c := &securityv1beta1.Condition{Key: k.name}
@@ -209,7 +209,7 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 
 // wildcardPatternFunc returns a function that generates values of kind k in the
 // forms that Istio's API allows: x, x*, *x or *.
-func (w Generator) wildcardPatternFunc(k requestAttributeKind) func() string {
+func (w Generator) randomIstioPatternGenerator(k requestAttributeKind) func() string {
 	return func() string {
 		s := strings.Trim(w.randomNonEmptyWord(k), "*")
 		if s == "" {
@@ -228,7 +228,7 @@ func (w Generator) wildcardPatternFunc(k requestAttributeKind) func() string {
 }
 
 func (w Generator) randomPrincipalPattern() string {
-	if s := strings.TrimPrefix(w.wildcardPatternFunc(kindPrincipal)(), "spiffe://"); s != "" {
+	if s := strings.TrimPrefix(w.randomIstioPatternGenerator(kindPrincipal)(), "spiffe://"); s != "" {
 		return s
 	}
 	return "*"
@@ -269,5 +269,5 @@ func (w Generator) randomPathPattern() string {
 			"/admin/{*}", "/admin/{**}", "/{*}/b/{*}", "/api/{**}", "/{**}/c", "/api/{*}/items/{**}",
 		})
 	}
-	return w.wildcardPatternFunc(kindPath)()
+	return w.randomIstioPatternGenerator(kindPath)()
 }

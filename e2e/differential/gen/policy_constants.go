@@ -14,7 +14,7 @@ import (
 )
 
 // policyLiterals holds the values that the policies of a set match against.
-type policyLiterals struct {
+type valuesUsedInPolicies struct {
 	headers    map[string][]string // by lower-case name
 	paths      []string            // from url_path and templates
 	principals []string
@@ -23,8 +23,8 @@ type policyLiterals struct {
 
 // extractPolicyLiterals returns the constants in the policies of s. For a
 // regular expression, it uses a string that is likely to match.
-func (w Generator) extractPolicyLiterals(s *pair.PolicySet) *policyLiterals {
-	c := &policyLiterals{headers: map[string][]string{}, claims: map[string][]string{}}
+func (w Generator) extractPolicyLiterals(s *pair.FilterChainPolicies) *valuesUsedInPolicies {
+	c := &valuesUsedInPolicies{headers: map[string][]string{}, claims: map[string][]string{}}
 	for _, f := range s.Filters {
 		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {
 			walkMessage(rules.ProtoReflect(), func(m proto.Message) bool { return w.collectPolicyLiterals(c, m) })
@@ -35,7 +35,7 @@ func (w Generator) extractPolicyLiterals(s *pair.PolicySet) *policyLiterals {
 
 // collectPolicyLiterals adds the constants of m to c if m is a matcher for a
 // known attribute. It reports whether the walk should descend into m.
-func (w Generator) collectPolicyLiterals(c *policyLiterals, m proto.Message) bool {
+func (w Generator) collectPolicyLiterals(c *valuesUsedInPolicies, m proto.Message) bool {
 	switch m := m.(type) {
 	case *routev3.HeaderMatcher:
 		name := strings.ToLower(m.GetName())

@@ -22,7 +22,7 @@ func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 
 // RandomRequests returns n random requests that are built from the values in
 // the policies of s, so that they match those policies or narrowly miss them.
-func (w Generator) RandomRequests(s *pair.PolicySet, n int) []*pair.Request {
+func (w Generator) RandomRequests(s *pair.FilterChainPolicies, n int) []*pair.Request {
 	c := w.extractPolicyLiterals(s)
 	all := make([]*pair.Request, 0, n)
 	for range n {
@@ -37,7 +37,7 @@ func (w Generator) RandomRequests(s *pair.PolicySet, n int) []*pair.Request {
 	return all
 }
 
-func (w Generator) fillHTTPRequest(c *policyLiterals, r *pair.Request) {
+func (w Generator) fillHTTPRequest(c *valuesUsedInPolicies, r *pair.Request) {
 	r.Method = w.randomMethod(c)
 	r.RequestTarget = w.randomRequestTarget(c)
 	r.Host = sanitizeHeaderValue(w.randomValueNearPolicyLiteral(slices.Concat(c.headers[":authority"],
@@ -79,7 +79,7 @@ func (w Generator) fillHTTPRequest(c *policyLiterals, r *pair.Request) {
 
 // addHeaderLines adds the named header to r if the policy set refers to it, and
 // occasionally otherwise. The header usually has one line, and rarely several.
-func (w Generator) addHeaderLines(c *policyLiterals, r *pair.Request, name string) {
+func (w Generator) addHeaderLines(c *valuesUsedInPolicies, r *pair.Request, name string) {
 	values, referenced := c.headers[strings.ToLower(name)]
 	if !referenced && !w.chanceOneIn(10) ||
 		slices.ContainsFunc(r.HeaderLines, func(l pair.HeaderLine) bool { return strings.EqualFold(l.Name, name) }) {
@@ -110,7 +110,7 @@ func (w Generator) randomValueNearPolicyLiteral(constants []string, k requestAtt
 	return w.mutateString(pickRandom(w, constants))
 }
 
-func (w Generator) randomRequestIdentity(c *policyLiterals) string {
+func (w Generator) randomRequestIdentity(c *valuesUsedInPolicies) string {
 	if w.chanceOneIn(5) {
 		return ""
 	}
@@ -119,7 +119,7 @@ func (w Generator) randomRequestIdentity(c *policyLiterals) string {
 
 // randomMethod returns a request method that contains only token characters
 // (RFC 9110, Section 5.6.2).
-func (w Generator) randomMethod(c *policyLiterals) string {
+func (w Generator) randomMethod(c *valuesUsedInPolicies) string {
 	m := pickRandom(w, sampleValuesByKind[kindMethod])
 	if from := c.headers[":method"]; len(from) > 0 && !w.chanceOneIn(4) {
 		m = w.mutateString(pickRandom(w, from))
@@ -158,7 +158,7 @@ func (w Generator) randomHostSpelling(s string) string {
 }
 
 // randomRequestTarget returns a random path with an optional query.
-func (w Generator) randomRequestTarget(c *policyLiterals) string {
+func (w Generator) randomRequestTarget(c *valuesUsedInPolicies) string {
 	s := pickRandom(w, sampleValuesByKind[kindPath])
 	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !w.chanceOneIn(5) {
 		s = pickRandom(w, from)
@@ -221,7 +221,7 @@ func (w Generator) mutatePath(s string) string {
 }
 
 // randomClaims returns a random JWT payload.
-func (w Generator) randomClaims(c *policyLiterals) *structpb.Value {
+func (w Generator) randomClaims(c *valuesUsedInPolicies) *structpb.Value {
 	fields := map[string]*structpb.Value{}
 	for _, name := range claimNames {
 		if len(c.claims[name]) > 0 || w.chanceOneIn(3) {

@@ -16,8 +16,8 @@ import (
 // RandomRBACPolicySet returns a set of RBAC protobufs that no control plane
 // would generate, with any matcher in any position and with nesting. If network
 // is true, it omits HTTP matchers, which Envoy's network filter rejects.
-func (w Generator) RandomRBACPolicySet(network bool) *pair.PolicySet {
-	s := &pair.PolicySet{IsNetworkFilter: network}
+func (w Generator) RandomRBACPolicySet(network bool) *pair.FilterChainPolicies {
+	s := &pair.FilterChainPolicies{IsNetworkFilter: network}
 	r := rbacGenerator{w, network}
 	for range pickRandom(w, []int{1, 1, 1, 2, 3, pair.MaxRBACFilters}) {
 		var f pair.RBACFilter

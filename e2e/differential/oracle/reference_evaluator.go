@@ -56,7 +56,7 @@ const (
 
 // DeviationNames maps each deliberate difference between package authz and
 // Envoy to a short description.
-var DeviationNames = map[EnvoyDeviation]string{
+var EnvoyDeviationDescriptions = map[EnvoyDeviation]string{
 	DeviationRepeatedHeader:      "a header on several lines",
 	DeviationUnknownAddress:      "an address that is not known",
 	DeviationNoCertificate:       "a TLS client without a certificate",
@@ -68,8 +68,8 @@ var DeviationNames = map[EnvoyDeviation]string{
 // Decide returns the outcome of the RBAC filter chain s for the request r. It
 // behaves like Envoy, except for the given deviations, which are deliberate
 // differences of package authz.
-func Decide(s *pair.PolicySet, r *authz.Request, deviations EnvoyDeviation) pair.ChainOutcome {
-	a := pair.ChainOutcome{Allowed: true}
+func Decide(s *pair.FilterChainPolicies, r *authz.Request, deviations EnvoyDeviation) pair.RBACFilterChainResult {
+	a := pair.RBACFilterChainResult{Allowed: true}
 	last := 0
 	for i, f := range s.Filters {
 		last = i

@@ -30,7 +30,7 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var c *pair.ConnSpec
+		var c *pair.ClientConnSettings
 		if network {
 			c = w.RandomConn(nil)
 		} else {
@@ -49,21 +49,21 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 			if ours != all {
 				t.Fatalf("stream %d: authz %+v, oracle %+v\n%s\n%v", i, ours, all, describeRequest(view, c), s.Filters)
 			}
-			for e := range oracle.DeviationNames {
+			for e := range oracle.EnvoyDeviationDescriptions {
 				if oracle.Decide(s, view, oracle.AllDeviations&^e) != all {
 					changed[e]++
 				}
 			}
 		}
 	}
-	for e, name := range oracle.DeviationNames {
+	for e, name := range oracle.EnvoyDeviationDescriptions {
 		if changed[e] == 0 {
 			t.Errorf("no pair shows the exception: %s", name)
 		}
 	}
 }
 
-func describeRequest(v *authz.Request, c *pair.ConnSpec) string {
+func describeRequest(v *authz.Request, c *pair.ClientConnSettings) string {
 	return fmt.Sprintf("%s %s %q on %v", v.Method, v.Path, v.Authority, c)
 }
 

@@ -39,7 +39,7 @@ var EnvoyListeners = []EnvoyListener{
 
 // A ConnSpec describes a connection to one of [EnvoyListeners] or to the TCP
 // listener.
-type ConnSpec struct {
+type ClientConnSettings struct {
 	Listener *EnvoyListener // nil for the TCP listener
 	// Source and Destination are the loopback addresses of the socket. The
 	// destination port is the listener's. Both are zero for a Unix socket.
@@ -55,9 +55,9 @@ type ConnSpec struct {
 
 // HasProxyProtocolHeader reports whether the connection begins with a PROXY
 // header.
-func (c *ConnSpec) HasProxyProtocolHeader() bool { return c.ProxyProtocolSource.IsValid() }
+func (c *ClientConnSettings) HasProxyProtocolHeader() bool { return c.ProxyProtocolSource.IsValid() }
 
-func (c *ConnSpec) String() string {
+func (c *ClientConnSettings) String() string {
 	name := "tcp"
 	if c.Listener != nil {
 		name = c.Listener.Name
@@ -73,7 +73,7 @@ func (c *ConnSpec) String() string {
 }
 
 // peerAddr returns the remote address of the connection as Envoy sees it.
-func (c *ConnSpec) peerAddr() netip.Addr {
+func (c *ClientConnSettings) peerAddr() netip.Addr {
 	if c.HasProxyProtocolHeader() {
 		return c.ProxyProtocolSource.Addr()
 	}
@@ -82,7 +82,7 @@ func (c *ConnSpec) peerAddr() netip.Addr {
 
 // destination returns the local address of the connection as Envoy sees it.
 // listenPort is the listener's port.
-func (c *ConnSpec) destination(listenPort uint16) netip.AddrPort {
+func (c *ClientConnSettings) destination(listenPort uint16) netip.AddrPort {
 	if c.HasProxyProtocolHeader() {
 		return c.ProxyProtocolDestination
 	}

@@ -16,7 +16,7 @@ import (
 const MaxRBACFilters = 4
 
 // A PolicySet holds the policies of one filter chain.
-type PolicySet struct {
+type FilterChainPolicies struct {
 	// Filters holds at most MaxRBACFilters filters, in chain order.
 	Filters []RBACFilter
 	// IsNetworkFilter reports whether the filters are network filters, which do
@@ -24,7 +24,7 @@ type PolicySet struct {
 	IsNetworkFilter bool
 	// GeneratorAndSeed describes the generator and the seed that produced the
 	// set.
-	GeneratorAndSeed string
+	GeneratorNameAndRandomSeed string
 }
 
 // An RBACFilter holds the rules of one Envoy RBAC filter. If Rules is nil, the
@@ -40,7 +40,7 @@ func StatPrefix(i int) string { return fmt.Sprintf("f%d_", i) }
 
 // HTTPFilterConfig returns the configuration of the i-th filter as an HTTP
 // filter.
-func (s *PolicySet) HTTPFilterConfig(i int) *httpv3.RBAC {
+func (s *FilterChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
 	f := s.Filters[i]
 	return &httpv3.RBAC{
 		Rules: f.Rules, ShadowRules: f.ShadowRules, RulesStatPrefix: StatPrefix(i),
@@ -50,7 +50,7 @@ func (s *PolicySet) HTTPFilterConfig(i int) *httpv3.RBAC {
 
 // NetworkFilterConfig returns the configuration of the i-th filter as a network
 // filter.
-func (s *PolicySet) NetworkFilterConfig(i int) *networkv3.RBAC {
+func (s *FilterChainPolicies) NetworkFilterConfig(i int) *networkv3.RBAC {
 	f := s.Filters[i]
 	return &networkv3.RBAC{
 		Rules: f.Rules, ShadowRules: f.ShadowRules, StatPrefix: "tcp.", ShadowRulesStatPrefix: StatPrefix(i),
@@ -66,7 +66,7 @@ type CompiledPolicySet struct {
 
 // Compile compiles the RBAC filters of s with package rbac, as the proxy does,
 // so that package authz can evaluate them.
-func (s *PolicySet) Compile() (*CompiledPolicySet, error) {
+func (s *FilterChainPolicies) Compile() (*CompiledPolicySet, error) {
 	c := &CompiledPolicySet{isNetworkFilter: s.IsNetworkFilter}
 	for i := range s.Filters {
 		var f *rbac.Filter
@@ -86,7 +86,7 @@ func (s *PolicySet) Compile() (*CompiledPolicySet, error) {
 
 // A ChainOutcome is the result of evaluating a filter chain for a request, in
 // terms of Envoy's dynamic metadata and response code details.
-type ChainOutcome struct {
+type RBACFilterChainResult struct {
 	Allowed             bool
 	ResponseCodeDetails string // response code details of a denial
 	Filters             [MaxRBACFilters]FilterOutcome
@@ -109,7 +109,7 @@ type FilterOutcome struct {
 // that denies a request records its results only after it has sent the
 // response, too late for the response to include them. ResponseCodeDetails
 // still describes the denial.
-func (a *ChainOutcome) ClearFieldsEnvoyOmits(lastFilterIndex int, network bool) {
+func (a *RBACFilterChainResult) ClearFieldsEnvoyOmits(lastFilterIndex int, network bool) {
 	if network {
 		for i := range a.Filters {
 			a.Filters[i].MatchedPolicy, a.Filters[i].Result = "", ""
@@ -123,8 +123,8 @@ func (a *ChainOutcome) ClearFieldsEnvoyOmits(lastFilterIndex int, network bool) 
 // and returns the outcome. As a consistency check, it returns an error if
 // authz.Chain.Decide gives a different decision. If explain is true, it checks
 // the decision of authz.Chain.Explain as well.
-func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainOutcome, error) {
-	a := ChainOutcome{Allowed: true}
+func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (RBACFilterChainResult, error) {
+	a := RBACFilterChainResult{Allowed: true}
 	lastFilterIndex := 0
 	for i, stage := range c.chain {
 		lastFilterIndex = i

@@ -138,9 +138,9 @@ func connectionManager(l *pair.EnvoyListener, routes string) jsonObject {
 			}}),
 		typedExtension("state", "envoy.extensions.filters.http.set_filter_state.v3.Config",
 			jsonObject{"on_request_headers": jsonList{
-				filterStateRule(pair.PrincipalHeader, authz.PeerPrincipal, "envoy.string"),
-				filterStateRule(pair.FilterStateAddressHeader, pair.AddressFilterStateKey, "envoy.network.ip"),
-				peerAddressRule(),
+				setFilterStateFromHeaderConfig(pair.PrincipalHeader, authz.PeerPrincipal, "envoy.string"),
+				setFilterStateFromHeaderConfig(pair.FilterStateAddressHeader, pair.AddressFilterStateKey, "envoy.network.ip"),
+				setPeerAddressFilterStateConfig(),
 			}}),
 	}
 	for i := range pair.MaxRBACFilters {
@@ -194,7 +194,7 @@ func headerToMetadataRule(header, namespace, key string) jsonObject {
 
 // peerAddressRule returns a rule that stores the client's address in filter
 // state, as istiod configures for the HBONE listener.
-func peerAddressRule() jsonObject {
+func setPeerAddressFilterStateConfig() jsonObject {
 	return jsonObject{
 		"object_key": authz.PeerDirectRemoteIP, "factory_key": "envoy.network.ip",
 		"format_string": jsonObject{
@@ -203,7 +203,7 @@ func peerAddressRule() jsonObject {
 	}
 }
 
-func filterStateRule(header, key, factory string) jsonObject {
+func setFilterStateFromHeaderConfig(header, key, factory string) jsonObject {
 	return jsonObject{
 		"object_key": key, "factory_key": factory, "skip_if_empty": true,
 		"format_string": jsonObject{

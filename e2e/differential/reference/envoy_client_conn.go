@@ -23,14 +23,14 @@ const ioTimeout = 20 * time.Second
 // A Conn is a connection to Envoy. It is not safe for concurrent use.
 type Conn struct {
 	envoy   *Envoy
-	spec    *pair.ConnSpec
+	spec    *pair.ClientConnSettings
 	netConn net.Conn
 	reader  *bufio.Reader
 }
 
 // Dial opens a connection with the addresses in c, and sends the PROXY header
 // or performs the TLS handshake that c specifies.
-func (e *Envoy) Dial(ctx context.Context, c *pair.ConnSpec) (*Conn, error) {
+func (e *Envoy) Dial(ctx context.Context, c *pair.ClientConnSettings) (*Conn, error) {
 	d := net.Dialer{Timeout: ioTimeout}
 	network, address := "unix", unixSocketPath(e.dir, c.Listener)
 	if !c.Listener.UnixSocket {
@@ -116,15 +116,15 @@ func proxyProtocolV2Header(source, destination netip.AddrPort, fields []proxyTLV
 
 // A Query is a request to be evaluated by one of the loaded policy sets.
 type Query struct {
-	PolicySetIndex int // index into the loaded policy sets
-	Request        *pair.Request
+	LoadedPolicySetIndex int // index into the loaded policy sets
+	Request              *pair.Request
 }
 
 // RunQueries sends queries on a connection described by c and calls onReply
 // with each reply. It reconnects if Envoy closes the connection. Requests are
 // not pipelined, because Envoy 1.40 may then stall after the second request or
 // close the connection.
-func (e *Envoy) RunQueries(ctx context.Context, c *pair.ConnSpec, queries []Query, onReply func(Query, *Reply)) error {
+func (e *Envoy) RunQueries(ctx context.Context, c *pair.ClientConnSettings, queries []Query, onReply func(Query, *Reply)) error {
 	var conn *Conn
 	defer func() {
 		if conn != nil {
@@ -139,8 +139,8 @@ func (e *Envoy) RunQueries(ctx context.Context, c *pair.ConnSpec, queries []Quer
 				return err
 			}
 		}
-		buf = q.Request.AppendHTTP1(buf[:0], strconv.Itoa(q.PolicySetIndex))
-		reply, err := conn.roundTrip(buf, q.Request.Method == http.MethodHead)
+		buf = q.Request.AppendHTTP1(buf[:0], strconv.Itoa(q.LoadedPolicySetIndex))
+		reply, err := conn.sendRawRequestAndReadReply(buf, q.Request.Method == http.MethodHead)
 		if err != nil {
 			return fmt.Errorf("asking envoy %q on %v: %w", buf, c, errors.Join(err, ctx.Err()))
 		}
@@ -153,7 +153,7 @@ func (e *Envoy) RunQueries(ctx context.Context, c *pair.ConnSpec, queries []Quer
 	return nil
 }
 
-func (c *Conn) roundTrip(request []byte, head bool) (*Reply, error) {
+func (c *Conn) sendRawRequestAndReadReply(request []byte, head bool) (*Reply, error) {
 	if err := c.send(request); err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ import (
 // It has one route for each policy set, selected by the set's index. An
 // additional route identifies the version number given as generation, so that a
 // caller can detect when Envoy has loaded the file.
-func marshalRoutes(sets []*pair.PolicySet, generation int) ([]byte, error) {
+func marshalRoutes(sets []*pair.FilterChainPolicies, generation int) ([]byte, error) {
 	routes := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 	add := func(name string, r *routev3.Route) error {
 		r.Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: ""}}

@@ -15,7 +15,7 @@ import (
 
 // A PolicyRequestPair is a policy set and a request.
 type PolicyRequestPair struct {
-	PolicySet *pair.PolicySet
+	PolicySet *pair.FilterChainPolicies
 	Request   *pair.Request
 }
 
@@ -29,7 +29,7 @@ func Shrink(
 	p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error),
 ) (PolicyRequestPair, error) {
 	for {
-		candidates := simplerTestCases(p)
+		candidates := shrinkTestCaseByOneStep(p)
 		found := -1
 		for chunk := range slices.Chunk(candidates, limit) {
 			i, err := findFailing(chunk)
@@ -49,7 +49,7 @@ func Shrink(
 
 // simplerTestCases returns copies of the policy set and request p, each with
 // one element removed or simplified. The largest changes are first.
-func simplerTestCases(p PolicyRequestPair) []PolicyRequestPair {
+func shrinkTestCaseByOneStep(p PolicyRequestPair) []PolicyRequestPair {
 	var out []PolicyRequestPair
 	set := func(filters []pair.RBACFilter) {
 		s := *p.PolicySet
@@ -79,7 +79,7 @@ func simplerTestCases(p PolicyRequestPair) []PolicyRequestPair {
 			with(pair.RBACFilter{Rules: f.Rules, ShadowRules: rules})
 		}
 	}
-	for _, r := range simplerRequests(p.Request) {
+	for _, r := range shrinkRequestByOneStep(p.Request) {
 		out = append(out, PolicyRequestPair{p.PolicySet, r})
 	}
 	return out
@@ -96,10 +96,10 @@ func simplerRBACConfigs(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 			smaller.Policies[name] = p
 			out = append(out, smaller)
 		}
-		for _, list := range simplerLists(policy.GetPermissions(), simplerPermissions) {
+		for _, list := range shrinkListByOneElement(policy.GetPermissions(), shrinkRBACPermission) {
 			with(&rbacv3.Policy{Permissions: list, Principals: policy.GetPrincipals()})
 		}
-		for _, list := range simplerLists(policy.GetPrincipals(), simplerPrincipals) {
+		for _, list := range shrinkListByOneElement(policy.GetPrincipals(), shrinkRBACPrincipal) {
 			with(&rbacv3.Policy{Permissions: policy.GetPermissions(), Principals: list})
 		}
 	}
@@ -110,7 +110,7 @@ func simplerRBACConfigs(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 // replaced by a simpler version. Its second argument returns the simpler
 // versions of an element. No result is empty, because Envoy's API does not
 // allow empty lists.
-func simplerLists[M any](list []M, smaller func(M) []M) [][]M {
+func shrinkListByOneElement[M any](list []M, smaller func(M) []M) [][]M {
 	var out [][]M
 	for i, m := range list {
 		if len(list) > 1 {
@@ -125,7 +125,7 @@ func simplerLists[M any](list []M, smaller func(M) []M) [][]M {
 	return out
 }
 
-func simplerPermissions(m *rbacv3.Permission) []*rbacv3.Permission {
+func shrinkRBACPermission(m *rbacv3.Permission) []*rbacv3.Permission {
 	nothing := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
 	out := []*rbacv3.Permission{nothing}
 	switch rule := m.GetRule().(type) {
@@ -133,28 +133,28 @@ func simplerPermissions(m *rbacv3.Permission) []*rbacv3.Permission {
 		return nil
 	case *rbacv3.Permission_AndRules:
 		out = append(out, rule.AndRules.GetRules()...)
-		for _, list := range simplerLists(rule.AndRules.GetRules(), simplerPermissions) {
+		for _, list := range shrinkListByOneElement(rule.AndRules.GetRules(), shrinkRBACPermission) {
 			out = append(out, &rbacv3.Permission{
 				Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: list}},
 			})
 		}
 	case *rbacv3.Permission_OrRules:
 		out = append(out, rule.OrRules.GetRules()...)
-		for _, list := range simplerLists(rule.OrRules.GetRules(), simplerPermissions) {
+		for _, list := range shrinkListByOneElement(rule.OrRules.GetRules(), shrinkRBACPermission) {
 			out = append(out, &rbacv3.Permission{
 				Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: list}},
 			})
 		}
 	case *rbacv3.Permission_NotRule:
 		out = append(out, rule.NotRule)
-		for _, one := range simplerPermissions(rule.NotRule) {
+		for _, one := range shrinkRBACPermission(rule.NotRule) {
 			out = append(out, &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: one}})
 		}
 	}
 	return out
 }
 
-func simplerPrincipals(m *rbacv3.Principal) []*rbacv3.Principal {
+func shrinkRBACPrincipal(m *rbacv3.Principal) []*rbacv3.Principal {
 	nothing := &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
 	out := []*rbacv3.Principal{nothing}
 	switch id := m.GetIdentifier().(type) {
@@ -162,28 +162,28 @@ func simplerPrincipals(m *rbacv3.Principal) []*rbacv3.Principal {
 		return nil
 	case *rbacv3.Principal_AndIds:
 		out = append(out, id.AndIds.GetIds()...)
-		for _, list := range simplerLists(id.AndIds.GetIds(), simplerPrincipals) {
+		for _, list := range shrinkListByOneElement(id.AndIds.GetIds(), shrinkRBACPrincipal) {
 			out = append(out, &rbacv3.Principal{
 				Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: list}},
 			})
 		}
 	case *rbacv3.Principal_OrIds:
 		out = append(out, id.OrIds.GetIds()...)
-		for _, list := range simplerLists(id.OrIds.GetIds(), simplerPrincipals) {
+		for _, list := range shrinkListByOneElement(id.OrIds.GetIds(), shrinkRBACPrincipal) {
 			out = append(out, &rbacv3.Principal{
 				Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: list}},
 			})
 		}
 	case *rbacv3.Principal_NotId:
 		out = append(out, id.NotId)
-		for _, one := range simplerPrincipals(id.NotId) {
+		for _, one := range shrinkRBACPrincipal(id.NotId) {
 			out = append(out, &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: one}})
 		}
 	}
 	return out
 }
 
-func simplerRequests(r *pair.Request) []*pair.Request {
+func shrinkRequestByOneStep(r *pair.Request) []*pair.Request {
 	var out []*pair.Request
 	with := func(change func(*pair.Request)) {
 		next := *r

@@ -107,14 +107,14 @@ type jsonObject = map[string]any
 func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	lab := sidebyside.Start(t, sidebyside.Options{
 		AllowedMethod: http.MethodGet,
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			addExtraPodEndpoints(r, s.LoopbackNetworkPrefix)
 		},
-		ServeTunnel: func(_ *sidebyside.ProxySide, c *sidebyside.Conn) { serveOKResponses(c) },
+		ServeTunnel: func(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) { serveOKResponses(c) },
 	})
-	pods := map[*sidebyside.ProxySide][]*podProcess{}
-	lab.ForEachSide(func(s *sidebyside.ProxySide) {
-		for _, host := range extraPodAddrSuffixes {
+	pods := map[*sidebyside.ProxyUnderTest][]*podProcess{}
+	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
+		for _, host := range additionalPodIPLastOctets {
 			pods[s] = append(pods[s], startPod(t, s, s.LoopbackNetworkPrefix+host))
 		}
 	})
@@ -131,8 +131,8 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			machine := machineload.Start(t)
 			var mu sync.Mutex
-			slow := map[*sidebyside.ProxySide]float64{}
-			lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
+			slow := map[*sidebyside.ProxyUnderTest]float64{}
+			lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
 				l := newOpenLoopClients(s)
 				l.measureSlowRequestFraction(machine, time.Second) // warm up the connections
 				for i, fault := range tt.pods {
@@ -169,16 +169,16 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 
 // extraPodAddrSuffixes holds the address suffixes of the pods that the test
 // adds to the one in the default configuration.
-var extraPodAddrSuffixes = []string{".4", ".5", ".6"}
+var additionalPodIPLastOctets = []string{".4", ".5", ".6"}
 
-func addExtraPodEndpoints(r *testmesh.Resources, network string) {
+func addExtraPodEndpoints(r *testmesh.XDSResources, network string) {
 	locality := r.Endpoints[0]["endpoints"].([]any)[0].(jsonObject)
 	first := locality["lb_endpoints"].([]any)[0]
 	text, err := json.Marshal(first)
 	if err != nil {
 		panic(err) // the value was decoded from JSON
 	}
-	for _, host := range extraPodAddrSuffixes {
+	for _, host := range additionalPodIPLastOctets {
 		var o jsonObject
 		if err := json.Unmarshal([]byte(strings.ReplaceAll(string(text), network+".2", network+host)), &o); err != nil {
 			panic(err)
@@ -189,7 +189,7 @@ func addExtraPodEndpoints(r *testmesh.Resources, network string) {
 
 // countUnresponsiveEndpoints returns the number of endpoints that the
 // waypoint's /clusters endpoint flags as unresponsive.
-func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.ProxySide) int {
+func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.ProxyUnderTest) int {
 	t.Helper()
 	text, err := s.Proxy.(interface {
 		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
@@ -203,7 +203,7 @@ func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.ProxySide) int {
 // tunnels with stalled requests do not exhaust a connection's stream limit.
 type openLoopClients [8]*http.Client
 
-func newOpenLoopClients(s *sidebyside.ProxySide) *openLoopClients {
+func newOpenLoopClients(s *sidebyside.ProxyUnderTest) *openLoopClients {
 	l := &openLoopClients{}
 	for i := range l {
 		c := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)

@@ -20,28 +20,28 @@ import (
 
 // These programs are built for the pods that send and receive test requests.
 var (
-	echoServerProgram = lab.Program{Name: "echo-server", Package: "istio.io/istio/pkg/test/echo/cmd/server"}
-	echoClientProgram = lab.Program{Name: "echo-client", Package: "istio.io/istio/pkg/test/echo/cmd/client"}
-	echoBasicProgram  = lab.Program{Name: "echo-basic", Package: "sigs.k8s.io/gateway-api/conformance/echo-basic"}
+	echoServerProgram = lab.GoBinaryForTestImage{Name: "echo-server", GoPackagePath: "istio.io/istio/pkg/test/echo/cmd/server"}
+	echoClientProgram = lab.GoBinaryForTestImage{Name: "echo-client", GoPackagePath: "istio.io/istio/pkg/test/echo/cmd/client"}
+	echoBasicProgram  = lab.GoBinaryForTestImage{Name: "echo-basic", GoPackagePath: "sigs.k8s.io/gateway-api/conformance/echo-basic"}
 )
 
 // These executables go into the container image that substitutes for Istio's
 // Envoy-based proxy image.
 var (
-	pilotAgentProgram        = lab.Program{Name: "pilot-agent", Package: "istio.io/istio/pilot/cmd/pilot-agent"}
-	plainEnvoyWrapperProgram = lab.Program{Name: "stock", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/stock"}
+	pilotAgentProgram        = lab.GoBinaryForTestImage{Name: "pilot-agent", GoPackagePath: "istio.io/istio/pilot/cmd/pilot-agent"}
+	plainEnvoyWrapperProgram = lab.GoBinaryForTestImage{Name: "stock", GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/stock"}
 )
 
 // PrometheusProgram is the program that the [Prometheus] image runs.
-var PrometheusProgram = lab.Program{
-	Name: "prometheus", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
+var PrometheusProgram = lab.GoBinaryForTestImage{
+	Name: "prometheus", GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
 }
 
 // RequiredPrograms returns the Go programs that [lab.Main] must build for this
 // package's container images. If withEnvoy is true, the result includes the
 // programs of the [Envoy] image.
-func RequiredPrograms(withEnvoy bool) []lab.Program {
-	programs := []lab.Program{echoServerProgram, echoClientProgram, echoBasicProgram}
+func RequiredPrograms(withEnvoy bool) []lab.GoBinaryForTestImage {
+	programs := []lab.GoBinaryForTestImage{echoServerProgram, echoClientProgram, echoBasicProgram}
 	if withEnvoy {
 		programs = append(programs, pilotAgentProgram, plainEnvoyWrapperProgram)
 	}
@@ -51,7 +51,7 @@ func RequiredPrograms(withEnvoy bool) []lab.Program {
 // DownloadDependencies fetches iptables and, if withEnvoy is true, Envoy,
 // unless the machine already has them. It must be called before [lab.Main],
 // because the test cluster has no external network access.
-func DownloadDependencies(ctx context.Context, withEnvoy bool) error {
+func DownloadIptablesAndEnvoy(ctx context.Context, withEnvoy bool) error {
 	err := netns.RequireIptables()
 	if withEnvoy {
 		_, missing := envoy.Binary(ctx)
@@ -93,7 +93,7 @@ func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 // Envoy returns a substitute for Istio's proxy container image. It contains
 // Istio's pilot-agent and an upstream Envoy build, which lacks Istio's
 // extensions.
-func Envoy(ctx context.Context) (runner.Image, error) {
+func EnvoyProxyImage(ctx context.Context) (runner.Image, error) {
 	binary, err := envoy.Binary(ctx)
 	if err != nil {
 		return runner.Image{}, err
@@ -112,7 +112,7 @@ func Envoy(ctx context.Context) (runner.Image, error) {
 
 // Prometheus returns the image of a minimal Prometheus server that scrapes
 // metrics and serves queries.
-func Prometheus() (runner.Image, error) {
+func PrometheusServerImage() (runner.Image, error) {
 	return withSharedLibraries(runner.Image{
 		Entrypoint:          []string{"/bin/prometheus"},
 		HostFileByImagePath: map[string]string{"/bin/prometheus": PrometheusProgram.Path()},
@@ -127,7 +127,7 @@ func withSharedLibraries(i runner.Image) (runner.Image, error) {
 		if filepath.Dir(path) != "/usr/local/bin" && path != i.Entrypoint[0] {
 			continue
 		}
-		libraries, err := runner.SharedLibraries(file)
+		libraries, err := runner.SharedLibrariesNeededBy(file)
 		if err != nil {
 			return runner.Image{}, err
 		}

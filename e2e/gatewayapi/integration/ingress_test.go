@@ -48,7 +48,7 @@ func startIngress(ctx context.Context, t *testing.T, l *lab.Lab) {
 	if err := l.Apply(ctx, ingressServiceManifest); err != nil {
 		t.Fatal(err)
 	}
-	out, err := l.Shell(ctx,
+	out, err := l.RunShellCommand(ctx,
 		fmt.Sprintf(`kubectl patch service -n istio-system istio-ingressgateway --subresource=status --type=merge -p '{"status":{"loadBalancer":{"ingress":[{"ip":%q}]}}}'`, pods[0].Status.PodIP))
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)

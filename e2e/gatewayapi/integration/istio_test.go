@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 	}
 	dir, err := os.MkdirTemp("", "istio-tests-")
 	if err == nil {
-		err = errors.Join(images.DownloadDependencies(context.Background(), true), compileIstioTests(dir),
+		err = errors.Join(images.DownloadIptablesAndEnvoy(context.Background(), true), compileIstioTests(dir),
 			os.Setenv(testBinaryEnvVar, filepath.Join(dir, "tests")))
 	}
 	code := 1
@@ -117,7 +117,7 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 		*testPattern = "^(" + strings.Join(slices.DeleteFunc(tests,
 			func(name string) bool { return ExclusionReason(name) != "" }), "|") + ")$"
 	}
-	l, err := lab.StartWith(ctx, lab.Options{
+	l, err := lab.StartClusterWithOptions(ctx, lab.Options{
 		CaptureTraffic: true, ExtraImages: substituteImages(ctx, t),
 		IstioInstallValues: append(istioInstallValues, "values.global.proxy.image="+images.EnvoyImageName),
 		IstiodEnv:          istiodEnv,
@@ -132,7 +132,7 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 		}
 	}
 	startIngress(ctx, t, l)
-	kubeconfig, err := l.Shell(ctx, `echo -n "$KUBECONFIG"`)
+	kubeconfig, err := l.RunShellCommand(ctx, `echo -n "$KUBECONFIG"`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 	failed := cmd.Run()
 	outcomes := results.Outcomes()
 	if failed != nil && (*reportDir == "" || len(outcomes) == 0) {
-		pods, _ := l.Shell(ctx, "kubectl get pods -A -o wide") // best-effort diagnostics
+		pods, _ := l.RunShellCommand(ctx, "kubectl get pods -A -o wide") // best-effort diagnostics
 		t.Errorf("%v\n%s", failed, pods)
 	}
 	if *reportDir != "" {
@@ -175,9 +175,9 @@ func substituteImages(ctx context.Context, t *testing.T) map[string]runner.Image
 	}
 	echo, err := images.IstioEchoServer(ctx)
 	add("gowaypoint.lab/app:test", echo, err)
-	envoy, err := images.Envoy(ctx)
+	envoy, err := images.EnvoyProxyImage(ctx)
 	add(images.EnvoyImageName, envoy, err)
-	prometheus, err := images.Prometheus()
+	prometheus, err := images.PrometheusServerImage()
 	add("quay.io/prometheus/prometheus:v3.10.0", prometheus, err)
 	for name, port := range map[string]string{
 		"ghcr.io/prometheus-operator/prometheus-config-reloader:v0.89.0": "8080",

@@ -57,7 +57,7 @@ func ClaimPorts(n int) ([]int, error) {
 
 // ClaimAddress claims a port with [ClaimPorts] and returns it as an address on
 // 127.0.0.1.
-func ClaimAddress(t testing.TB) string {
+func ClaimLoopbackAddress(t testing.TB) string {
 	t.Helper()
 	ports, err := ClaimPorts(1)
 	if err != nil {

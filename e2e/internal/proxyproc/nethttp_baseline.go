@@ -43,7 +43,7 @@ func NetHTTPBaseline(binary string) ProxyKind {
 		switch {
 		case s.Config.Policy.PolicyCount > 1:
 			return "the baseline supports only one policy"
-		case s.Config.Telemetry != testmesh.Telemetry{}:
+		case s.Config.Telemetry != testmesh.TelemetryOptions{}:
 			return "the baseline does not support telemetry"
 		}
 		return ""

@@ -141,7 +141,7 @@ func envoyBootstrap(s ProxySetup) ([]byte, error) {
 	if s.ControlPlane != nil {
 		return testmesh.EnvoyADSBootstrap(s.ControlPlane.Address(), s.Identity)
 	}
-	r, err := s.Config.Resources()
+	r, err := s.Config.GenerateXDSResources()
 	if err != nil {
 		return nil, err
 	}

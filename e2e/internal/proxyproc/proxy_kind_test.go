@@ -41,13 +41,13 @@ func TestWaypointAllowsAndDeniesRequests(t *testing.T) {
 }
 
 func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
-	for name, policy := range map[string]testmesh.Policy{
+	for name, policy := range map[string]testmesh.AllowPolicyOptions{
 		"method": {}, "principal": {MatchPrincipal: true}, "hundred": {PolicyCount: 100, MatchPrincipal: true},
 	} {
 		t.Run(name, func(t *testing.T) { checkHTTP1(t, s, policy) })
 	}
 	t.Run("uploads", func(t *testing.T) {
-		p := startProxy(t, s, testmesh.Config{Policy: testmesh.Policy{AllowedMethod: "POST"}})
+		p := startProxy(t, s, testmesh.Config{Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}})
 		target := p.loadTargetFor(p.clientIdentity)
 		p.sendHTTP1(target, target.NewUploadRequest(0), target.NewDeniedGetRequest("/"),
 			target.NewUploadRequest(3_000_000), target.NewUploadRequest(1))
@@ -64,7 +64,7 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 	})
 	t.Run("grpc", func(t *testing.T) {
 		p := startProxy(t, s, testmesh.Config{
-			PortProtocol: testmesh.HTTP2, Policy: testmesh.Policy{AllowedMethod: "POST"},
+			PortProtocol: testmesh.HTTP2, Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
 		})
 		target := p.loadTargetFor(p.clientIdentity)
 		call := target.NewUnaryGRPCRequest(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
@@ -73,7 +73,7 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 	})
 	t.Run("tcp", func(t *testing.T) {
 		p := startProxy(t, s, testmesh.Config{
-			PortProtocol: testmesh.TCP, Policy: testmesh.Policy{MatchPrincipal: true},
+			PortProtocol: testmesh.TCP, Policy: testmesh.AllowPolicyOptions{MatchPrincipal: true},
 		})
 		p.runInTunnel(p.loadTargetFor(p.clientIdentity), func(tunnel *load.Tunnel) error {
 			return errors.Join(tunnel.Echo(backend.EchoMessage()), tunnel.Echo(backend.EchoMessage()), tunnel.Close())
@@ -90,7 +90,7 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 	})
 }
 
-func checkHTTP1(t *testing.T, s proxyproc.ProxyKind, policy testmesh.Policy) {
+func checkHTTP1(t *testing.T, s proxyproc.ProxyKind, policy testmesh.AllowPolicyOptions) {
 	p := startProxy(t, s, testmesh.Config{Policy: policy})
 	target := p.loadTargetFor(p.clientIdentity)
 	get := target.NewGetRequest("/", backend.DefaultBodyLength)

@@ -29,7 +29,7 @@ func Waypoint(binary string) ProxyKind {
 			if s.ControlPlane != nil {
 				return startWaypoint(ctx, s, binary, s.ControlPlane, nil)
 			}
-			r, err := s.Config.Resources()
+			r, err := s.Config.GenerateXDSResources()
 			if err != nil {
 				return nil, err
 			}

@@ -13,14 +13,14 @@ import (
 // A Client simulates a client pod. It opens HBONE tunnels, over one or more
 // connections, to one of the two compared proxies (Envoy or gowaypoint).
 type Client struct {
-	proxySide     *ProxySide
+	proxySide     *ProxyUnderTest
 	pool          hbonepeer.Pool
 	lastLocalPort atomic.Int32
 }
 
 // Client returns a new HBONE client that connects to the proxy of s. Its
 // connections are closed when the test ends.
-func (s *ProxySide) Client() *Client {
+func (s *ProxyUnderTest) Client() *Client {
 	c := &Client{proxySide: s}
 	d := tls.Dialer{
 		NetDialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: s.loopbackAddr(1).AsSlice()}},

@@ -73,7 +73,7 @@ func StaticCluster(name, address string, http2 bool) map[string]any {
 // ServiceConnectionManager finds, in the xDS resources r, the HTTP connection
 // manager that handles the test service's requests. It removes the manager's
 // tracing and access log settings and returns the manager.
-func ServiceConnectionManager(r *testmesh.Resources) map[string]any {
+func ServiceHCMWithoutLogsOrTracing(r *testmesh.XDSResources) map[string]any {
 	i := slices.IndexFunc(r.Listeners, func(l jsonObject) bool { return l["name"] == "main_internal" })
 	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(jsonObject)["filters"].([]any)[0].(jsonObject)["typed_config"].(jsonObject)
 	delete(hcm, "tracing")
@@ -96,7 +96,7 @@ type RequestOutcome struct {
 // that are listed in the named file, in the format described at
 // [ExpectedDifferences].
 func (l *Lab) CompareOutcomes(
-	t testing.TB, outcomes map[*ProxySide][]RequestOutcome, counterSubstrings []string, file string,
+	t testing.TB, outcomes map[*ProxyUnderTest][]RequestOutcome, counterSubstrings []string, file string,
 ) {
 	t.Helper()
 	known := ReadExpectedDifferences(t, file)
@@ -106,8 +106,8 @@ func (l *Lab) CompareOutcomes(
 			t.Logf("%s, %s: %.1000v", envoyResult.CaseName, envoyResult.Request, envoyResult.ObservedValues)
 		}
 		for _, key := range slices.Sorted(maps.Keys(envoyResult.ObservedValues)) {
-			a, b := l.Envoy.MaskIPPrefix(envoyResult.ObservedValues[key]),
-				l.Waypoint.MaskIPPrefix(waypointResult.ObservedValues[key])
+			a, b := l.Envoy.NormalizeLoopbackIPsInText(envoyResult.ObservedValues[key]),
+				l.Waypoint.NormalizeLoopbackIPsInText(waypointResult.ObservedValues[key])
 			if a != b && !known.MatchAndMarkSeen(envoyResult.CaseName, key, a, b) {
 				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.CaseName,
 					envoyResult.Request, key, a, b)
@@ -128,7 +128,7 @@ func (l *Lab) CompareOutcomes(
 
 // fetchCounters returns the proxy's nonzero counters whose names contain one of
 // substrings.
-func (s *ProxySide) fetchCounters(substrings []string) jsonObject {
+func (s *ProxyUnderTest) fetchCounters(substrings []string) jsonObject {
 	s.t.Helper()
 	text, err := s.Proxy.(interface {
 		AdminRequest(ctx context.Context, method, path string) ([]byte, error)

@@ -29,7 +29,7 @@ func formatHeaders(h http.Header) string {
 
 // ServeEcho serves HTTP on the tunnel c and responds with a description of each
 // request that it receives. Use it as [Options.ServeTunnel].
-func ServeEcho(_ *ProxySide, c *Conn) {
+func ServeEcho(_ *ProxyUnderTest, c *Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 // EDSCluster returns a cluster whose endpoints [ProxySide.SetEndpoints] can
 // replace. Call it from [Options.EditResources]. The argument localities holds
 // the initial LocalityLbEndpoints.
-func (s *ProxySide) EDSCluster(r *testmesh.Resources, name string, localities []any) map[string]any {
+func (s *ProxyUnderTest) EDSCluster(r *testmesh.XDSResources, name string, localities []any) map[string]any {
 	source := jsonObject{"ads": jsonObject{}}
 	// Envoy has no control plane here, but it watches files.
 	if s.Name == "Envoy" {
@@ -28,13 +28,13 @@ func (s *ProxySide) EDSCluster(r *testmesh.Resources, name string, localities []
 
 // SetEndpoints replaces the endpoints of an EDSCluster. It does not wait for
 // the proxy to apply them.
-func (s *ProxySide) SetEndpoints(name string, localities []any) {
+func (s *ProxyUnderTest) SetEndpoints(name string, localities []any) {
 	s.t.Helper()
 	if s.Name == "Envoy" {
 		s.writeEndpointsFile(name, localities)
 		return
 	}
-	update, err := (&testmesh.Resources{Endpoints: []jsonObject{loadAssignment(name, localities)}}).ToXDS()
+	update, err := (&testmesh.XDSResources{Endpoints: []jsonObject{loadAssignment(name, localities)}}).ToXDS()
 	testutil.NoError(s.t, err)
 	_, err = s.Proxy.(interface{ ControlPlane() *testmesh.ControlPlane }).ControlPlane().Push(update)
 	testutil.NoError(s.t, err)
@@ -50,7 +50,7 @@ func loadAssignment(name string, localities []any) jsonObject {
 // writeEndpointsFile replaces the file from which Envoy reads the endpoints of
 // the named cluster, and returns the file's path. It renames a temporary file
 // into place, because Envoy reloads the file only after a rename.
-func (s *ProxySide) writeEndpointsFile(name string, localities []any) string {
+func (s *ProxyUnderTest) writeEndpointsFile(name string, localities []any) string {
 	s.t.Helper()
 	text, err := json.Marshal(jsonObject{"resources": []any{loadAssignment(name, localities)}})
 	testutil.NoError(s.t, err)

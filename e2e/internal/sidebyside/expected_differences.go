@@ -19,10 +19,10 @@ import (
 // The case and key are [path.Match] patterns. The value "*" matches any value.
 type ExpectedDifferences struct {
 	filePath string
-	entries  []*expectedDifference
+	entries  []*expectedDifferenceFromEnvoy
 }
 
-type expectedDifference struct {
+type expectedDifferenceFromEnvoy struct {
 	sourceLine, casePattern, keyPattern, envoyValue, waypointValue string
 	wasObserved                                                    bool
 }
@@ -46,7 +46,7 @@ func ReadExpectedDifferences(t testing.TB, file string) *ExpectedDifferences {
 			t.Fatalf("%s: %q is not “where | what | Envoy's | ours” under a reason", file, line)
 		default:
 			all.entries = append(all.entries,
-				&expectedDifference{line, fields[0], fields[1], fields[2], fields[3], false})
+				&expectedDifferenceFromEnvoy{line, fields[0], fields[1], fields[2], fields[3], false})
 		}
 	}
 	return all

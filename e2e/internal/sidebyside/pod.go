@@ -19,15 +19,15 @@ import (
 // A Pod is a destination workload. It terminates HBONE and passes each tunnel
 // to an application.
 type Pod struct {
-	proxySide   *ProxySide
-	serveTunnel func(*ProxySide, *Conn)
+	proxySide   *ProxyUnderTest
+	serveTunnel func(*ProxyUnderTest, *Conn)
 
 	// ConnectRejectStatus, if not zero, makes the pod reject CONNECT requests
 	// with this status instead of accepting them.
 	ConnectRejectStatus atomic.Int32
 }
 
-func startPod(t testing.TB, s *ProxySide, config *tls.Config, serve func(*ProxySide, *Conn)) *Pod {
+func startPod(t testing.TB, s *ProxyUnderTest, config *tls.Config, serve func(*ProxyUnderTest, *Conn)) *Pod {
 	t.Helper()
 	p := &Pod{proxySide: s, serveTunnel: serve}
 	l, err := net.Listen("tcp", s.loopbackAddr(2).String()+":15008")
@@ -105,7 +105,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 
 // Reset makes the pod reset the tunnel, instead of closing it normally, when
 // the application returns.
-func (c *Conn) Reset() { c.resetAfterHandler = true }
+func (c *Conn) ResetTunnelWhenHandlerReturns() { c.resetAfterHandler = true }
 
 // AsNetConn returns the tunnel as a net.Conn for use by net/http and http2
 // servers. Closing that connection has no effect. The tunnel is closed when the

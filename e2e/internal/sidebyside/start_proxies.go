@@ -33,10 +33,10 @@ type Options struct {
 	AllowedMethod string
 	// EditResources, if not nil, modifies the configuration that istiod
 	// generated. It is called for each side.
-	EditResources func(s *ProxySide, r *testmesh.Resources)
+	EditResources func(s *ProxyUnderTest, r *testmesh.XDSResources)
 	// ServeTunnel is the pod's application. It is called for each tunnel, and
 	// the tunnel is closed when it returns.
-	ServeTunnel func(s *ProxySide, c *Conn)
+	ServeTunnel func(s *ProxyUnderTest, c *Conn)
 	// EnvoyRuntime holds Envoy runtime values, such as the flush interval for
 	// spans. gowaypoint has no equivalent and ignores them.
 	EnvoyRuntime map[string]any
@@ -44,7 +44,7 @@ type Options struct {
 
 // A ProxySide is one of the two compared proxies, Envoy or gowaypoint, together
 // with its client and destination pod.
-type ProxySide struct {
+type ProxyUnderTest struct {
 	// Name is "Envoy" or "ours".
 	Name                  string
 	LoopbackNetworkPrefix string // first three octets of its addresses
@@ -62,7 +62,7 @@ type ProxySide struct {
 
 // Stop stops the proxy without waiting for the end of the test. Stopping makes
 // Envoy flush its access logs.
-func (s *ProxySide) Stop() {
+func (s *ProxyUnderTest) Stop() {
 	s.stopOnce.Do(func() {
 		s.proxyLogAtStop = s.Proxy.Log()
 		if err := s.Proxy.Stop(); err != nil {
@@ -74,7 +74,7 @@ func (s *ProxySide) Stop() {
 // A Lab is a test environment that runs Envoy and gowaypoint side by side, each
 // with a client and a destination pod. One CA issues all of their certificates.
 type Lab struct {
-	Envoy, Waypoint *ProxySide
+	Envoy, Waypoint *ProxyUnderTest
 	CA              *testmesh.CA
 }
 
@@ -97,7 +97,7 @@ func Start(t testing.TB, o Options) *Lab {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
-		s := &ProxySide{
+		s := &ProxyUnderTest{
 			Name: name, LoopbackNetworkPrefix: portalloc.ClaimLoopbackNetwork(t), TempDir: t.TempDir(), t: t,
 			clientIdentity: client,
 			podTLSConfig:   pod.TLSConfig(waypoint.SPIFFE),
@@ -105,10 +105,10 @@ func Start(t testing.TB, o Options) *Lab {
 		s.config = testmesh.Config{
 			ListenIP: s.loopbackAddr(3), VIP: netip.MustParseAddr("10.96.0.1"), PodIP: s.loopbackAddr(2),
 			PortProtocol: o.PortProtocol,
-			Policy:       testmesh.Policy{AllowedMethod: o.AllowedMethod},
+			Policy:       testmesh.AllowPolicyOptions{AllowedMethod: o.AllowedMethod},
 		}
 		if o.EditResources != nil {
-			s.config.EditResources = func(r *testmesh.Resources) { o.EditResources(s, r) }
+			s.config.EditResources = func(r *testmesh.XDSResources) { o.EditResources(s, r) }
 		}
 		s.DestinationPod = startPod(t, s, s.podTLSConfig, o.ServeTunnel)
 		setup := proxyproc.ProxySetup{
@@ -128,7 +128,7 @@ func Start(t testing.TB, o Options) *Lab {
 		})
 	}
 	wg.Wait()
-	lab.ForEachSide(func(s *ProxySide) {
+	lab.ForEachSide(func(s *ProxyUnderTest) {
 		if s.Proxy != nil {
 			t.Cleanup(func() {
 				s.Stop()
@@ -147,7 +147,7 @@ func Start(t testing.TB, o Options) *Lab {
 // PodTLSConfig returns a TLS configuration for a non-HBONE server in the
 // destination pod. The server presents the pod's certificate, and its clients
 // are expected to present the proxy's certificate.
-func (s *ProxySide) PodTLSConfig() *tls.Config {
+func (s *ProxyUnderTest) PodTLSConfig() *tls.Config {
 	c := s.podTLSConfig.Clone()
 	c.NextProtos, c.VerifyConnection = nil, nil
 	return c
@@ -155,36 +155,36 @@ func (s *ProxySide) PodTLSConfig() *tls.Config {
 
 // ForEachSide calls f once for each of the two compared proxies, first for
 // Envoy and then for gowaypoint.
-func (l *Lab) ForEachSide(f func(*ProxySide)) {
+func (l *Lab) ForEachSide(f func(*ProxyUnderTest)) {
 	f(l.Envoy)
 	f(l.Waypoint)
 }
 
 // ForEachSideParallel calls f concurrently for Envoy and for gowaypoint, and
 // waits for both calls to return.
-func (l *Lab) ForEachSideParallel(f func(*ProxySide)) {
+func (l *Lab) ForEachSideParallel(f func(*ProxyUnderTest)) {
 	var wg sync.WaitGroup
-	l.ForEachSide(func(s *ProxySide) { wg.Go(func() { f(s) }) })
+	l.ForEachSide(func(s *ProxyUnderTest) { wg.Go(func() { f(s) }) })
 	wg.Wait()
 }
 
 // loopbackAddr returns the IP address whose last octet is host, in the /24
 // loopback network that is reserved for this proxy and its pods.
-func (s *ProxySide) loopbackAddr(host int) netip.Addr {
+func (s *ProxyUnderTest) loopbackAddr(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.LoopbackNetworkPrefix, host))
 }
 
 // MaskIPPrefix returns text with the first three octets of each address in this
 // proxy's loopback network replaced by a fixed placeholder. Output from Envoy
 // and gowaypoint can then be compared.
-func (s *ProxySide) MaskIPPrefix(text string) string {
+func (s *ProxyUnderTest) NormalizeLoopbackIPsInText(text string) string {
 	return strings.ReplaceAll(text, s.LoopbackNetworkPrefix+".", "net.")
 }
 
 // startEnvoy starts Envoy like proxyproc.Envoy, but with the given runtime
 // values.
 func startEnvoy(ctx context.Context, s proxyproc.ProxySetup, runtime map[string]any) (proxyproc.Proxy, error) {
-	r, err := s.Config.Resources()
+	r, err := s.Config.GenerateXDSResources()
 	if err != nil {
 		return nil, err
 	}
@@ -228,7 +228,7 @@ func Main(m *testing.M) {
 }
 
 // HBONEAddress returns the address of the proxy's HBONE port.
-func (s *ProxySide) HBONEAddress() string { return s.config.HBONEAddress() }
+func (s *ProxyUnderTest) HBONEAddress() string { return s.config.HBONEAddress() }
 
 // WaypointBinary returns the path of the gowaypoint binary, which is built once
 // for all tests in the process.
@@ -249,12 +249,12 @@ func WaypointBinary(t testing.TB) string {
 
 // Listen listens on a free port at the destination pod's address, for an
 // auxiliary server such as a trace collector.
-func (s *ProxySide) Listen() net.Listener { return s.ListenOnPodPort(0) }
+func (s *ProxyUnderTest) Listen() net.Listener { return s.ListenOnPodPort(0) }
 
 // ListenOnPodPort listens on the given port at the destination pod's address.
 // Use it instead of [ProxySide.Listen] when the servers for Envoy and for
 // gowaypoint must have the same port number.
-func (s *ProxySide) ListenOnPodPort(port int) net.Listener {
+func (s *ProxyUnderTest) ListenOnPodPort(port int) net.Listener {
 	s.t.Helper()
 	// A port fits in uint16.
 	l, err := net.Listen("tcp", netip.AddrPortFrom(s.loopbackAddr(2), uint16(port)).String())

@@ -68,7 +68,7 @@ type ControlPlane struct {
 	addr   string
 
 	mu              sync.Mutex
-	resourcesByType map[string]*resourceSet
+	resourcesByType map[string]*xdsResourcesOfOneType
 	streams         map[*adsStream]bool
 
 	// NACKs receives the type URL and the error message of each NACK from a
@@ -80,12 +80,12 @@ type ControlPlane struct {
 }
 
 // A resourceSet holds the resources of one type in insertion order.
-type resourceSet struct {
+type xdsResourcesOfOneType struct {
 	resources   []*discoveryv3.Resource
 	indexByName map[string]int
 }
 
-func (s *resourceSet) put(r *discoveryv3.Resource) {
+func (s *xdsResourcesOfOneType) put(r *discoveryv3.Resource) {
 	if i, ok := s.indexByName[r.GetName()]; ok {
 		s.resources[i] = r
 		return
@@ -106,7 +106,7 @@ type Workload struct {
 // NewControlPlane starts an xDS control plane that serves r, the workloads and
 // extraResources. It listens in plaintext on a free port of 127.0.0.1 until it
 // is closed.
-func NewControlPlane(r *Resources, workloads []Workload, extraResources ...*discoveryv3.Resource) (*ControlPlane, error) {
+func NewControlPlane(r *XDSResources, workloads []Workload, extraResources ...*discoveryv3.Resource) (*ControlPlane, error) {
 	all, err := r.ToXDS()
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func NewControlPlane(r *Resources, workloads []Workload, extraResources ...*disc
 
 // ToXDS returns the resources as xDS messages, in the order that Envoy expects:
 // clusters, endpoints, listeners.
-func (r *Resources) ToXDS() (all []*discoveryv3.Resource, err error) {
+func (r *XDSResources) ToXDS() (all []*discoveryv3.Resource, err error) {
 	for _, set := range []struct {
 		list []jsonObject
 		name string
@@ -135,7 +135,7 @@ func (r *Resources) ToXDS() (all []*discoveryv3.Resource, err error) {
 // startControlPlane starts a control plane that serves the given xDS resources.
 func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 	p := &ControlPlane{
-		resourcesByType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16),
+		resourcesByType: map[string]*xdsResourcesOfOneType{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16),
 	}
 	for _, r := range all {
 		p.storeResource(r)
@@ -154,7 +154,7 @@ func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 func (p *ControlPlane) storeResource(r *discoveryv3.Resource) {
 	url := r.GetResource().GetTypeUrl()
 	if p.resourcesByType[url] == nil {
-		p.resourcesByType[url] = &resourceSet{indexByName: map[string]int{}}
+		p.resourcesByType[url] = &xdsResourcesOfOneType{indexByName: map[string]int{}}
 	}
 	p.resourcesByType[url].put(r)
 }
@@ -231,7 +231,7 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 	if len(streams) == 0 {
 		return time.Time{}, errors.New("a push to nobody")
 	}
-	push := pendingPush{responses: responses, sendStarted: make(chan time.Time, len(streams))}
+	push := queuedXDSPush{responses: responses, sendStarted: make(chan time.Time, len(streams))}
 	for _, s := range streams {
 		select {
 		case s.pendingPushes <- push:
@@ -273,7 +273,7 @@ func (p *ControlPlane) ReplaceResources(all []*discoveryv3.Resource) error {
 		changed = append(changed, r)
 	}
 	for url, set := range p.resourcesByType {
-		left := &resourceSet{indexByName: map[string]int{}}
+		left := &xdsResourcesOfOneType{indexByName: map[string]int{}}
 		for _, r := range set.resources {
 			if kept[url+" "+r.GetName()] {
 				left.put(r)
@@ -294,7 +294,7 @@ func (p *ControlPlane) AllResponsesAcknowledged() bool { return p.unackedRespons
 
 // A pendingPush holds xDS responses that are queued for one ADS stream because
 // the configuration changed, not because the proxy requested them.
-type pendingPush struct {
+type queuedXDSPush struct {
 	responses   []*discoveryv3.DeltaDiscoveryResponse
 	sendStarted chan time.Time
 }
@@ -303,7 +303,7 @@ type pendingPush struct {
 type adsStream struct {
 	grpcStream    discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
 	nonce         int
-	pendingPushes chan pendingPush
+	pendingPushes chan queuedXDSPush
 }
 
 // DeltaAggregatedResources serves one delta ADS stream. It responds with the
@@ -313,7 +313,7 @@ type adsStream struct {
 func (p *ControlPlane) DeltaAggregatedResources(
 	rpc discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
 ) error {
-	s := &adsStream{grpcStream: rpc, pendingPushes: make(chan pendingPush)}
+	s := &adsStream{grpcStream: rpc, pendingPushes: make(chan queuedXDSPush)}
 	p.mu.Lock()
 	p.streams[s] = true
 	p.mu.Unlock()

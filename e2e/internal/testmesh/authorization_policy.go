@@ -9,7 +9,7 @@ import (
 // Policy describes the service's ALLOW AuthorizationPolicies. They allow
 // requests from the client "default/client" with one method, and deny requests
 // with any other method.
-type Policy struct {
+type AllowPolicyOptions struct {
 	// AllowedMethod is the allowed method. The default is GET.
 	AllowedMethod string
 	// PolicyCount is the number of policies; zero means one. Only the last
@@ -34,7 +34,7 @@ type jsonObject = map[string]any
 // httpRBACRules returns, as JSON, the RBAC rules that istiod generates from p
 // for an HTTP port. There is one RBAC policy per rule, whose permissions and
 // principals are each an AND of ORs.
-func (p Policy) httpRBACRules() ([]byte, error) {
+func (p AllowPolicyOptions) httpRBACRules() ([]byte, error) {
 	return p.encodeRBACRules(func(i int, last bool) []any {
 		allOf := []any{
 			rbacOrPermission(jsonObject{
@@ -54,14 +54,14 @@ func (p Policy) httpRBACRules() ([]byte, error) {
 // tcpRBACRules returns, as JSON, the RBAC rules for a TCP port. Rules on
 // methods or paths are omitted for TCP, so all clients are denied unless
 // MatchPrincipal is set.
-func (p Policy) tcpRBACRules() ([]byte, error) {
+func (p AllowPolicyOptions) tcpRBACRules() ([]byte, error) {
 	if !p.MatchPrincipal {
 		return []byte("{}"), nil
 	}
 	return p.encodeRBACRules(func(int, bool) []any { return []any{jsonObject{"any": true}} })
 }
 
-func (p Policy) encodeRBACRules(permissions func(i int, last bool) []any) ([]byte, error) {
+func (p AllowPolicyOptions) encodeRBACRules(permissions func(i int, last bool) []any) ([]byte, error) {
 	policies := jsonObject{}
 	n := max(p.PolicyCount, 1)
 	for i := range n {
@@ -86,12 +86,12 @@ func (p Policy) encodeRBACRules(permissions func(i int, last bool) []any) ([]byt
 
 // NearMissRequestPath is a request path that partially matches each path
 // template that [Policy.UsePathTemplates] generates, but fully matches none.
-const NearMissRequestPath = "/shop/cart-items/7"
+const PathAlmostMatchingAllTemplates = "/shop/cart-items/7"
 
 // nonMatchingPathPermission returns an RBAC permission for a URL path that no
 // test request has. The index i makes the path different for each generated
 // policy.
-func (p Policy) nonMatchingPathPermission(i int) jsonObject {
+func (p AllowPolicyOptions) nonMatchingPathPermission(i int) jsonObject {
 	if !p.UsePathTemplates {
 		return jsonObject{"url_path": jsonObject{"path": jsonObject{"exact": fmt.Sprintf("/elsewhere/%d", i)}}}
 	}

@@ -29,31 +29,31 @@ type Config struct {
 	// PodIP is the address of the service's only endpoint. The caller must
 	// serve HBONE there.
 	PodIP  netip.Addr
-	Policy Policy
+	Policy AllowPolicyOptions
 	// PortProtocol is the declared protocol of the service's port.
 	PortProtocol PortProtocol
-	Telemetry    Telemetry
+	Telemetry    TelemetryOptions
 	// EditResources, if non-nil, modifies the resources before a proxy receives
 	// them.
-	EditResources func(*Resources)
+	EditResources func(*XDSResources)
 }
 
 // Resources holds xDS resources as JSON objects, each with an "@type" member.
-type Resources struct {
+type XDSResources struct {
 	Listeners []jsonObject `json:"listeners"`
 	Clusters  []jsonObject `json:"clusters"`
 	Endpoints []jsonObject `json:"endpoints"`
 }
 
 // Resources returns the resources that istiod would send for c.
-func (c Config) Resources() (*Resources, error) {
+func (c Config) GenerateXDSResources() (*XDSResources, error) {
 	rules, err := c.Policy.httpRBACRules()
 	if err != nil {
 		return nil, err
 	}
 	text := strings.NewReplacer("@HBONE@", c.ListenIP.String(), "@VIP@", c.VIP.String(), "@POD@", c.PodIP.String(),
 		`"@RULES@"`, string(rules)).Replace(c.PortProtocol.withProtocolInNames(waypointConfigTemplate))
-	var r Resources
+	var r XDSResources
 	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		return nil, fmt.Errorf("testdata/waypoint.json: %w", err)
 	}
@@ -78,14 +78,14 @@ func (c Config) HBONEAddress() string { return netip.AddrPortFrom(c.ListenIP, HB
 
 // ForEachJSONObject calls f for every JSON object in the listeners and
 // clusters, parents first. It is meant for use in [Config.EditResources].
-func (r *Resources) ForEachJSONObject(f func(o map[string]any)) {
+func (r *XDSResources) ForEachJSONObject(f func(o map[string]any)) {
 	walkJSONObjects(r.Listeners, f)
 	walkJSONObjects(r.Clusters, f)
 }
 
 // InsertHTTPFilter inserts an HTTP filter into the service's filter chain. The
 // argument before names the existing filter that the new one precedes.
-func (r *Resources) InsertHTTPFilter(before string, filter map[string]any) {
+func (r *XDSResources) InsertHTTPFilter(before string, filter map[string]any) {
 	r.ForEachJSONObject(func(o jsonObject) {
 		if o["stat_prefix"] != "inbound_0.0.0.0_8080;" {
 			return
@@ -99,7 +99,7 @@ func (r *Resources) InsertHTTPFilter(before string, filter map[string]any) {
 
 // AddGRPCCluster adds a cluster with a single plaintext gRPC server at the
 // given address, for use by a filter that calls an external service.
-func (r *Resources) AddGRPCCluster(name string, at netip.AddrPort) {
+func (r *XDSResources) AddGRPCCluster(name string, at netip.AddrPort) {
 	c := grpcCluster(name, at)
 	c["@type"] = typeCluster
 	r.Clusters = append(r.Clusters, c)
@@ -143,7 +143,7 @@ func isIstioOnlyFilter(filter any) bool {
 // AdaptToPlainEnvoy modifies the xDS resources r so that an upstream Envoy
 // without Istio's extensions accepts them from a [ControlPlane]. Envoy then
 // also fetches its secrets over ADS.
-func (r *Resources) AdaptToPlainEnvoy() {
+func (r *XDSResources) AdaptToPlainEnvoy() {
 	removeIstioExtensions(r, jsonObject{"ads": jsonObject{}, "resource_api_version": "V3"})
 }
 
@@ -151,7 +151,7 @@ func (r *Resources) AdaptToPlainEnvoy() {
 // exist only in Istio's build of Envoy. The argument secrets is the config
 // source for SDS secrets. If it is nil, the secrets are static and are
 // referenced only by name.
-func removeIstioExtensions(r *Resources, secrets jsonObject) {
+func removeIstioExtensions(r *XDSResources, secrets jsonObject) {
 	for _, root := range []any{r.Listeners, r.Clusters} {
 		walkJSONObjects(root, func(o jsonObject) {
 			for _, key := range []string{"filters", "http_filters"} {
@@ -175,7 +175,7 @@ func removeIstioExtensions(r *Resources, secrets jsonObject) {
 // configuration for an upstream Envoy without Istio's extensions. Envoy uses
 // the certificate of id. EnvoyBootstrap modifies r, which must not be used
 // afterward.
-func EnvoyBootstrap(r *Resources, id *Identity) ([]byte, error) {
+func EnvoyBootstrap(r *XDSResources, id *Identity) ([]byte, error) {
 	removeIstioExtensions(r, nil)
 	if err := inlineEndpoints(r); err != nil {
 		return nil, err
@@ -209,7 +209,7 @@ func staticSecrets(id *Identity) []any {
 
 // inlineEndpoints converts the EDS clusters in r to static clusters with inline
 // endpoints.
-func inlineEndpoints(r *Resources) error {
+func inlineEndpoints(r *XDSResources) error {
 	byName := map[any]jsonObject{}
 	for _, e := range r.Endpoints {
 		delete(e, "@type")

@@ -22,7 +22,7 @@ import (
 // istiod sends for a single service: a filter chain, a range in the filter
 // chain matcher, a cluster, its endpoints, and a workload for the pod. A test
 // in e2e/fake compares the result with the output of a real istiod.
-type ManyServicesConfig struct {
+type MultiServiceWaypointConfig struct {
 	Config
 	// ServiceCount is the number of services, at most [MaxServices].
 	ServiceCount int
@@ -55,14 +55,14 @@ func ServiceVIP(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)})
 }
 
-func withServiceName(b []byte, i int) []byte {
+func substituteNthServiceName(b []byte, i int) []byte {
 	return bytes.ReplaceAll(b, []byte(templateServiceName), []byte(ServiceName(i)))
 }
 
 // A serviceTemplate holds the resources of a single service named
 // templateServiceName, from which the resources of all services are derived.
 type serviceTemplate struct {
-	servicesConfig        ManyServicesConfig
+	servicesConfig        MultiServiceWaypointConfig
 	sharedResources       []*discoveryv3.Resource
 	mainListener          *listenerv3.Listener // main_internal without filter chains
 	ipMatcher             *matcherv3.IPMatcher // has a single range
@@ -73,19 +73,19 @@ type serviceTemplate struct {
 
 // ServiceResources generates the xDS resources for many services. The resources
 // of each service can be regenerated individually.
-type ServiceResources struct{ serviceTemplate }
+type ServiceXDSGenerator struct{ serviceTemplate }
 
 // Resources returns a generator for the xDS resources of all services in s. The
 // generator uses the resources of a single service as templates.
-func (s ManyServicesConfig) Resources() (*ServiceResources, error) {
-	r, err := s.Config.Resources()
+func (s MultiServiceWaypointConfig) Resources() (*ServiceXDSGenerator, error) {
+	r, err := s.Config.GenerateXDSResources()
 	if err != nil {
 		return nil, err
 	}
 	if s.ForStockEnvoy {
 		removeIstioExtensions(r, nil)
 	}
-	m := &ServiceResources{
+	m := &ServiceXDSGenerator{
 		serviceTemplate{servicesConfig: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}},
 	}
 	for _, o := range r.Clusters {
@@ -130,7 +130,7 @@ func marshalDeterministic(m proto.Message) ([]byte, error) {
 }
 
 // Listener returns the listener main_internal with services 0 through count-1.
-func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
+func (m *ServiceXDSGenerator) Listener(count int) (*discoveryv3.Resource, error) {
 	one := m.ipMatcher.GetRangeMatchers()[0]
 	ranges := &matcherv3.IPMatcher{}
 	raw, err := marshalDeterministic(one)
@@ -139,7 +139,7 @@ func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
 	}
 	for i := range count {
 		r := &matcherv3.IPMatcher_IPRangeMatcher{}
-		if err := proto.Unmarshal(withServiceName(raw, i), r); err != nil {
+		if err := proto.Unmarshal(substituteNthServiceName(raw, i), r); err != nil {
 			return nil, err
 		}
 		r.GetRanges()[0].AddressPrefix = ServiceVIP(i).String()
@@ -159,21 +159,21 @@ func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
 	chains := l.ProtoReflect().Descriptor().Fields().ByName("filter_chains").Number()
 	for i := range count {
 		value = protowire.AppendBytes(protowire.AppendTag(value, chains, protowire.BytesType),
-			withServiceName(m.serializedFilterChain, i))
+			substituteNthServiceName(m.serializedFilterChain, i))
 	}
 	return &discoveryv3.Resource{Name: l.GetName(), Resource: &anypb.Any{TypeUrl: typeListener, Value: value}}, nil
 }
 
 // Cluster returns the cluster of service i.
-func (m *ServiceResources) Cluster(i int) *discoveryv3.Resource {
+func (m *ServiceXDSGenerator) Cluster(i int) *discoveryv3.Resource {
 	return &discoveryv3.Resource{
 		Name:     strings.ReplaceAll(m.cluster.GetName(), templateServiceName, ServiceName(i)),
-		Resource: &anypb.Any{TypeUrl: typeCluster, Value: withServiceName(m.cluster.GetResource().GetValue(), i)},
+		Resource: &anypb.Any{TypeUrl: typeCluster, Value: substituteNthServiceName(m.cluster.GetResource().GetValue(), i)},
 	}
 }
 
 // Clusters returns the clusters of services 0 through count-1.
-func (m *ServiceResources) Clusters(count int) []*discoveryv3.Resource {
+func (m *ServiceXDSGenerator) Clusters(count int) []*discoveryv3.Resource {
 	out := make([]*discoveryv3.Resource, count)
 	for i := range out {
 		out[i] = m.Cluster(i)
@@ -183,7 +183,7 @@ func (m *ServiceResources) Clusters(count int) []*discoveryv3.Resource {
 
 // Endpoints returns the load assignment of service i, with a single endpoint at
 // the address pod.
-func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resource, error) {
+func (m *ServiceXDSGenerator) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resource, error) {
 	text, err := json.Marshal(m.endpoint)
 	if err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resour
 }
 
 // Workload returns the workload for the pod of service i.
-func (m *ServiceResources) Workload(i int) Workload {
+func (m *ServiceXDSGenerator) Workload(i int) Workload {
 	name := ServiceName(i)
 	return Workload{
 		Name: name + "-1", Address: m.servicesConfig.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
@@ -209,7 +209,7 @@ func (m *ServiceResources) Workload(i int) Workload {
 // StartControlPlane starts an xDS control plane that serves the resources of
 // all services and the workloads of their pods. The argument others lists
 // additional workloads to serve.
-func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane, error) {
+func (m *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPlane, error) {
 	n := m.servicesConfig.ServiceCount
 	if n > MaxServices {
 		return nil, fmt.Errorf("%d services; at most %d can be named", n, MaxServices)
@@ -236,7 +236,7 @@ func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane,
 // services, the whole main_internal listener, and the new pod's workload. The
 // new service's endpoints are not pushed. They are stored in the control plane
 // p, so that the proxy receives them when it subscribes.
-func (m *ServiceResources) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
+func (m *ServiceXDSGenerator) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
 	e, err := m.Endpoints(i, m.servicesConfig.PodAddr(i))
 	if err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ func (p PortProtocol) withProtocolInNames(resources string) string {
 
 // applyToResources converts r from the resources that istiod sends for an HTTP
 // port to those that it sends for protocol p.
-func (p PortProtocol) applyToResources(r *Resources, policy Policy) error {
+func (p PortProtocol) applyToResources(r *XDSResources, policy AllowPolicyOptions) error {
 	switch p {
 	case HTTP2:
 		r.ForEachJSONObject(enableHTTP2)

@@ -22,7 +22,7 @@ const ZipkinCollectorPort = 9411
 
 // Telemetry describes the settings of the mesh's Telemetry resources and
 // MeshConfig. The zero value enables only metrics.
-type Telemetry struct {
+type TelemetryOptions struct {
 	// EnableAccessLog makes the proxy write a line for each request to standard
 	// output, in Istio's default format.
 	EnableAccessLog bool
@@ -39,7 +39,7 @@ type Telemetry struct {
 
 // EffectiveSamplePercent returns the percentage of requests that are traced if
 // a collector is configured.
-func (t Telemetry) EffectiveSamplePercent() float64 {
+func (t TelemetryOptions) EffectiveSamplePercent() float64 {
 	if t.SamplePercent == 0 {
 		return 100
 	}
@@ -49,7 +49,7 @@ func (t Telemetry) EffectiveSamplePercent() float64 {
 // applyToResources adds the access log, tracing and metrics settings of t to
 // the xDS resources r, as istiod would. The resources must have the default
 // telemetry settings.
-func (t Telemetry) applyToResources(r *Resources) error {
+func (t TelemetryOptions) applyToResources(r *XDSResources) error {
 	var parts struct {
 		AccessLog struct{ Request, Listener, Terminate, Originate []any } `json:"access_log"`
 		Tracing   struct{ Provider, Cluster, Endpoints jsonObject }       `json:"tracing"`

@@ -10,11 +10,11 @@ import (
 func testConfig() Config {
 	return Config{ListenIP: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
 		PodIP:  netip.MustParseAddr("127.0.0.2"),
-		Policy: Policy{PolicyCount: 3, MatchPrincipal: true}}
+		Policy: AllowPolicyOptions{PolicyCount: 3, MatchPrincipal: true}}
 }
 
 func TestControlPlaneLoadsEveryResource(t *testing.T) {
-	r, err := testConfig().Resources()
+	r, err := testConfig().GenerateXDSResources()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := testConfig().Resources()
+	r, err := testConfig().GenerateXDSResources()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 }
 
 func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
-	text, err := Policy{PolicyCount: 3, MatchPrincipal: true}.httpRBACRules()
+	text, err := AllowPolicyOptions{PolicyCount: 3, MatchPrincipal: true}.httpRBACRules()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 	for _, port := range []PortProtocol{HTTP, HTTP2, TCP} {
 		c := testConfig()
 		c.PortProtocol, c.Policy.UsePathTemplates = port, true
-		r, err := c.Resources()
+		r, err := c.GenerateXDSResources()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -120,8 +120,8 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 
 func TestResourcesIncludeTelemetryConfig(t *testing.T) {
 	c := testConfig()
-	c.Telemetry = Telemetry{EnableAccessLog: true, ZipkinCollectorAddr: netip.MustParseAddr("127.0.0.4")}
-	r, err := c.Resources()
+	c.Telemetry = TelemetryOptions{EnableAccessLog: true, ZipkinCollectorAddr: netip.MustParseAddr("127.0.0.4")}
+	r, err := c.GenerateXDSResources()
 	if err != nil {
 		t.Fatal(err)
 	}

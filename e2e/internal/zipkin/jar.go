@@ -26,7 +26,7 @@ const jarName = "zipkin-server-" + Version + "-slim.jar"
 
 // Jar returns the path of the Zipkin server's jar. The first call downloads it
 // (84 MB) with Maven into the user's cache directory.
-func Jar(ctx context.Context) (string, error) {
+func FindOrDownloadServerJar(ctx context.Context) (string, error) {
 	for _, program := range []string{"mvn", "java"} {
 		if _, err := exec.LookPath(program); err != nil {
 			return "", fmt.Errorf("a Zipkin server requires Java 17 and Maven; run make install-deps: %w", err)

@@ -27,7 +27,7 @@ var readyLinePattern = regexp.MustCompile(`Serving HTTP at \S+ - (http://\S+?)/\
 // Start runs a Zipkin server on a free port of 127.0.0.1 and returns when it is
 // serving. That takes about ten seconds on a small machine.
 func Start(ctx context.Context) (*Server, error) {
-	jar, err := Jar(ctx)
+	jar, err := FindOrDownloadServerJar(ctx)
 	if err != nil {
 		return nil, err
 	}

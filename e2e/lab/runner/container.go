@@ -27,14 +27,14 @@ type container struct {
 	pod  *pod
 	spec *corev1.Container
 
-	process             *process
-	lastStateChangeTime time.Time // when the process started or last exited
-	startupProbePassed  bool      // the startup probe has succeeded
-	ready               bool
-	restartCount        int32
-	lastTermination     *corev1.ContainerStateTerminated
-	startError          string                        // why the process could not be started
-	imagePullFailure    *corev1.ContainerStateWaiting // set if the image cannot be pulled
+	process                  *process
+	lastStateChangeTime      time.Time // when the process started or last exited
+	startupProbePassed       bool      // the startup probe has succeeded
+	ready                    bool
+	restartCount             int32
+	lastTermination          *corev1.ContainerStateTerminated
+	processStartErrorMessage string                        // why the process could not be started
+	imagePullFailure         *corev1.ContainerStateWaiting // set if the image cannot be pulled
 }
 
 func (c *container) rootDir() string { return filepath.Join(c.pod.dir, "roots", c.spec.Name) }
@@ -50,7 +50,7 @@ func (c *container) supervise(ctx context.Context) {
 		if err != nil {
 			c.pod.runner.Logf("pod %s/%s: container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
 		}
-		policy := c.pod.downwardAPIView().pod.Spec.RestartPolicy
+		policy := c.pod.currentDownwardAPIValues().pod.Spec.RestartPolicy
 		restart := policy == corev1.RestartPolicyAlways ||
 			policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil)
 		if !restart {
@@ -112,9 +112,9 @@ func (c *container) pullImage(ctx context.Context) bool {
 func (c *container) runUntilExit(ctx context.Context) (code int, err error) {
 	p, err := c.start()
 	c.pod.mu.Lock()
-	c.process, c.lastStateChangeTime, c.startError = p, time.Now(), ""
+	c.process, c.lastStateChangeTime, c.processStartErrorMessage = p, time.Now(), ""
 	if err != nil {
-		c.startError = err.Error()
+		c.processStartErrorMessage = err.Error()
 	}
 	c.pod.mu.Unlock()
 	c.pod.notifyStatusChanged()
@@ -191,7 +191,7 @@ func (c *container) startProbes(ctx context.Context) <-chan error {
 		default:
 		}
 	}
-	ip := c.pod.downwardAPIView().podIP.String()
+	ip := c.pod.currentDownwardAPIValues().podIP.String()
 	set := func(field *bool, value bool) {
 		c.pod.mu.Lock()
 		*field = value
@@ -257,7 +257,7 @@ func (c *container) prepareProcess() (processSpec, error) {
 	if err != nil {
 		return processSpec{}, err
 	}
-	f := c.pod.downwardAPIView()
+	f := c.pod.currentDownwardAPIValues()
 	env, lookup, err := c.environment(f, image)
 	if err != nil {
 		return processSpec{}, err

@@ -152,7 +152,7 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 		if err != nil {
 			return err
 		}
-		f := p.downwardAPIView()
+		f := p.currentDownwardAPIValues()
 		env, _, err := c.environment(f, image)
 		if err != nil {
 			return err

@@ -129,7 +129,7 @@ func (r *Runner) Sandbox(namespace, name string) (*Sandbox, error) {
 
 // Kill simulates a crash by killing the process of a pod's first container. The
 // container is then restarted according to the pod's restart policy.
-func (r *Runner) Kill(namespace, name string) error {
+func (r *Runner) CrashPodContainer(namespace, name string) error {
 	p := r.findPod(namespace, name)
 	if p == nil {
 		return fmt.Errorf("pod %s/%s does not run here", namespace, name)

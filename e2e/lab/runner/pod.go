@@ -79,7 +79,7 @@ func (p *pod) stop(grace time.Duration) {
 }
 
 // downwardAPIView returns the current downward API view of the pod.
-func (p *pod) downwardAPIView() downwardAPI {
+func (p *pod) currentDownwardAPIValues() downwardAPI {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return downwardAPI{pod: p.apiObject, podIP: p.sandbox.IP, hostIP: p.runner.Network.NodeIP()}
@@ -143,7 +143,7 @@ func (p *pod) runContainers(ctx context.Context) {
 		err := p.setUp(working, source)
 		if err == nil && p.runner.AttachPodNetwork != nil {
 			var undo func()
-			if undo, err = p.runner.AttachPodNetwork(working, p.downwardAPIView().pod, p.sandbox); err == nil &&
+			if undo, err = p.runner.AttachPodNetwork(working, p.currentDownwardAPIValues().pod, p.sandbox); err == nil &&
 				undo != nil {
 				detach = undo
 			}
@@ -218,7 +218,7 @@ func applySysctls(s *corev1.PodSecurityContext) error {
 
 // updateStaleVolumes writes every volume that is not up to date.
 func (p *pod) updateStaleVolumes(ctx context.Context, source *volumeSource, generation int) error {
-	source.podInfo = p.downwardAPIView()
+	source.podInfo = p.currentDownwardAPIValues()
 	for _, v := range source.podInfo.pod.Spec.Volumes {
 		dir := p.volumeDir(v.Name)
 		if err := os.MkdirAll(dir, 0o755); err != nil {

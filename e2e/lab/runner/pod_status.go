@@ -159,8 +159,8 @@ func (c *container) status(object *corev1.Pod) corev1.ContainerStatus {
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(c.lastStateChangeTime)}
 	case c.imagePullFailure != nil:
 		s.State.Waiting = c.imagePullFailure
-	case c.startError != "":
-		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: c.startError}
+	case c.processStartErrorMessage != "":
+		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: c.processStartErrorMessage}
 	case c.lastTermination == nil:
 		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}
 	case c.pod.stopping || object.Spec.RestartPolicy == corev1.RestartPolicyNever,

@@ -9,7 +9,7 @@ import (
 // SharedLibraries returns the shared libraries that program needs on this
 // machine, in the format of [Image.HostFileByImagePath]. It returns nil for a
 // static binary.
-func SharedLibraries(program string) (map[string]string, error) {
+func SharedLibrariesNeededBy(program string) (map[string]string, error) {
 	out, err := exec.Command("ldd", program).CombinedOutput() // finishes within milliseconds
 	if strings.Contains(string(out), "not a dynamic executable") || strings.Contains(string(out), "statically linked") {
 		return nil, nil

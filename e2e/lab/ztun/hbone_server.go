@@ -39,8 +39,8 @@ type Server struct {
 	// Dial connects to the application at address, an IP:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
-	mu             sync.Mutex
-	peerIdentities []string
+	mu                   sync.Mutex
+	seenClientIdentities []string
 }
 
 // Serve accepts connections until listener is closed, and then closes them.
@@ -51,7 +51,7 @@ func (s *Server) Serve(listener net.Listener) error { return acceptLoop(listener
 func (s *Server) PeerIdentities() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]string(nil), s.peerIdentities...)
+	return append([]string(nil), s.seenClientIdentities...)
 }
 
 func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
@@ -98,7 +98,7 @@ func (s *Server) serveTunnel(ctx context.Context, st tunnelConn, client string, 
 		return
 	}
 	s.mu.Lock()
-	s.peerIdentities = append(s.peerIdentities, client)
+	s.seenClientIdentities = append(s.seenClientIdentities, client)
 	s.mu.Unlock()
 	_ = st.Respond(http.StatusOK)
 	relay(application, st)
@@ -116,7 +116,7 @@ func (s *Server) authorizeTunnel(
 	if err != nil {
 		return nil, err
 	}
-	return s.MeshConfig.AdmitConn(ConnAttributes{strings.TrimPrefix(client, "spiffe://"), from, to}, func() {
+	return s.MeshConfig.AuthorizeAndWatchConn(ConnAttributes{strings.TrimPrefix(client, "spiffe://"), from, to}, func() {
 		st.Reset(http2.ErrCodeCancel)
 	})
 }

@@ -35,7 +35,7 @@ type authorizedConn struct {
 // returns an error if they deny it. If a later configuration change denies an
 // admitted connection, the store calls the terminate callback. Calling the
 // returned function stops these checks.
-func (d *MeshConfigStore) AdmitConn(c ConnAttributes, terminate func()) (release func(), err error) {
+func (d *MeshConfigStore) AuthorizeAndWatchConn(c ConnAttributes, terminate func()) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err := d.authorize(c); err != nil {
@@ -118,7 +118,7 @@ func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 	is := func(s *security.ServiceAccountMatch) bool {
 		return c.Principal != "" && s.Namespace == namespace && s.ServiceAccount == account
 	}
-	lists := []matchResult{
+	lists := []policyFieldMatchResult{
 		matchIncludedAndExcluded(m.Principals, m.NotPrincipals, client),
 		matchIncludedAndExcluded(m.Namespaces, m.NotNamespaces, within),
 		matchIncludedAndExcluded(m.ServiceAccounts, m.NotServiceAccounts, is),
@@ -133,15 +133,15 @@ func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 
 // A matchResult is the result of checking one connection attribute against a
 // policy's values and its negated values, such as principals and notPrincipals.
-type matchResult int
+type policyFieldMatchResult int
 
 const (
-	matchNotConfigured matchResult = iota // both lists are empty
+	matchNotConfigured policyFieldMatchResult = iota // both lists are empty
 	matchSuccess
 	matchFailure
 )
 
-func matchIncludedAndExcluded[T any](wanted, unwanted []T, matches func(T) bool) matchResult {
+func matchIncludedAndExcluded[T any](wanted, unwanted []T, matches func(T) bool) policyFieldMatchResult {
 	switch {
 	case len(wanted)+len(unwanted) == 0:
 		return matchNotConfigured

@@ -55,7 +55,7 @@ COMMIT
 
 // CaptureOutboundPrefix is like [CaptureTraffic] but redirects only outbound
 // connections to addresses in block.
-func CaptureOutboundPrefix(block netip.Prefix) error {
+func CaptureOutboundTrafficForCIDR(block netip.Prefix) error {
 	return restoreIptables(fmt.Sprintf(capturePrefixIptablesRules, RedirectBypassMark, OutboundPort, block))
 }
 

@@ -73,7 +73,7 @@ func newTestPool(t *testing.T, id *Identity, peer, hbone string) *Pool {
 	return p
 }
 
-func TestTunnelCarriesHTTP(t *testing.T) {
+func TestHTTPRequestSucceedsOverHBONETunnel(t *testing.T) {
 	m := newTestCA(t)
 	s, app, hbone := startServer(t, m, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read

@@ -7,4 +7,4 @@ import "os"
 
 // SetenvErr is the error from setting AMBIENT_ENABLE_MULTI_NETWORK=true during
 // package initialization, or nil on success.
-var SetenvErr = os.Setenv("AMBIENT_ENABLE_MULTI_NETWORK", "true")
+var ErrEnablingMultiNetwork = os.Setenv("AMBIENT_ENABLE_MULTI_NETWORK", "true")

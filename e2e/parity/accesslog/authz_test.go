@@ -62,7 +62,7 @@ var tcpExtAuthzFilter = jsonObject{"name": "envoy.filters.network.ext_authz", "t
 // request's path.
 type authzServer struct {
 	servicev3.UnimplementedAuthorizationServer
-	side *sidebyside.ProxySide
+	side *sidebyside.ProxyUnderTest
 }
 
 func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
@@ -95,7 +95,7 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 	return nil, errors.New("this service fails")
 }
 
-func startAuthzServer(s *sidebyside.ProxySide) string {
+func startAuthzServer(s *sidebyside.ProxyUnderTest) string {
 	l := s.Listen()
 	server := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(server, &authzServer{side: s})

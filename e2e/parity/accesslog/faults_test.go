@@ -51,7 +51,7 @@ type jsonObject = map[string]any
 
 // configureFaults adds routes and clusters to one proxy's configuration r. Each
 // makes requests fail in a different way.
-func configureFaults(s *sidebyside.ProxySide, r *testmesh.Resources) {
+func configureFaults(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 	for _, l := range r.Listeners {
 		switch l["name"] {
 		case "main_internal":
@@ -121,7 +121,7 @@ func configureFaults(s *sidebyside.ProxySide, r *testmesh.Resources) {
 
 // setClusterDropOverload makes the most recently added cluster drop the given
 // number of requests per million.
-func setClusterDropOverload(r *testmesh.Resources, millionths int) {
+func setClusterDropOverload(r *testmesh.XDSResources, millionths int) {
 	r.Clusters[len(r.Clusters)-1]["load_assignment"].(jsonObject)["policy"] = jsonObject{"drop_overloads": []any{
 		jsonObject{
 			"category": "all", "drop_percentage": jsonObject{"numerator": millionths, "denominator": "MILLION"},
@@ -138,7 +138,7 @@ func connectionManager(listener jsonObject) jsonObject {
 // addFaultRoutes adds routes that make requests fail to the listener, ahead of
 // its existing route to the pod. It also adds the HTTP filters and access
 // loggers that the test needs.
-func addFaultRoutes(listener jsonObject, s *sidebyside.ProxySide) {
+func addFaultRoutes(listener jsonObject, s *sidebyside.ProxyUnderTest) {
 	hcm := connectionManager(listener)
 	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(s), "ALWAYS_FORWARD_ONLY"
 	hcm["tracing"] = jsonObject{"random_sampling": jsonObject{"value": 100},
@@ -246,7 +246,7 @@ const tcpResetServiceName = "tcp-reset"
 // configuration should arrive through ECDS but never does.
 const missingECDSServiceName = "unconfigured"
 
-func missingECDSConnectionManager(s *sidebyside.ProxySide) jsonObject {
+func hcmWithMissingECDSFilterConfig(s *sidebyside.ProxyUnderTest) jsonObject {
 	source := jsonObject{"ads": jsonObject{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
 	if s.Name == "Envoy" { // Envoy has no control plane here
 		file := filepath.Join(s.TempDir, "extensions.yaml")
@@ -284,7 +284,7 @@ func missingECDSConnectionManager(s *sidebyside.ProxySide) jsonObject {
 
 func tcpServiceAuthority(i int) string { return fmt.Sprintf("10.96.3.%d:8080", i+1) }
 
-func addTCPServices(listener jsonObject, s *sidebyside.ProxySide) {
+func addTCPServices(listener jsonObject, s *sidebyside.ProxyUnderTest) {
 	chains := listener["filter_chains"].([]any)
 	pod := chains[0].(jsonObject)["name"]
 	ranges := listener["filter_chain_matcher"].(jsonObject)["matcher_tree"].(jsonObject)["custom_match"].(jsonObject)["typed_config"].(jsonObject)
@@ -304,7 +304,7 @@ func addTCPServices(listener jsonObject, s *sidebyside.ProxySide) {
 			filters = slices.Insert(filters, 0, any(tcpExtAuthzFilter))
 		}
 		if t.name == missingECDSServiceName {
-			filters = []any{missingECDSConnectionManager(s)}
+			filters = []any{hcmWithMissingECDSFilterConfig(s)}
 		}
 		chains = append(chains, jsonObject{"name": t.name, "filters": filters})
 		b, err := json.Marshal(match[0])
@@ -322,9 +322,9 @@ func addTCPServices(listener jsonObject, s *sidebyside.ProxySide) {
 	listener["filter_chains"], ranges["range_matchers"] = chains, match
 }
 
-func logFile(s *sidebyside.ProxySide) string { return filepath.Join(s.TempDir, "log") }
+func logFile(s *sidebyside.ProxyUnderTest) string { return filepath.Join(s.TempDir, "log") }
 
-func accessLoggers(s *sidebyside.ProxySide) []any {
+func accessLoggers(s *sidebyside.ProxyUnderTest) []any {
 	format := jsonObject{"port": "%DOWNSTREAM_REMOTE_PORT%"}
 	for _, op := range failureLogOperators {
 		format[op] = "%" + op + "%"
@@ -366,7 +366,7 @@ func readFaultCases(t *testing.T) (all []faultCase) {
 
 // sendFaultRequest sends the request of f on a new connection and returns the
 // client's port.
-func sendFaultRequest(s *sidebyside.ProxySide, f faultCase) (port int, err error) {
+func sendFaultRequest(s *sidebyside.ProxyUnderTest, f faultCase) (port int, err error) {
 	// The connection stays open until the test ends, so that no other client
 	// reuses its port.
 	c := s.Client()
@@ -469,8 +469,8 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 	lab := sidebyside.Start(t, sidebyside.Options{
 		EditResources: configureFaults, ServeTunnel: servePod, AllowedMethod: "GET",
 	})
-	ports := map[*sidebyside.ProxySide]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
+	ports := map[*sidebyside.ProxyUnderTest]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
+	lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
 		var mu sync.Mutex
 		var wg sync.WaitGroup
 		// Limit concurrency, because more requests would make the short
@@ -492,7 +492,7 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 		wg.Wait()
 	})
 	flushLogsAndStop(lab, all, ports)
-	lab.ForEachSide(func(s *sidebyside.ProxySide) { ports[s]["connect"] = ports[s]["ok"] })
+	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) { ports[s]["connect"] = ports[s]["ok"] })
 	t.Run("operators", func(t *testing.T) { compareFormatOperatorValues(t, operatorFixtures, lab, ports) })
 	t.Run("filters", func(t *testing.T) { compareLogFilters(t, lab, ports) })
 	t.Run("shapes", func(t *testing.T) { compareLogFormats(t, lab, ports) })
@@ -503,7 +503,7 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 // compareFaultLogs verifies that Envoy and gowaypoint logged the same values of
 // [failureLogOperators] for each failed request.
 func compareFaultLogs(
-	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
+	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int,
 ) {
 	known := sidebyside.ReadExpectedDifferences(t, "testdata/differences.txt")
 	envoyEntries, waypointEntries := logEntriesByPort(t, lab.Envoy), logEntriesByPort(t, lab.Waypoint)
@@ -516,8 +516,8 @@ func compareFaultLogs(
 			b = jsonObject{}
 		}
 		for _, op := range append([]string{"lines"}, failureLogOperators...) {
-			x, y := lab.Envoy.MaskIPPrefix(formatLoggedValue(a[op])),
-				lab.Waypoint.MaskIPPrefix(formatLoggedValue(b[op]))
+			x, y := lab.Envoy.NormalizeLoopbackIPsInText(formatLoggedValue(a[op])),
+				lab.Waypoint.NormalizeLoopbackIPsInText(formatLoggedValue(b[op]))
 			if op == "RESPONSE_FLAGS" && x != f.envoyResponseFlags {
 				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyResponseFlags)
 			}
@@ -551,7 +551,7 @@ func formatLoggedValue(v any) string {
 // logEntriesByPort returns the last JSON access log entry that the proxy s
 // wrote for each client port. It adds the key "lines", which holds the number
 // of entries for that port.
-func logEntriesByPort(t *testing.T, s *sidebyside.ProxySide) map[int]jsonObject {
+func logEntriesByPort(t *testing.T, s *sidebyside.ProxyUnderTest) map[int]jsonObject {
 	t.Helper()
 	out := map[int]jsonObject{}
 	for _, line := range readLogLines(t, logFile(s)) {

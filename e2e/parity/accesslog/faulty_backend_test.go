@@ -19,14 +19,14 @@ import (
 // the response.
 var requestSignalChannels sync.Map
 
-func requestSignalChannel(s *sidebyside.ProxySide, query string) chan struct{} {
+func requestSignalChannel(s *sidebyside.ProxyUnderTest, query string) chan struct{} {
 	c, _ := requestSignalChannels.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
 	return c.(chan struct{})
 }
 
 // signalResponseStarted notifies the pod that the client has received the start
 // of the response for path. It may be called several times for the same path.
-func signalResponseStarted(s *sidebyside.ProxySide, path string) {
+func signalResponseStarted(s *sidebyside.ProxyUnderTest, path string) {
 	if _, loaded := requestSignalChannels.LoadOrStore(s.Name+" has "+path, nil); !loaded {
 		close(requestSignalChannel(s, path))
 	}
@@ -34,7 +34,7 @@ func signalResponseStarted(s *sidebyside.ProxySide, path string) {
 
 // awaitResponseStarted waits until the client that requested path has received
 // the start of the response, which shows that the proxy has forwarded it.
-func awaitResponseStarted(s *sidebyside.ProxySide, path string) {
+func awaitResponseStarted(s *sidebyside.ProxyUnderTest, path string) {
 	select {
 	case <-requestSignalChannel(s, path):
 	case <-time.After(responseTimeout): // the log comparison will fail
@@ -46,13 +46,13 @@ const responseTimeout = 15 * time.Second
 
 // servePod is the pod's application. The last segment of a request's path
 // selects its behavior.
-func servePod(s *sidebyside.ProxySide, c *sidebyside.Conn) {
+func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	if b, err := c.Peek(1); err == nil && b[0] == 'x' { // a TCP client
 		if c.Buffered() == len(tcpResetServiceName)+1 {
 			_, _ = io.WriteString(c, "x") // the client may have disconnected
 			_, _ = c.Discard(c.Buffered())
 			_, _ = c.Peek(1) // wait until the client has received it
-			c.Reset()
+			c.ResetTunnelWhenHandlerReturns()
 			return
 		}
 		_, _ = io.Copy(c, c.Reader) // the client may have disconnected
@@ -73,7 +73,7 @@ func servePod(s *sidebyside.ProxySide, c *sidebyside.Conn) {
 		case "close":
 			return false
 		case "reset":
-			c.Reset()
+			c.ResetTunnelWhenHandlerReturns()
 			return false
 		case "cut":
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
@@ -81,7 +81,7 @@ func servePod(s *sidebyside.ProxySide, c *sidebyside.Conn) {
 		case "cut-reset":
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			awaitResponseStarted(s, r.URL.Path)
-			c.Reset()
+			c.ResetTunnelWhenHandlerReturns()
 			return false
 		case "garbage":
 			return write("HELLO\r\n\r\n")
@@ -122,7 +122,7 @@ func servePod(s *sidebyside.ProxySide, c *sidebyside.Conn) {
 
 // startHTTP2Server starts a plaintext HTTP/2 upstream server that is reached
 // without HBONE, and returns its address.
-func startHTTP2Server(s *sidebyside.ProxySide) string {
+func startHTTP2Server(s *sidebyside.ProxyUnderTest) string {
 	l := s.ListenOnPodPort(http2Port)
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)

@@ -114,7 +114,7 @@ type logService struct {
 // that receives its access logs.
 var logServiceByProxy sync.Map
 
-func startLogService(s *sidebyside.ProxySide) string {
+func startLogService(s *sidebyside.ProxyUnderTest) string {
 	l := s.Listen()
 	service := &logService{entries: map[string]map[string]string{}}
 	logServiceByProxy.Store(s.Name, service)
@@ -177,7 +177,7 @@ func (s *logService) storeLogEntry(name string, port any, m proto.Message) {
 
 // allFaultsLogged reports whether each gRPC access logger of the proxy s has
 // delivered an entry for each of the given failed requests.
-func allFaultsLogged(s *sidebyside.ProxySide, all []faultCase, ports map[string]int) bool {
+func allFaultsLogged(s *sidebyside.ProxyUnderTest, all []faultCase, ports map[string]int) bool {
 	v, _ := logServiceByProxy.Load(s.Name)
 	service := v.(*logService)
 	service.mu.Lock()
@@ -225,10 +225,10 @@ var nondeterministicFieldPattern = regexp.MustCompile(
 // compareLogServiceEntries compares the access log entries that Envoy and
 // gowaypoint sent to their gRPC log services.
 func compareLogServiceEntries(
-	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
+	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int,
 ) {
 	known := sidebyside.ReadExpectedDifferences(t, "testdata/services.txt")
-	fields := func(s *sidebyside.ProxySide, logger, name string) map[string]string {
+	fields := func(s *sidebyside.ProxyUnderTest, logger, name string) map[string]string {
 		v, _ := logServiceByProxy.Load(s.Name)
 		service := v.(*logService)
 		service.mu.Lock()
@@ -238,7 +238,7 @@ func compareLogServiceEntries(
 			if nondeterministicFieldPattern.MatchString(path) {
 				value = "…"
 			}
-			out[path] = s.MaskIPPrefix(value)
+			out[path] = s.NormalizeLoopbackIPsInText(value)
 		}
 		return out
 	}

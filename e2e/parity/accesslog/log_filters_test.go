@@ -49,13 +49,13 @@ func readLogFilters(t *testing.T) (all []logFilter) {
 	return all
 }
 
-func filterLogPath(s *sidebyside.ProxySide, i int) string {
+func filterLogPath(s *sidebyside.ProxyUnderTest, i int) string {
 	return filepath.Join(s.TempDir, "filter"+strconv.Itoa(i))
 }
 
 // loggersWithFilters returns a logger for each of the [logFilters]. Each logs
 // only the client's port.
-func loggersWithFilters(s *sidebyside.ProxySide) (all []any) {
+func loggersWithFilters(s *sidebyside.ProxyUnderTest) (all []any) {
 	for i, f := range logFilters {
 		l := fileLogger(filterLogPath(s, i), jsonObject{
 			"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"},
@@ -73,10 +73,10 @@ var malformedRequestNamePattern = regexp.MustCompile("^(bad-(header|length|versi
 
 // compareLogFilters verifies that each access log filter selects the same
 // requests in both proxies.
-func compareLogFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int) {
+func compareLogFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int) {
 	for i, f := range logFilters {
-		passed := map[*sidebyside.ProxySide]map[string]bool{}
-		lab.ForEachSide(func(s *sidebyside.ProxySide) {
+		passed := map[*sidebyside.ProxyUnderTest]map[string]bool{}
+		lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 			lines := map[string]bool{}
 			for _, line := range readLogLines(t, filterLogPath(s, i)) {
 				lines[line] = true

@@ -31,13 +31,13 @@ func readLogFormats(t *testing.T) (all []string) {
 	return all
 }
 
-func logPathForFormat(s *sidebyside.ProxySide, i int, omit bool) string {
+func logPathForFormat(s *sidebyside.ProxyUnderTest, i int, omit bool) string {
 	return filepath.Join(s.TempDir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
 }
 
 // logFormatLoggers returns two loggers for each of the [logLineFormats], with
 // and without omit_empty_values. Each log line begins with the client's port.
-func logFormatLoggers(s *sidebyside.ProxySide) (all []any) {
+func logFormatLoggers(s *sidebyside.ProxyUnderTest) (all []any) {
 	for i, shape := range logLineFormats {
 		for _, omit := range []bool{false, true} {
 			format := jsonObject{"omit_empty_values": omit}
@@ -57,11 +57,11 @@ func logFormatLoggers(s *sidebyside.ProxySide) (all []any) {
 // log line.
 var leadingPortPattern = regexp.MustCompile(`^(?:\{"a port":)?([0-9]+)`)
 
-func compareLogFormats(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int) {
+func compareLogFormats(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int) {
 	for i, shape := range logLineFormats {
 		for _, omit := range []bool{false, true} {
-			lines := map[*sidebyside.ProxySide]map[string]string{}
-			lab.ForEachSide(func(s *sidebyside.ProxySide) {
+			lines := map[*sidebyside.ProxyUnderTest]map[string]string{}
+			lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 				lines[s] = map[string]string{}
 				for _, line := range readLogLines(t, logPathForFormat(s, i, omit)) {
 					if m := leadingPortPattern.FindStringSubmatch(line); m != nil {

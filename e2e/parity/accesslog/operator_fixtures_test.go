@@ -64,7 +64,7 @@ func regexpReplacer(pairs ...string) func(string) string {
 // otherRequestsFixtureKey takes the place of a request name in
 // [operatorFixtureFile]. It holds the value that an access log operator prints
 // for all requests that are not listed individually.
-const otherRequestsFixtureKey = "others"
+const fixtureKeyForUnlistedRequests = "others"
 
 func readFixtures(t *testing.T) []*formatOperatorFixture {
 	t.Helper()
@@ -123,10 +123,10 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 func (f *formatOperatorFixture) expectedLogValues(request string) (envoyValue, waypointValue string) {
 	envoyValue, ok := f.envoyValueByRequest[request]
 	if !ok {
-		envoyValue = f.envoyValueByRequest[otherRequestsFixtureKey]
+		envoyValue = f.envoyValueByRequest[fixtureKeyForUnlistedRequests]
 	}
 	if waypointValue, ok = f.waypointValueByRequest[request]; !ok {
-		if waypointValue, ok = f.waypointValueByRequest[otherRequestsFixtureKey]; !ok {
+		if waypointValue, ok = f.waypointValueByRequest[fixtureKeyForUnlistedRequests]; !ok {
 			waypointValue = envoyValue
 		}
 	}
@@ -180,7 +180,7 @@ func writeRequestsGroupedByValue(b *bytes.Buffer, prefix string, values map[stri
 	for i, v := range order {
 		names := strings.Join(requestsByValue[v], " ")
 		if i == len(order)-1 && prefix == "" && len(requestsByValue[v]) > 1 {
-			names = otherRequestsFixtureKey
+			names = fixtureKeyForUnlistedRequests
 		}
 		fmt.Fprintf(b, "\t%s%s: %s\n", prefix, names, v)
 	}

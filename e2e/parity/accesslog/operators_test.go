@@ -63,7 +63,7 @@ var operatorFixtures []*formatOperatorFixture
 // formatOperatorLoggers returns an access logger for each of the
 // [logEncodings]. Each logger writes the values of all format operators to a
 // separate file.
-func formatOperatorLoggers(s *sidebyside.ProxySide) (all []any) {
+func formatOperatorLoggers(s *sidebyside.ProxyUnderTest) (all []any) {
 	for _, form := range logEncodings {
 		var names []string
 		object := jsonObject{}
@@ -101,7 +101,7 @@ func sampleFilterMetadata(where string) jsonObject {
 
 // upstreamTLSSocket returns a copy of the HBONE transport socket, adapted for a
 // plain TLS upstream.
-func upstreamTLSSocket(r *testmesh.Resources) jsonObject {
+func upstreamTLSSocket(r *testmesh.XDSResources) jsonObject {
 	for _, c := range r.Clusters {
 		if c["name"] == "connect_originate" {
 			b, err := json.Marshal(c["transport_socket"])
@@ -123,7 +123,7 @@ func upstreamTLSSocket(r *testmesh.Resources) jsonObject {
 
 // startTLSServer starts an upstream server that terminates TLS itself, and
 // returns its address.
-func startTLSServer(s *sidebyside.ProxySide) string {
+func startTLSServer(s *sidebyside.ProxyUnderTest) string {
 	l := s.ListenOnPodPort(tlsPort)
 	server := &http.Server{TLSConfig: s.PodTLSConfig(),
 		// A test server needs no timeouts.
@@ -137,7 +137,7 @@ func startTLSServer(s *sidebyside.ProxySide) string {
 // compareFormatOperatorValues compares the logged values with the fixtures.
 // With -record, it rewrites the fixtures instead.
 func compareFormatOperatorValues(
-	t *testing.T, all []*formatOperatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.ProxySide]map[string]int,
+	t *testing.T, all []*formatOperatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int,
 ) {
 	envoyLogs, waypointLogs := readOperatorLogs(t, lab.Envoy, all), readOperatorLogs(t, lab.Waypoint, all)
 	for _, f := range all {
@@ -202,21 +202,21 @@ func compareFormatOperatorValues(
 
 // valueByFormatOperator maps each operator in one log line to its JSON-encoded
 // value.
-type valueByFormatOperator map[string]string
+type accessLogValuesByOperator map[string]string
 
 // readOperatorLogs reads the access logs in which the proxy s has printed all
 // format operators. The result has one map for each of the [logEncodings],
 // keyed by the client's port. The key of a CONNECT request has the prefix
 // "connect ".
 func readOperatorLogs(
-	t *testing.T, s *sidebyside.ProxySide, all []*formatOperatorFixture,
-) []map[string]valueByFormatOperator {
+	t *testing.T, s *sidebyside.ProxyUnderTest, all []*formatOperatorFixture,
+) []map[string]accessLogValuesByOperator {
 	t.Helper()
-	out := make([]map[string]valueByFormatOperator, len(logEncodings))
+	out := make([]map[string]accessLogValuesByOperator, len(logEncodings))
 	for i, form := range logEncodings {
-		out[i] = map[string]valueByFormatOperator{}
+		out[i] = map[string]accessLogValuesByOperator{}
 		for _, line := range readLogLines(t, filepath.Join(s.TempDir, form.name)) {
-			v := valueByFormatOperator{}
+			v := accessLogValuesByOperator{}
 			if form.json {
 				var o map[string]json.RawMessage
 				if err := json.Unmarshal([]byte(line), &o); err != nil {
@@ -248,7 +248,7 @@ func readOperatorLogs(
 // normalizedValue returns the value that f's operator logged for a request,
 // with the parts that vary between runs masked.
 func (f *formatOperatorFixture) normalizedValue(
-	s *sidebyside.ProxySide, lines []map[string]valueByFormatOperator, form int, request string, port int,
+	s *sidebyside.ProxyUnderTest, lines []map[string]accessLogValuesByOperator, form int, request string, port int,
 ) string {
 	key := strconv.Itoa(port)
 	if request == "connect" {
@@ -277,7 +277,7 @@ func (f *formatOperatorFixture) normalizedValue(
 			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}
-	return logValueNormalizers[f.valueNormalizerName](s.MaskIPPrefix(v))
+	return logValueNormalizers[f.valueNormalizerName](s.NormalizeLoopbackIPsInText(v))
 }
 
 // flushLogsAndStop stops both proxies once their access logs are complete.
@@ -285,9 +285,9 @@ func (f *formatOperatorFixture) normalizedValue(
 // only once a second. Before stopping them, flushLogsAndStop therefore waits
 // until the gRPC log services have an entry for every failed request, and then
 // waits for more than a second.
-func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.ProxySide]map[string]int) {
+func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.ProxyUnderTest]map[string]int) {
 	end := time.Now().Add(responseTimeout) // the comparisons report anything still missing
-	lab.ForEachSide(func(s *sidebyside.ProxySide) {
+	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 		for !allFaultsLogged(s, all, ports[s]) && time.Now().Before(end) {
 			time.Sleep(20 * time.Millisecond)
 		}
@@ -302,5 +302,5 @@ func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebysid
 		// Stop reports a proxy that has exited.
 		_, _ = admin.AdminRequest(context.Background(), http.MethodGet, "/ready")
 	}
-	lab.ForEachSide((*sidebyside.ProxySide).Stop)
+	lab.ForEachSide((*sidebyside.ProxyUnderTest).Stop)
 }

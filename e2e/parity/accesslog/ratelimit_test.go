@@ -63,7 +63,7 @@ func addRateLimitFilters(hcm jsonObject, pod any) []any {
 // and returns an error for other paths.
 type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
-	side *sidebyside.ProxySide
+	side *sidebyside.ProxyUnderTest
 }
 
 func (s *rateLimitServer) ShouldRateLimit(
@@ -82,7 +82,7 @@ func (s *rateLimitServer) ShouldRateLimit(
 	return nil, errors.New("gowaypoint does not use this limit")
 }
 
-func startRateLimitServer(s *sidebyside.ProxySide) string {
+func startRateLimitServer(s *sidebyside.ProxyUnderTest) string {
 	l := s.Listen()
 	server := grpc.NewServer()
 	servicev3.RegisterRateLimitServiceServer(server, &rateLimitServer{side: s})

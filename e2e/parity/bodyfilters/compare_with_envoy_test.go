@@ -57,8 +57,8 @@ type filterChainCase struct {
 	Requests []string `json:"requests"`
 }
 
-func (g *filterChainCase) applyToResources(r *testmesh.Resources) {
-	hcm := sidebyside.ServiceConnectionManager(r)
+func (g *filterChainCase) applyToResources(r *testmesh.XDSResources) {
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	isRBAC := func(f any) bool { return f.(jsonObject)["name"] == "envoy.filters.http.rbac" }
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // allow every method
 	for i, c := range g.Filters {
@@ -145,7 +145,7 @@ func formatHeaders(h http.Header) string {
 
 // serveBackend runs the backend's HTTP server on the tunnel c. It uses HTTP/2
 // if g.BackendUsesHTTP2 is set, and HTTP/1.1 otherwise.
-func (g *filterChainCase) serveBackend(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+func (g *filterChainCase) serveBackend(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	if g.BackendUsesHTTP2 {
 		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: g})
 		return
@@ -234,10 +234,10 @@ func TestBodyFiltersMatchEnvoy(t *testing.T) {
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
 				ServeTunnel: g.serveBackend, PortProtocol: port,
-				EditResources: func(_ *sidebyside.ProxySide, r *testmesh.Resources) { g.applyToResources(r) },
+				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) { g.applyToResources(r) },
 			})
-			got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(s *sidebyside.ProxySide) {
+			got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 				for v, client := range []*http.Client{
 					s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
 					s.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),

@@ -76,7 +76,7 @@ func (c *tlsOriginationCase) clusterConfig(address, ca string) jsonObject {
 
 // startTLSServer starts a server that responds with the SNI and the Host header
 // of each request. It returns the server's address and PEM certificate.
-func startTLSServer(t *testing.T, s *sidebyside.ProxySide) (address, ca string) {
+func startTLSServer(t *testing.T, s *sidebyside.ProxyUnderTest) (address, ca string) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "SNI %q, host %q", r.TLS.ServerName, r.Host)
 	}))
@@ -95,10 +95,10 @@ func TestTLSOriginationMatchesEnvoy(t *testing.T) {
 	var f caseFile
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: func(*sidebyside.ProxySide, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		ServeTunnel: func(*sidebyside.ProxyUnderTest, *sidebyside.Conn) {},
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			address, ca := startTLSServer(t, s)
-			hcm := sidebyside.ServiceConnectionManager(r)
+			hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 				return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 			})
@@ -119,8 +119,8 @@ func TestTLSOriginationMatchesEnvoy(t *testing.T) {
 			}
 		},
 	})
-	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
-	lab.ForEachSide(func(s *sidebyside.ProxySide) {
+	got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 		client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 		for _, c := range f.Cases {
 			for _, request := range c.Requests {

@@ -70,11 +70,11 @@ var shadowRBACFilter = jsonObject{"name": "envoy.filters.http.rbac", "typed_conf
 
 // configureCases adds the clusters of the authorization services to r, and a
 // filter and a virtual host for each case.
-func configureCases(t *testing.T, r *testmesh.Resources, overGRPC, overHTTP string, cases []filterCase) {
+func addXDSResourcesForTestCases(t *testing.T, r *testmesh.XDSResources, overGRPC, overHTTP string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true),
 		sidebyside.StaticCluster("authz-http", overHTTP, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))
-	hcm := sidebyside.ServiceConnectionManager(r)
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
@@ -146,7 +146,7 @@ func formatHeaders(h http.Header) string {
 
 // serveEcho is a pod application that responds with a description of each
 // request that it receives.
-func serveEcho(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -216,7 +216,7 @@ func TestExtAuthzMatchesEnvoy(t *testing.T) {
 	services := map[string]*authzServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: serveEcho,
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			if services[s.Name] == nil {
 				services[s.Name] = &authzServer{
 					grpcResponses: f.GRPCResponses, httpResponses: f.HTTPResponses,
@@ -229,13 +229,13 @@ func TestExtAuthzMatchesEnvoy(t *testing.T) {
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }()                  // returns when Stop is called
 			go func() { _ = http.Serve(l2, services[s.Name]) }() // returns when the listener closes
-			configureCases(t, r, l.Addr().String(), l2.Addr().String(), f.Cases)
+			addXDSResourcesForTestCases(t, r, l.Addr().String(), l2.Addr().String(), f.Cases)
 		},
 	})
 	var outcomes [2][2][]sidebyside.RequestOutcome // indexed by side and HTTP version
 	// Run concurrently, so that the waits for a hanging service overlap.
 	var all sync.WaitGroup
-	sides := []*sidebyside.ProxySide{lab.Envoy, lab.Waypoint}
+	sides := []*sidebyside.ProxyUnderTest{lab.Envoy, lab.Waypoint}
 	for i, s := range sides {
 		for v := range 2 {
 			client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, v == 1)
@@ -245,7 +245,7 @@ func TestExtAuthzMatchesEnvoy(t *testing.T) {
 		}
 	}
 	all.Wait()
-	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+	got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
 	for i, s := range sides {
 		got[s] = slices.Concat(outcomes[i][:]...)
 	}

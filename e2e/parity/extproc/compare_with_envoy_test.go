@@ -52,10 +52,10 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // configureCases adds the ext_proc server's cluster to r, and a filter and a
 // virtual host for each case.
-func configureCases(t *testing.T, r *testmesh.Resources, address string, cases []filterCase) {
+func configureCases(t *testing.T, r *testmesh.XDSResources, address string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))
-	hcm := sidebyside.ServiceConnectionManager(r)
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
@@ -115,7 +115,7 @@ func TestExtProcMatchesEnvoy(t *testing.T) {
 	processors := map[string]*extProcServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: sidebyside.ServeEcho,
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			p := &extProcServer{}
 			processors[s.Name] = p
 			server := grpc.NewServer()
@@ -126,9 +126,9 @@ func TestExtProcMatchesEnvoy(t *testing.T) {
 			configureCases(t, r, l.Addr().String(), cases)
 		},
 	})
-	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
+	got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
 	var mu sync.Mutex
-	lab.ForEachSideParallel(func(s *sidebyside.ProxySide) {
+	lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
 		var outcomes []sidebyside.RequestOutcome
 		p := processors[s.Name]
 		clients := []*http.Client{
@@ -143,7 +143,7 @@ func TestExtProcMatchesEnvoy(t *testing.T) {
 					if c.FilterConfig["observability_mode"] == true {
 						p.awaitStream()
 					}
-					o["shown"] = s.MaskIPPrefix(p.awaitReceivedMessages())
+					o["shown"] = s.NormalizeLoopbackIPsInText(p.awaitReceivedMessages())
 					outcomes = append(outcomes, sidebyside.RequestOutcome{
 						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
 					})

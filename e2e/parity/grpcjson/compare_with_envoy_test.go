@@ -140,7 +140,7 @@ func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Grpc-Status", map[bool]string{true: "13", false: "0"}[id == "late"])
 }
 
-func (s *shopService) serve(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+func (s *shopService) serve(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: s})
 }
 
@@ -166,8 +166,8 @@ func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
 				ServeTunnel: s.serve, PortProtocol: testmesh.HTTP2,
-				EditResources: func(_ *sidebyside.ProxySide, r *testmesh.Resources) {
-					hcm := sidebyside.ServiceConnectionManager(r)
+				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+					hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 					filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 						return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 					})
@@ -181,8 +181,8 @@ func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 						any(jsonObject{"name": "transcoder", "typed_config": config}))
 				},
 			})
-			got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(side *sidebyside.ProxySide) {
+			got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(side *sidebyside.ProxyUnderTest) {
 				client := side.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 				for line := range strings.Lines(string(text)) {
 					method, rest, _ := strings.Cut(strings.TrimSpace(line), " ")

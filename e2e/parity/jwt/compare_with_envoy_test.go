@@ -59,10 +59,10 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // configureCases adds the JWKS server's cluster and an access log to r, and a
 // filter and a virtual host for each case.
-func configureCases(t *testing.T, r *testmesh.Resources, jwksAddr, log string, cases []filterCase) {
+func configureCases(t *testing.T, r *testmesh.XDSResources, jwksAddr, log string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), false))
-	hcm := sidebyside.ServiceConnectionManager(r)
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	hcm["access_log"] = []any{jsonObject{"name": "log", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": log,
 		"log_format": jsonObject{
@@ -132,7 +132,7 @@ func formatHeaders(h http.Header) string {
 
 // serveEcho is a pod application that responds with a description of each
 // request that it receives.
-func serveEcho(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		text := r.Method + " " + r.URL.RequestURI() + " " + formatHeaders(r.Header)
 		_, err := fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
@@ -213,10 +213,10 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 		issuer.expandNestedPlaceholders(t, f.Cases[i].FilterConfig)
 	}
 	servers := map[string]*jwksServer{}
-	logOf := func(s *sidebyside.ProxySide) string { return filepath.Join(s.TempDir, "access.log") }
+	logOf := func(s *sidebyside.ProxyUnderTest) string { return filepath.Join(s.TempDir, "access.log") }
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: serveEcho,
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			if servers[s.Name] == nil {
 				servers[s.Name] = &jwksServer{
 					validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequestByPath: map[string]string{},
@@ -227,8 +227,8 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 			configureCases(t, r, l.Addr().String(), logOf(s), f.Cases)
 		},
 	})
-	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
-	lab.ForEachSide(func(s *sidebyside.ProxySide) {
+	got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 		clients := []*http.Client{
 			s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
 			s.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),

@@ -36,10 +36,10 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
 
 // configureCases adds a Lua filter to r, and a virtual host with the case's
 // script for each case.
-func configureCases(t *testing.T, r *testmesh.Resources, service string, cases []scriptCase) {
+func configureCases(t *testing.T, r *testmesh.XDSResources, service string, cases []scriptCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), false))
-	hcm := sidebyside.ServiceConnectionManager(r)
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
@@ -115,15 +115,15 @@ func TestLuaFilterMatchesEnvoy(t *testing.T) {
 	cases = append(cases, luaExpressionCases(t)...)
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: sidebyside.ServeEcho,
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			l := s.Listen()
 			// Returns when the listener closes.
 			go func() { _ = http.Serve(l, http.HandlerFunc(serveScriptHTTPCall)) }()
 			configureCases(t, r, l.Addr().String(), cases)
 		},
 	})
-	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
-	lab.ForEachSide(func(s *sidebyside.ProxySide) {
+	got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 		clients := []*http.Client{
 			s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
 			s.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),

@@ -108,9 +108,9 @@ const (
 
 // configureCases adds the two rate limit filters to r, and a virtual host with
 // one route for each case.
-func configureCases(r *testmesh.Resources, service string, cases []rateLimitCase) {
+func configureCases(r *testmesh.XDSResources, service string, cases []rateLimitCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("limits", service, true))
-	hcm := sidebyside.ServiceConnectionManager(r)
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
 		any(jsonObject{
@@ -162,7 +162,7 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // echoAddedHeaders is a pod application that responds with the request headers
 // that the rate limit filters added.
-func echoAddedHeaders(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+func echoAddedHeaders(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body := ""
 		for _, name := range []string{"X-Limited", "X-Plan"} {
@@ -213,7 +213,7 @@ func TestRateLimitingMatchesEnvoy(t *testing.T) {
 	services := map[string]*rateLimitServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: echoAddedHeaders, AllowedMethod: "GET",
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			if services[s.Name] == nil {
 				services[s.Name] = &rateLimitServer{responses: f.ResponsesByDomain, requestsByID: map[string]string{}}
 			}
@@ -225,8 +225,8 @@ func TestRateLimitingMatchesEnvoy(t *testing.T) {
 			configureCases(r, l.Addr().String(), f.Cases)
 		},
 	})
-	got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
-	lab.ForEachSide(func(s *sidebyside.ProxySide) { // sequential, because limits are stateful
+	got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
+	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) { // sequential, because limits are stateful
 		client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 		for i, c := range f.Cases {
 			for k, request := range c.Requests {

@@ -43,8 +43,8 @@ type routingScenario struct {
 
 func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
-func (s *routingScenario) applyToResources(r *testmesh.Resources) {
-	hcm := sidebyside.ServiceConnectionManager(r)
+func (s *routingScenario) applyToResources(r *testmesh.XDSResources) {
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	maps.Copy(hcm, s.Manager)
 	rc := hcm["route_config"].(jsonObject)
 	maps.Copy(rc, s.Routes)
@@ -93,7 +93,7 @@ var comparedHeaders = []string{
 
 // serveEcho is a pod application that responds with each request's path and
 // [comparedHeaders].
-func serveEcho(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		text := r.URL.RequestURI()
 		for _, name := range comparedHeaders {
@@ -135,10 +135,10 @@ func TestRoutingMatchesEnvoy(t *testing.T) {
 		t.Run(s.Name, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
 				ServeTunnel:   serveEcho,
-				EditResources: func(_ *sidebyside.ProxySide, r *testmesh.Resources) { s.applyToResources(r) },
+				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) { s.applyToResources(r) },
 			})
-			got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(side *sidebyside.ProxySide) {
+			got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(side *sidebyside.ProxyUnderTest) {
 				clients := []*http.Client{
 					side.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
 					side.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),

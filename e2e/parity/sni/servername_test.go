@@ -96,10 +96,10 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 	for _, action := range []string{"DENY", "ALLOW"} {
 		t.Run(action, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{PortProtocol: testmesh.TCP,
-				EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+				EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					configureSNIPolicy(s, r, action)
 				},
-				ServeTunnel: func(_ *sidebyside.ProxySide, c *sidebyside.Conn) {
+				ServeTunnel: func(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 					if _, err := c.ReadByte(); err == nil {
 						_, _ = io.WriteString(c, "heard") // the client detects a failure
 						// Returning with unread data would reset the tunnel,
@@ -112,7 +112,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 				if action == "ALLOW" {
 					want = c.allow
 				}
-				lab.ForEachSide(func(s *sidebyside.ProxySide) {
+				lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 					want := want
 					if c.stricter && s == lab.Waypoint {
 						want = "closed"
@@ -122,7 +122,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 					}
 				})
 			}
-			lab.ForEachSide(func(s *sidebyside.ProxySide) {
+			lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 				if s == lab.Envoy {
 					s.Stop() // Envoy flushes every 10 s and on exit
 				}
@@ -148,7 +148,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 
 // sendInitialBytesOnTunnel opens a tunnel and sends firstBytes in two writes.
 // It returns "passes" if the pod responded, and "closed" otherwise.
-func sendInitialBytesOnTunnel(t *testing.T, s *sidebyside.ProxySide, firstBytes string) string {
+func sendInitialBytesOnTunnel(t *testing.T, s *sidebyside.ProxyUnderTest, firstBytes string) string {
 	t.Helper()
 	c, err := s.Client().OpenTunnel(sidebyside.ServiceAuthority)
 	if err != nil { // the reset arrived before the 200 was seen
@@ -170,7 +170,7 @@ func sendInitialBytesOnTunnel(t *testing.T, s *sidebyside.ProxySide, firstBytes 
 
 // configureSNIPolicy adds to r the configuration that istiod sends for a TLS
 // port with a connection.sni policy, and an access log.
-func configureSNIPolicy(s *sidebyside.ProxySide, r *testmesh.Resources, action string) {
+func configureSNIPolicy(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources, action string) {
 	r.ForEachJSONObject(func(o map[string]any) {
 		switch {
 		case o["name"] == "main_internal" && o["listener_filters"] != nil:

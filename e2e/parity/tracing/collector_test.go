@@ -44,7 +44,7 @@ type span struct {
 
 // startCollectors starts Zipkin, OTLP/HTTP and OTLP/gRPC trace collectors for
 // the proxy s. It returns their addresses, keyed by cluster name.
-func startCollectors(t *testing.T, s *sidebyside.ProxySide, rec *trafficRecorder) map[string]net.Addr {
+func startCollectors(t *testing.T, s *sidebyside.ProxyUnderTest, rec *trafficRecorder) map[string]net.Addr {
 	t.Helper()
 	web, rpc := s.Listen(), s.Listen()
 	mux := http.NewServeMux()

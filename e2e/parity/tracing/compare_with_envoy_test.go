@@ -64,8 +64,8 @@ func readRequests(t *testing.T) []requestCase {
 func TestTracesMatchEnvoy(t *testing.T) {
 	configs, requests := readConfigs(t), readRequests(t)
 	lab, all := startLab(t, configs)
-	responses := map[*sidebyside.ProxySide]map[string]http.Header{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.ForEachSideParallel(func(s *sidebyside.ProxySide) { sendAllRequests(t, s, configs, requests, responses[s]) })
+	responses := map[*sidebyside.ProxyUnderTest]map[string]http.Header{lab.Envoy: {}, lab.Waypoint: {}}
+	lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) { sendAllRequests(t, s, configs, requests, responses[s]) })
 	var known *sidebyside.ExpectedDifferences
 	var found [][4]string
 	// A delayed proxy may send its last spans late.
@@ -93,8 +93,8 @@ func TestTracesMatchEnvoy(t *testing.T) {
 // unexpectedDifferences returns the differences between the two proxies that
 // are not in the list of known differences. Each consists of the request name,
 // the key that differs, Envoy's value and gowaypoint's value.
-func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.ProxySide]*trafficRecorder,
-	responses map[*sidebyside.ProxySide]map[string]http.Header, configs []tracingConfig, requests []requestCase,
+func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.ProxyUnderTest]*trafficRecorder,
+	responses map[*sidebyside.ProxyUnderTest]map[string]http.Header, configs []tracingConfig, requests []requestCase,
 	known *sidebyside.ExpectedDifferences,
 ) (found [][4]string) {
 	for _, c := range configs {
@@ -141,7 +141,7 @@ func isSampledRandomly(c tracingConfig, r requestCase) bool {
 // configuration, using one connection per configuration. It stores the response
 // headers in responses.
 func sendAllRequests(
-	t *testing.T, s *sidebyside.ProxySide, configs []tracingConfig, requests []requestCase,
+	t *testing.T, s *sidebyside.ProxyUnderTest, configs []tracingConfig, requests []requestCase,
 	responses map[string]http.Header,
 ) {
 	c := s.Client()
@@ -188,7 +188,7 @@ func sendAllRequests(
 // that the backend and the client received, and the spans. The values are
 // normalized for comparison, and each key describes its value.
 func observedHeadersAndSpans(
-	s *sidebyside.ProxySide, all *trafficRecorder, name string, r *requestCase, response http.Header,
+	s *sidebyside.ProxyUnderTest, all *trafficRecorder, name string, r *requestCase, response http.Header,
 ) map[string]string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -231,7 +231,7 @@ func observedHeadersAndSpans(
 	}
 	ids := newIDMaskingReplacer(out, sentValues)
 	for k, v := range out {
-		out[k] = s.MaskIPPrefix(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
+		out[k] = s.NormalizeLoopbackIPsInText(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
 			if strings.Contains(sentValues, id) {
 				return id
 			}

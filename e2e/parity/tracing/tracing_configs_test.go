@@ -95,7 +95,7 @@ func withHTTP2(cluster jsonObject) jsonObject {
 
 // addServicePerTracingConfig adds to r a copy of the existing filter chain for
 // each configuration in list, and a cluster for each collector.
-func addServicePerTracingConfig(r *testmesh.Resources, list []tracingConfig, collectors map[string]net.Addr) {
+func addServicePerTracingConfig(r *testmesh.XDSResources, list []tracingConfig, collectors map[string]net.Addr) {
 	for _, l := range r.Listeners {
 		if l["name"] != "main_internal" {
 			continue
@@ -236,11 +236,11 @@ func (s *trafficRecorder) spanCount() (n int) {
 // startLab starts Envoy and gowaypoint with their trace collectors and
 // backends. It returns the test environment and a traffic recorder for each
 // proxy.
-func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.ProxySide]*trafficRecorder) {
+func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.ProxyUnderTest]*trafficRecorder) {
 	t.Helper()
-	all := map[*sidebyside.ProxySide]*trafficRecorder{}
+	all := map[*sidebyside.ProxyUnderTest]*trafficRecorder{}
 	var mu sync.Mutex
-	recorderFor := func(s *sidebyside.ProxySide) *trafficRecorder {
+	recorderFor := func(s *sidebyside.ProxyUnderTest) *trafficRecorder {
 		mu.Lock()
 		defer mu.Unlock()
 		if all[s] == nil {
@@ -258,17 +258,17 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 	lab := sidebyside.Start(t, sidebyside.Options{
 		EnvoyRuntime: jsonObject{"tracing.zipkin.flush_interval_ms": 200, "tracing.zipkin.min_flush_spans": 20,
 			"tracing.opentelemetry.flush_interval_ms": 200, "tracing.opentelemetry.min_flush_spans": 20},
-		EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			addServicePerTracingConfig(r, list, startCollectors(t, s, recorderFor(s)))
 		},
-		ServeTunnel: func(s *sidebyside.ProxySide, c *sidebyside.Conn) { recorderFor(s).serveBackend(c) },
+		ServeTunnel: func(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) { recorderFor(s).serveBackend(c) },
 	})
 	return lab, all
 }
 
 // waitUntilNoNewSpans waits until no new span has arrived for 1.5 seconds. Both
 // proxies flush their spans at least once a second.
-func waitUntilNoNewSpans(all map[*sidebyside.ProxySide]*trafficRecorder) {
+func waitUntilNoNewSpans(all map[*sidebyside.ProxyUnderTest]*trafficRecorder) {
 	count := func() (n int) {
 		for _, s := range all {
 			n += s.spanCount()

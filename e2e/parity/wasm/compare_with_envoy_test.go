@@ -33,7 +33,7 @@ const rustPluginPath = "../../../waypoint/filters/wasm/testdata/plugin.wasm"
 
 // configurePlugin inserts the Wasm module before the router filter, and adds
 // the clusters that the plugin calls.
-func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, module string) {
+func configurePlugin(t testing.TB, r *testmesh.XDSResources, service, health, module string) {
 	t.Helper()
 	module, err := filepath.Abs(module)
 	if err != nil {
@@ -41,7 +41,7 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 	}
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("health", health, true))
-	hcm := sidebyside.ServiceConnectionManager(r)
+	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method
@@ -98,7 +98,7 @@ func TestWasmPluginsMatchEnvoy(t *testing.T) {
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
 				ServeTunnel: sidebyside.ServeEcho,
-				EditResources: func(s *sidebyside.ProxySide, r *testmesh.Resources) {
+				EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					l := s.Listen()
 					go func() {
 						_ = http.Serve(l, http.HandlerFunc(servePluginHTTPCall))
@@ -111,8 +111,8 @@ func TestWasmPluginsMatchEnvoy(t *testing.T) {
 					configurePlugin(t, r, l.Addr().String(), h.Addr().String(), module)
 				},
 			})
-			got := map[*sidebyside.ProxySide][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(s *sidebyside.ProxySide) {
+			got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
+			lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 				for v, http2 := range []bool{false, true} {
 					client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, http2)
 					for _, r := range requests[language] {

@@ -69,7 +69,7 @@ func (l *accessLogFlags) readLogFile(
 }
 
 func noLogEntriesError(s *traffic.ReadStats) error {
-	if s.LineCount == 0 && len(s.ObservationWindows) > 0 {
+	if s.LineCount == 0 && len(s.ObservedTimeRanges) > 0 {
 		return errors.New("no calls were observed")
 	}
 	if s.LineCount == 0 {
@@ -103,7 +103,7 @@ func writeLogWarnings(w io.Writer, s *traffic.ReadStats) {
 			fmt.Fprintf(w, "  %s:%d: %s\n", x.File, x.Line, strconv.Quote(x.Text))
 		}
 	}
-	for _, window := range s.ObservationWindows {
+	for _, window := range s.ObservedTimeRanges {
 		writeIncompleteMetricsWarnings(w, window)
 	}
 	for _, name := range s.TruncatedFiles {

@@ -46,7 +46,7 @@ waypoint, ztunnel, sidecar or gateway.`,
 		{"Review policies", []*cobra.Command{testCommand(), lintCommand(), diffCommand()}},
 		{
 			"Work with observed traffic",
-			[]*cobra.Command{observeCommand(), suggestCommand(), replayCommand(), readyCommand()},
+			[]*cobra.Command{observeCommand(), suggestCommand(), replayCommand(), newEnforcementReadinessCommand()},
 		},
 		{"Migrate", []*cobra.Command{migrateCommand()}},
 		{"Work with Envoy configuration", []*cobra.Command{convertCommand()}},

@@ -152,7 +152,7 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 	switch r.Decision {
 	case "DENY":
 		return exitStatus(exitDenied)
-	case undeterminedDecision:
+	case decisionWhenManifestsInsufficient:
 		return exitStatus(exitError)
 	}
 	return nil
@@ -162,9 +162,9 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 // decision and its reason.
 func writeCheckResult(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
-	writeCustomAuditDryRunResults(w, r)
+	printCustomAuditAndDryRunMatches(w, r)
 	writeClosestRule(w, "  ", r.ClosestAllowRule)
-	if r.Decision == undeterminedDecision {
+	if r.Decision == decisionWhenManifestsInsufficient {
 		writePossibleDecisions(w, r)
 	}
 }
@@ -197,7 +197,7 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 
 // writeCustomAuditDryRunResults writes the outcomes of the CUSTOM, AUDIT and
 // dry-run policies in r.
-func writeCustomAuditDryRunResults(w io.Writer, r *checkResult) {
+func printCustomAuditAndDryRunMatches(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {
 		if r.Decision == "ALLOW" {
 			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n",
@@ -223,8 +223,8 @@ func writeCustomAuditDryRunResults(w io.Writer, r *checkResult) {
 }
 
 // String returns a one-line explanation of why the condition does not match.
-func (r *matchReason) String() string {
-	if r.Attribute == noRulesPlaceholderAttribute {
+func (r *ruleConditionExplanation) String() string {
+	if r.Attribute == attributeTextForRulelessPolicy {
 		return noRulesMessage
 	}
 	if r.AnyOf == nil {

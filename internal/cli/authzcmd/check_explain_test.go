@@ -72,7 +72,7 @@ func decisionFromProxies(r *checkResult) string {
 	out := pathOutcome(r.PossibleDecisions[0].ResultsPerProxy)
 	for i := range r.PossibleDecisions {
 		if pathOutcome(r.PossibleDecisions[i].ResultsPerProxy) != out {
-			return undeterminedDecision
+			return decisionWhenManifestsInsufficient
 		}
 	}
 	return out
@@ -107,7 +107,7 @@ func runForCheckResult(t *testing.T, args []string) (*checkResult, int) {
 
 // checkArgsForQuery returns the arguments for check or explain that evaluate q
 // against file.
-func checkArgsForQuery(file string, q meshgen.TargetedQuery) []string {
+func checkArgsForQuery(file string, q meshgen.RequestWithDestination) []string {
 	args := append([]string{"-f", file}, q.CheckCommandArgs()...)
 	if q.TargetResource != "" {
 		args = append(args, "--for", q.TargetResource)

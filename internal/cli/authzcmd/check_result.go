@@ -45,30 +45,30 @@ type checkResult struct {
 	Warnings          []string      `json:"warnings,omitempty"`
 	Notes             []string      `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
-	SkippedInput skippedInput `json:"skippedInput,omitempty"`
+	SkippedInput unevaluatedManifestFiles `json:"skippedInput,omitempty"`
 	// DecidingProxy is the proxy that makes the decision. It is nil if that is
 	// the waypoint named in Target.
-	DecidingProxy *proxyInfo `json:"by,omitempty"`
+	DecidingProxy *evaluatingProxyID `json:"by,omitempty"`
 	// PossibleDecisions lists the decision for each case that the input leaves
 	// open.
-	PossibleDecisions []conditionalDecision `json:"possibilities,omitempty"`
+	PossibleDecisions []authzDecisionWithCondition `json:"possibilities,omitempty"`
 
 	// Only "waypoint authz explain" sets the remaining fields. Proxies has the
 	// result at each proxy on the path, if there are several.
-	ResultsPerProxy  []proxyResult        `json:"way,omitempty"`
-	ResultsPerAction []policyActionResult `json:"stages,omitempty"`
+	ResultsPerProxy  []proxyResult                `json:"way,omitempty"`
+	ResultsPerAction []resultOfPoliciesWithAction `json:"stages,omitempty"`
 	// UnappliedPolicies lists the policies, or single rules of policies, that
 	// do not apply to the request.
-	UnappliedPolicies  []unappliedPolicy   `json:"notEnforcedHere,omitempty"`
-	PolicyEnforcements []policyEnforcement `json:"enforcement,omitempty"`
+	UnappliedPolicies  []unappliedPolicy         `json:"notEnforcedHere,omitempty"`
+	PolicyEnforcements []policyEnforcementReport `json:"enforcement,omitempty"`
 }
 
 // undeterminedDecision is the authorization decision that is reported when the
 // manifests are not enough to choose between ALLOW and DENY.
-const undeterminedDecision = "DEPENDS"
+const decisionWhenManifestsInsufficient = "DEPENDS"
 
 // A proxyInfo identifies a proxy that evaluates the request.
-type proxyInfo struct {
+type evaluatingProxyID struct {
 	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
 	// Name is the name of the gateway, or of the workload that the ztunnel or
 	// sidecar serves.
@@ -79,24 +79,24 @@ type proxyInfo struct {
 // A conditionalDecision is an authorization decision that applies only under a
 // stated condition. It is used when the manifests are not enough to determine
 // whether that condition is true.
-type conditionalDecision struct {
-	Condition        string        `json:"when"` // the case in which Decision applies
-	Decision         string        `json:"verdict"`
-	Reason           string        `json:"because"`
-	DecidingPolicy   *policyRef    `json:"policy,omitempty"`
-	ClosestAllowRule *ruleResult   `json:"nearest,omitempty"`
-	DecidingProxy    *proxyInfo    `json:"by,omitempty"`
-	ResultsPerProxy  []proxyResult `json:"way,omitempty"`
+type authzDecisionWithCondition struct {
+	Condition        string             `json:"when"` // the case in which Decision applies
+	Decision         string             `json:"verdict"`
+	Reason           string             `json:"because"`
+	DecidingPolicy   *policyRef         `json:"policy,omitempty"`
+	ClosestAllowRule *ruleResult        `json:"nearest,omitempty"`
+	DecidingProxy    *evaluatingProxyID `json:"by,omitempty"`
+	ResultsPerProxy  []proxyResult      `json:"way,omitempty"`
 }
 
 // A proxyResult is the decision of one proxy on the request path. For a proxy
 // after a denial, it is the decision that the proxy would have made.
 type proxyResult struct {
-	Proxy            proxyInfo            `json:"by"`
-	Decision         string               `json:"verdict"`
-	Reason           string               `json:"because"`
-	Request          requestInfo          `json:"request"` // as this proxy sees it
-	ResultsPerAction []policyActionResult `json:"stages,omitempty"`
+	Proxy            evaluatingProxyID            `json:"by"`
+	Decision         string                       `json:"verdict"`
+	Reason           string                       `json:"because"`
+	Request          requestInfo                  `json:"request"` // as this proxy sees it
+	ResultsPerAction []resultOfPoliciesWithAction `json:"stages,omitempty"`
 }
 
 // A policyRef identifies a rule of a policy and its location in the input.
@@ -166,13 +166,13 @@ type requestInfo struct {
 // A policyActionResult is the result of evaluating all policies that have one
 // action, such as DENY or ALLOW. Results are listed in the order in which a
 // waypoint evaluates the actions.
-type policyActionResult struct {
-	Action            string       `json:"action"`
-	ExtensionProvider string       `json:"provider,omitempty"`
-	DryRun            bool         `json:"dryRun,omitempty"`
-	Outcome           string       `json:"outcome"`
-	ReachedByRequest  bool         `json:"reached"`
-	RuleResults       []ruleResult `json:"policies"`
+type resultOfPoliciesWithAction struct {
+	Action                      string       `json:"action"`
+	ExtensionProvider           string       `json:"provider,omitempty"`
+	DryRun                      bool         `json:"dryRun,omitempty"`
+	Outcome                     string       `json:"outcome"`
+	RequestReachesThesePolicies bool         `json:"reached"`
+	RuleResults                 []ruleResult `json:"policies"`
 	// OmittedRuleCount is the number of rules that --nearest leaves out of
 	// Policies.
 	OmittedRuleCount int `json:"omitted,omitempty"`
@@ -180,24 +180,24 @@ type policyActionResult struct {
 
 type ruleResult struct {
 	policyRef
-	Matched             bool          `json:"matched"`
-	IsClosestToMatching bool          `json:"nearest,omitempty"`
-	Reasons             []matchReason `json:"reasons,omitempty"`
+	Matched             bool                       `json:"matched"`
+	IsClosestToMatching bool                       `json:"nearest,omitempty"`
+	Reasons             []ruleConditionExplanation `json:"reasons,omitempty"`
 }
 
 // A matchReason describes one condition of an authorization rule, with the
 // field names of an AuthorizationPolicy. If AnyOf is set, the matchReason
 // instead lists several groups of conditions, and meeting any one group would
 // satisfy the rule.
-type matchReason struct {
+type ruleConditionExplanation struct {
 	Attribute     string `json:"attribute,omitempty"`
 	ExpectedValue string `json:"wanted,omitempty"`
 	ActualValue   string `json:"got,omitempty"`
 	// RuleFieldPaths are the rule's fields that define the condition, such as
 	// to[0].operation.methods.
-	RuleFieldPaths []string        `json:"fields,omitempty"`
-	Line           int             `json:"line,omitempty"`
-	AnyOf          [][]matchReason `json:"anyOf,omitempty"`
+	RuleFieldPaths []string                     `json:"fields,omitempty"`
+	Line           int                          `json:"line,omitempty"`
+	AnyOf          [][]ruleConditionExplanation `json:"anyOf,omitempty"`
 }
 
 type unappliedPolicy struct {
@@ -220,7 +220,7 @@ func actionName(a authz.Action) string {
 // newPolicyRef returns a reference to the AuthorizationPolicy rule from which
 // an Envoy RBAC rule was generated. The arguments name and source identify the
 // RBAC rule.
-func (s *proxyAuthzContext) newPolicyRef(name string, source authz.Source, action string) *policyRef {
+func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action string) *policyRef {
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
 	}
@@ -241,7 +241,7 @@ func (s *proxyAuthzContext) newPolicyRef(name string, source authz.Source, actio
 
 // noRulesPlaceholderAttribute takes the place of a request attribute in a
 // matchReason, if the request does not match because the policy has no rules.
-const noRulesPlaceholderAttribute = "the number of rules"
+const attributeTextForRulelessPolicy = "the number of rules"
 
 // noRulesMessage is printed as the reason why a request does not match a policy
 // that has no rules.
@@ -250,29 +250,29 @@ const noRulesMessage = "the policy has no rules"
 // allowsNothing reports whether p is the result for a policy without rules. It
 // returns false if p is nil.
 func (p *ruleResult) allowsNothing() bool {
-	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == noRulesPlaceholderAttribute
+	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == attributeTextForRulelessPolicy
 }
 
 // convertMatchReasons rewrites the reasons why RBAC conditions did or did not
 // match in the terms of an AuthorizationPolicy. It adds to each reason the
 // policy fields that define the condition.
-func (s *proxyAuthzContext) convertMatchReasons(source authz.Source, list []authz.Reason) []matchReason {
-	var out []matchReason
+func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz.Reason) []ruleConditionExplanation {
+	var out []ruleConditionExplanation
 	for _, r := range list {
 		// istiod translates a policy without rules to one RBAC rule that never
 		// matches.
 		if r.Attribute == "any" && r.AnyOf == nil {
-			return []matchReason{{Attribute: noRulesPlaceholderAttribute, ExpectedValue: "at least 1", ActualValue: "0"}}
+			return []ruleConditionExplanation{{Attribute: attributeTextForRulelessPolicy, ExpectedValue: "at least 1", ActualValue: "0"}}
 		}
 		if r.AnyOf != nil {
-			var any [][]matchReason
+			var any [][]ruleConditionExplanation
 			for _, alternative := range r.AnyOf {
 				any = append(any, s.convertMatchReasons(source, alternative))
 			}
-			out = append(out, matchReason{AnyOf: any})
+			out = append(out, ruleConditionExplanation{AnyOf: any})
 			continue
 		}
-		one := matchReason{
+		one := ruleConditionExplanation{
 			Attribute:     reasontext.AttributeName(r.Attribute),
 			ExpectedValue: reasontext.FormatExpectedValue(r.Attribute, r.Wanted),
 			ActualValue:   reasontext.FormatActualValue(r.Attribute, r.Got),

@@ -45,9 +45,9 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 		for i := range set.FilterChains {
 			for _, p := range decompile.RecoverPolicies(rbacFilters(&set.FilterChains[i])) {
 				policies++
-				if p.DecompileProblem != "" {
+				if p.FailureReason != "" {
 					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.FilterChains[i], p.Namespace, p.Name,
-						p.DecompileProblem)
+						p.FailureReason)
 				}
 			}
 		}

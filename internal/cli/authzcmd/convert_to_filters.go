@@ -73,7 +73,7 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	if err := v.parseIstioVersion(); err != nil {
 		return err
 	}
-	set, err := v.loadManifestsAndCheckExcludes(cmd)
+	set, err := v.loadManifestsRejectUnusedExcludes(cmd)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	}
 	skipped := skippedInputFor(set, parseTargetFlag(v.TargetName, v.namespace)...)
 	for i := range out {
-		out[i].SkippedInput = skipped
+		out[i].UnconvertedInputFiles = skipped
 	}
 	text, err := marshalIndented(out)
 	if err == nil && v.outputFormat == "yaml" {
@@ -104,7 +104,7 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	if _, err = cmd.OutOrStdout().Write(text); err != nil {
 		return err
 	}
-	return skipped.errIfAffectsResult()
+	return skipped.errIfResultMayBeWrong()
 }
 
 // A convertedChain holds the Envoy filters that "waypoint authz convert"
@@ -119,10 +119,10 @@ type convertedChain struct {
 	Filters    []json.RawMessage `json:"filters"`
 	// SkippedPolicies lists the policies, or parts of policies, that do not
 	// apply to the target.
-	SkippedPolicies []string `json:"skipped,omitempty"`
-	Notes           []string `json:"notes,omitempty"`
+	InapplicablePolicies []string `json:"skipped,omitempty"`
+	Notes                []string `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be converted.
-	SkippedInput skippedInput `json:"skippedInput,omitempty"`
+	UnconvertedInputFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
 }
 
 // convertToFilters translates the policies in set to Envoy filters. For each
@@ -131,7 +131,7 @@ type convertedChain struct {
 func (v *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
 	v.Namespace = v.namespace
 	choices := []manifest.TargetOptions{v.TargetOptions}
-	if targets := proxypath.Targets(set); v.TargetName == "" && len(targets) > 0 {
+	if targets := proxypath.DestinationsAffectedByPolicies(set); v.TargetName == "" && len(targets) > 0 {
 		choices = nil
 		for _, o := range targets {
 			c := v.TargetOptions
@@ -141,7 +141,7 @@ func (v *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set
 	}
 	var out []convertedChain
 	for _, c := range choices {
-		plan, err := proxypath.Find(set, proxypath.Options{TargetOptions: c, SkipTargetNameCheck: v.TargetName == ""})
+		plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{TargetOptions: c, SkipTargetNameCheck: v.TargetName == ""})
 		if err != nil {
 			return nil, err
 		}
@@ -242,7 +242,7 @@ func (v *convertCmdState) filtersForTarget(set *manifest.Set, target *manifest.T
 		out.Filters = append(out.Filters, raw)
 	}
 	for _, s := range append(rules.Skipped, jwt.Skipped...) {
-		out.SkippedPolicies = append(out.SkippedPolicies, s.String())
+		out.InapplicablePolicies = append(out.InapplicablePolicies, s.String())
 	}
 	for _, n := range append(rules.Notes, jwt.Notes...) {
 		out.Notes = append(out.Notes, n.String())

@@ -22,8 +22,8 @@ import (
 
 // A recoveredPolicy is an AuthorizationPolicy that was reconstructed from the
 // RBAC rules of one or more filter chains.
-type recoveredPolicy struct {
-	decompile.Policy
+type policyRecoveredFromRBAC struct {
+	decompile.RecoveredPolicy
 	sourceFilterChains []*manifest.FilterChain
 	// conflictingChainNames names the chains in which a policy of the same name
 	// has different rules.
@@ -59,21 +59,21 @@ func (v *convertCmdState) printPolicies(cmd *cobra.Command, set *manifest.Set) e
 // recoverPolicies reconstructs the policies of all chains. A policy that
 // appears in several chains is returned once. The version from an HTTP chain is
 // preferred, because TCP chains lack the HTTP attributes.
-func recoverPolicies(chains []*manifest.FilterChain) []*recoveredPolicy {
-	var out []*recoveredPolicy
+func recoverPolicies(chains []*manifest.FilterChain) []*policyRecoveredFromRBAC {
+	var out []*policyRecoveredFromRBAC
 	for _, c := range chains {
 		for _, p := range decompile.RecoverPolicies(rbacFilters(c)) {
-			i := slices.IndexFunc(out, func(r *recoveredPolicy) bool {
+			i := slices.IndexFunc(out, func(r *policyRecoveredFromRBAC) bool {
 				return r.Namespace == p.Namespace && r.Name == p.Name && r.Spec.GetAction() == p.Spec.GetAction()
 			})
 			if i < 0 {
-				out = append(out, &recoveredPolicy{Policy: p, sourceFilterChains: []*manifest.FilterChain{c}})
+				out = append(out, &policyRecoveredFromRBAC{RecoveredPolicy: p, sourceFilterChains: []*manifest.FilterChain{c}})
 				continue
 			}
 			r := out[i]
 			switch better := r.FromNetworkFilter && !p.FromNetworkFilter; {
 			case better:
-				r.Policy = p
+				r.RecoveredPolicy = p
 			case r.FromNetworkFilter == p.FromNetworkFilter &&
 				!equalRBACPolicies(r.OriginalRBACPolicies, p.OriginalRBACPolicies):
 				r.conflictingChainNames = append(r.conflictingChainNames, c.String())
@@ -96,17 +96,17 @@ func equalRBACPolicies(a, b map[string]*rbacv3.Policy) bool {
 	return true
 }
 
-func rbacFilters(c *manifest.FilterChain) []decompile.Filter {
-	var out []decompile.Filter
+func rbacFilters(c *manifest.FilterChain) []decompile.RBACFilterRules {
+	var out []decompile.RBACFilterRules
 	for _, f := range c.Filters {
 		switch {
 		case f.HTTPRBAC != nil:
-			out = append(out, decompile.Filter{
+			out = append(out, decompile.RBACFilterRules{
 				Rules: f.HTTPRBAC.GetRules(), ShadowRules: f.HTTPRBAC.GetShadowRules(),
 				IsCustomAction: f.HTTPRBAC.GetShadowRulesStatPrefix() == customActionStatPrefix,
 			})
 		case f.NetworkRBAC != nil:
-			out = append(out, decompile.Filter{
+			out = append(out, decompile.RBACFilterRules{
 				Rules: f.NetworkRBAC.GetRules(), ShadowRules: f.NetworkRBAC.GetShadowRules(),
 				IsCustomAction:  f.NetworkRBAC.GetShadowRulesStatPrefix() == customActionStatPrefix,
 				IsNetworkFilter: true,
@@ -129,7 +129,7 @@ func writeFilterChainYAMLComments(w io.Writer, chains []*manifest.FilterChain) {
 		fmt.Fprintf(w, "#   %s\n", c)
 		for _, f := range c.Filters {
 			switch {
-			case allowsNothing(f.HTTPRBAC.GetRules()), allowsNothing(f.NetworkRBAC.GetRules()):
+			case isAllowRBACWithoutPolicies(f.HTTPRBAC.GetRules()), isAllowRBACWithoutPolicies(f.NetworkRBAC.GetRules()):
 				fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
 					"can match TCP")
 			case strings.HasSuffix(f.TypeName, ".ext_authz.v3.ExtAuthz"):
@@ -143,13 +143,13 @@ func writeFilterChainYAMLComments(w io.Writer, chains []*manifest.FilterChain) {
 
 // allowsNothing reports whether the Envoy RBAC rules have the action ALLOW and
 // no policies, so that they deny every request.
-func allowsNothing(rules *rbacv3.RBAC) bool {
+func isAllowRBACWithoutPolicies(rules *rbacv3.RBAC) bool {
 	return rules != nil && rules.GetAction() == rbacv3.RBAC_ALLOW && len(rules.GetPolicies()) == 0
 }
 
 // writeYAML writes the policy to w as YAML. If the rules cannot be expressed as
 // an AuthorizationPolicy, it writes the RBAC rules as a comment instead.
-func (r *recoveredPolicy) writeYAML(w io.Writer) error {
+func (r *policyRecoveredFromRBAC) writeYAML(w io.Writer) error {
 	var names []string
 	for _, c := range r.sourceFilterChains {
 		names = append(names, c.String())
@@ -160,8 +160,8 @@ func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 			"# The rules in these filter chains differ from those printed here, possibly because the policy "+
 				"changed between xDS pushes: %s\n", strings.Join(r.conflictingChainNames, ", "))
 	}
-	if r.DecompileProblem != "" {
-		return r.writeRulesAsComment(w)
+	if r.FailureReason != "" {
+		return r.writeRawRBACAsYAMLComment(w)
 	}
 	if r.FromNetworkFilter {
 		fmt.Fprintln(w,
@@ -179,10 +179,10 @@ func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 	return err
 }
 
-func (r *recoveredPolicy) writeRulesAsComment(w io.Writer) error {
+func (r *policyRecoveredFromRBAC) writeRawRBACAsYAMLComment(w io.Writer) error {
 	name := strings.TrimPrefix(r.Namespace+"/"+r.Name, "/")
 	fmt.Fprintf(w, "# %s (%s) cannot be converted to an AuthorizationPolicy: %s. Its RBAC rules:\n", name,
-		r.Spec.GetAction(), r.DecompileProblem)
+		r.Spec.GetAction(), r.FailureReason)
 	rules := map[string]json.RawMessage{}
 	for name, p := range r.OriginalRBACPolicies {
 		raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(p)
@@ -202,7 +202,7 @@ func (r *recoveredPolicy) writeRulesAsComment(w io.Writer) error {
 }
 
 // toManifest returns the policy as a Kubernetes object that kubectl can apply.
-func (r *recoveredPolicy) toManifest() (map[string]any, error) {
+func (r *policyRecoveredFromRBAC) toManifest() (map[string]any, error) {
 	spec := proto.CloneOf(r.Spec)
 	if labels, ok := r.selectorLabels(); ok {
 		spec.Selector = &typev1beta1.WorkloadSelector{MatchLabels: labels}
@@ -229,7 +229,7 @@ func (r *recoveredPolicy) toManifest() (map[string]any, error) {
 // The labels are known only if "waypoint authz convert" generated the filters.
 // A sidecar's config_dump does not record them, so selectorLabels then returns
 // a placeholder that the API server rejects.
-func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
+func (r *policyRecoveredFromRBAC) selectorLabels() (labels map[string]string, ok bool) {
 	if r.sourceFilterChains[0].ListenerName == "virtualInbound" {
 		return map[string]string{"app": "<label of the pods>"}, true
 	}
@@ -260,7 +260,7 @@ func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
 // have been attached to the waypoint, and it returns a single Gateway or
 // GatewayClass reference. A chain from istiod does not record the waypoint's
 // name, so the default name is assumed.
-func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
+func (r *policyRecoveredFromRBAC) targetRefs() []*typev1beta1.PolicyTargetReference {
 	var out []*typev1beta1.PolicyTargetReference
 	for _, c := range r.sourceFilterChains {
 		o := filterChainTargetResource(c)
@@ -305,13 +305,13 @@ func filterChainTargetResource(c *manifest.FilterChain) istio.Object {
 // writeRecoveredPoliciesJSON writes the policies to w as a Kubernetes List. It
 // omits rules that cannot be expressed as an AuthorizationPolicy and returns an
 // error for them.
-func writeRecoveredPoliciesJSON(w io.Writer, all []*recoveredPolicy) error {
+func writeRecoveredPoliciesJSON(w io.Writer, all []*policyRecoveredFromRBAC) error {
 	items := []any{}
 	var problems []error
 	for _, r := range all {
-		if r.DecompileProblem != "" {
+		if r.FailureReason != "" {
 			problems = append(problems, fmt.Errorf("%s/%s cannot be converted to an AuthorizationPolicy: %s (use -o "+
-				"yaml to see its RBAC rules)", r.Namespace, r.Name, r.DecompileProblem))
+				"yaml to see its RBAC rules)", r.Namespace, r.Name, r.FailureReason))
 			continue
 		}
 		object, err := r.toManifest()

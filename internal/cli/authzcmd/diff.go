@@ -49,7 +49,7 @@ type diffCmdState struct {
 	uncomparedTargetMessages []string
 	// skippedFiles lists the unevaluated input files that differ between the
 	// two sides or that could hide the effect of a change.
-	skippedFiles skippedInput
+	unevaluatedInputFiles unevaluatedManifestFiles
 	// extraClientIdentities are additional identities to test, because their
 	// requests may pass other proxies than those of the clients that the
 	// policies name.
@@ -121,7 +121,7 @@ func (r *diffCmdState) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	var err error
-	if r.podDataplaneMode, err = (&evalFlags{
+	if r.podDataplaneMode, err = (&proxyConfigSelectionFlags{
 		podDataplaneModeFlag: r.podDataplaneModeFlag,
 	}).podDataplaneMode(); err != nil {
 		return err
@@ -154,7 +154,7 @@ func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]mani
 	for i, side := range *sides {
 		for _, v := range side {
 			relativeDir, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath)
-			if !v.IsBuiltOverlay || err != nil {
+			if !v.IsKustomizeBuildOutput || err != nil {
 				continue
 			}
 			other := filepath.Join(r.oldAndNewInputNames[1-i], relativeDir)
@@ -175,7 +175,7 @@ func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]mani
 				sides[1-i] = nil
 			}
 			sides[1-i] = append(sides[1-i],
-				manifest.OverlayManifests{OverlayPath: other, IsBuiltOverlay: true, Set: set})
+				manifest.OverlayManifests{OverlayPath: other, IsKustomizeBuildOutput: true, Set: set})
 		}
 	}
 	return nil
@@ -183,7 +183,7 @@ func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]mani
 
 // An oldAndNewOverlay holds the old and the new Kubernetes resources of one
 // kustomize overlay or environment.
-type oldAndNewOverlay struct {
+type kustomizeOverlayBeforeAndAfter struct {
 	relativeDir        string
 	oldAndNewManifests [2]*manifest.Set
 }
@@ -192,14 +192,14 @@ type oldAndNewOverlay struct {
 // old input with the one of the new input that has the same relative directory.
 // If one input has only a single set of manifests, that set is matched with
 // every overlay of the other input.
-func (r *diffCmdState) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.OverlayManifests) []oldAndNewOverlay {
+func (r *diffCmdState) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.OverlayManifests) []kustomizeOverlayBeforeAndAfter {
 	relativeDir := func(i int, v manifest.OverlayManifests) string {
 		if rest, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
 			return rest
 		}
 		return ""
 	}
-	var out []oldAndNewOverlay
+	var out []kustomizeOverlayBeforeAndAfter
 	for i, side := range sides {
 		other := sides[1-i]
 		for _, v := range side {
@@ -215,7 +215,7 @@ func (r *diffCmdState) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]man
 				// side, or has no counterpart.
 				continue
 			}
-			pair := oldAndNewOverlay{relativeDir: relativeDir(i, v)}
+			pair := kustomizeOverlayBeforeAndAfter{relativeDir: relativeDir(i, v)}
 			pair.oldAndNewManifests[i], pair.oldAndNewManifests[1-i] = v.Set, other[max(at, 0)].Set
 			out = append(out, pair)
 		}
@@ -236,7 +236,7 @@ type overlayDiffReport struct {
 // overlay or environment, and prints the authorization decisions that change.
 // Overlays with identical changes are reported together. Overlays without
 // changes are omitted, unless no overlay has changes.
-func (r *diffCmdState) compareOverlays(cmd *cobra.Command, pairs []oldAndNewOverlay) error {
+func (r *diffCmdState) compareOverlays(cmd *cobra.Command, pairs []kustomizeOverlayBeforeAndAfter) error {
 	var all []*overlayDiffReport
 	for _, pair := range pairs {
 		variantRun := *r
@@ -295,8 +295,8 @@ func (r *diffCmdState) buildReport() (*overlayDiffReport, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.skippedFiles = r.relevantSkippedFiles(found)
-	out := &overlayDiffReport{changeKey: r.skippedFiles.fileList()}
+	r.unevaluatedInputFiles = r.relevantSkippedFiles(found)
+	out := &overlayDiffReport{changeKey: r.unevaluatedInputFiles.fileList()}
 	for _, d := range found {
 		for i := range d.Changes {
 			out.changeKey += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
@@ -306,17 +306,17 @@ func (r *diffCmdState) buildReport() (*overlayDiffReport, error) {
 	switch r.outputFormat {
 	case "json":
 		err = encodeJSON(&b, struct {
-			Differences  []*targetDiff `json:"differences"`
-			NotCompared  []string      `json:"notCompared"`
-			SkippedInput skippedInput  `json:"skippedInput,omitempty"`
-		}{found, r.notComparedNotes(found), r.skippedFiles})
+			Differences  []*targetDiff            `json:"differences"`
+			NotCompared  []string                 `json:"notCompared"`
+			SkippedInput unevaluatedManifestFiles `json:"skippedInput,omitempty"`
+		}{found, r.notComparedNotes(found), r.unevaluatedInputFiles})
 	case "markdown":
 		r.writeMarkdown(&b, found)
 	default:
 		r.writeText(&b, found)
 	}
 	switch {
-	case r.skippedFiles.affectsResult():
+	case r.unevaluatedInputFiles.couldChangeCommandResult():
 		out.exitCode = exitError
 	case hasDecisionChanges(found):
 		out.exitCode = exitDenied
@@ -335,7 +335,7 @@ func hasDecisionChanges(found []*targetDiff) bool {
 // that may affect the diff. These are the files that differ between the old and
 // the new input. Unchanged files are included if they apply to the same target
 // as an edited policy, because they can hide the effect of the edit.
-func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) skippedInput {
+func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) unevaluatedManifestFiles {
 	var edited []istio.Object
 	for _, d := range found {
 		for _, name := range d.Targets {
@@ -344,7 +344,7 @@ func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) skippedInput {
 			}
 		}
 	}
-	var out skippedInput
+	var out unevaluatedManifestFiles
 	listed := map[string]bool{}
 	for _, i := range []int{1, 0} {
 		set, other := r.oldAndNewManifests[i], map[[sha256.Size]byte]int{}
@@ -355,12 +355,12 @@ func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) skippedInput {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
-				k.ChangedInDiff, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactEnforcingProxies
+				k.DiffersBetweenOldAndNew, k.CouldChangeCommandResult = true, k.CouldChangeCommandResult || k.Impact == manifest.ImpactEnforcingProxies
 			case i == 1 &&
 				slices.ContainsFunc(edited, func(o istio.Object) bool {
-					return set.SkippedInputAffects(&k.SkippedInput, o)
+					return set.SkippedManifestMayAffectTarget(&k.SkippedManifest, o)
 				}):
-				k.AffectsResult = !hasDecisionChanges(found)
+				k.CouldChangeCommandResult = !hasDecisionChanges(found)
 			default:
 				continue
 			}
@@ -384,7 +384,7 @@ func (r *diffCmdState) targetNames() ([]string, error) {
 	if r.TargetName != "" {
 		var errs []error
 		for i := range r.oldAndNewManifests { // the target may exist in only one input
-			if _, err := proxypath.Find(r.oldAndNewManifests[i], r.proxyPathOptions(r.TargetName, r.TCP)); err != nil {
+			if _, err := proxypath.FindPossiblePaths(r.oldAndNewManifests[i], r.proxyPathOptions(r.TargetName, r.TCP)); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", r.oldAndNewInputNames[i], err))
 			}
 		}
@@ -394,11 +394,11 @@ func (r *diffCmdState) targetNames() ([]string, error) {
 		return []string{r.TargetName}, nil
 	}
 	var out []string
-	for _, o := range slices.Concat(parallelMap(r.oldAndNewManifests[:], proxypath.Targets)...) {
+	for _, o := range slices.Concat(parallelMap(r.oldAndNewManifests[:], proxypath.DestinationsAffectedByPolicies)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && !skippedInputFor(r.oldAndNewManifests[0]).affectsResult() &&
-		!skippedInputFor(r.oldAndNewManifests[1]).affectsResult() {
+	if len(out) == 0 && !skippedInputFor(r.oldAndNewManifests[0]).couldChangeCommandResult() &&
+		!skippedInputFor(r.oldAndNewManifests[1]).couldChangeCommandResult() {
 		for _, set := range r.oldAndNewManifests {
 			if len(set.Policies) == 0 &&
 				(len(set.FilterChains) > 0 ||
@@ -415,8 +415,8 @@ func (r *diffCmdState) targetNames() ([]string, error) {
 
 // proxyPathOptions returns the options for finding the proxies on the path to
 // the named target.
-func (r *diffCmdState) proxyPathOptions(name string, tcp bool) proxypath.Options {
-	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
+func (r *diffCmdState) proxyPathOptions(name string, tcp bool) proxypath.ClientAndDestinationOptions {
+	o := proxypath.ClientAndDestinationOptions{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
 	o.TargetName, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
 }
@@ -431,13 +431,13 @@ func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
 	if err := r.findChangedPolicies(); err != nil {
 		return nil, err
 	}
-	r.extraClientIdentities = slices.Concat(proxypath.ClientsWithDistinctProxyPaths(r.oldAndNewManifests[0]),
-		proxypath.ClientsWithDistinctProxyPaths(r.oldAndNewManifests[1]))
+	r.extraClientIdentities = slices.Concat(proxypath.RepresentativeClientIdentities(r.oldAndNewManifests[0]),
+		proxypath.RepresentativeClientIdentities(r.oldAndNewManifests[1]))
 	slices.Sort(r.extraClientIdentities)
 	r.extraClientIdentities = slices.Compact(r.extraClientIdentities)
 	var out []*targetDiff
 	known := map[string]*targetDiff{}
-	for _, keyed := range parallelMap(targets, r.policyFingerprints) {
+	for _, keyed := range parallelMap(targets, r.fingerprintPoliciesPerProtocol) {
 		for _, k := range keyed {
 			name, tcp, key, same, err := k.targetName, k.isTCP, k.fingerprint, k.unchanged, k.err
 			sides, o := r.oldAndNewTargetConfigs(name, tcp)
@@ -478,19 +478,19 @@ func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
 // Service or workload for one protocol. Targets with the same fingerprint have
 // the same decision changes, so they are compared only once. See
 // [policydiff.ComparisonKey].
-type targetPolicyFingerprint struct {
+type destinationPolicyFingerprint struct {
 	targetName, fingerprint string
 	isTCP, unchanged        bool
 	err                     error
 }
 
-func (r *diffCmdState) policyFingerprints(target string) (out []targetPolicyFingerprint) {
+func (r *diffCmdState) fingerprintPoliciesPerProtocol(target string) (out []destinationPolicyFingerprint) {
 	for _, tcp := range r.protocolsToCompare(target) {
 		sides, _ := r.oldAndNewTargetConfigs(target, tcp)
-		key, same, err := policydiff.ComparisonKey(sides[0], sides[1], func(policy string) bool {
+		key, same, err := policydiff.DestinationPolicyFingerprint(sides[0], sides[1], func(policy string) bool {
 			return r.changedPolicies[policy]
 		})
-		out = append(out, targetPolicyFingerprint{target, key, tcp, same, err})
+		out = append(out, destinationPolicyFingerprint{target, key, tcp, same, err})
 	}
 	return out
 }

@@ -29,7 +29,7 @@ func (r *diffCmdState) writeMarkdown(w io.Writer, found []*targetDiff) {
 	for _, d := range found {
 		for i := range d.Changes {
 			row := decisionChangeRow{d, &d.Changes[i], d.CheckCommandLines[i]}
-			switch opens := row.PermissivenessDelta(); {
+			switch opens := row.ChangeInPermissiveness(); {
 			case opens > 0:
 				gains = append(gains, row)
 			case opens < 0:
@@ -40,7 +40,7 @@ func (r *diffCmdState) writeMarkdown(w io.Writer, found []*targetDiff) {
 		}
 	}
 	fmt.Fprintln(w, "## Authorization changes")
-	if r.skippedFiles.affectsResult() {
+	if r.unevaluatedInputFiles.couldChangeCommandResult() {
 		fmt.Fprintln(w, "\n**This comparison is incomplete.** Decisions may have changed in files that could not be "+
 			"read. They are listed below.")
 	} else if len(gains)+len(losses)+len(others) == 0 {

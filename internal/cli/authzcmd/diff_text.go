@@ -48,7 +48,7 @@ func (r *diffCmdState) writeText(w io.Writer, found []*targetDiff) {
 		fmt.Fprintln(w, description)
 	}
 	switch {
-	case changes == 0 && r.skippedFiles.affectsResult():
+	case changes == 0 && r.unevaluatedInputFiles.couldChangeCommandResult():
 		fmt.Fprintln(w, "incomplete: decisions may have changed, because some input could not be compared")
 		return
 	case requests == 0 && len(notCompared) > 0:
@@ -81,9 +81,9 @@ func (r *diffCmdState) notComparedNotes(found []*targetDiff) []string {
 		}
 	}
 	out := append([]string{}, r.uncomparedTargetMessages...)
-	for _, k := range r.skippedFiles {
+	for _, k := range r.unevaluatedInputFiles {
 		description := " is unchanged and was not evaluated, but may affect the result: it "
-		if k.ChangedInDiff {
+		if k.DiffersBetweenOldAndNew {
 			description = " changed, but was not compared: it "
 		}
 		out = append(out, lint.EscapeControlChars(k.File+description+k.Reason))

@@ -19,7 +19,7 @@ import (
 // against which a request is evaluated. The configuration is either compiled
 // from AuthorizationPolicies or read from a filter chain in an Envoy
 // config_dump.
-type proxyAuthzContext struct {
+type proxyAuthzConfig struct {
 	manifests  *manifest.Set
 	authzChain authz.Chain
 	isTCP      bool
@@ -37,13 +37,13 @@ type proxyAuthzContext struct {
 	// needed.
 	requestedServicePort uint16
 	// hasNoEnforcingProxy is true if no proxy evaluates the request.
-	hasNoEnforcingProxy bool
+	noProxyEvaluatesRequest bool
 }
 
 // evalFlags holds the flags that select the proxy configuration against which a
 // request is evaluated: the target, the filter chain, the path normalization
 // and the pods' data plane mode.
-type evalFlags struct {
+type proxyConfigSelectionFlags struct {
 	targetFlags
 	filterChainName      string
 	pathNormalization    string
@@ -51,7 +51,7 @@ type evalFlags struct {
 	hasHTTPOnlyFlag      bool // the user passed an HTTP-only flag
 }
 
-func (f *evalFlags) register(cmd *cobra.Command) {
+func (f *proxyConfigSelectionFlags) register(cmd *cobra.Command) {
 	f.targetFlags.register(cmd)
 	cmd.Flags().StringVar(&f.filterChainName, "chain", "",
 		"filter chain to use from a config_dump, by full or partial name")
@@ -60,7 +60,7 @@ func (f *evalFlags) register(cmd *cobra.Command) {
 }
 
 // podDataplaneMode returns the data plane mode that --pods selects.
-func (f *evalFlags) podDataplaneMode() (istio.Mode, error) {
+func (f *proxyConfigSelectionFlags) podDataplaneMode() (istio.Mode, error) {
 	switch f.podDataplaneModeFlag {
 	case "":
 		return istio.ModeUnknown, nil
@@ -77,7 +77,7 @@ func (f *evalFlags) podDataplaneMode() (istio.Mode, error) {
 // configurations if chains share the name, as in a sidecar, which has one chain
 // for TLS and one for plaintext. The port is the request's destination port, or
 // 0 for any port.
-func (f *evalFlags) configDumpChainContexts(set *manifest.Set, port uint16) ([]*proxyAuthzContext, error) {
+func (f *proxyConfigSelectionFlags) authzConfigsFromEnvoyConfigDump(set *manifest.Set, port uint16) ([]*proxyAuthzConfig, error) {
 	if len(set.FilterChains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
 			"listener -o json\" as input")
@@ -86,9 +86,9 @@ func (f *evalFlags) configDumpChainContexts(set *manifest.Set, port uint16) ([]*
 	if err != nil {
 		return nil, err
 	}
-	var out []*proxyAuthzContext
+	var out []*proxyAuthzConfig
 	for _, c := range chains {
-		s := &proxyAuthzContext{manifests: set, destinationPort: port}
+		s := &proxyAuthzConfig{manifests: set, destinationPort: port}
 		if err := errors.Join(f.loadConfigDumpChain(s, c), f.applyNormalizationFlag(s)); err != nil {
 			return nil, err
 		}
@@ -99,7 +99,7 @@ func (f *evalFlags) configDumpChainContexts(set *manifest.Set, port uint16) ([]*
 
 // applyNormalizationFlag overrides the path normalization of s if
 // --path-normalization is set.
-func (f *evalFlags) applyNormalizationFlag(s *proxyAuthzContext) (err error) {
+func (f *proxyConfigSelectionFlags) applyNormalizationFlag(s *proxyAuthzConfig) (err error) {
 	if f.pathNormalization != "" {
 		s.pathNormalization = strings.ToUpper(f.pathNormalization)
 		if s.pathNormalizationOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
@@ -112,7 +112,7 @@ func (f *evalFlags) applyNormalizationFlag(s *proxyAuthzContext) (err error) {
 // compilePolicies compiles policies into the authorization chain of s's target
 // and sets the path normalization of s. It also validates the
 // RequestAuthentications.
-func (f *evalFlags) compilePolicies(s *proxyAuthzContext, policies []istio.Policy) error {
+func (f *proxyConfigSelectionFlags) compilePolicies(s *proxyAuthzConfig, policies []istio.Policy) error {
 	s.pathNormalization = s.manifests.PathNormalization()
 	var err error
 	if s.pathNormalizationOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
@@ -137,7 +137,7 @@ func (f *evalFlags) compilePolicies(s *proxyAuthzContext, policies []istio.Polic
 }
 
 // isZtunnel reports whether the proxy that evaluates the request is a ztunnel.
-func (s *proxyAuthzContext) isZtunnel() bool {
+func (s *proxyAuthzConfig) isZtunnel() bool {
 	return s.target != nil && s.target.Workload != nil && s.target.Workload.Mode == istio.Ambient
 }
 
@@ -154,7 +154,7 @@ func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, err
 	return o, nil
 }
 
-func (f *evalFlags) loadConfigDumpChain(s *proxyAuthzContext, c *manifest.FilterChain) (err error) {
+func (f *proxyConfigSelectionFlags) loadConfigDumpChain(s *proxyAuthzConfig, c *manifest.FilterChain) (err error) {
 	s.configDumpFilterChain, s.isTCP, s.pathNormalizationOptions, s.pathNormalization = c, !c.IsHTTP, c.PathOptions,
 		normalizationModeName(c.PathOptions)
 	if f.TCP && c.IsHTTP {
@@ -202,7 +202,7 @@ func chainNameWithLocation(c *manifest.FilterChain) string {
 // selectFilterChains returns the filter chain that the flags and port select,
 // or several chains if they share a name. It returns an error if no chain
 // matches or if the matching chains have different names.
-func (f *evalFlags) selectFilterChains(set *manifest.Set, port uint16) ([]*manifest.FilterChain, error) {
+func (f *proxyConfigSelectionFlags) selectFilterChains(set *manifest.Set, port uint16) ([]*manifest.FilterChain, error) {
 	var exact, fit []*manifest.FilterChain
 	for i := range set.FilterChains {
 		c := &set.FilterChains[i]
@@ -248,7 +248,7 @@ func ambiguousChainError(names []string) error {
 // matchesFilterChain reports whether c can serve the request's protocol, port
 // and target. It relies on istiod's chain names, which have the form
 // inbound-vip|<port>|<http or tcp>|<host>.
-func (f *evalFlags) matchesFilterChain(c *manifest.FilterChain, port uint16) bool {
+func (f *proxyConfigSelectionFlags) matchesFilterChain(c *manifest.FilterChain, port uint16) bool {
 	if f.TCP && c.IsHTTP || f.hasHTTPOnlyFlag && !c.IsHTTP {
 		return false
 	}

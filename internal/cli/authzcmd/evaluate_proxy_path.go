@@ -18,7 +18,7 @@ import (
 // A proxyDecision is the result of evaluating a request at one proxy.
 type proxyDecision struct {
 	*checkResult
-	requestAsSeenByProxy checkCmdState // the request as this proxy sees it
+	checkStateAtThisProxy checkCmdState // the request as this proxy sees it
 	// proxy is nil for a filter chain from a config_dump, and when no proxy
 	// enforces any policy.
 	proxy *proxypath.Proxy
@@ -27,39 +27,39 @@ type proxyDecision struct {
 // A proxyPathDecision is the result of evaluating a request along one sequence
 // of proxies. It includes every proxy on the path, even those after a denial,
 // which the request would not reach.
-type proxyPathDecision struct {
-	condition string
+type decisionAlongProxyPath struct {
+	whenThisPathApplies string
 	// variesByPod is true if this is one of several paths that all exist, each
 	// for different pods.
-	variesByPod    bool
-	proxyDecisions []*proxyDecision
+	appliesToOnlySomePods bool
+	proxyDecisions        []*proxyDecision
 	// decidingProxyIndex is the index in proxies of the proxy that makes the
 	// decision.
 	decidingProxyIndex int
 }
 
-func (o *proxyPathDecision) decidingProxy() *proxyDecision {
+func (o *decisionAlongProxyPath) decidingProxy() *proxyDecision {
 	return o.proxyDecisions[o.decidingProxyIndex]
 }
 
 // evaluateProxyPaths evaluates the request on each sequence of proxies that it
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
-func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
+func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []decisionAlongProxyPath, error) {
 	pods, err := q.podDataplaneMode()
 	if err != nil {
 		return nil, nil, err
 	}
-	options := proxypath.Options{
-		TargetOptions: q.TargetOptions, Port: q.Port, Client: q.ClientIdentity, DefaultPodMode: pods,
+	options := proxypath.ClientAndDestinationOptions{
+		TargetOptions: q.TargetOptions, Port: q.Port, ClientIdentity: q.ClientIdentity, DefaultPodMode: pods,
 	}
-	options.TCP = options.TCP || q.Query.TCP
+	options.TCP = options.TCP || q.Query.IsTCPConnection
 	judge := proxypath.Evaluator{Manifests: q.manifests}
-	plan, err := judge.Plan(options)
+	plan, err := judge.PossibleProxyPaths(options)
 	if err != nil {
 		return nil, nil, err
 	}
-	if judge.PathOptions, err = normalizationOptions(q.manifests, q.pathNormalization); err != nil {
+	if judge.URLPathNormalization, err = normalizationOptions(q.manifests, q.pathNormalization); err != nil {
 		return nil, nil, err
 	}
 	proxies := map[*proxypath.Proxy]*proxyDecision{}
@@ -77,19 +77,19 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	if err != nil {
 		return nil, nil, err
 	}
-	var all []proxyPathDecision
-	for i, evaluated := range evaluation.ProxyResults {
-		o := proxyPathDecision{condition: plan.Paths[i].ConditionDescription, variesByPod: plan.PathVariesByPod}
-		decider := proxypath.DecidingProxy(evaluated)
+	var all []decisionAlongProxyPath
+	for i, evaluated := range evaluation.ResultsByPathAndProxy {
+		o := decisionAlongProxyPath{whenThisPathApplies: plan.Paths[i].ConditionDescription, appliesToOnlySomePods: plan.DependsOnlyOnReceivingPod}
+		decider := proxypath.ResultOfDecidingProxy(evaluated)
 		for j := range evaluated {
 			a := proxies[evaluated[j].Proxy]
-			a.recordDecision(c, &evaluated[j])
+			a.fillFromEvaluationResult(c, &evaluated[j])
 			if o.proxyDecisions = append(o.proxyDecisions, a); &evaluated[j] == decider {
 				o.decidingProxyIndex = j
 			}
 		}
 		if len(evaluated) == 0 {
-			a, err := q.evaluateWithoutEnforcingProxy(plan)
+			a, err := q.decideWhenNoProxyHasPolicies(plan)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -109,11 +109,11 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 // not such a gateway, or the request that the user described has already been
 // rewritten.
 func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.Object) ([]string, error) {
-	if q.ClientIdentity != "" || q.Query.TCP {
+	if q.ClientIdentity != "" || q.Query.IsTCPConnection {
 		return nil, nil
 	}
 	var out []string
-	for _, r := range q.manifests.RewriteRoutesTo(destination) {
+	for _, r := range q.manifests.URLRewriteRoutesForService(destination) {
 		host, path, changed := r.Rewrite(&q.Query)
 		if !changed || len(r.Gateways) == 0 {
 			continue
@@ -137,26 +137,26 @@ func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.
 // argument is true for the first proxy that is evaluated. In that case it
 // compiles every policy in the manifests, so that all invalid policies are
 // reported.
-func (q *checkCmdState) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
-	a := &proxyDecision{requestAsSeenByProxy: *q, proxy: p}
-	s := &proxyAuthzContext{
+func (q *checkCmdState) newProxyDecision(plan *proxypath.PossiblePaths, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
+	a := &proxyDecision{checkStateAtThisProxy: *q, proxy: p}
+	s := &proxyAuthzConfig{
 		manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
 		destinationPort: p.Port,
 	}
 	policies := q.manifests.PoliciesFor(&p.Target.Target)
 	if first {
-		s.notes, s.requestedServicePort = slices.Clone(plan.AssumptionNotes), plan.Port
+		s.notes, s.requestedServicePort = slices.Clone(plan.AssumptionNotes), plan.DestinationPort
 		policies = q.manifests.IstioPolicies()
 	}
 	if err := q.compilePolicies(s, policies); err != nil {
 		return nil, err
 	}
-	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Query = s, p.RequestAsSeenByProxy(q.Query)
-	if a.requestAsSeenByProxy.Path != q.Path || a.requestAsSeenByProxy.Host != q.Host {
+	a.checkStateAtThisProxy.authzContext, a.checkStateAtThisProxy.Query = s, p.RequestAfterEarlierProxies(q.Query)
+	if a.checkStateAtThisProxy.Path != q.Path || a.checkStateAtThisProxy.Host != q.Host {
 		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
-			a.requestAsSeenByProxy.Path, cmp.Or(a.requestAsSeenByProxy.Host, "none")))
+			a.checkStateAtThisProxy.Path, cmp.Or(a.checkStateAtThisProxy.Host, "none")))
 	}
-	a.checkResult = a.requestAsSeenByProxy.newResult()
+	a.checkResult = a.checkStateAtThisProxy.newResultWithoutDecision()
 	return a, nil
 }
 
@@ -164,8 +164,8 @@ func (q *checkCmdState) newProxyDecision(plan *proxypath.Plan, p *proxypath.Prox
 // claims in queryAtProxy. It returns the reason if the proxy would reject the
 // token.
 func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
-	rejected, err := a.requestAsSeenByProxy.simulateJWTFilter(a.checkResult)
-	if queryAtProxy.Claims = a.requestAsSeenByProxy.Claims; rejected {
+	rejected, err := a.checkStateAtThisProxy.simulateJWTFilter(a.checkResult)
+	if queryAtProxy.Claims = a.checkStateAtThisProxy.Claims; rejected {
 		return a.Reason, err
 	}
 	return "", err
@@ -173,11 +173,11 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 
 // recordDecision fills in the receiver's check result from the outcome of
 // evaluating the request at one proxy.
-func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.ProxyResult) {
+func (a *proxyDecision) fillFromEvaluationResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
-	request, err := a.requestAsSeenByProxy.ToAuthzRequest(a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
+	request, err := a.checkStateAtThisProxy.ToAuthzRequest(a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
 	if err == nil {
-		a.Request = a.requestAsSeenByProxy.describeRequest(request)
+		a.Request = a.checkStateAtThisProxy.describeRequest(request)
 	}
 	switch {
 	case p.RejectionReason != "":
@@ -187,8 +187,8 @@ func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.Pr
 	case evaluated.RejectReason != "":
 		a.setRejected(cmp.Or(a.HTTPStatus, 400), evaluated.RejectReason)
 	default:
-		a.requestAsSeenByProxy.authzContext.authzChain = evaluated.Rules.Chain
-		a.requestAsSeenByProxy.describeDecision(c, a.checkResult, evaluated.Request)
+		a.checkStateAtThisProxy.authzContext.authzChain = evaluated.Rules.AuthzFilterChain
+		a.checkStateAtThisProxy.describeDecision(c, a.checkResult, evaluated.Request)
 	}
 	if p.Enforcer != istio.ByWaypoint {
 		proxyName := p.String()
@@ -199,9 +199,9 @@ func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.Pr
 		if p.Enforcer == istio.ByZtunnel && a.Decision == "DENY" && p.RejectionReason == "" {
 			a.describeZtunnelDenial(p)
 		}
-		a.DecidingProxy = &proxyInfo{
+		a.DecidingProxy = &evaluatingProxyID{
 			Kind: p.Enforcer.String(), Name: p.GatewayOrWorkload.String(),
-			ClientIdentity: a.requestAsSeenByProxy.ClientIdentity,
+			ClientIdentity: a.checkStateAtThisProxy.ClientIdentity,
 		}
 	}
 }
@@ -223,33 +223,33 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 // evaluateWithoutEnforcingProxy returns the decision for a request that passes
 // no proxy with policies. It still compiles the policies, so that errors in the
 // input are reported.
-func (q *checkCmdState) evaluateWithoutEnforcingProxy(plan *proxypath.Plan) (*proxyDecision, error) {
+func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossiblePaths) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{
 			Version: q.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
 		},
 	}
-	s := &proxyAuthzContext{
-		manifests: q.manifests, target: &t, destinationPort: plan.Port, requestedServicePort: plan.Port, isTCP: q.TCP,
+	s := &proxyAuthzConfig{
+		manifests: q.manifests, target: &t, destinationPort: plan.DestinationPort, requestedServicePort: plan.DestinationPort, isTCP: q.IsTCPConnection,
 		notes: plan.AssumptionNotes,
 	}
 	if err := q.compilePolicies(s, q.manifests.IstioPolicies()); err != nil {
 		return nil, err
 	}
-	s.authzChain, s.hasNoEnforcingProxy = nil, true
-	a := &proxyDecision{requestAsSeenByProxy: *q}
-	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Port = s, plan.Port
+	s.authzChain, s.noProxyEvaluatesRequest = nil, true
+	a := &proxyDecision{checkStateAtThisProxy: *q}
+	a.checkStateAtThisProxy.authzContext, a.checkStateAtThisProxy.Port = s, plan.DestinationPort
 	var err error
-	a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(nil)
+	a.checkResult, err = a.checkStateAtThisProxy.evaluateChain(nil)
 	return a, err
 }
 
 // representativeProxyPath chooses which of several request paths with the same
 // decision to show to the user. It returns the first path on which the deciding
 // proxy has policies, or else the first path.
-func representativeProxyPath(all []proxyPathDecision) *proxyPathDecision {
+func chooseProxyPathToDisplay(all []decisionAlongProxyPath) *decisionAlongProxyPath {
 	for i := range all {
-		if len(all[i].decidingProxy().requestAsSeenByProxy.authzContext.authzChain) > 0 {
+		if len(all[i].decidingProxy().checkStateAtThisProxy.authzContext.authzChain) > 0 {
 			return &all[i]
 		}
 	}
@@ -260,8 +260,8 @@ func representativeProxyPath(all []proxyPathDecision) *proxyPathDecision {
 // proxies that the request may pass through. If pathsDisagree is true, the
 // combined decision is DEPENDS, which means that it cannot be determined from
 // the manifests.
-func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
-	path := representativeProxyPath(all)
+func mergeDecisions(all []decisionAlongProxyPath, pathsDisagree bool) *checkResult {
+	path := chooseProxyPathToDisplay(all)
 	first := path.decidingProxy()
 	out := *first.checkResult
 	// A dry-run denial matters at any proxy, not only at the one that decides.
@@ -271,9 +271,9 @@ func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
 		}
 	}
 	if pathsDisagree {
-		out = checkResult{Decision: undeterminedDecision, Target: first.Target, Request: first.Request}
+		out = checkResult{Decision: decisionWhenManifestsInsufficient, Target: first.Target, Request: first.Request}
 		out.Reason = "the decision depends on which proxies enforce the policies, and the input does not show that"
-		if path.variesByPod {
+		if path.appliesToOnlySomePods {
 			out.Reason = "the decision differs between pods"
 		}
 	}
@@ -285,20 +285,22 @@ func mergeDecisions(all []proxyPathDecision, pathsDisagree bool) *checkResult {
 		}
 		if len(all) > 1 {
 			d := o.decidingProxy()
-			out.PossibleDecisions = append(out.PossibleDecisions, conditionalDecision{
-				Condition: o.condition, Decision: d.Decision, Reason: d.Reason, DecidingPolicy: d.DecidingPolicy,
+			out.PossibleDecisions = append(out.PossibleDecisions, authzDecisionWithCondition{
+				Condition: o.whenThisPathApplies, Decision: d.Decision, Reason: d.Reason, DecidingPolicy: d.DecidingPolicy,
 				ClosestAllowRule: d.ClosestAllowRule, DecidingProxy: d.DecidingProxy,
 			})
 		}
 	}
 	switch {
-	case all[0].variesByPod:
-	case out.Decision == undeterminedDecision &&
-		slices.ContainsFunc(all, func(o proxyPathDecision) bool { return proxypath.IsPortCondition(o.condition) }):
+	case all[0].appliesToOnlySomePods:
+	case out.Decision == decisionWhenManifestsInsufficient &&
+		slices.ContainsFunc(all, func(o decisionAlongProxyPath) bool {
+			return proxypath.PathDependsOnPerPortSetting(o.whenThisPathApplies)
+		}):
 		out.Reason = "the decision depends on the port or on which PeerAuthentication applies"
 		out.Notes = append(out.Notes,
 			"specify the port with --port, and pass only the PeerAuthentications that are applied")
-	case out.Decision == undeterminedDecision:
+	case out.Decision == decisionWhenManifestsInsufficient:
 		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input, or set the data "+
 			"plane mode with --pods ambient or --pods sidecar")
 	case len(all) > 1:

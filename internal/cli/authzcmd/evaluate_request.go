@@ -24,7 +24,7 @@ import (
 // evaluate.
 type checkCmdState struct {
 	inputFlags
-	evalFlags
+	proxyConfigSelectionFlags
 	requestFlags
 	outputFormat      string
 	maxExplainedRules int // rules to explain per action; 0 for all
@@ -32,12 +32,12 @@ type checkCmdState struct {
 	// also limits actions with few rules.
 	explainedRuleLimitIsSet bool
 	manifests               *manifest.Set
-	authzContext            *proxyAuthzContext
+	authzContext            *proxyAuthzConfig
 }
 
 func (q *checkCmdState) register(c *cobra.Command) {
 	q.inputFlags.register(c)
-	q.evalFlags.register(c)
+	q.proxyConfigSelectionFlags.register(c)
 	q.requestFlags.register(c)
 	c.Flags().StringVarP(&q.outputFormat, "output", "o", "text", "output format: text or json")
 	complete.FlagValues(c, "output", "text", "json")
@@ -57,7 +57,7 @@ const (
 
 // explainedRuleLimit returns the maximum number of policy rules that "waypoint
 // authz explain" shows for each action, such as ALLOW or DENY.
-func (q *checkCmdState) explainedRuleLimit() int {
+func (q *checkCmdState) maxRulesShownPerAction() int {
 	maxRules := 0
 	for i := range q.authzContext.authzChain {
 		maxRules = max(maxRules, q.authzContext.authzChain[i].Shadow.Len(), q.authzContext.authzChain[i].Enforced.Len())
@@ -71,7 +71,7 @@ func (q *checkCmdState) explainedRuleLimit() int {
 // evaluate loads the manifests and evaluates the request against their
 // policies. It returns the overall result, and a decision for each sequence of
 // proxies that the request may pass through.
-func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyPathDecision, error) {
+func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []decisionAlongProxyPath, error) {
 	if q.outputFormat != "text" && q.outputFormat != "json" {
 		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.outputFormat)
 	}
@@ -79,19 +79,19 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyPathDec
 	if q.maxExplainedRules < 0 {
 		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.maxExplainedRules)
 	}
-	err := errors.Join(q.parseRequest(c, q.evalFlags.TCP), q.targetFlags.parseIstioVersion())
+	err := errors.Join(q.parseRequest(c, q.proxyConfigSelectionFlags.TCP), q.targetFlags.parseIstioVersion())
 	if err != nil {
 		return nil, nil, err
 	}
-	q.evalFlags.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
+	q.proxyConfigSelectionFlags.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
 	if q.manifests == nil {
-		if q.manifests, err = q.loadManifestsAndCheckExcludes(c); err != nil {
+		if q.manifests, err = q.loadManifestsRejectUnusedExcludes(c); err != nil {
 			return nil, nil, err
 		}
 	}
 	q.Namespace = q.namespace
 	var out *checkResult
-	var all []proxyPathDecision
+	var all []decisionAlongProxyPath
 	if len(q.manifests.FilterChains) > 0 || q.filterChainName != "" {
 		if all, err = q.evaluateConfigDumpChains(c); err == nil {
 			out = mergeDecisions(all, false)
@@ -102,13 +102,13 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyPathDec
 	if err != nil {
 		return nil, nil, err
 	}
-	if target := all[0].decidingProxy().requestAsSeenByProxy.authzContext.target; target != nil {
+	if target := all[0].decidingProxy().checkStateAtThisProxy.authzContext.target; target != nil {
 		notes, err := q.gatewayRewriteNotes(c, target.Object)
 		if err != nil {
 			return nil, nil, err
 		}
 		out.Notes = append(out.Notes, notes...)
-		out.adjustDecisionForSkippedFiles(q.manifests, target)
+		out.markUncertainIfFilesWereSkipped(q.manifests, target)
 	}
 	return out, all, nil
 }
@@ -116,8 +116,8 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyPathDec
 // evaluateConfigDumpChains evaluates the request against the selected filter
 // chain of a config_dump. If several chains have the same name, it returns the
 // result of the first, or an error if their decisions differ.
-func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyPathDecision, error) {
-	subjects, err := q.configDumpChainContexts(q.manifests, q.Port)
+func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]decisionAlongProxyPath, error) {
+	subjects, err := q.authzConfigsFromEnvoyConfigDump(q.manifests, q.Port)
 	if err != nil {
 		return nil, err
 	}
@@ -125,10 +125,10 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyPathD
 	var names []string
 	same := true
 	for _, s := range subjects {
-		a := &proxyDecision{requestAsSeenByProxy: *q}
-		a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Port, a.requestAsSeenByProxy.TCP = s,
+		a := &proxyDecision{checkStateAtThisProxy: *q}
+		a.checkStateAtThisProxy.authzContext, a.checkStateAtThisProxy.Port, a.checkStateAtThisProxy.IsTCPConnection = s,
 			s.destinationPort, s.isTCP
-		if a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(c); err != nil {
+		if a.checkResult, err = a.checkStateAtThisProxy.evaluateChain(c); err != nil {
 			return nil, err
 		}
 		if first == nil {
@@ -143,20 +143,20 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyPathD
 	}
 	if len(subjects) > 1 {
 		first.Notes = append(first.Notes, fmt.Sprintf("%d filter chains are named %s, and the decision is the same "+
-			"for all of them", len(subjects), first.requestAsSeenByProxy.authzContext.configDumpFilterChain))
+			"for all of them", len(subjects), first.checkStateAtThisProxy.authzContext.configDumpFilterChain))
 	}
-	return []proxyPathDecision{{proxyDecisions: []*proxyDecision{first}}}, nil
+	return []decisionAlongProxyPath{{proxyDecisions: []*proxyDecision{first}}}, nil
 }
 
 const nulInPathReason = "the path contains a NUL byte, so the request is rejected before policies are evaluated"
 
 // newResult returns a result in which the target, the notes and the warnings
 // are set, but not the decision.
-func (q *checkCmdState) newResult() *checkResult {
+func (q *checkCmdState) newResultWithoutDecision() *checkResult {
 	s := q.authzContext
 	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.requestWarnings()}
 	if s.requestedServicePort != 0 {
-		out.Notes = append(out.Notes, s.unknownPortNotes(s.requestedServicePort)...)
+		out.Notes = append(out.Notes, s.notesIfServiceLacksPort(s.requestedServicePort)...)
 	}
 	return out
 }
@@ -165,7 +165,7 @@ func (q *checkCmdState) newResult() *checkResult {
 // a sequence of proxies. The chain is either one from a config_dump, or the
 // empty chain that is used when no proxy enforces a policy.
 func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
-	s, out := q.authzContext, q.newResult()
+	s, out := q.authzContext, q.newResultWithoutDecision()
 	rejected, err := q.simulateJWTFilter(out)
 	if err != nil {
 		return nil, err
@@ -189,7 +189,7 @@ func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
 // out, with its reasons and hints.
 func (q *checkCmdState) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
 	s := q.authzContext
-	x := s.authzChain.ExplainTop(request, q.explainedRuleLimit())
+	x := s.authzChain.ExplainTop(request, q.maxRulesShownPerAction())
 	s.fillDecision(out, &x)
 	// The dry-run ALLOW policies add to the enforced ones, and lose to a DENY.
 	if v := s.authzChain.DecideAsEnforced(request); out.DryRunAllowResult != nil &&
@@ -198,7 +198,7 @@ func (q *checkCmdState) describeDecision(c *cobra.Command, out *checkResult, req
 	}
 	q.addPathBypassWarning(out)
 	out.Notes = append(out.Notes, q.missingAttributeNotes(c, &x)...)
-	out.Warnings = append(out.Warnings, almostMatchingConditionHints(&x)...)
+	out.Warnings = append(out.Warnings, warningsForNearlyMatchedRules(&x)...)
 }
 
 // deniedByDryRun reports whether the request would be denied if the dry-run
@@ -216,9 +216,9 @@ func (out *checkResult) setRejected(status int, because string) {
 // reports whether the filter would reject the request, in which case it records
 // the rejection in out.
 func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
-	var rules []jwtsim.Rule
+	var rules []jwtsim.JWTRuleSettings
 	// No proxy here sees HTTP or tokens.
-	if q.authzContext.hasNoEnforcingProxy || q.authzContext.isZtunnel() {
+	if q.authzContext.noProxyEvaluatesRequest || q.authzContext.isZtunnel() {
 		q.Claims = nil
 		return false, nil
 	}
@@ -275,7 +275,7 @@ func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err 
 	return false, nil
 }
 
-func (s *proxyAuthzContext) describeTarget() targetInfo {
+func (s *proxyAuthzConfig) describeTarget() targetInfo {
 	i := targetInfo{Protocol: "HTTP", PathNormalization: s.pathNormalization}
 	if s.isTCP {
 		i.Protocol, i.PathNormalization = "TCP", ""
@@ -317,7 +317,7 @@ func (q *checkCmdState) describeRequest(r *authz.Request) requestInfo {
 
 // fillDecision copies the filter chain's decision from the explanation x into
 // the result out, along with the policies that caused it.
-func (s *proxyAuthzContext) fillDecision(out *checkResult, x *authz.ChainExplanation) {
+func (s *proxyAuthzConfig) fillDecision(out *checkResult, x *authz.ChainExplanation) {
 	v := &x.Verdict
 	out.Decision, out.ResponseCodeDetails = "ALLOW", v.Details
 	if !v.Allowed {
@@ -375,7 +375,7 @@ func decisionReason(out *checkResult, v *authz.Verdict, rules int) string {
 	return fmt.Sprintf("none of the %d ALLOW rules matches", rules)
 }
 
-func (s *proxyAuthzContext) newDryRunResult(d *authz.Decision) *dryRunResult {
+func (s *proxyAuthzConfig) newDryRunResult(d *authz.Decision) *dryRunResult {
 	if d == nil {
 		return nil
 	}
@@ -389,15 +389,15 @@ func (s *proxyAuthzContext) newDryRunResult(d *authz.Decision) *dryRunResult {
 	return out
 }
 
-func (s *proxyAuthzContext) closestAllowRule(x *authz.Explanation) *ruleResult {
+func (s *proxyAuthzConfig) closestAllowRule(x *authz.Explanation) *ruleResult {
 	if x == nil || x.Nearest < 0 || x.Decision.Allowed {
 		return nil
 	}
-	r := s.newRuleResult(&x.Policies[x.Nearest])
+	r := s.ruleResultFromExplanation(&x.Policies[x.Nearest])
 	return &r
 }
 
-func (s *proxyAuthzContext) newRuleResult(p *authz.PolicyExplanation) ruleResult {
+func (s *proxyAuthzConfig) ruleResultFromExplanation(p *authz.PolicyExplanation) ruleResult {
 	return ruleResult{
 		policyRef: *s.newPolicyRef(p.Policy, p.Source, actionName(p.Action)), Matched: p.Matched,
 		Reasons: s.convertMatchReasons(p.Source, p.Reasons),
@@ -406,8 +406,8 @@ func (s *proxyAuthzContext) newRuleResult(p *authz.PolicyExplanation) ruleResult
 
 // unknownPortNotes returns a note if the target is a Service in the input that
 // does not have the given port.
-func (s *proxyAuthzContext) unknownPortNotes(port uint16) []string {
-	if _, known := s.manifests.Port(s.target.Object, port); known {
+func (s *proxyAuthzConfig) notesIfServiceLacksPort(port uint16) []string {
+	if _, known := s.manifests.FindServicePort(s.target.Object, port); known {
 		return nil
 	}
 	for _, svc := range s.manifests.Mesh.Services {
@@ -460,7 +460,7 @@ func (q *checkCmdState) missingAttributeNotes(c *cobra.Command, x *authz.ChainEx
 // otherTargetsHint returns a phrase that lists other resources to which the
 // loaded policies apply, as a hint for a user who mistyped --for. It returns ""
 // if there are none.
-func (s *proxyAuthzContext) otherTargetsHint() string {
+func (s *proxyAuthzConfig) hintListingOtherPolicyTargets() string {
 	var names []string
 	for _, o := range s.manifests.CandidateTargets() {
 		if o != s.target.Object {
@@ -478,7 +478,7 @@ func (s *proxyAuthzContext) otherTargetsHint() string {
 
 // describePolicy returns the name of a policy, followed by its file and line if
 // the policy is in the input.
-func (s *proxyAuthzContext) describePolicy(namespace, name string) string {
+func (s *proxyAuthzConfig) describePolicy(namespace, name string) string {
 	text := "policy " + namespace + "/" + name
 	if p := s.manifests.Policy(namespace, name); p != nil {
 		text += " (" + p.FieldLocation("").String() + ")"

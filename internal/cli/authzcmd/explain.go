@@ -51,7 +51,7 @@ denied, 2 on an error or if the input is not enough to decide.`,
 // addExplanation adds the details that only "waypoint authz explain" reports to
 // out: the rule-by-rule results, the policies that do not apply, and where each
 // policy is enforced.
-func addExplanation(out *checkResult, all []proxyPathDecision) error {
+func addExplanation(out *checkResult, all []decisionAlongProxyPath) error {
 	for i := range all {
 		o := &all[i]
 		for _, a := range o.proxyDecisions {
@@ -60,7 +60,7 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 			}
 		}
 		if (len(o.proxyDecisions) > 1 || len(all) > 1) && (len(all) == 1 || len(out.PossibleDecisions) == len(all)) {
-			proxies := o.proxyResults()
+			proxies := o.perProxyResultsForJSON()
 			if len(all) > 1 {
 				out.PossibleDecisions[i].ResultsPerProxy = proxies
 			} else {
@@ -68,10 +68,10 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 			}
 		}
 	}
-	if out.Decision != undeterminedDecision {
-		out.ResultsPerAction = representativeProxyPath(all).decidingProxy().ResultsPerAction
+	if out.Decision != decisionWhenManifestsInsufficient {
+		out.ResultsPerAction = chooseProxyPathToDisplay(all).decidingProxy().ResultsPerAction
 	}
-	first := all[0].proxyDecisions[0].requestAsSeenByProxy.authzContext
+	first := all[0].proxyDecisions[0].checkStateAtThisProxy.authzContext
 	for _, k := range unappliedPolicies(all) {
 		n := unappliedPolicy{Namespace: k.Namespace, Name: k.Name, Reason: k.Why}
 		if p := first.manifests.Policy(k.Namespace, k.Name); p != nil {
@@ -80,11 +80,11 @@ func addExplanation(out *checkResult, all []proxyPathDecision) error {
 		out.UnappliedPolicies = append(out.UnappliedPolicies, n)
 	}
 	if first.compiledRules != nil {
-		out.PolicyEnforcements = first.findPolicyEnforcements()
+		out.PolicyEnforcements = first.findProxiesEnforcingEachPolicy()
 		for i := range out.PolicyEnforcements {
 			// The text output shows few entries, and looks up their lines when
 			// it prints them.
-			if all[0].proxyDecisions[0].requestAsSeenByProxy.outputFormat == "json" {
+			if all[0].proxyDecisions[0].checkStateAtThisProxy.outputFormat == "json" {
 				out.PolicyEnforcements[i].setMisconfigurationLineNumbers(first.manifests)
 			}
 		}
@@ -99,30 +99,30 @@ func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
 	}
-	request, err := a.requestAsSeenByProxy.ToAuthzRequest(a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
+	request, err := a.checkStateAtThisProxy.ToAuthzRequest(a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
 	if err != nil {
 		return err
 	}
-	x := a.requestAsSeenByProxy.authzContext.authzChain.ExplainTop(request, a.requestAsSeenByProxy.explainedRuleLimit())
+	x := a.checkStateAtThisProxy.authzContext.authzChain.ExplainTop(request, a.checkStateAtThisProxy.maxRulesShownPerAction())
 	for i := range x.Stages {
 		a.ResultsPerAction = append(a.ResultsPerAction,
-			a.requestAsSeenByProxy.authzContext.policyActionResults(&x, i)...)
+			a.checkStateAtThisProxy.authzContext.ruleResultsForRBACFilter(&x, i)...)
 	}
 	return nil
 }
 
 // proxyResults returns the result at each proxy on the path, for the JSON
 // output.
-func (o *proxyPathDecision) proxyResults() []proxyResult {
+func (o *decisionAlongProxyPath) perProxyResultsForJSON() []proxyResult {
 	var out []proxyResult
 	for _, a := range o.proxyDecisions {
 		p := proxyResult{
 			Decision: a.Decision, Reason: a.Reason, Request: a.Request, ResultsPerAction: a.ResultsPerAction,
 		}
 		if a.proxy != nil {
-			p.Proxy = proxyInfo{
+			p.Proxy = evaluatingProxyID{
 				Kind: a.proxy.Enforcer.String(), Name: a.proxy.GatewayOrWorkload.String(),
-				ClientIdentity: a.requestAsSeenByProxy.ClientIdentity,
+				ClientIdentity: a.checkStateAtThisProxy.ClientIdentity,
 			}
 		}
 		out = append(out, p)
@@ -133,21 +133,21 @@ func (o *proxyPathDecision) proxyResults() []proxyResult {
 // policyActionResults returns the rule-by-rule results for the RBAC filter at
 // index i of the filter chain. The result for the filter's shadow rules
 // precedes the result for its enforced rules. Either may be absent.
-func (s *proxyAuthzContext) policyActionResults(x *authz.ChainExplanation, i int) []policyActionResult {
+func (s *proxyAuthzConfig) ruleResultsForRBACFilter(x *authz.ChainExplanation, i int) []resultOfPoliciesWithAction {
 	in := &x.Stages[i]
-	var out []policyActionResult
+	var out []resultOfPoliciesWithAction
 	add := func(e *authz.Explanation, set *authz.PolicySet, dry bool) {
 		if e == nil {
 			return
 		}
-		r := policyActionResult{
-			Action: actionName(set.Action()), ExtensionProvider: in.Provider, DryRun: dry, ReachedByRequest: in.Reached,
+		r := resultOfPoliciesWithAction{
+			Action: actionName(set.Action()), ExtensionProvider: in.Provider, DryRun: dry, RequestReachesThesePolicies: in.Reached,
 		}
 		if dry && in.Provider != "" {
 			r.Action, r.DryRun = "CUSTOM", false
 		}
 		for j := range e.Policies {
-			p := s.newRuleResult(&e.Policies[j])
+			p := s.ruleResultFromExplanation(&e.Policies[j])
 			p.Action, p.IsClosestToMatching = r.Action, j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
 			r.RuleResults = append(r.RuleResults, p)
 		}
@@ -165,7 +165,7 @@ func (s *proxyAuthzContext) policyActionResults(x *authz.ChainExplanation, i int
 	return out
 }
 
-func policyActionOutcome(r *policyActionResult, e *authz.Explanation) string {
+func policyActionOutcome(r *resultOfPoliciesWithAction, e *authz.Explanation) string {
 	matched := e.Decision.Policy != ""
 	text := "no rule matches"
 	if matched {
@@ -200,31 +200,31 @@ func describePolicyActionEffect(allowed bool, action, verb string) string {
 	return verb + " allowed"
 }
 
-func writeExplanation(w io.Writer, r *checkResult, all []proxyPathDecision) {
+func writeExplanation(w io.Writer, r *checkResult, all []decisionAlongProxyPath) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
-	writeCustomAuditDryRunResults(w, r)
+	printCustomAuditAndDryRunMatches(w, r)
 	if r.HTTPStatus != 0 {
 		fmt.Fprintf(w, "  The client receives %s\n",
 			strings.TrimSpace(fmt.Sprintf("status %d. %s", r.HTTPStatus, formatResponseDetails(r.ResponseCodeDetails))))
 	} else if r.ResponseCodeDetails != "" {
 		fmt.Fprintf(w, "  The connection is closed. %s\n", formatResponseDetails(r.ResponseCodeDetails))
 	}
-	if len(all) > 1 && r.Decision != undeterminedDecision { // all paths have the same decision
-		all = []proxyPathDecision{*representativeProxyPath(all)}
+	if len(all) > 1 && r.Decision != decisionWhenManifestsInsufficient { // all paths have the same decision
+		all = []decisionAlongProxyPath{*chooseProxyPathToDisplay(all)}
 	}
 	for i := range all {
-		if all[i].condition != "" {
-			fmt.Fprintf(w, "\nIf %s: %s\n", all[i].condition, all[i].decidingProxy().Decision)
+		if all[i].whenThisPathApplies != "" {
+			fmt.Fprintf(w, "\nIf %s: %s\n", all[i].whenThisPathApplies, all[i].decidingProxy().Decision)
 		}
 		all[i].writeProxySections(w)
 	}
 	writeUnappliedPolicies(w, r)
-	writeEnforcingProxies(w, r, all[0].proxyDecisions[0].requestAsSeenByProxy.manifests)
+	writeEnforcingProxies(w, r, all[0].proxyDecisions[0].checkStateAtThisProxy.manifests)
 }
 
 // writeProxySections writes a section for the first proxy on the path and for
 // each later proxy that has policies.
-func (o *proxyPathDecision) writeProxySections(w io.Writer) {
+func (o *decisionAlongProxyPath) writeProxySections(w io.Writer) {
 	denied := false
 	for i, a := range o.proxyDecisions {
 		if i > 0 && len(a.ResultsPerAction) == 0 {
@@ -254,7 +254,7 @@ func writeUnappliedPolicies(w io.Writer, r *checkResult) {
 	others, count := 0, map[string]int{}
 	title := "\nPolicies that do not apply\n"
 	for _, n := range r.UnappliedPolicies {
-		if isForOtherTarget(n.Reason) {
+		if policySkippedForDifferentTarget(n.Reason) {
 			others++
 			continue
 		}
@@ -333,13 +333,13 @@ func (i *requestInfo) attributeRows() [][2]string {
 	return out
 }
 
-func writePolicyActionResult(w io.Writer, n int, s *policyActionResult) {
+func writePolicyActionResult(w io.Writer, n int, s *resultOfPoliciesWithAction) {
 	name := s.Action
 	if s.DryRun {
 		name += " (dry run)"
 	}
 	fmt.Fprintf(w, "\n%d. %s policies: %s", n, name, s.Outcome)
-	if !s.ReachedByRequest {
+	if !s.RequestReachesThesePolicies {
 		fmt.Fprint(w, " (not evaluated: the request is already denied above)")
 	}
 	fmt.Fprintln(w)
@@ -366,7 +366,7 @@ func writePolicyActionResult(w io.Writer, n int, s *policyActionResult) {
 	}
 }
 
-func writeMatchReasons(w io.Writer, reasons []matchReason, matched bool, indent string) {
+func writeMatchReasons(w io.Writer, reasons []ruleConditionExplanation, matched bool, indent string) {
 	for i := range reasons {
 		r := &reasons[i]
 		if r.AnyOf != nil {
@@ -380,11 +380,11 @@ func writeMatchReasons(w io.Writer, reasons []matchReason, matched bool, indent 
 			continue
 		}
 		switch {
-		case r.Attribute == noRulesPlaceholderAttribute:
+		case r.Attribute == attributeTextForRulelessPolicy:
 			fmt.Fprint(w, indent, noRulesMessage)
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
-		case r.ActualValue == reasontext.UnknownValue:
+		case r.ActualValue == reasontext.UnknownAttributeValueText:
 			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies "+
 				"require a known value)", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
 		case r.ActualValue == r.ExpectedValue:

@@ -60,7 +60,7 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 		return fmt.Errorf("%s requires AuthorizationPolicy resources, but the input contains Envoy filter chains; "+
 			"convert them with \"waypoint authz convert\"", subcommand)
 	}
-	if skipped := skippedInputFor(set); skipped.affectsResult() {
+	if skipped := skippedInputFor(set); skipped.couldChangeCommandResult() {
 		return fmt.Errorf("no AuthorizationPolicy could be read; skipped %s", skipped.fileList())
 	}
 	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
@@ -116,7 +116,7 @@ func (in *inputFlags) loadManifestsPerOverlay(cmd *cobra.Command) ([]manifest.Ov
 // parts of the input that were skipped, duplicated or read without their
 // kustomization. It also records the --exclude patterns that matched.
 func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.OverlayManifests) {
-	in.matchedExcludePatterns = append(in.matchedExcludePatterns, set.MatchedExcludePatterns...)
+	in.matchedExcludePatterns = append(in.matchedExcludePatterns, set.ExcludePatternsThatMatchedFiles...)
 	if set.NonManifestInputCount > 0 && !in.verbose {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
 			"valid Kubernetes resources: %d (use -v to list them)\n", set.NonManifestInputCount)
@@ -127,7 +127,7 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	in.warnDuplicateResources(cmd, set)
 	unbuilt := slices.DeleteFunc(slices.Clone(set.UnbuiltKustomizations), func(dir string) bool {
 		return slices.ContainsFunc(others, func(v manifest.OverlayManifests) bool {
-			return v.OverlayPath == dir && v.IsBuiltOverlay
+			return v.OverlayPath == dir && v.IsKustomizeBuildOutput
 		})
 	})
 	for i, dir := range unbuilt {
@@ -149,7 +149,7 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 // loadManifestsAndCheckExcludes reads the manifests that the flags select, and
 // returns an error if an --exclude pattern matched no file. It is for commands
 // that read only one set of manifests.
-func (in *inputFlags) loadManifestsAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
+func (in *inputFlags) loadManifestsRejectUnusedExcludes(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {
 		return nil, err
@@ -180,7 +180,7 @@ func (in *inputFlags) annotateLoadError(err error) error {
 		info, err := os.Stat(path)
 		return err == nil && info.IsDir()
 	}
-	if slices.ContainsFunc(all, (*manifest.Error).IsAvoidableByExclusion) && slices.ContainsFunc(in.files, isDir) {
+	if slices.ContainsFunc(all, (*manifest.Error).IsFixableByExcludingFiles) && slices.ContainsFunc(in.files, isDir) {
 		err = fmt.Errorf("%w\nTo skip files in a directory, use --exclude with a path, name or pattern, such as "+
 			"--exclude testdata", err)
 	}

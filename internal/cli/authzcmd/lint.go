@@ -34,7 +34,7 @@ The checks are more precise if the input also contains your Services,
 ServiceEntries, Gateways, Namespaces, Deployments, RequestAuthentications and
 MeshConfig. Use --rules to list the lint rules and --disable to turn some off.
 To turn rules off for a single policy, annotate it with
-` + lint.DisableAnnotation + `: RULE,RULE.
+` + lint.DisableLintRulesAnnotation + `: RULE,RULE.
 
 Exit codes: 0 if there are no warnings or errors, 1 if there are, 2 if the input
 is invalid or has policies that could not be read.`,
@@ -59,7 +59,7 @@ is invalid or has policies that could not be read.`,
 			"(workflow annotations) or gitlab (Code Quality)")
 	complete.FlagValues(c, "output", "text", "json", "sarif", "github", "gitlab")
 	var ids []string
-	for _, rule := range lint.Rules() {
+	for _, rule := range lint.AllRuleDefinitions() {
 		ids = append(ids, rule.ID)
 	}
 	complete.FlagValues(c, "disable", ids...)
@@ -67,7 +67,7 @@ is invalid or has policies that could not be read.`,
 }
 
 func (r *lintCmdState) run(cmd *cobra.Command) error {
-	known := lint.Rules()
+	known := lint.AllRuleDefinitions()
 	switch {
 	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, r.outputFormat):
 		return fmt.Errorf("invalid --output %q: must be text, json, sarif, github or gitlab", r.outputFormat)
@@ -75,7 +75,7 @@ func (r *lintCmdState) run(cmd *cobra.Command) error {
 		return writeLintRules(cmd.OutOrStdout(), known)
 	}
 	for _, id := range r.disabledRules {
-		if !slices.ContainsFunc(known, func(rule lint.Rule) bool { return rule.ID == id }) {
+		if !slices.ContainsFunc(known, func(rule lint.RuleDefinition) bool { return rule.ID == id }) {
 			return fmt.Errorf("--disable: unknown lint rule %q; run \"waypoint authz lint --rules\" to list the rules",
 				id)
 		}
@@ -123,7 +123,7 @@ func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, erro
 	}
 	// Warn only about skipped files that are unrelated to policies. The other
 	// skipped files become findings.
-	r.warnSkippedFiles(cmd, slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedInput) bool {
+	r.warnSkippedFiles(cmd, slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedManifest) bool {
 		return k.Impact != manifest.ImpactNone
 	}))
 	var out []lint.Finding
@@ -132,7 +132,7 @@ func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, erro
 	for _, v := range all {
 		policies += len(v.Policies) + len(v.Authentications)
 		for _, f := range lint.Check(v.Set,
-			lint.Options{DisabledRules: r.disabledRules, InputHasSeparateExamples: len(all) > 1}) {
+			lint.Options{DisabledRules: r.disabledRules, DirectoriesAreIndependent: len(all) > 1}) {
 			if text := f.String(); !known[text] {
 				known[text] = true
 				out = append(out, f)
@@ -176,7 +176,7 @@ func writeFindings(w io.Writer, findings []lint.Finding) {
 	fmt.Fprintln(w, strings.Join(parts, ", "))
 }
 
-func writeLintRules(w io.Writer, rules []lint.Rule) error {
+func writeLintRules(w io.Writer, rules []lint.RuleDefinition) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, r := range rules {
 		fmt.Fprintf(t, "%s\t%s\t%s\n", r.ID, r.Severity, r.Summary)

@@ -65,7 +65,7 @@ func TestLintReportsOverlyBroadPolicies(t *testing.T) {
 	})
 }
 
-func TestLintOmitsNotesWithoutEvidence(t *testing.T) {
+func TestLintIsQuietAboutTargetsThatMayBeDefinedElsewhere(t *testing.T) {
 	const clean = "0 errors, 0 warnings, 0 notes"
 	unnamed := strings.Replace(annotatedDeploymentYAML("job", "", ""), "namespace: shop, ", "", 1)
 	selecting := func(app string) map[string]string {

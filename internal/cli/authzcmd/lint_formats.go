@@ -90,7 +90,7 @@ var severityNames = map[lint.Severity]struct{ sarif, github, gitlab string }{
 func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 	run := sarifRun{ColumnKind: "utf16CodeUnits", Results: []sarifResult{}}
 	run.Tool.Driver = sarifDriver{Name: "waypoint authz lint", InformationURI: lintRulesURL}
-	rules := lint.Rules()
+	rules := lint.AllRuleDefinitions()
 	for _, r := range rules {
 		rule := sarifRule{ID: r.ID, ShortDescription: sarifText{r.Summary}, HelpURI: lintRulesURL + "#rules"}
 		rule.DefaultConfiguration.Level = severityNames[r.Severity].sarif
@@ -99,7 +99,7 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 	for i := range findings {
 		f := &findings[i]
 		result := sarifResult{
-			RuleID: f.RuleID, RuleIndex: slices.IndexFunc(rules, func(r lint.Rule) bool { return r.ID == f.RuleID }),
+			RuleID: f.RuleID, RuleIndex: slices.IndexFunc(rules, func(r lint.RuleDefinition) bool { return r.ID == f.RuleID }),
 			Level: severityNames[f.Severity].sarif,
 			Message: sarifText{
 				escapeSARIF(f.Object+": "+f.Message) + ".\n" + escapeSARIF(suggestedFixSentence(f)) + ".",

@@ -96,15 +96,15 @@ func isUnderAnyRoot(path string, roots []string) bool {
 	return false
 }
 
-func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrate.Plan, error) {
-	set, err := in.loadManifestsAndCheckExcludes(cmd)
+func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrate.SidecarToWaypointPlan, error) {
+	set, err := in.loadManifestsRejectUnusedExcludes(cmd)
 	if err != nil {
 		return nil, err
 	}
 	if err := checkNoRelevantFilesSkipped(set); err != nil {
 		return nil, err
 	}
-	if !set.HasKindInNamespace("Service", in.namespace) {
+	if !set.NamespaceHasObjectOfKind("Service", in.namespace) {
 		return nil, fmt.Errorf(
 			"the input has no Service in namespace %s; add the Services, or choose a namespace with -n", in.namespace)
 	}
@@ -123,9 +123,9 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 // unsafe.
 func checkNoRelevantFilesSkipped(set *manifest.Set) error {
 	switch {
-	case skippedInputForMesh(set).affectsResult():
+	case listUnevaluatedManifestFiles(set).couldChangeCommandResult():
 		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead",
-			skippedInputForMesh(set).fileList())
+			listUnevaluatedManifestFiles(set).fileList())
 	case len(set.InvalidObjects) > 0:
 		return fmt.Errorf("an invalid resource was skipped: %w", set.InvalidObjects[0])
 	case len(set.UnbuiltKustomizations) > 0:
@@ -138,7 +138,7 @@ func checkNoRelevantFilesSkipped(set *manifest.Set) error {
 // writeMigrationFiles writes the generated manifests to directory. It writes
 // nothing and returns an error if a file already exists with different
 // contents, because the user may have edited it.
-func writeMigrationFiles(directory string, files []migrate.File) error {
+func writeMigrationFiles(directory string, files []migrate.StepManifestFile) error {
 	for _, f := range files {
 		path := filepath.Join(directory, f.Name)
 		old, err := os.ReadFile(path)
@@ -168,7 +168,7 @@ type migrationStep struct {
 // migrationSteps returns the steps that carry out a migration from sidecars to
 // a waypoint. They are ordered so that a request that the sidecars deny is
 // never allowed during the migration.
-func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep) {
+func migrationSteps(plan *migrate.SidecarToWaypointPlan, directory string) (steps []migrationStep) {
 	kubectl := func(args ...string) string {
 		for i, arg := range args {
 			args[i] = query.ShellQuote(arg)
@@ -213,7 +213,7 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 	return steps
 }
 
-func writeMigration(w io.Writer, plan *migrate.Plan, differences []migrate.DecisionDifference, steps []migrationStep) {
+func writeMigration(w io.Writer, plan *migrate.SidecarToWaypointPlan, differences []migrate.DecisionDifference, steps []migrationStep) {
 	if len(differences) == 0 {
 		fmt.Fprintln(w, "No decision changes.")
 	} else {
@@ -224,14 +224,14 @@ func writeMigration(w io.Writer, plan *migrate.Plan, differences []migrate.Decis
 		if d.TCP {
 			kind = "TCP"
 		}
-		if strings.HasPrefix(d.Target, "Workload/") || strings.HasPrefix(d.Target, "Pod/") {
+		if strings.HasPrefix(d.DestinationName, "Workload/") || strings.HasPrefix(d.DestinationName, "Pod/") {
 			kind += " to the pods' own addresses"
 		}
-		fmt.Fprintf(w, "  %s (%s)\n", d.Target, kind)
+		fmt.Fprintf(w, "  %s (%s)\n", d.DestinationName, kind)
 		for _, change := range d.Changes {
 			fmt.Fprintf(w, "    %s\n", change)
 		}
-		if d.SearchLimitReached {
+		if d.ChangeListIsIncomplete {
 			fmt.Fprintln(w, "    The policies are too large to compare completely, so more decisions may change.")
 		}
 	}

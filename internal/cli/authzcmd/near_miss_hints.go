@@ -14,7 +14,7 @@ import (
 // the request almost matches, according to the explanation x. Examples are a
 // host that differs only by a port, and a method that differs only in case. The
 // policy's author probably intended such a request to match.
-func almostMatchingConditionHints(x *authz.ChainExplanation) []string {
+func warningsForNearlyMatchedRules(x *authz.ChainExplanation) []string {
 	var out []string
 	seen := map[string]bool{}
 	var walk func(list []authz.Reason)
@@ -23,7 +23,7 @@ func almostMatchingConditionHints(x *authz.ChainExplanation) []string {
 			for _, alternative := range r.AnyOf {
 				walk(alternative)
 			}
-			if h := almostMatchingConditionHint(&r); h != "" && !seen[h] {
+			if h := warningIfValueNearlyMatches(&r); h != "" && !seen[h] {
 				seen[h] = true
 				out = append(out, h)
 			}
@@ -44,7 +44,7 @@ func almostMatchingConditionHints(x *authz.ChainExplanation) []string {
 	return out
 }
 
-func almostMatchingConditionHint(r *authz.Reason) string {
+func warningIfValueNearlyMatches(r *authz.Reason) string {
 	got, err := strconv.Unquote(r.Got)
 	wants := reasontext.FormatExpectedValue(r.Attribute, r.Wanted)
 	if err != nil || strings.HasPrefix(wants, "not ") {

@@ -38,14 +38,14 @@ warns that its result may be incomplete.`,
 			if err != nil {
 				return err
 			}
-			if err := traffic.WriteCalls(cmd.OutOrStdout(), history.ObservationWindow, history.Calls); err != nil {
+			if err := traffic.WriteObservedCallsAsJSONLines(cmd.OutOrStdout(), history.ObservationWindow, history.ObservedServiceCalls); err != nil {
 				return err
 			}
 			writeIncompleteMetricsWarnings(cmd.ErrOrStderr(), history.ObservationWindow)
 			switch {
 			case len(history.Warnings) > 0:
 				return errors.New("the list of calls may be incomplete")
-			case len(history.Calls) == 0:
+			case len(history.ObservedServiceCalls) == 0:
 				return fmt.Errorf("no calls to namespace %s were found; check that Prometheus scrapes the "+
 					"waypoints and ztunnels", strings.Join(namespaces, ", "))
 			}

@@ -80,7 +80,7 @@ func TestSuggestReadsObservedCalls(t *testing.T) {
 		tempFile(t, "calls.jsonl", call+strings.Replace(call, "v1", "v2", 1)))
 }
 
-func TestSuggestKeepsPortsAndProtectsPods(t *testing.T) {
+func TestSuggestedPoliciesKeepPortsAndCoverDirectPodAccess(t *testing.T) {
 	const mesh = `apiVersion: v1
 kind: Namespace
 metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient}}

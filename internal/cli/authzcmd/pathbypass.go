@@ -15,7 +15,7 @@ import (
 // as written but a backend could interpret it as a denied path. It tries each
 // stronger path normalization mode, and then the most lenient interpretation.
 func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
-	if out.Decision != "ALLOW" || q.TCP {
+	if out.Decision != "ALLOW" || q.IsTCPConnection {
 		return
 	}
 	at := slices.Index(pathNormalizationModes, q.authzContext.pathNormalization)
@@ -25,7 +25,7 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 			continue
 		}
 		if r, err := q.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
-			q.warnIfNormalizedPathDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
+			q.warnOfPathNormalizationBypass(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}
 	}
@@ -35,7 +35,7 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 	other := *q
 	other.Path = decodePathLeniently(out.Request.Path)
 	if r, err := other.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warnIfNormalizedPathDenied(out, r,
+		q.warnOfPathNormalizationBypass(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
 }
@@ -44,7 +44,7 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 // deny r. The request r is a copy of the user's request, with the path
 // normalized as a backend might normalize it. The result reports whether a
 // warning was added.
-func (q *checkCmdState) warnIfNormalizedPathDenied(out *checkResult, r *authz.Request, advice string) bool {
+func (q *checkCmdState) warnOfPathNormalizationBypass(out *checkResult, r *authz.Request, advice string) bool {
 	d := q.authzContext.authzChain.Decide(r)
 	if d.Allowed {
 		return false

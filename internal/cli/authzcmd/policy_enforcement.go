@@ -11,7 +11,7 @@ import (
 
 // A policyEnforcement lists the proxies that enforce a policy, and the policy's
 // likely misconfigurations.
-type policyEnforcement struct {
+type policyEnforcementReport struct {
 	Namespace        string           `json:"namespace"`
 	Name             string           `json:"name"`
 	File             string           `json:"file,omitempty"`
@@ -30,9 +30,9 @@ type enforcingProxy struct {
 	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
 	// Name is the name of the gateway, or of the workload that the ztunnel or
 	// sidecar serves.
-	Name               string `json:"name"`
-	ProtectedResource  string `json:"guards"` // the protected resource
-	SeesHTTPAttributes bool   `json:"http"`   // the proxy sees HTTP attributes
+	Name                  string `json:"name"`
+	ProtectedResourceName string `json:"guards"` // the protected resource
+	SeesHTTPAttributes    bool   `json:"http"`   // the proxy sees HTTP attributes
 }
 
 type policyMisconfiguration struct {
@@ -45,18 +45,18 @@ type policyMisconfiguration struct {
 
 // findPolicyEnforcements returns, for each policy in the input, the proxies
 // that enforce it.
-func (s *proxyAuthzContext) findPolicyEnforcements() []policyEnforcement {
+func (s *proxyAuthzConfig) findProxiesEnforcingEachPolicy() []policyEnforcementReport {
 	mesh := s.manifests.Mesh
 	mesh.Policies = s.manifests.IstioPolicies()
 	if s.target != nil {
 		mesh.Version = s.target.Version
 	}
 	enforcementOf := mesh.Enforcements()
-	var out []policyEnforcement
+	var out []policyEnforcementReport
 	for i := range s.manifests.Policies {
 		p := &s.manifests.Policies[i]
 		place := p.FieldLocation("")
-		one := policyEnforcement{
+		one := policyEnforcementReport{
 			Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line,
 			EnforcingProxies: []enforcingProxy{},
 		}
@@ -81,7 +81,7 @@ func (s *proxyAuthzContext) findPolicyEnforcements() []policyEnforcement {
 // setMisconfigurationLineNumbers sets the line number of each likely
 // misconfiguration in e to the manifest line of the policy field that causes
 // it.
-func (e *policyEnforcement) setMisconfigurationLineNumbers(set *manifest.Set) {
+func (e *policyEnforcementReport) setMisconfigurationLineNumbers(set *manifest.Set) {
 	for i := range e.Misconfigurations {
 		if t := &e.Misconfigurations[i]; t.Field != "" {
 			t.Line = set.Policy(e.Namespace, e.Name).FieldLocation("spec." + t.Field).Line
@@ -112,16 +112,16 @@ func describeMissingResource(o istio.Object) string {
 func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 	others := map[string]bool{}
 	for _, n := range r.UnappliedPolicies {
-		if isForOtherTarget(n.Reason) {
+		if policySkippedForDifferentTarget(n.Reason) {
 			others[n.Namespace+"/"+n.Name] = true
 		}
 	}
 	withPitfalls := 0
 	title := "\nWhere each policy is enforced\n"
-	unknown := policiesWithUnknownEnforcer{}
+	unknown := policiesWithUnknownProxy{}
 	for i := range r.PolicyEnforcements {
 		e := &r.PolicyEnforcements[i]
-		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Misconfigurations) == 0 || unknown.addIfUnknown(e) {
+		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Misconfigurations) == 0 || unknown.addIfManifestsAreMissing(e) {
 			continue
 		} else if other {
 			if withPitfalls++; withPitfalls > 4*maxListedItems {
@@ -148,43 +148,43 @@ func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 		fmt.Fprintf(w,
 			"  %d more policies for other targets have problems; run \"waypoint authz lint\" to see them\n", more)
 	}
-	unknown.write(w, title)
+	unknown.printByMissingResource(w, title)
 }
 
 // policiesWithUnknownEnforcer holds the policies whose enforcing proxies cannot
 // be determined. It groups them by the resource that is missing from the input,
 // because in a large set of policies the same resource is often missing for all
 // of them.
-type policiesWithUnknownEnforcer struct {
-	reasons          []string
-	policiesByReason map[string][]string
+type policiesWithUnknownProxy struct {
+	reasons                   []string
+	policiesByMissingResource map[string][]string
 }
 
 // addIfUnknown adds the policy e to q if missing manifests prevent finding any
 // proxy that enforces it. A policy with a likely misconfiguration is not added,
 // because there is more to report about it. The result reports whether the
 // policy was added.
-func (q *policiesWithUnknownEnforcer) addIfUnknown(e *policyEnforcement) bool {
+func (q *policiesWithUnknownProxy) addIfManifestsAreMissing(e *policyEnforcementReport) bool {
 	if len(e.EnforcingProxies) > 0 || len(e.Misconfigurations) > 0 || len(e.MissingResources) == 0 {
 		return false
 	}
-	if q.policiesByReason == nil {
-		q.policiesByReason = map[string][]string{}
+	if q.policiesByMissingResource == nil {
+		q.policiesByMissingResource = map[string][]string{}
 	}
 	cause := e.describeEnforcingProxies()
-	if q.policiesByReason[cause] == nil {
+	if q.policiesByMissingResource[cause] == nil {
 		q.reasons = append(q.reasons, cause)
 	}
-	q.policiesByReason[cause] = append(q.policiesByReason[cause], e.Namespace+"/"+e.Name)
+	q.policiesByMissingResource[cause] = append(q.policiesByMissingResource[cause], e.Namespace+"/"+e.Name)
 	return true
 }
 
 // write prints one line for each resource that is missing from the manifests.
 // Each line names a few of the policies whose enforcing proxies cannot be
 // determined without that resource.
-func (q *policiesWithUnknownEnforcer) write(w io.Writer, title string) {
+func (q *policiesWithUnknownProxy) printByMissingResource(w io.Writer, title string) {
 	for _, cause := range q.reasons {
-		names := q.policiesByReason[cause]
+		names := q.policiesByMissingResource[cause]
 		if more := len(names) - maxListedItems; more > 1 {
 			names = append(names[:maxListedItems:maxListedItems], fmt.Sprintf("and %d more", more))
 		}
@@ -200,15 +200,15 @@ const maxListedItems = 5
 
 // describeEnforcingProxies returns a description of the proxies that enforce
 // the policy, for the text output.
-func (e *policyEnforcement) describeEnforcingProxies() string {
+func (e *policyEnforcementReport) describeEnforcingProxies() string {
 	var parts []string
 	for _, by := range e.EnforcingProxies {
 		text := by.Kind + " of " + by.Name
 		if by.Kind == "waypoint" || by.Kind == "gateway" {
 			text = by.Kind + " " + strings.TrimPrefix(by.Name, "Gateway ")
 		}
-		if by.ProtectedResource != by.Name {
-			text += " for " + by.ProtectedResource
+		if by.ProtectedResourceName != by.Name {
+			text += " for " + by.ProtectedResourceName
 		}
 		if !by.SeesHTTPAttributes {
 			text += " (without HTTP attributes)"

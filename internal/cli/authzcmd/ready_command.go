@@ -19,7 +19,7 @@ import (
 )
 
 // A readyCmdState holds the flags of one run of "waypoint authz ready".
-type readyCmdState struct {
+type enforcementReadinessFlags struct {
 	inputFlags
 	prometheus                           prometheusFlags
 	requiredStablePeriod, lookbackPeriod model.Duration
@@ -27,9 +27,9 @@ type readyCmdState struct {
 	target, outputFormat                 string
 }
 
-func readyCommand() *cobra.Command {
+func newEnforcementReadinessCommand() *cobra.Command {
 	// A week is long enough for weekly jobs.
-	r := readyCmdState{requiredStablePeriod: model.Duration(7 * 24 * time.Hour)}
+	r := enforcementReadinessFlags{requiredStablePeriod: model.Duration(7 * 24 * time.Hour)}
 	c := &cobra.Command{
 		Use:   "ready --prometheus <url> -f <policies> -f <mesh>",
 		Short: "Check against Prometheus whether policies are safe to enforce",
@@ -60,7 +60,7 @@ and otherwise 1.`,
 	return c
 }
 
-func (r *readyCmdState) run(cmd *cobra.Command, args []string) error {
+func (r *enforcementReadinessFlags) run(cmd *cobra.Command, args []string) error {
 	r.addFileArgs(args)
 	r.lookbackPeriod = cmp.Or(r.lookbackPeriod, 2*r.requiredStablePeriod)
 	switch {
@@ -83,15 +83,15 @@ func (r *readyCmdState) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	history, err := r.prometheus.readCallHistory(cmd, observe.NamespacesToQuery(policies.Manifests), r.lookbackPeriod)
+	history, err := r.prometheus.readCallHistory(cmd, observe.NamespacesWhoseMetricsAreNeeded(policies.Manifests), r.lookbackPeriod)
 	if err != nil {
 		return err
 	}
-	check := observe.ReadinessCheck{
-		PolicyReplayer: policies, RequiredStablePeriod: time.Duration(r.requiredStablePeriod),
+	check := observe.SafeToEnforceCheck{
+		PolicyReplayer: policies, MinTimeWithoutGapsOrNewCallers: time.Duration(r.requiredStablePeriod),
 		IgnoreCronJobs: r.ignoreCronJobs,
 	}
-	results, unprotected := check.Run(history)
+	results, unprotected := check.CheckEachDestination(history)
 	if r.target != "" {
 		results, unprotected = slices.DeleteFunc(results,
 			func(x observe.ReadinessResult) bool { return x.Target != r.target }),
@@ -126,8 +126,8 @@ func (r *readyCmdState) run(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-func (r *readyCmdState) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
-	set, err := r.loadManifestsAndCheckExcludes(cmd)
+func (r *enforcementReadinessFlags) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
+	set, err := r.loadManifestsRejectUnusedExcludes(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func (r *readyCmdState) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, err
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "ready")
 	}
-	observe.RemoveDryRunAnnotations(set)
+	observe.MakeDryRunPoliciesEnforced(set)
 	p := &traffic.Replayer{Manifests: set}
 	if p.PathOptions, err = normalizationOptions(set, ""); err != nil {
 		return nil, err

@@ -41,7 +41,7 @@ type replayResult struct {
 	// enforced. Its groups are the requests whose decision would change.
 	DryRunReport *traffic.ReplayReport `json:"dryRun,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
-	SkippedInput skippedInput `json:"skippedInput,omitempty"`
+	SkippedInput unevaluatedManifestFiles `json:"skippedInput,omitempty"`
 }
 
 func replayCommand() *cobra.Command {
@@ -106,26 +106,26 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 			return err
 		}
 	}
-	r.matchedExcludePatterns = after.Manifests.MatchedExcludePatterns
+	r.matchedExcludePatterns = after.Manifests.ExcludePatternsThatMatchedFiles
 	if before != nil {
-		r.matchedExcludePatterns = append(r.matchedExcludePatterns, before.Manifests.MatchedExcludePatterns...)
+		r.matchedExcludePatterns = append(r.matchedExcludePatterns, before.Manifests.ExcludePatternsThatMatchedFiles...)
 	}
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
 	out := replayResult{ReplayReport: &traffic.ReplayReport{}, UndecidedCountByReason: map[string]int{}}
 	var enforced *traffic.Replayer
-	if set := after.Manifests.WithDryRunsEnforced(); set != nil {
+	if set := after.Manifests.CopyWithDryRunPoliciesEnforced(); set != nil {
 		enforced = &traffic.Replayer{
 			Manifests: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode,
 			PathOptions: after.PathOptions,
 		}
-		out.DryRunReport = &traffic.ReplayReport{Groups: []*traffic.RequestGroup{}}
+		out.DryRunReport = &traffic.ReplayReport{Groups: []*traffic.SimilarRequestGroup{}}
 	}
 	others := 0
 	called := map[istio.Object]bool{} // the zero Object is an unknown target
 	stats, err := r.accessLogFlags.readLogs(cmd, files, func(e *traffic.LogEntry) error {
-		if !after.IsForTarget(e) {
+		if !after.EntryMayBeForSelectedService(e) {
 			others++
 			return nil
 		}
@@ -178,7 +178,7 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 	if before != nil {
 		out.SkippedInput = append(out.SkippedInput, skippedInputFor(before.Manifests, targets...)...)
 	}
-	out.LogLineCount, out.UnparsedLineCount, out.Notes = stats.LineCount, stats.UnparsedLines, after.AssumptionNotes
+	out.LogLineCount, out.UnparsedLineCount, out.Notes = stats.LineCount, stats.UnparsedLines, after.EvaluationAssumptions
 	if others > 0 {
 		out.Notes = append(out.Notes,
 			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.TargetName, others))
@@ -195,7 +195,7 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 		}
 	}
 	writeLogWarnings(cmd.ErrOrStderr(), stats)
-	if out.SkippedInput.affectsResult() {
+	if out.SkippedInput.couldChangeCommandResult() {
 		return exitStatus(exitError)
 	}
 	if len(out.Groups)+len(out.UndecidedCountByReason)+out.UnparsedLineCount > 0 {
@@ -214,7 +214,7 @@ func (r *replayCmdState) loadPolicies(cmd *cobra.Command, in inputFlags) (*traff
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "replay")
 	}
-	flags := evalFlags{podDataplaneModeFlag: r.podDataplaneModeFlag}
+	flags := proxyConfigSelectionFlags{podDataplaneModeFlag: r.podDataplaneModeFlag}
 	p := &traffic.Replayer{Manifests: set, TargetOptions: r.TargetOptions}
 	p.TargetOptions.Namespace = in.namespace
 	if p.DefaultPodMode, err = flags.podDataplaneMode(); err != nil {
@@ -232,14 +232,14 @@ func (r *replayCmdState) loadPolicies(cmd *cobra.Command, in inputFlags) (*traff
 const maxRequestGroupsShown = 50
 
 func (r *replayResult) writeText(w io.Writer, compared bool) {
-	total := r.AllowedCount + r.DeniedCount + r.UnknownCount
+	total := r.AllowedCount + r.DeniedCount + r.UndecidableRequestCount
 	word := "requests"
 	if total == 1 {
 		word = "request"
 	}
 	fmt.Fprintf(w, "%d %s: %d allowed, %d denied", total, word, r.AllowedCount, r.DeniedCount)
-	if r.UnknownCount > 0 {
-		fmt.Fprintf(w, ", %d undecided because the log lacks an attribute", r.UnknownCount)
+	if r.UndecidableRequestCount > 0 {
+		fmt.Fprintf(w, ", %d undecided because the log lacks an attribute", r.UndecidableRequestCount)
 	}
 	fmt.Fprintln(w)
 	if compared && len(r.Groups) == 0 {
@@ -247,7 +247,7 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 	}
 	for i, g := range r.Groups {
 		if i == maxRequestGroupsShown {
-			rest := r.UngroupedCount
+			rest := r.RequestsBeyondGroupLimit
 			for _, g := range r.Groups[i:] {
 				rest += g.Count
 			}
@@ -288,8 +288,8 @@ func (r *replayResult) writeDryRun(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "\nIf the dry-run policies were enforced: %d allowed, %d denied", d.AllowedCount, d.DeniedCount)
-	if d.UnknownCount > 0 {
-		fmt.Fprintf(w, ", %d undecided", d.UnknownCount)
+	if d.UndecidableRequestCount > 0 {
+		fmt.Fprintf(w, ", %d undecided", d.UndecidableRequestCount)
 	}
 	fmt.Fprintln(w)
 	for _, g := range d.Groups[:min(len(d.Groups), maxRequestGroupsShown)] {
@@ -300,13 +300,13 @@ func (r *replayResult) writeDryRun(w io.Writer) {
 	}
 }
 
-func writeRequestGroup(w io.Writer, g *traffic.RequestGroup) {
+func writeRequestGroup(w io.Writer, g *traffic.SimilarRequestGroup) {
 	change := string(g.Decision)
 	if g.PreviousDecision != "" {
 		change = string(g.PreviousDecision) + " -> " + change
 	}
 	description := "a connection"
-	if g.FromMetrics {
+	if g.IsDerivedFromMetrics {
 		description = "calls"
 	}
 	if g.Method != "" {

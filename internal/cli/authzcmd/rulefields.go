@@ -12,7 +12,7 @@ import (
 
 // A ruleField is a field of an AuthorizationPolicy rule that holds a list of
 // values.
-type ruleField struct {
+type policyRuleListField struct {
 	// path is the field's path relative to the rule, such as
 	// to[0].operation.methods.
 	path string
@@ -24,11 +24,11 @@ type ruleField struct {
 }
 
 // ruleFields returns the non-empty fields of r.
-func ruleFields(r *securityv1beta1.Rule) []ruleField {
-	var out []ruleField
+func ruleFields(r *securityv1beta1.Rule) []policyRuleListField {
+	var out []policyRuleListField
 	add := func(path, attribute string, values []string) {
 		if len(values) > 0 {
-			out = append(out, ruleField{path, attribute, values})
+			out = append(out, policyRuleListField{path, attribute, values})
 		}
 	}
 	for i, from := range r.GetFrom() {

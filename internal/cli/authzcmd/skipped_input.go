@@ -15,30 +15,30 @@ import (
 
 // A skippedFile is an input file that could not be evaluated. It is an entry of
 // "skippedInput" in the JSON output.
-type skippedFile struct {
-	manifest.SkippedInput
+type unevaluatedManifestFile struct {
+	manifest.SkippedManifest
 	// AffectsResult is true if evaluating this file could change the result.
-	AffectsResult bool `json:"affectsResult"`
+	CouldChangeCommandResult bool `json:"affectsResult"`
 	// ChangedInDiff is set by "waypoint authz diff" if the file differs between
 	// the old and the new input.
-	ChangedInDiff bool `json:"changed,omitempty"`
+	DiffersBetweenOldAndNew bool `json:"changed,omitempty"`
 }
 
 // skippedInput lists the relevant input files that a subcommand could not
 // evaluate. Every subcommand includes the list in its output, and exits with
 // code 2 if one of the files could affect the result.
-type skippedInput []skippedFile
+type unevaluatedManifestFiles []unevaluatedManifestFile
 
 // skippedInputFor returns the manifest files in set that could not be
 // evaluated. It marks the files that could affect decisions for the given
 // targets, or for any policy if no target is given.
-func skippedInputFor(set *manifest.Set, targets ...istio.Object) skippedInput {
-	var out skippedInput
+func skippedInputFor(set *manifest.Set, targets ...istio.Object) unevaluatedManifestFiles {
+	var out unevaluatedManifestFiles
 	for i := range set.SkippedInputs {
 		k := &set.SkippedInputs[i]
 		affects := len(targets) == 0 && k.Impact >= manifest.ImpactUnknown ||
-			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.SkippedInputAffects(k, o) })
-		out = append(out, skippedFile{SkippedInput: *k, AffectsResult: affects})
+			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.SkippedManifestMayAffectTarget(k, o) })
+		out = append(out, unevaluatedManifestFile{SkippedManifest: *k, CouldChangeCommandResult: affects})
 	}
 	return out
 }
@@ -46,13 +46,13 @@ func skippedInputFor(set *manifest.Set, targets ...istio.Object) skippedInput {
 // skippedInputForMesh returns the manifest files in set that could not be
 // evaluated. It marks the files that could affect any policy, or that could
 // change which proxies serve a Service. The set may be nil.
-func skippedInputForMesh(set *manifest.Set) skippedInput {
+func listUnevaluatedManifestFiles(set *manifest.Set) unevaluatedManifestFiles {
 	if set == nil {
-		return skippedInput{}
+		return unevaluatedManifestFiles{}
 	}
-	out := append(skippedInput{}, skippedInputFor(set)...)
+	out := append(unevaluatedManifestFiles{}, skippedInputFor(set)...)
 	for i := range out {
-		out[i].AffectsResult = out[i].Impact >= manifest.ImpactEnforcingProxies
+		out[i].CouldChangeCommandResult = out[i].Impact >= manifest.ImpactEnforcingProxies
 	}
 	return out
 }
@@ -68,21 +68,23 @@ func parseTargetFlag(name, namespace string) []istio.Object {
 }
 
 // filesAffectingResult returns the skipped files that could affect the result.
-func (s skippedInput) filesAffectingResult() []manifest.SkippedInput {
-	var out []manifest.SkippedInput
+func (s unevaluatedManifestFiles) filesAffectingResult() []manifest.SkippedManifest {
+	var out []manifest.SkippedManifest
 	for i := range s {
-		if s[i].AffectsResult {
-			out = append(out, s[i].SkippedInput)
+		if s[i].CouldChangeCommandResult {
+			out = append(out, s[i].SkippedManifest)
 		}
 	}
 	return out
 }
 
-func (s skippedInput) affectsResult() bool { return len(s.filesAffectingResult()) > 0 }
+func (s unevaluatedManifestFiles) couldChangeCommandResult() bool {
+	return len(s.filesAffectingResult()) > 0
+}
 
 // fileList returns the comma-separated names of the skipped files that could
 // affect the result.
-func (s skippedInput) fileList() string {
+func (s unevaluatedManifestFiles) fileList() string {
 	var names []string
 	for _, k := range s.filesAffectingResult() {
 		names = append(names, lint.EscapeControlChars(k.File))
@@ -93,23 +95,23 @@ func (s skippedInput) fileList() string {
 // writeIncompleteNotice writes a line that names the skipped files that could
 // affect the result, if there are any. The line starts with prefix, which can
 // make it a comment in YAML output.
-func (s skippedInput) writeIncompleteNotice(w io.Writer, prefix string) {
-	if s.affectsResult() {
+func (s unevaluatedManifestFiles) writeIncompleteNotice(w io.Writer, prefix string) {
+	if s.couldChangeCommandResult() {
 		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.fileList())
 	}
 }
 
 // errIfAffectsResult returns the error for exit code 2 if a skipped file could
 // affect the result, and nil otherwise.
-func (s skippedInput) errIfAffectsResult() error {
-	if s.affectsResult() {
+func (s unevaluatedManifestFiles) errIfResultMayBeWrong() error {
+	if s.couldChangeCommandResult() {
 		return exitStatus(exitError)
 	}
 	return nil
 }
 
 // warnSkippedFiles explains on standard error why each file was skipped.
-func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.SkippedInput) {
+func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.SkippedManifest) {
 	for i := range skipped {
 		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",
@@ -125,24 +127,24 @@ func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Sk
 // file that could not be evaluated might reverse it. A denial by a DENY policy
 // cannot be reversed by a file that only adds policies. No denial can be
 // reversed by a file that can only deny more requests.
-func (r *checkResult) adjustDecisionForSkippedFiles(set *manifest.Set, target *manifest.Target) {
+func (r *checkResult) markUncertainIfFilesWereSkipped(set *manifest.Set, target *manifest.Target) {
 	denied := r.Decision == "DENY"
 	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"
 	for i := range set.SkippedInputs {
 		k := &set.SkippedInputs[i]
-		isFinal := denied && k.CanOnlyDenyMore() || explicit && k.OnlyAddsPolicies()
-		r.SkippedInput = append(r.SkippedInput, skippedFile{
-			SkippedInput: *k, AffectsResult: !isFinal && set.SkippedInputAffects(k, target.Object, target.Gateway),
+		isFinal := denied && k.CannotAllowMoreRequests() || explicit && k.HasOnlyWholePoliciesNotPatches()
+		r.SkippedInput = append(r.SkippedInput, unevaluatedManifestFile{
+			SkippedManifest: *k, CouldChangeCommandResult: !isFinal && set.SkippedManifestMayAffectTarget(k, target.Object, target.Gateway),
 		})
 	}
-	if !r.SkippedInput.affectsResult() || r.Decision == undeterminedDecision {
+	if !r.SkippedInput.couldChangeCommandResult() || r.Decision == decisionWhenManifestsInsufficient {
 		return
 	}
-	r.PossibleDecisions = []conditionalDecision{{
+	r.PossibleDecisions = []authzDecisionWithCondition{{
 		Condition: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
 		DecidingPolicy: r.DecidingPolicy, ClosestAllowRule: r.ClosestAllowRule, DecidingProxy: r.DecidingProxy,
 	}}
-	r.Decision, r.Reason = undeterminedDecision, "the decision depends on input that could not be read"
+	r.Decision, r.Reason = decisionWhenManifestsInsufficient, "the decision depends on input that could not be read"
 	r.HTTPStatus, r.ResponseCodeDetails, r.DecidingPolicy, r.ClosestAllowRule, r.CustomPolicy, r.DecidingProxy = 0, "",
 		nil, nil, nil, nil
 }

@@ -16,7 +16,7 @@ func policyWithFluxVariable(service, action string) string {
 		`, rules: [{to: [{operation: {hosts: ["admin.${DOMAIN}"]}}]}]`)
 }
 
-const helmPolicy = `{{- if .Values.policy.enabled }}
+const policyAsHelmTemplate = `{{- if .Values.policy.enabled }}
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:
@@ -42,8 +42,8 @@ func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 			"p/hidden.yaml": policyYAML("hosts",
 				cartTargetRef+", rules: [{to: [{operation: {hosts: [a.${DOMAIN}]}}]}]"),
 		},
-		"Helm":  {"p/chart/templates/hidden.yaml": helmPolicy},
-		"Jinja": {"p/hidden.yaml.j2": helmPolicy},
+		"Helm":  {"p/chart/templates/hidden.yaml": policyAsHelmTemplate},
+		"Jinja": {"p/hidden.yaml.j2": policyAsHelmTemplate},
 		"Helm values": {"p/hidden.yaml": objectYAML("helm.toolkit.fluxcd.io/v2", "HelmRelease", "app", "",
 			"values: {extraObjects: [{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy}]}")},
 		"patch of a remote base": {
@@ -110,9 +110,9 @@ func TestIrrelevantSkippedFilesKeepDecision(t *testing.T) {
 			"another Service", withExtraFile(policyWithFluxVariable("stock", "DENY")), "check . -o json", exitOK,
 			`"affectsResult": false`,
 		},
-		{"another namespace", withExtraFile(strings.Replace(helmPolicy, "shop", "web", 1)), "check .", exitOK, "ALLOW"},
+		{"another namespace", withExtraFile(strings.Replace(policyAsHelmTemplate, "shop", "web", 1)), "check .", exitOK, "ALLOW"},
 		{
-			"the root namespace", withExtraFile(strings.Replace(helmPolicy, "shop", "istio-system", 1)), "check .",
+			"the root namespace", withExtraFile(strings.Replace(policyAsHelmTemplate, "shop", "istio-system", 1)), "check .",
 			exitError, "x.yaml",
 		},
 		{
@@ -148,7 +148,7 @@ func TestDiffReportsSkippedFiles(t *testing.T) {
 	read := file("read.yaml", allowGetPolicy())
 	deny, allow := file("x.yaml", policyWithFluxVariable("cart", "DENY")),
 		file("x.yaml", policyWithFluxVariable("cart", "ALLOW"))
-	chart := mergeFiles(read, file("c/templates/p.yaml", helmPolicy))
+	chart := mergeFiles(read, file("c/templates/p.yaml", policyAsHelmTemplate))
 	values := func(text string) map[string]string { return file("c/values.yaml", text) }
 	domain := func(name string) map[string]string {
 		return file("vars.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: vars}\ndata: {DOMAIN: "+name+"}\n")

@@ -28,7 +28,7 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	counts := map[string]int{}
 	for seed := range uint64(1200) {
 		text, q := meshgen.RandomMesh(seed)
-		m := subcommandConsistencyCase{t: t, seed: seed, dir: dir, meshYAML: text, request: q, portIsKnown: true}
+		m := sameDecisionTestCase{t: t, seed: seed, dir: dir, meshYAML: text, requestToAuthorize: q, portIsKnown: true}
 		m.meshFile = m.writeInputFile("mesh.yaml", text)
 		check, code := runForCheckResult(t,
 			append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(m.meshFile, q)...))
@@ -38,19 +38,19 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 			continue
 		}
 		m.wantDecision = check.Decision
-		if m.request.TargetResource == "" {
-			m.request.TargetResource = check.Target.ResourceName
+		if m.requestToAuthorize.TargetResource == "" {
+			m.requestToAuthorize.TargetResource = check.Target.ResourceName
 		}
 		counts[m.wantDecision]++
-		m.verifyProxypathEvaluatorAgrees()
-		if m.verifyPolicyfilePackageAgrees(check) {
+		m.compareWithEvaluatorAPI()
+		if m.compareWithInProcessEnforcement(check) {
 			counts["program"]++
 		}
-		m.verifyTestCommandAgrees()
-		if m.verifyReplayCommandAgrees() {
+		m.compareWithAuthzTestCommand()
+		if m.compareWithAccessLogReplay() {
 			counts["replay"]++
 		}
-		if m.verifyDiffCommandAgrees() {
+		if m.compareWithAuthzDiffCommand() {
 			counts["diff"]++
 		}
 		if t.Failed() {
@@ -64,17 +64,17 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	}
 }
 
-type subcommandConsistencyCase struct {
+type sameDecisionTestCase struct {
 	t                                     *testing.T
 	seed                                  uint64
 	dir, meshYAML, meshFile, wantDecision string
-	request                               meshgen.TargetedQuery
+	requestToAuthorize                    meshgen.RequestWithDestination
 	// portIsKnown is true if the request selects a port of the Service
 	// unambiguously, or if the Service is not in the input.
 	portIsKnown bool
 }
 
-func (m *subcommandConsistencyCase) writeInputFile(name, text string) string {
+func (m *sameDecisionTestCase) writeInputFile(name, text string) string {
 	file := filepath.Join(m.dir, name)
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		m.t.Fatal(err)
@@ -82,26 +82,26 @@ func (m *subcommandConsistencyCase) writeInputFile(name, text string) string {
 	return file
 }
 
-func (m *subcommandConsistencyCase) reportMismatch(format string, args ...any) {
+func (m *sameDecisionTestCase) reportMismatch(format string, args ...any) {
 	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.seed, m.wantDecision,
-		fmt.Sprintf(format, args...), m.request.ShellArgs(), m.request.TargetResource, m.meshYAML)
+		fmt.Sprintf(format, args...), m.requestToAuthorize.ShellArgs(), m.requestToAuthorize.TargetResource, m.meshYAML)
 }
 
-func (m *subcommandConsistencyCase) verifyProxypathEvaluatorAgrees() {
+func (m *sameDecisionTestCase) compareWithEvaluatorAPI() {
 	set, err := manifest.Load([]string{m.meshFile}, manifest.Options{})
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop",
-		Name: strings.TrimPrefix(m.request.TargetResource, "Service/shop/")}); s != nil {
-		m.portIsKnown = m.request.Port == 0 && len(s.Ports) == 1 ||
-			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.request.Port })
+		Name: strings.TrimPrefix(m.requestToAuthorize.TargetResource, "Service/shop/")}); s != nil {
+		m.portIsKnown = m.requestToAuthorize.Port == 0 && len(s.Ports) == 1 ||
+			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.requestToAuthorize.Port })
 	}
-	judge := proxypath.Evaluator{Manifests: set, PathOptions: pathnorm.Base}
-	answer, err := judge.Evaluate(proxypath.Options{
-		TargetOptions: manifest.TargetOptions{TargetName: m.request.TargetResource},
+	judge := proxypath.Evaluator{Manifests: set, URLPathNormalization: pathnorm.Base}
+	answer, err := judge.Evaluate(proxypath.ClientAndDestinationOptions{
+		TargetOptions: manifest.TargetOptions{TargetName: m.requestToAuthorize.TargetResource},
 	},
-		&m.request.Query)
+		&m.requestToAuthorize.Query)
 	if err != nil {
 		m.reportMismatch("the library %v", err)
 		return
@@ -115,11 +115,11 @@ func (m *subcommandConsistencyCase) verifyProxypathEvaluatorAgrees() {
 // Go server enforce policies itself, makes the same decision as "authz check".
 // The comparison is possible only if the Service's pods have sidecars and no
 // waypoint. The result reports whether it was possible.
-func (m *subcommandConsistencyCase) verifyPolicyfilePackageAgrees(check *checkResult) bool {
-	name, ok := strings.CutPrefix(m.request.TargetResource, "Service/shop/")
+func (m *sameDecisionTestCase) compareWithInProcessEnforcement(check *checkResult) bool {
+	name, ok := strings.CutPrefix(m.requestToAuthorize.TargetResource, "Service/shop/")
 	if !ok || check.DecidingProxy == nil || check.DecidingProxy.Kind != "sidecar" ||
-		check.DecidingProxy.ClientIdentity != m.request.Identity() || len(check.PossibleDecisions) > 0 ||
-		m.request.Claims != nil ||
+		check.DecidingProxy.ClientIdentity != m.requestToAuthorize.Identity() || len(check.PossibleDecisions) > 0 ||
+		m.requestToAuthorize.Claims != nil ||
 		strings.Contains(m.meshYAML, "VirtualService") {
 		return false
 	}
@@ -137,7 +137,7 @@ func (m *subcommandConsistencyCase) verifyPolicyfilePackageAgrees(check *checkRe
 		m.t.Fatal(err)
 	}
 	options := policyfile.Options{
-		For: m.request.TargetResource, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
+		For: m.requestToAuthorize.TargetResource, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
 	}
 	for _, w := range set.Workloads("shop") {
 		if w.Labels["app"] == name {
@@ -148,14 +148,14 @@ func (m *subcommandConsistencyCase) verifyPolicyfilePackageAgrees(check *checkRe
 	chain, err := options.Parse(strings.Join(policies, "---\n"))
 	switch {
 	case err == nil:
-		q := m.request.Query
-		q.Port, q.TCP = check.Request.Port, check.Target.Protocol == "TCP"
+		q := m.requestToAuthorize.Query
+		q.Port, q.IsTCPConnection = check.Request.Port, check.Target.Protocol == "TCP"
 		r, err := q.ToAuthzRequest(pathnorm.Base)
 		if err != nil {
 			m.t.Fatal(err)
 		}
 		allowed = chain.Decide(r).Allowed
-	case !strings.Contains(err.Error(), "is for "+m.request.TargetResource):
+	case !strings.Contains(err.Error(), "is for "+m.requestToAuthorize.TargetResource):
 		// policyfile deliberately returns an error if no policy applies to the
 		// program.
 		m.reportMismatch("and policyfile %v", err)
@@ -166,21 +166,21 @@ func (m *subcommandConsistencyCase) verifyPolicyfilePackageAgrees(check *checkRe
 	return true
 }
 
-func (m *subcommandConsistencyCase) verifyTestCommandAgrees() {
-	from := map[string]any{"source": m.request.ClientIdentity}
-	if m.request.SourceIP.IsValid() {
-		from["sourceIp"] = m.request.SourceIP.String()
+func (m *sameDecisionTestCase) compareWithAuthzTestCommand() {
+	from := map[string]any{"source": m.requestToAuthorize.ClientIdentity}
+	if m.requestToAuthorize.SourceIP.IsValid() {
+		from["sourceIp"] = m.requestToAuthorize.SourceIP.String()
 	}
-	if m.request.Claims != nil {
-		from["jwt"] = m.request.Claims
+	if m.requestToAuthorize.Claims != nil {
+		from["jwt"] = m.requestToAuthorize.Claims
 	}
-	to := map[string]any{"method": m.request.Method, "path": m.request.Path}
-	if m.request.Port != 0 {
-		to["port"] = m.request.Port
+	to := map[string]any{"method": m.requestToAuthorize.Method, "path": m.requestToAuthorize.Path}
+	if m.requestToAuthorize.Port != 0 {
+		to["port"] = m.requestToAuthorize.Port
 	}
 	for _, expect := range []string{"allow", "deny"} {
 		cases, err := json.Marshal(map[string]any{"cases": []any{map[string]any{
-			"name": "it", "for": m.request.TargetResource, "from": from, "to": to, "expect": expect,
+			"name": "it", "for": m.requestToAuthorize.TargetResource, "from": from, "to": to, "expect": expect,
 		}}})
 		if err != nil {
 			m.t.Fatal(err)
@@ -196,22 +196,22 @@ func (m *subcommandConsistencyCase) verifyTestCommandAgrees() {
 // proxy would write for the request, and reports whether the case could be
 // replayed. A log line lacks tokens and other details, so the decision may be
 // unknown. It must never be the opposite of the decision of "authz check".
-func (m *subcommandConsistencyCase) verifyReplayCommandAgrees() bool {
-	name, ok := strings.CutPrefix(m.request.TargetResource, "Service/shop/")
-	if !ok || m.request.Claims != nil {
+func (m *sameDecisionTestCase) compareWithAccessLogReplay() bool {
+	name, ok := strings.CutPrefix(m.requestToAuthorize.TargetResource, "Service/shop/")
+	if !ok || m.requestToAuthorize.Claims != nil {
 		return false
 	}
 	port := ""
-	if m.request.Port != 0 {
-		port = strconv.Itoa(int(m.request.Port))
+	if m.requestToAuthorize.Port != 0 {
+		port = strconv.Itoa(int(m.requestToAuthorize.Port))
 	}
 	line := map[string]any{
-		"method": m.request.Method, "path": m.request.Path, "response_code": 200,
+		"method": m.requestToAuthorize.Method, "path": m.requestToAuthorize.Path, "response_code": 200,
 		"upstream_cluster":        "inbound-vip|" + port + "|http|" + name + ".shop.svc.cluster.local",
-		"downstream_peer_uri_san": m.request.Identity(), "authority": "",
+		"downstream_peer_uri_san": m.requestToAuthorize.Identity(), "authority": "",
 	}
-	if m.request.SourceIP.IsValid() {
-		line["downstream_remote_address"] = m.request.SourceIP.String() + ":4000"
+	if m.requestToAuthorize.SourceIP.IsValid() {
+		line["downstream_remote_address"] = m.requestToAuthorize.SourceIP.String() + ":4000"
 	}
 	log, err := json.Marshal(line)
 	if err != nil {
@@ -227,7 +227,7 @@ func (m *subcommandConsistencyCase) verifyReplayCommandAgrees() bool {
 	switch {
 	case got.Allowed == 1 && m.wantDecision != "ALLOW", got.Denied == 1 && m.wantDecision != "DENY",
 		got.Allowed+got.Denied+got.Unknown != 1,
-		got.Unknown == 1 && m.wantDecision != "DEPENDS" && m.request.Port != 0 &&
+		got.Unknown == 1 && m.wantDecision != "DEPENDS" && m.requestToAuthorize.Port != 0 &&
 			!strings.Contains(m.meshYAML, "requestPrincipals") && !strings.Contains(m.meshYAML, "ipBlocks"):
 		m.reportMismatch("and replay %s", out)
 	}
@@ -238,18 +238,18 @@ func (m *subcommandConsistencyCase) verifyReplayCommandAgrees() bool {
 // last policy, and reports whether the case could be compared. If "authz check"
 // decides differently for the two meshes, the diff must list a change. "authz
 // check" must also confirm every listed change.
-func (m *subcommandConsistencyCase) verifyDiffCommandAgrees() bool {
+func (m *sameDecisionTestCase) compareWithAuthzDiffCommand() bool {
 	cut := strings.LastIndex(m.meshYAML, "---\n")
 	if !strings.Contains(m.meshYAML[:cut], "kind: AuthorizationPolicy") {
 		return false
 	}
 	before := m.writeInputFile("before.yaml", m.meshYAML[:cut])
 	previous, _ := runForCheckResult(m.t,
-		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.request)...))
+		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.requestToAuthorize)...))
 	if previous.Decision == "" {
 		return false // without the policy, the target is unknown
 	}
-	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.request.TargetResource,
+	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.requestToAuthorize.TargetResource,
 		before, m.meshFile)
 	var got struct {
 		Differences []struct {
@@ -270,7 +270,7 @@ func (m *subcommandConsistencyCase) verifyDiffCommandAgrees() bool {
 			for file, want := range map[string]string{before: c.Before.Verdict, m.meshFile: c.After.Verdict} {
 				r, _ := runForCheckResult(m.t,
 					append([]string{
-						"authz", "check", "-o", "json", "-f", file, "--for", m.request.TargetResource,
+						"authz", "check", "-o", "json", "-f", file, "--for", m.requestToAuthorize.TargetResource,
 					}, c.Flags...))
 				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
 					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
@@ -281,7 +281,7 @@ func (m *subcommandConsistencyCase) verifyDiffCommandAgrees() bool {
 	}
 	if changes == 0 && m.portIsKnown && m.wantDecision != previous.Decision &&
 		// The input does not define that gateway.
-		!strings.Contains(m.request.ClientIdentity, "ingressgateway") {
+		!strings.Contains(m.requestToAuthorize.ClientIdentity, "ingressgateway") {
 
 		m.reportMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
 	}

@@ -60,7 +60,7 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			}
 			if len(in.files) > 0 {
 				var err error
-				if s.Mesh, err = in.loadManifestsAndCheckExcludes(cmd); err != nil {
+				if s.Mesh, err = in.loadManifestsRejectUnusedExcludes(cmd); err != nil {
 					return err
 				}
 			}
@@ -74,7 +74,7 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			policies := s.Policies()
 			writeLogWarnings(cmd.ErrOrStderr(), stats)
 			if s.ClientIdentifiedByIP {
-				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.IdentityByAddressNote)
+				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.ClientIdentifiedByIPWarning)
 			}
 			for i := range policies {
 				policies[i].DryRun = dryRun
@@ -86,17 +86,17 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 				}
 				return errors.New(text)
 			}
-			skipped := skippedInputForMesh(s.Mesh)
+			skipped := listUnevaluatedManifestFiles(s.Mesh)
 			if output == "json" {
 				out := map[string]any{"policies": policies, "leftOut": s.SkippedByReason, "unread": stats.UnparsedLines}
 				if len(skipped) > 0 {
 					out["skippedInput"] = skipped
 				}
-				return cmp.Or(writeJSON(cmd, out), skipped.errIfAffectsResult())
+				return cmp.Or(writeJSON(cmd, out), skipped.errIfResultMayBeWrong())
 			}
 			skipped.writeIncompleteNotice(cmd.OutOrStdout(), "# ")
 			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.SkippedByReason),
-				skipped.errIfAffectsResult())
+				skipped.errIfResultMayBeWrong())
 		},
 	}
 	l.register(c)

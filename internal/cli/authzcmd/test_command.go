@@ -90,7 +90,7 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	if r.manifests, err = r.loadManifestsAndCheckExcludes(cmd); err != nil {
+	if r.manifests, err = r.loadManifestsRejectUnusedExcludes(cmd); err != nil {
 		return err
 	}
 	if len(r.manifests.Policies) == 0 {
@@ -101,11 +101,11 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	r.Namespace = r.namespace
-	pods, err := (&evalFlags{podDataplaneModeFlag: r.podDataplaneModeFlag}).podDataplaneMode()
+	pods, err := (&proxyConfigSelectionFlags{podDataplaneModeFlag: r.podDataplaneModeFlag}).podDataplaneMode()
 	if err != nil {
 		return err
 	}
-	against := policytest.Environment{
+	against := policytest.MeshUnderTest{
 		Manifests: r.manifests, TargetOptions: r.TargetOptions, PathOptions: paths, DefaultPodMode: pods,
 	}
 	result, err := against.Run(cases)
@@ -126,7 +126,7 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 		}
 	}
 	switch covered := result.Coverage.Percent(); {
-	case skipped.affectsResult():
+	case skipped.couldChangeCommandResult():
 		return exitStatus(exitError)
 	case covered < r.minCoverage:
 		fmt.Fprintf(cmd.ErrOrStderr(), "coverage of %.0f%% is below --min-coverage %g\n", covered, r.minCoverage)
@@ -148,7 +148,7 @@ func (r *testCmdState) caseTargets(cases []policytest.Case) []istio.Object {
 			continue
 		}
 		seen[choice.TargetName] = true
-		plan, err := proxypath.Find(r.manifests, proxypath.Options{TargetOptions: choice})
+		plan, err := proxypath.FindPossiblePaths(r.manifests, proxypath.ClientAndDestinationOptions{TargetOptions: choice})
 		if err != nil {
 			return nil
 		}

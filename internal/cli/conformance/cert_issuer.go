@@ -45,7 +45,7 @@ func LoadFileIssuer(cert, key string) (*FileIssuer, error) {
 }
 
 // Pool returns a pool that contains the CA certificate.
-func (f *FileIssuer) Pool() *x509.CertPool { return f.rootCertPool }
+func (f *FileIssuer) RootCertPool() *x509.CertPool { return f.rootCertPool }
 
 // Issue returns a new key and client certificate for identity. It accepts any
 // identity.
@@ -87,7 +87,7 @@ type IstiodIssuer struct {
 }
 
 // Pool returns a pool that contains the mesh's root certificates.
-func (i *IstiodIssuer) Pool() *x509.CertPool {
+func (i *IstiodIssuer) RootCertPool() *x509.CertPool {
 	p := x509.NewCertPool()
 	p.AppendCertsFromPEM(i.RootCertsPEM)
 	return p
@@ -123,7 +123,7 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	}
 	conn, err := grpc.NewClient("passthrough:///"+i.Address,
 		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
-			RootCAs: i.Pool(), ServerName: name, MinVersion: tls.VersionTLS12,
+			RootCAs: i.RootCertPool(), ServerName: name, MinVersion: tls.VersionTLS12,
 		})))
 	if err != nil {
 		return none, err
@@ -159,7 +159,7 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 
 // ReadRoots reads the mesh's PEM-encoded root certificates from file. It
 // returns an error if the file contains no certificate.
-func ReadRoots(file string) ([]byte, error) {
+func ReadRootCertsPEM(file string) ([]byte, error) {
 	b, err := os.ReadFile(file)
 	if err == nil && !x509.NewCertPool().AppendCertsFromPEM(b) {
 		err = fmt.Errorf("%s contains no PEM certificate", file)

@@ -75,7 +75,7 @@ func connectionKey(client, host string, port uint16) string {
 // requestKey returns the key under which a [DecisionLog] stores the waypoint's
 // report about r.
 func requestKey(r *Request) string {
-	if !r.Query.TCP {
+	if !r.Query.IsTCPConnection {
 		return requestIDPrefix + r.ID
 	}
 	parts := strings.Split(r.Service, "/") // kind, namespace and name
@@ -95,7 +95,7 @@ func (d *DecisionLog) waitForTapReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {
 		if r := &results[i]; r.Outcome == OutcomeNotTried && r.connReset ||
-			r.Outcome == OutcomeAsExpected && r.MatchingPolicy != "" {
+			r.Outcome == OutcomeAsExpected && r.MatchingAuthzPolicyName != "" {
 			for d.lookup(&r.Request) == nil && time.Now().Before(end) {
 				time.Sleep(10 * time.Millisecond)
 			}
@@ -129,11 +129,11 @@ func (d *DecisionLog) UpdateResults(results []Result) {
 		if reported != nil && r.Outcome == OutcomeNotTried && r.connReset && reported.Verdict == "denied" {
 			r.recordDenial()
 		}
-		if r.Outcome == OutcomeAsExpected && reported != nil && r.MatchingPolicy != "" &&
-			reported.Policy != r.MatchingPolicy {
+		if r.Outcome == OutcomeAsExpected && reported != nil && r.MatchingAuthzPolicyName != "" &&
+			reported.Policy != r.MatchingAuthzPolicyName {
 			r.Outcome, r.Explanation = OutcomeMismatch,
 				fmt.Sprintf("the decision is correct, but it should have been made by %s and "+
-					"the waypoint reports %s", r.MatchingPolicy, cmp.Or(reported.Policy, "no policy"))
+					"the waypoint reports %s", r.MatchingAuthzPolicyName, cmp.Or(reported.Policy, "no policy"))
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestUpdateResultsWaitsForLateReports(t *testing.T) {
 				d.requestsByKey[requestIDPrefix+"a"] = &tap.Request{Policy: "shop/other"}
 			}).Stop()
 			results := []Result{
-				{Request: Request{ID: "a", MatchingPolicy: "shop/read"}, Outcome: OutcomeAsExpected},
+				{Request: Request{ID: "a", MatchingAuthzPolicyName: "shop/read"}, Outcome: OutcomeAsExpected},
 				{Request: Request{ID: "b"}, Outcome: OutcomeAsExpected},
 			}
 			began := time.Now()

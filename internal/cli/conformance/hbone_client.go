@@ -40,7 +40,7 @@ type CertIssuer interface {
 	Issue(identity string) (tls.Certificate, error)
 	// Pool returns the root certificates that verify the waypoint's
 	// certificate.
-	Pool() *x509.CertPool
+	RootCertPool() *x509.CertPool
 }
 
 // ErrIdentityUnavailable indicates that no certificate can be obtained for a
@@ -96,7 +96,7 @@ func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := hboneclient.Connect(ctx, raw, cert, c.Issuer.Pool(), c.WaypointIdentity)
+	conn, err := hboneclient.Connect(ctx, raw, cert, c.Issuer.RootCertPool(), c.WaypointIdentity)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +138,7 @@ func (a *waypointResponse) isRejectedBeforePolicy() bool {
 
 // openTunnel opens an HBONE tunnel to the destination of r, using r's client
 // identity.
-func (c *Client) openTunnel(ctx context.Context, r *Request) (message.Conn, error) {
+func (c *Client) openTunnel(ctx context.Context, r *Request) (message.TransportConn, error) {
 	conn, err := c.connFor(ctx, r.Query.Identity())
 	if err != nil {
 		return nil, err

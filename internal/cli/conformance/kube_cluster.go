@@ -13,7 +13,7 @@ import (
 
 // A Cluster provides access, through kubectl, to a Kubernetes cluster that runs
 // Istio.
-type Cluster struct {
+type KubeCluster struct {
 	Kubectl kubectl.Command
 	// IstioNamespace is the namespace of istiod, usually istio-system.
 	IstioNamespace string
@@ -23,7 +23,7 @@ type Cluster struct {
 
 // ForwardPort forwards a local port to a port of target until Close is called,
 // and returns the local address.
-func (c *Cluster) ForwardPort(ctx context.Context, namespace, target string, port int) (string, error) {
+func (c *KubeCluster) ForwardPort(ctx context.Context, namespace, target string, port int) (string, error) {
 	tunnel, err := c.Kubectl.ForwardPort(ctx, namespace, target, port)
 	if err != nil {
 		return "", err
@@ -33,14 +33,14 @@ func (c *Cluster) ForwardPort(ctx context.Context, namespace, target string, por
 }
 
 // Close stops all port forwarding.
-func (c *Cluster) Close() {
+func (c *KubeCluster) Close() {
 	for _, tunnel := range c.portForwards {
 		tunnel.Close()
 	}
 }
 
 // CheckGateway returns an error if the Gateway does not exist.
-func (c *Cluster) CheckGateway(ctx context.Context, namespace, gateway string) error {
+func (c *KubeCluster) CheckGateway(ctx context.Context, namespace, gateway string) error {
 	out, err := c.Kubectl.Run(ctx, "", "get", "gateways.gateway.networking.k8s.io", "-n", namespace,
 		"-o", "jsonpath={.items[*].metadata.name}")
 	names := strings.Fields(string(out))
@@ -66,7 +66,7 @@ var configResourceKinds = []string{
 // ReadPolicyObjects returns the Kubernetes objects, as JSON, that determine the
 // policies that a waypoint in namespace must enforce. The notes describe
 // resources that could not be read.
-func (c *Cluster) ReadPolicyObjects(
+func (c *KubeCluster) ReadPolicyObjects(
 	ctx context.Context, namespace string,
 ) (objects [][]byte, notes []string, err error) {
 	for _, kind := range configResourceKinds {
@@ -99,7 +99,7 @@ func (c *Cluster) ReadPolicyObjects(
 // ServiceAccounts returns the service accounts of all namespaces, as
 // <namespace>/<name>. If those cannot be listed, it returns only the service
 // accounts in namespace.
-func (c *Cluster) ServiceAccounts(ctx context.Context, namespace string) ([]string, error) {
+func (c *KubeCluster) ServiceAccounts(ctx context.Context, namespace string) ([]string, error) {
 	list := []string{
 		"get", "serviceaccounts", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name}{"\n"}{end}`,
 	}
@@ -113,7 +113,7 @@ func (c *Cluster) ServiceAccounts(ctx context.Context, namespace string) ([]stri
 // WaypointIdentity returns the identity of the waypoint's pods, for use as
 // [Client.WaypointIdentity]. It reads the service account from the Deployment,
 // because the account may differ from the default, which is the Gateway's name.
-func (c *Cluster) WaypointIdentity(ctx context.Context, namespace, gateway string) (string, error) {
+func (c *KubeCluster) WaypointIdentity(ctx context.Context, namespace, gateway string) (string, error) {
 	account, err := c.Kubectl.Run(ctx, "", "get", "deployment", gateway, "-n", namespace, "-o",
 		"jsonpath={.spec.template.spec.serviceAccountName}")
 	return "ns/" + namespace + "/sa/" + cmp.Or(string(account), "default"), err
@@ -121,7 +121,7 @@ func (c *Cluster) WaypointIdentity(ctx context.Context, namespace, gateway strin
 
 // RootCerts returns the mesh's PEM-encoded root certificates, from the
 // ConfigMap that istiod creates in each namespace.
-func (c *Cluster) RootCerts(ctx context.Context, namespace string) ([]byte, error) {
+func (c *KubeCluster) RootCerts(ctx context.Context, namespace string) ([]byte, error) {
 	b, err := c.Kubectl.Run(ctx, "", "get", "configmap", "istio-ca-root-cert", "-n", namespace, "-o", "json")
 	if err != nil {
 		return nil, err
@@ -136,7 +136,7 @@ func (c *Cluster) RootCerts(ctx context.Context, namespace string) ([]byte, erro
 }
 
 // CreateToken creates a service account token that istiod's CA accepts.
-func (c *Cluster) CreateToken(ctx context.Context, namespace, account string) (string, error) {
+func (c *KubeCluster) CreateToken(ctx context.Context, namespace, account string) (string, error) {
 	b, err := c.Kubectl.Run(ctx, "", "create", "token", account, "-n", namespace, "--audience", "istio-ca")
 	return strings.TrimSpace(string(b)), err
 }

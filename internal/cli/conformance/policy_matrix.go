@@ -8,32 +8,32 @@ import (
 
 // MatrixNamePrefix is the name prefix of the Services and policies that
 // [PolicyMatrixManifests] generates.
-const MatrixNamePrefix = "conformance-"
+const GeneratedResourceNamePrefix = "conformance-"
 
 // A singleFieldRule is a named AuthorizationPolicy rule that exercises one
 // field with one match type.
-type singleFieldRule struct{ name, yaml string }
+type policyRuleTestingOneField struct{ name, yaml string }
 
 // sourceRule returns the YAML of a rule with a single "from" field.
 // operationRule and conditionRule do the same for "to" and "when".
-func sourceRule(field, value string) string {
+func fromSourceRuleYAML(field, value string) string {
 	return fmt.Sprintf("from: [{source: {%s: [%q]}}]", field, value)
 }
 
-func operationRule(field, value string) string {
+func toOperationRuleYAML(field, value string) string {
 	return fmt.Sprintf("to: [{operation: {%s: [%q]}}]", field, value)
 }
 
-func conditionRule(key, values, value string) string {
+func whenConditionRuleYAML(key, values, value string) string {
 	return fmt.Sprintf("when: [{key: %q, %s: [%q]}]", key, values, value)
 }
 
 // allSingleFieldRules returns a rule for each AuthorizationPolicy field that
 // can be tested with an HTTP request, and for each match type that the field
 // supports.
-func allSingleFieldRules() []singleFieldRule {
-	var all []singleFieldRule
-	add := func(name, rule string) { all = append(all, singleFieldRule{name, rule}) }
+func rulesForEveryFieldAndMatchType() []policyRuleTestingOneField {
+	var all []policyRuleTestingOneField
+	add := func(name, rule string) { all = append(all, policyRuleTestingOneField{name, rule}) }
 	each := func(name string, values map[string]string, write func(value string) string) {
 		for _, kind := range []string{"exact", "prefix", "suffix", "any", "template", "templates"} {
 			if v := values[kind]; v != "" {
@@ -48,8 +48,8 @@ func allSingleFieldRules() []singleFieldRule {
 		},
 		"namespaces": {"exact": "web", "prefix": "we*", "suffix": "*eb"},
 	} {
-		each(field, values, func(v string) string { return sourceRule(field, v) })
-		each("not-"+field, values, func(v string) string { return sourceRule(negatedField(field), v) })
+		each(field, values, func(v string) string { return fromSourceRuleYAML(field, v) })
+		each("not-"+field, values, func(v string) string { return fromSourceRuleYAML(negatedPolicyFieldName(field), v) })
 	}
 	for field, values := range map[string]map[string]string{
 		"hosts":   {"exact": "shop.example", "prefix": "shop.*", "suffix": "*.example", "any": "*"},
@@ -60,8 +60,8 @@ func allSingleFieldRules() []singleFieldRule {
 			"templates": "/a/{**}",
 		},
 	} {
-		each(field, values, func(v string) string { return operationRule(field, v) })
-		each("not-"+field, values, func(v string) string { return operationRule(negatedField(field), v) })
+		each(field, values, func(v string) string { return toOperationRuleYAML(field, v) })
+		each("not-"+field, values, func(v string) string { return toOperationRuleYAML(negatedPolicyFieldName(field), v) })
 	}
 	for name, of := range map[string]struct {
 		key    string
@@ -76,16 +76,18 @@ func allSingleFieldRules() []singleFieldRule {
 		"source-namespace": {"source.namespace", map[string]string{"exact": "web"}},
 		"destination-port": {"destination.port", map[string]string{"exact": "80"}},
 	} {
-		each("when-"+name, of.values, func(v string) string { return conditionRule(of.key, "values", v) })
-		each("when-not-"+name, of.values, func(v string) string { return conditionRule(of.key, "notValues", v) })
+		each("when-"+name, of.values, func(v string) string { return whenConditionRuleYAML(of.key, "values", v) })
+		each("when-not-"+name, of.values, func(v string) string { return whenConditionRuleYAML(of.key, "notValues", v) })
 	}
-	add("both", sourceRule("namespaces", "web")+"\n    "+operationRule("methods", "GET"))
+	add("both", fromSourceRuleYAML("namespaces", "web")+"\n    "+toOperationRuleYAML("methods", "GET"))
 	// Map iteration order is random.
-	slices.SortFunc(all, func(a, b singleFieldRule) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(all, func(a, b policyRuleTestingOneField) int { return strings.Compare(a.name, b.name) })
 	return all
 }
 
-func negatedField(field string) string { return "not" + strings.ToUpper(field[:1]) + field[1:] }
+func negatedPolicyFieldName(field string) string {
+	return "not" + strings.ToUpper(field[:1]) + field[1:]
+}
 
 // PolicyMatrixManifests returns manifests with Services and policies that
 // exercise every AuthorizationPolicy field and match type, for both ALLOW and
@@ -96,9 +98,9 @@ func negatedField(field string) string { return "not" + strings.ToUpper(field[:1
 // endpoint would look the same as a denial.
 func PolicyMatrixManifests(namespace, gateway string) string {
 	var out strings.Builder
-	for _, c := range allSingleFieldRules() {
+	for _, c := range rulesForEveryFieldAndMatchType() {
 		for _, action := range []string{"ALLOW", "DENY"} {
-			name := MatrixNamePrefix + strings.ToLower(action) + "-" + c.name
+			name := GeneratedResourceNamePrefix + strings.ToLower(action) + "-" + c.name
 			fmt.Fprintf(&out, `apiVersion: v1
 kind: Service
 metadata: {name: %[1]s, namespace: %[2]s, labels: {istio.io/use-waypoint: %[3]s}}
@@ -124,7 +126,7 @@ spec:
   action: DENY
   rules:
   - %[4]s
-`, MatrixNamePrefix, namespace, gateway,
-		conditionRule("request.headers[x-waypoint-conformance-gateway]", "values", "deny"))
+`, GeneratedResourceNamePrefix, namespace, gateway,
+		whenConditionRuleYAML("request.headers[x-waypoint-conformance-gateway]", "values", "deny"))
 	return out.String()
 }

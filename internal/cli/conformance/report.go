@@ -58,7 +58,7 @@ func CountOutcome(results []Result, o Outcome) (n int) {
 
 // WriteText writes a table of the results by Service and policy rule. It then
 // lists each request that differed or failed, with the flag that reruns it.
-func WriteText(w io.Writer, p *Plan, results []Result) error {
+func WriteText(w io.Writer, p *TestRequestPlan, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPOLICY\tREQUESTS\tAGREE\tDIFFER\tFAILED\tNOT TRIED")
 	for _, r := range summarizeByPolicyRule(results) {
@@ -75,7 +75,7 @@ func WriteText(w io.Writer, p *Plan, results []Result) error {
 				r.Description, decisionName(r.ExpectAllowed), r.ExpectedDecisionReason, r.Explanation, r.ID)
 		}
 	}
-	writeOmittedRequests(w, planOfUntestedRequests(p, results))
+	writeOmittedRequests(w, collectUntestedRequests(p, results))
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
 		len(results), CountOutcome(results, OutcomeAsExpected), CountOutcome(results, OutcomeMismatch),
 		CountOutcome(results, OutcomeFailed))
@@ -84,7 +84,7 @@ func WriteText(w io.Writer, p *Plan, results []Result) error {
 
 // WriteTable writes the requests that p would send, followed by those that it
 // omits.
-func (p *Plan) WriteTable(w io.Writer) error {
+func (p *TestRequestPlan) WriteTable(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "ID\tSERVICE\tREQUEST\tEXPECTED\tBECAUSE")
 	for i := range p.Requests {
@@ -103,8 +103,8 @@ func (p *Plan) WriteTable(w io.Writer) error {
 // planOfUntestedRequests returns a plan whose OmittedRequests list every
 // request that was not tested. These are the requests that p omits, and those
 // whose result is [OutcomeNotTried].
-func planOfUntestedRequests(p *Plan, results []Result) *Plan {
-	all := &Plan{OmittedRequests: slices.Clone(p.OmittedRequests)}
+func collectUntestedRequests(p *TestRequestPlan, results []Result) *TestRequestPlan {
+	all := &TestRequestPlan{OmittedRequests: slices.Clone(p.OmittedRequests)}
 	for i := range results {
 		if r := &results[i]; r.Outcome == OutcomeNotTried {
 			all.addOmittedRequests(r.Service, r.Explanation, 1)
@@ -113,15 +113,15 @@ func planOfUntestedRequests(p *Plan, results []Result) *Plan {
 	return all
 }
 
-func writeOmittedRequests(w io.Writer, p *Plan) {
+func writeOmittedRequests(w io.Writer, p *TestRequestPlan) {
 	if len(p.OmittedRequests) > 0 {
 		fmt.Fprintln(w, "\nNot sent:")
 	}
 	for _, l := range p.OmittedRequests {
-		if l.RequestCount == 0 {
+		if l.Count == 0 {
 			fmt.Fprintf(w, "  %s: %s\n", l.Service, l.Reason)
 		} else {
-			fmt.Fprintf(w, "  %s: %d requests, because %s\n", l.Service, l.RequestCount, l.Reason)
+			fmt.Fprintf(w, "  %s: %d requests, because %s\n", l.Service, l.Count, l.Reason)
 		}
 	}
 }
@@ -157,9 +157,9 @@ type (
 )
 
 // WriteJUnit writes the results as JUnit XML, with one test case per request.
-func WriteJUnit(w io.Writer, p *Plan, results []Result) error {
+func WriteJUnit(w io.Writer, p *TestRequestPlan, results []Result) error {
 	s := junitSuite{
-		Name: "waypoint " + p.Gateway, Tests: len(results),
+		Name: "waypoint " + p.WaypointGatewayName, Tests: len(results),
 		Failures: CountOutcome(results, OutcomeMismatch), Errors: CountOutcome(results, OutcomeFailed),
 		Skipped: CountOutcome(results, OutcomeNotTried),
 	}

@@ -81,7 +81,7 @@ type Request struct {
 	Policy string `json:"policy,omitempty"`
 	// MatchingPolicy is the policy that matches the request, as
 	// <namespace>/<name>. It is empty if none matches.
-	MatchingPolicy string `json:"decides,omitempty"`
+	MatchingAuthzPolicyName string `json:"decides,omitempty"`
 	// ExpectedDecisionReason explains the expected decision in one sentence.
 	ExpectedDecisionReason string `json:"why"`
 }
@@ -89,23 +89,23 @@ type Request struct {
 // An OmittedRequests describes requests to a Service that are not sent, and the
 // reason.
 type OmittedRequests struct {
-	Service      string `json:"service"`
-	Reason       string `json:"why"`
-	RequestCount int    `json:"requests"` // 0 if the whole Service is omitted
+	Service string `json:"service"`
+	Reason  string `json:"why"`
+	Count   int    `json:"requests"` // 0 if the whole Service is omitted
 }
 
 // A Plan lists the requests to send to a waypoint and those that were omitted.
-type Plan struct {
-	Gateway         string            `json:"gateway"`
-	Requests        []Request         `json:"requests"`
-	OmittedRequests []OmittedRequests `json:"leftOut,omitempty"`
+type TestRequestPlan struct {
+	WaypointGatewayName string            `json:"gateway"`
+	Requests            []Request         `json:"requests"`
+	OmittedRequests     []OmittedRequests `json:"leftOut,omitempty"`
 }
 
 // NewPlan generates the test requests for the policies in set. The same input
 // always yields the same plan.
-func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
+func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
 	o.MaxRequestsPerService = cmp.Or(o.MaxRequestsPerService, DefaultRequestsPerService)
-	p := &Plan{Gateway: o.Gateway}
+	p := &TestRequestPlan{WaypointGatewayName: o.Gateway}
 	found := false
 	for _, service := range set.CandidateTargets() {
 		name := manifest.ObjectName(service)
@@ -124,7 +124,7 @@ func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	if namespace, name, _ := strings.Cut(o.Gateway, "/"); !found && set.Gateway(namespace, name) == nil {
+	if namespace, name, _ := strings.Cut(o.Gateway, "/"); !found && set.GatewayByName(namespace, name) == nil {
 		return nil, fmt.Errorf("the Gateway %s does not exist in the manifests, and no Service with a policy uses it",
 			o.Gateway)
 	}
@@ -147,11 +147,11 @@ func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 // waypoint. If the configuration does not determine the Service's waypoint, the
 // given one is assumed.
 func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
-	o := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: name}, SkipTargetNameCheck: true}
-	plan, err := proxypath.Find(set, o)
+	o := proxypath.ClientAndDestinationOptions{TargetOptions: manifest.TargetOptions{TargetName: name}, SkipTargetNameCheck: true}
+	plan, err := proxypath.FindPossiblePaths(set, o)
 	if err != nil {
 		o.Waypoint = gateway
-		if plan, err = proxypath.Find(set, o); err != nil {
+		if plan, err = proxypath.FindPossiblePaths(set, o); err != nil {
 			return nil, err
 		}
 	}
@@ -172,10 +172,10 @@ func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, 
 	return nil, nil //nolint:nilnil // a nil target is a valid result
 }
 
-func (p *Plan) addOmittedRequests(service, reason string, requests int) {
+func (p *TestRequestPlan) addOmittedRequests(service, reason string, requests int) {
 	for i := range p.OmittedRequests {
 		if l := &p.OmittedRequests[i]; l.Service == service && l.Reason == reason {
-			l.RequestCount += requests
+			l.Count += requests
 			return
 		}
 	}
@@ -196,8 +196,8 @@ type serviceRequestPlanner struct {
 	authzChain               authz.Chain // compiled for the current protocol
 }
 
-func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name string, o *Options) error {
-	if _, waypoint := set.Port(target.Object, hbonePort); waypoint {
+func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target, name string, o *Options) error {
+	if _, waypoint := set.FindServicePort(target.Object, hbonePort); waypoint {
 		return nil // a waypoint's own Service
 	}
 	j := &serviceRequestPlanner{
@@ -251,7 +251,7 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 // Service. They are TCP connections if policyTarget.TCP is set, and HTTP
 // requests otherwise. Requests that cannot be sent are recorded in
 // p.OmittedRequests.
-func (p *Plan) generateRequests(
+func (p *TestRequestPlan) generateRequests(
 	j *serviceRequestPlanner, policyTarget istio.Target, ports []uint16,
 ) ([]candidateRequest, error) {
 	if len(ports) == 0 {
@@ -265,8 +265,8 @@ func (p *Plan) generateRequests(
 		return nil, err
 	}
 	found, err := witness.Generate(j.policies, witness.Options{
-		Target: policyTarget, PathOptions: j.pathNormalizationOptions, Ports: ports, MaxRequests: maxGeneratedRequests,
-		DefaultRequest: query.Query{
+		PolicyCompileSettings: policyTarget, PathOptions: j.pathNormalizationOptions, Ports: ports, MaxRequests: maxGeneratedRequests,
+		DefaultRequestAttributes: query.Query{
 			ClientIdentity: j.trustDomains[0] + "/ns/" + j.service.Namespace + "/sa/default", Method: "GET",
 			Path: j.defaultPath(),
 			Host: j.service.Name + "." + j.service.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP,
@@ -279,13 +279,13 @@ func (p *Plan) generateRequests(
 	var candidates []candidateRequest
 	seen := map[string]bool{}
 	for _, q := range found.Queries {
-		reason := j.omitReason(&q)
+		reason := j.reasonNotToSendRequest(&q)
 		var d candidateRequest
 		if reason == "" {
 			d, reason = j.computeExpectedDecision(q)
 		}
 		if reason == "" {
-			d, reason = j.useExistingServiceAccount(d)
+			d, reason = j.switchClientToRealServiceAccount(d)
 		}
 		switch {
 		case reason != "":
@@ -309,7 +309,7 @@ func (j *serviceRequestPlanner) defaultPath() string {
 
 // omitReason returns the reason why the test request q cannot be tested or must
 // not be sent. It returns "" if the request can be sent.
-func (j *serviceRequestPlanner) omitReason(q *query.Query) string {
+func (j *serviceRequestPlanner) reasonNotToSendRequest(q *query.Query) string {
 	identity := strings.Split(strings.TrimPrefix(q.ClientIdentity, "spiffe://"), "/")
 	switch {
 	case q.Claims != nil:
@@ -324,7 +324,7 @@ func (j *serviceRequestPlanner) omitReason(q *query.Query) string {
 		return "they require a different destination IP"
 	case q.ServerName != "" || q.Metadata != nil:
 		return "they require SNI or metadata from other filters"
-	case q.TCP && !j.isPermittedToSend(q):
+	case q.IsTCPConnection && !j.isPermittedToSend(q):
 		return "the connection would reach an application; permit it with --probe or --send-all"
 	case !j.isPermittedToSend(q):
 		return "they could have side effects in an application; permit them with --path, --probe or --send-all"
@@ -341,7 +341,7 @@ func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 	}) {
 		return true
 	}
-	return !q.TCP && slices.ContainsFunc(j.opts.Paths, func(allowed string) bool {
+	return !q.IsTCPConnection && slices.ContainsFunc(j.opts.Paths, func(allowed string) bool {
 		// An application may interpret dot segments and escapes in its own way,
 		// so only a plain path is certain to be within the permitted paths.
 		asked, _, _ := strings.Cut(q.Path, "?")
@@ -358,7 +358,7 @@ func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 // or denied for the same reason.
 type candidateRequest struct {
 	Request
-	decisionReasonKey string
+	allowOrDenyReasonKey string
 }
 
 func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
@@ -376,12 +376,12 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
 	d.ID = hex.EncodeToString(sum[:4])
-	d.ExpectedDecisionReason, d.Policy, d.decisionReasonKey = describeDecision(&x)
-	if q.TCP {
-		d.decisionReasonKey = "TCP " + d.decisionReasonKey
+	d.ExpectedDecisionReason, d.Policy, d.allowOrDenyReasonKey = describeDecision(&x)
+	if q.IsTCPConnection {
+		d.allowOrDenyReasonKey = "TCP " + d.allowOrDenyReasonKey
 	}
 	if s := x.Verdict.Source; s.Name != "" {
-		d.MatchingPolicy = s.Namespace + "/" + s.Name
+		d.MatchingAuthzPolicyName = s.Namespace + "/" + s.Name
 	}
 	return d, ""
 }
@@ -390,7 +390,7 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 // from a made-up service account to one that exists in the cluster. The new
 // account must be allowed or denied for the same reason as the old one. If
 // there is no such account, it returns a reason to omit the request.
-func (j *serviceRequestPlanner) useExistingServiceAccount(
+func (j *serviceRequestPlanner) switchClientToRealServiceAccount(
 	d candidateRequest,
 ) (policyTarget candidateRequest, skipReason string) {
 	parts := strings.Split(strings.TrimPrefix(d.Query.ClientIdentity, "spiffe://"), "/")
@@ -412,7 +412,7 @@ func (j *serviceRequestPlanner) useExistingServiceAccount(
 		q := d.Query
 		q.ClientIdentity = parts[0] + "/ns/" + namespace + "/sa/" + name
 		if policyTarget, skipReason := j.computeExpectedDecision(q); skipReason == "" &&
-			policyTarget.decisionReasonKey == d.decisionReasonKey &&
+			policyTarget.allowOrDenyReasonKey == d.allowOrDenyReasonKey &&
 			policyTarget.ExpectAllowed == d.ExpectAllowed {
 			return policyTarget, ""
 		}
@@ -433,7 +433,7 @@ func describeQuery(q query.Query) string {
 func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 	v := &x.Verdict
 	if v.Policy != "" {
-		name := reasontext.RuleName(v.Policy, v.Source)
+		name := reasontext.PolicyRuleDisplayName(v.Policy, v.Source)
 		return name + " matches", name, v.Policy
 	}
 	if v.Allowed {
@@ -445,7 +445,7 @@ func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 		return "no ALLOW policy matches", "", ""
 	}
 	n := &set.Policies[set.Nearest]
-	name := reasontext.RuleName(n.Policy, n.Source)
+	name := reasontext.PolicyRuleDisplayName(n.Policy, n.Source)
 	var asked []string
 	key = "not " + n.Policy
 	for _, r := range n.Reasons {
@@ -467,8 +467,8 @@ func selectRequests(all []candidateRequest, limit int) []candidateRequest {
 	seen := map[string]int{}
 	order := make([]int, len(all))
 	for i, d := range all {
-		round[i], order[i] = seen[d.decisionReasonKey], i
-		seen[d.decisionReasonKey]++
+		round[i], order[i] = seen[d.allowOrDenyReasonKey], i
+		seen[d.allowOrDenyReasonKey]++
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(round[a], round[b]) })
 	order = order[:min(limit, len(order))]

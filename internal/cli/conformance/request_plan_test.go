@@ -37,7 +37,7 @@ spec:
   rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [GET], paths: ["/healthz", "/cart/*"]}}]}]
 `
 
-func mustPlan(t *testing.T, o Options) *Plan {
+func mustPlan(t *testing.T, o Options) *TestRequestPlan {
 	t.Helper()
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(testMeshYAML)}},
 		manifest.Options{})

@@ -39,7 +39,7 @@ const DefaultRequestsPerSecond = 20
 // returns their results. If perSecond is not positive, Run uses
 // [DefaultRequestsPerSecond]. If ctx is canceled, Run returns the results so
 // far and an error.
-func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, error) {
+func Run(ctx context.Context, p *TestRequestPlan, c *Client, perSecond float64) ([]Result, error) {
 	if perSecond <= 0 {
 		perSecond = DefaultRequestsPerSecond
 	}
@@ -66,7 +66,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 		switch {
 		case missing[id] != nil:
 			r.Outcome, r.Explanation = OutcomeNotTried, missing[id].Error()
-		case r.Query.TCP:
+		case r.Query.IsTCPConnection:
 			// Watch connections concurrently, because it takes a while to see
 			// that one stays open.
 			connections.Go(func() {

@@ -26,7 +26,7 @@ import (
 // minAllowedTunnelLifetime is how long a tunnel must stay open to count as
 // allowed. A waypoint resets a denied tunnel within milliseconds, but the
 // network path to a cluster can add several hundred.
-const minAllowedTunnelLifetime = time.Second
+const tunnelOpenTimeToCountAsAllowed = time.Second
 
 // maxConcurrentConns is the number of TCP connections that are watched at the
 // same time, so that the waits overlap. It is well below the 100 tunnels that a
@@ -76,12 +76,12 @@ func (c *Client) probeConnection(ctx context.Context, r *Request, payload string
 			return connWasReset, nil
 		}
 		return connWasClosed, err
-	case <-time.After(minAllowedTunnelLifetime):
+	case <-time.After(tunnelOpenTimeToCountAsAllowed):
 	}
 	_ = t.CloseWrite() // the application sees EOF, not a reset
 	select {
 	case <-end: //nolint:errcheck // already allowed, however it ends
-	case <-time.After(minAllowedTunnelLifetime):
+	case <-time.After(tunnelOpenTimeToCountAsAllowed):
 	}
 	return connStayedOpen, nil
 }
@@ -119,7 +119,7 @@ func (r *Result) recordDenial() {
 func (c *Client) classifyConnectionResets(ctx context.Context, all []Result) {
 	hasEndpoint := map[netip.AddrPort]bool{} // keyed by Service address and port
 	for i := range all {
-		if r := &all[i]; r.Query.TCP && (r.Outcome == OutcomeAsExpected || r.Outcome == OutcomeMismatch) {
+		if r := &all[i]; r.Query.IsTCPConnection && (r.Outcome == OutcomeAsExpected || r.Outcome == OutcomeMismatch) {
 			hasEndpoint[r.ServiceAddr] = true
 		}
 	}

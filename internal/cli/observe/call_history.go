@@ -51,7 +51,7 @@ const (
 // [ReadCallHistory] creates it.
 type CallHistory struct {
 	traffic.ObservationWindow
-	Calls []traffic.ObservedCall
+	ObservedServiceCalls []traffic.ObservedCall
 
 	// Step i ends at firstStepEnd + i*step.
 	firstStepEnd time.Time
@@ -62,21 +62,21 @@ type CallHistory struct {
 	// scrapedStepsByProxy records the steps in which Prometheus has a sample
 	// from a proxy. The key is the NAMESPACE/NAME of the proxy's Deployment, or
 	// ztunnelProxyKey for all ztunnels.
-	scrapedStepsByProxy map[string]queryStepSet
+	scrapedIntervalsByProxy map[string]timeIntervalSet
 }
 
-const ztunnelProxyKey = "ztunnel"
+const proxyNameForAllZtunnels = "ztunnel"
 
-type queryStepSet []bool
+type timeIntervalSet []bool
 
-func (s queryStepSet) addAll(other queryStepSet) {
+func (s timeIntervalSet) unionWith(other timeIntervalSet) {
 	for i, has := range other {
 		s[i] = s[i] || has
 	}
 }
 
 type clientDestinationCounts struct {
-	stepsWithCalls                  queryStepSet
+	intervalsWithTraffic            timeIntervalSet
 	callCount                       float64
 	hasAllowedCalls, hasDeniedCalls bool // whether such an outcome was recorded
 }
@@ -102,14 +102,14 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 	h := &CallHistory{
 		firstStepEnd: endOfStep(o.Now.Add(-o.LookbackPeriod)), stepDuration: o.QueryStep,
 		countsByClientAndDestination: map[traffic.ClientDestinationPair]*clientDestinationCounts{},
-		scrapedStepsByProxy:          map[string]queryStepSet{},
+		scrapedIntervalsByProxy:      map[string]timeIntervalSet{},
 	}
 	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.QueryStep) + 1
 	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
 	queries := h.buildRangeQueries()
 	for from, size := 0, stepsPerRangeQuery; from < h.stepCount; {
 		to := min(from+size, h.stepCount)
-		err := h.readStepRange(ctx, p, queries, from, to)
+		err := h.queryPrometheusForIntervals(ctx, p, queries, from, to)
 		if errors.Is(err, errQueryTooLarge) && to-from > 1 {
 			size = (to - from) / 2
 			continue
@@ -121,7 +121,7 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 			o.OnProgress(100 * to / h.stepCount)
 		}
 	}
-	h.computeCallsAndGaps()
+	h.summarizeCallsAndScrapeGaps()
 	return h, nil
 }
 
@@ -184,7 +184,7 @@ const (
 // readStepRange runs the Prometheus range queries for the time steps with
 // indexes in [from, to), and adds the results to h. It records nothing unless
 // every query succeeds, so it can be retried.
-func (h *CallHistory) readStepRange(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
+func (h *CallHistory) queryPrometheusForIntervals(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
 	results := make([]model.Matrix, len(queries))
 	var warnings []string
 	for i, q := range queries {
@@ -216,7 +216,7 @@ func labelValue(s *model.SampleStream, name model.LabelName) string {
 
 func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	e := traffic.ClientDestinationPair{
-		Reporter: labelValue(s, "reporter"), Protocol: "tcp",
+		IstioReporterLabel: labelValue(s, "reporter"), Protocol: "tcp",
 		ClientIdentity: strings.TrimPrefix(labelValue(s, "source_principal"), "spiffe://"),
 		Namespace:      labelValue(s, "destination_service_namespace"), Service: labelValue(s, "destination_service"),
 	}
@@ -226,7 +226,7 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	if name := labelValue(s, "source_workload"); e.ClientIdentity == "" && name != "" {
 		e.SourceWorkload = labelValue(s, "source_workload_namespace") + "/" + name
 	}
-	if e.Reporter == traffic.ReporterDestination {
+	if e.IstioReporterLabel == traffic.ReporterDestination {
 		e.Namespace, e.Workload = labelValue(s, "destination_workload_namespace"), labelValue(s, "destination_workload")
 	}
 	if port, err := strconv.ParseUint(labelValue(s, "destination_port"), 10, 16); err == nil {
@@ -234,7 +234,7 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	}
 	c := h.countsByClientAndDestination[e]
 	if c == nil {
-		c = &clientDestinationCounts{stepsWithCalls: make(queryStepSet, h.stepCount)}
+		c = &clientDestinationCounts{intervalsWithTraffic: make(timeIntervalSet, h.stepCount)}
 		h.countsByClientAndDestination[e] = c
 	}
 	// ztunnel can count a connection as opened before it applies its policies,
@@ -243,7 +243,7 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	c.hasDeniedCalls = c.hasDeniedCalls || denied
 	c.hasAllowedCalls = c.hasAllowedCalls || !denied && metric != tcpOpenedMetric
 	for _, sample := range s.Values {
-		c.stepsWithCalls[h.stepAt(sample.Timestamp.Time())] = true
+		c.intervalsWithTraffic[h.stepAt(sample.Timestamp.Time())] = true
 		if metric != tcpClosedMetric && sample.Value > 0 {
 			c.callCount += float64(sample.Value)
 		}
@@ -251,37 +251,37 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 }
 
 func (h *CallHistory) addProxySamples(s *model.SampleStream) {
-	name := ztunnelProxyKey
-	if labelValue(s, "component") != ztunnelProxyKey {
+	name := proxyNameForAllZtunnels
+	if labelValue(s, "component") != proxyNameForAllZtunnels {
 		// A Deployment's pods are named NAME-HASH-SUFFIX.
 		parts := strings.Split(cmp.Or(labelValue(s, "pod"), labelValue(s, "kubernetes_pod_name")), "-")
 		name = cmp.Or(labelValue(s, "namespace"), labelValue(s, "kubernetes_namespace")) + "/" +
 			strings.Join(parts[:max(len(parts)-2, 1)], "-")
 	}
-	if h.scrapedStepsByProxy[name] == nil {
-		h.scrapedStepsByProxy[name] = make(queryStepSet, h.stepCount)
+	if h.scrapedIntervalsByProxy[name] == nil {
+		h.scrapedIntervalsByProxy[name] = make(timeIntervalSet, h.stepCount)
 	}
 	for _, sample := range s.Values {
-		h.scrapedStepsByProxy[name][h.stepAt(sample.Timestamp.Time())] = true
+		h.scrapedIntervalsByProxy[name][h.stepAt(sample.Timestamp.Time())] = true
 	}
 }
 
-func (h *CallHistory) computeCallsAndGaps() {
-	scraped := make(queryStepSet, h.stepCount)
-	for steps := range maps.Values(h.scrapedStepsByProxy) {
-		scraped.addAll(steps)
+func (h *CallHistory) summarizeCallsAndScrapeGaps() {
+	scraped := make(timeIntervalSet, h.stepCount)
+	for steps := range maps.Values(h.scrapedIntervalsByProxy) {
+		scraped.unionWith(steps)
 	}
 	for e, c := range h.countsByClientAndDestination {
-		scraped.addAll(c.stepsWithCalls)
-		h.Calls = append(h.Calls, traffic.ObservedCall{
+		scraped.unionWith(c.intervalsWithTraffic)
+		h.ObservedServiceCalls = append(h.ObservedServiceCalls, traffic.ObservedCall{
 			ClientDestinationPair: e, Denied: c.hasDeniedCalls && !c.hasAllowedCalls,
 			Count:     int(min(max(math.Round(c.callCount), 1), traffic.MaxCallCount)),
-			FirstSeen: h.stepEnd(slices.Index(c.stepsWithCalls, true)),
+			FirstSeen: h.stepEnd(slices.Index(c.intervalsWithTraffic, true)),
 		})
 	}
-	slices.SortFunc(h.Calls, func(a, b traffic.ObservedCall) int {
+	slices.SortFunc(h.ObservedServiceCalls, func(a, b traffic.ObservedCall) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service),
-			cmp.Compare(b.Reporter, a.Reporter),
+			cmp.Compare(b.IstioReporterLabel, a.IstioReporterLabel),
 			cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.ClientIdentity, b.ClientIdentity),
 			cmp.Compare(a.SourceWorkload, b.SourceWorkload),
 			cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
@@ -293,14 +293,14 @@ func (h *CallHistory) computeCallsAndGaps() {
 // argument scraped marks the range query steps that have a sample. The search
 // starts at the step with the given index. The last step has only just begun,
 // so it is never a gap.
-func (h *CallHistory) scrapeGaps(scraped queryStepSet, from int) (gaps []traffic.Period) {
+func (h *CallHistory) scrapeGaps(scraped timeIntervalSet, from int) (gaps []traffic.TimeRange) {
 	for i := from; i < h.stepCount-1; i++ {
 		switch {
 		case scraped[i]:
 		case i > from && !scraped[i-1]:
 			gaps[len(gaps)-1].End = h.stepEnd(i)
 		default:
-			gaps = append(gaps, traffic.Period{Start: h.stepEnd(i - 1), End: h.stepEnd(i)})
+			gaps = append(gaps, traffic.TimeRange{Start: h.stepEnd(i - 1), End: h.stepEnd(i)})
 		}
 	}
 	return gaps

@@ -44,19 +44,19 @@ type ReadinessResult struct {
 type NotReadyReason struct {
 	// Kind is denied, new-caller, undecided, gap, no-traffic, cronjob or
 	// incomplete.
-	Kind    string `json:"kind"`
-	Message string `json:"message"`
+	Category string `json:"kind"`
+	Message  string `json:"message"`
 }
 
 // A ReadinessCheck evaluates policies against the calls in a [CallHistory] to
 // determine whether they are safe to enforce.
-type ReadinessCheck struct {
+type SafeToEnforceCheck struct {
 	// PolicyReplayer are the policies to evaluate. They must not have dry-run
 	// annotations; see [RemoveDryRunAnnotations].
 	PolicyReplayer *traffic.Replayer
 	// RequiredStablePeriod is how long the history must be free of gaps and new
 	// callers.
-	RequiredStablePeriod time.Duration
+	MinTimeWithoutGapsOrNewCallers time.Duration
 	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
 	// treated as potential callers.
 	IgnoreCronJobs []string
@@ -64,7 +64,7 @@ type ReadinessCheck struct {
 
 // RemoveDryRunAnnotations removes the dry-run annotation from every policy in
 // set. It must be called before the policies are evaluated.
-func RemoveDryRunAnnotations(set *manifest.Set) {
+func MakeDryRunPoliciesEnforced(set *manifest.Set) {
 	for i := range set.Policies {
 		p := &set.Policies[i]
 		p.Annotations = maps.Clone(p.Annotations)
@@ -74,7 +74,7 @@ func RemoveDryRunAnnotations(set *manifest.Set) {
 
 // NamespacesToQuery returns the namespaces whose metrics are needed to run a
 // [ReadinessCheck] on the policies in set.
-func NamespacesToQuery(set *manifest.Set) []string {
+func NamespacesWhoseMetricsAreNeeded(set *manifest.Set) []string {
 	all := map[string]bool{}
 	for _, s := range set.Mesh.Services {
 		if all[s.Namespace] = true; s.Waypoint != nil {
@@ -89,13 +89,13 @@ func NamespacesToQuery(set *manifest.Set) []string {
 
 // A callDestination holds the observed calls to one Service or workload, and
 // the result of checking whether its policies are safe to enforce.
-type callDestination struct {
+type destinationWithObservedCalls struct {
 	*ReadinessResult
-	kubeObject istio.Object
-	calls      []*traffic.ObservedCall
+	serviceOrWorkload istio.Object
+	calls             []*traffic.ObservedCall
 }
 
-func (s *callDestination) addNotReadyReason(kind, format string, args ...any) {
+func (s *destinationWithObservedCalls) addReasonUnsafeToEnforce(kind, format string, args ...any) {
 	reason := NotReadyReason{kind, fmt.Sprintf(format, args...)}
 	if n := len(s.Reasons); n == 0 || s.Reasons[n-1] != reason {
 		s.Reasons = append(s.Reasons, reason)
@@ -110,15 +110,15 @@ func (s *callDestination) addNotReadyReason(kind, format string, args ...any) {
 // Run checks, for each Service or workload that has a policy, whether the calls
 // in h show that its policies are safe to enforce. It also returns the names of
 // the destinations that have no policy.
-func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprotected []string) {
+func (c *SafeToEnforceCheck) CheckEachDestination(h *CallHistory) (results []ReadinessResult, unprotected []string) {
 	set := c.PolicyReplayer.Manifests
-	subjects := map[string]*callDestination{}
-	get := func(o istio.Object) *callDestination {
+	subjects := map[string]*destinationWithObservedCalls{}
+	get := func(o istio.Object) *destinationWithObservedCalls {
 		name := manifest.ObjectName(o)
 		if subjects[name] == nil {
-			subjects[name] = &callDestination{
-				ReadinessResult: &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}},
-				kubeObject:      o,
+			subjects[name] = &destinationWithObservedCalls{
+				ReadinessResult:   &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}},
+				serviceOrWorkload: o,
 			}
 		}
 		return subjects[name]
@@ -133,8 +133,8 @@ func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprote
 			get(o)
 		}
 	}
-	for i := range h.Calls {
-		call := &h.Calls[i]
+	for i := range h.ObservedServiceCalls {
+		call := &h.ObservedServiceCalls[i]
 		o, ok := call.ToLogEntry().Destination(set)
 		if !ok {
 			o = istio.Object{Kind: "Workload", Namespace: call.Namespace, Name: call.Workload}
@@ -147,23 +147,23 @@ func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprote
 	}
 	slow := slices.DeleteFunc(slices.Clone(set.CronJobs()), func(job manifest.CronJob) bool {
 		return slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) ||
-			cronRunsWithin(job.Schedule, c.RequiredStablePeriod, h.End)
+			cronRunsWithin(job.Schedule, c.MinTimeWithoutGapsOrNewCallers, h.End)
 	})
 	for _, name := range slices.Sorted(maps.Keys(subjects)) {
 		s := subjects[name]
-		enforcers, err := c.enforcingProxies(s.kubeObject)
+		enforcers, err := c.proxiesWithPoliciesFor(s.serviceOrWorkload)
 		if err != nil {
-			s.addNotReadyReason("undecided",
+			s.addReasonUnsafeToEnforce("undecided",
 				"it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
 		} else if len(enforcers) == 0 {
 			unprotected = append(unprotected, name)
 			continue
 		} else {
-			c.checkCalls(s, h, c.checkScrapeGaps(s, h, enforcers))
+			c.replayCallsAgainstPolicies(s, h, c.checkScrapeGaps(s, h, enforcers))
 			c.checkCronJobs(s, slow)
 		}
 		for _, warning := range h.Warnings {
-			s.addNotReadyReason("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
+			s.addReasonUnsafeToEnforce("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
 		}
 		results = append(results, *s.ReadinessResult)
 	}
@@ -172,9 +172,9 @@ func (c *ReadinessCheck) Run(h *CallHistory) (results []ReadinessResult, unprote
 
 // enforcingProxies returns the proxies on the paths to o that enforce at least
 // one policy.
-func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
+func (c *SafeToEnforceCheck) proxiesWithPoliciesFor(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.PolicyReplayer.Manifests
-	plan, err := proxypath.Find(set, proxypath.Options{
+	plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{
 		TargetOptions:       manifest.TargetOptions{TargetName: manifest.ObjectName(o)},
 		DefaultPodMode:      c.PolicyReplayer.DefaultPodMode,
 		SkipTargetNameCheck: true,
@@ -199,12 +199,12 @@ func (c *ReadinessCheck) enforcingProxies(o istio.Object) (proxies []proxypath.P
 // checkScrapeGaps adds a [NotReadyReason] to the destination s if Prometheus is
 // missing samples from the proxies that enforce its policies. It returns the
 // index of the first time step by which all of those proxies had been scraped.
-func (c *ReadinessCheck) checkScrapeGaps(
-	s *callDestination, h *CallHistory, enforcers []proxypath.Proxy,
+func (c *SafeToEnforceCheck) checkScrapeGaps(
+	s *destinationWithObservedCalls, h *CallHistory, enforcers []proxypath.Proxy,
 ) (firstScraped int) {
-	scraped := map[string]queryStepSet{}
+	scraped := map[string]timeIntervalSet{}
 	for _, p := range enforcers {
-		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, ztunnelProxyKey
+		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, proxyNameForAllZtunnels
 		if p.Enforcer != istio.ByZtunnel {
 			proxy = p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
 		}
@@ -212,31 +212,31 @@ func (c *ReadinessCheck) checkScrapeGaps(
 			name, reporter = "the waypoint", traffic.ReporterWaypoint
 		}
 		if scraped[name] == nil {
-			scraped[name] = make(queryStepSet, h.stepCount)
+			scraped[name] = make(timeIntervalSet, h.stepCount)
 		}
-		scraped[name].addAll(h.scrapedStepsByProxy[proxy])
+		scraped[name].unionWith(h.scrapedIntervalsByProxy[proxy])
 		for _, call := range s.calls {
-			if call.Reporter == reporter {
-				scraped[name].addAll(h.countsByClientAndDestination[call.ClientDestinationPair].stepsWithCalls)
+			if call.IstioReporterLabel == reporter {
+				scraped[name].unionWith(h.countsByClientAndDestination[call.ClientDestinationPair].intervalsWithTraffic)
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(scraped)) {
 		firstScraped = max(firstScraped, slices.Index(scraped[name], true))
-		switch gaps := h.scrapeGaps(scraped[name], h.stepAt(h.End.Add(-c.RequiredStablePeriod))); {
+		switch gaps := h.scrapeGaps(scraped[name], h.stepAt(h.End.Add(-c.MinTimeWithoutGapsOrNewCallers))); {
 		case !slices.Contains(scraped[name], true):
-			s.addNotReadyReason("gap", "Prometheus has no metrics from %s", name)
+			s.addReasonUnsafeToEnforce("gap", "Prometheus has no metrics from %s", name)
 		case len(gaps) == 1:
-			s.addNotReadyReason("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
+			s.addReasonUnsafeToEnforce("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
 		case len(gaps) > 1:
-			s.addNotReadyReason("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name,
+			s.addReasonUnsafeToEnforce("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name,
 				len(gaps), gaps[len(gaps)-1])
 		}
 	}
 	return firstScraped
 }
 
-func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScraped int) {
+func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(s *destinationWithObservedCalls, h *CallHistory, firstScraped int) {
 	set := c.PolicyReplayer.Manifests
 	firstSeen := map[string]time.Time{}
 	received := false
@@ -257,18 +257,18 @@ func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScr
 		}
 		switch decision, err := c.PolicyReplayer.Decide(e); {
 		case err != nil:
-			s.addNotReadyReason("undecided", "calls from %s cannot be evaluated: %v", from, err)
+			s.addReasonUnsafeToEnforce("undecided", "calls from %s cannot be evaluated: %v", from, err)
 		case decision.Decision == traffic.Denied:
-			s.addNotReadyReason("denied", "calls from %s would be denied", from)
+			s.addReasonUnsafeToEnforce("denied", "calls from %s would be denied", from)
 		case decision.Decision == traffic.Unknown:
-			s.addNotReadyReason("undecided",
+			s.addReasonUnsafeToEnforce("undecided",
 				"the decision for calls from %s depends on the %s, which metrics do not record; replay an access "+
 					"log instead", from, decision.Explain())
 		case decision.ExtAuthzProvider != "":
-			s.addNotReadyReason("undecided", "the decision for calls from %s depends on extension provider %q", from,
+			s.addReasonUnsafeToEnforce("undecided", "the decision for calls from %s depends on extension provider %q", from,
 				decision.ExtAuthzProvider)
 		default:
-			if svc := set.Service(s.kubeObject); svc != nil && svc.Waypoint != nil &&
+			if svc := set.Service(s.serviceOrWorkload); svc != nil && svc.Waypoint != nil &&
 				e.HasClientIdentity(set.WaypointPrincipal(*svc.Waypoint)) {
 				continue // The waypoint reports the real clients.
 			}
@@ -278,16 +278,16 @@ func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScr
 		}
 	}
 	if !received {
-		s.addNotReadyReason("no-traffic", "no traffic was observed")
+		s.addReasonUnsafeToEnforce("no-traffic", "no traffic was observed")
 	}
 	s.AllowedCallerCount = len(firstSeen)
 	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
 		// A caller that appears in the first step with data may have been
 		// calling for much longer.
-		if first := firstSeen[client]; first.After(h.End.Add(-c.RequiredStablePeriod)) &&
+		if first := firstSeen[client]; first.After(h.End.Add(-c.MinTimeWithoutGapsOrNewCallers)) &&
 			first.After(h.stepEnd(firstScraped)) {
-			s.addNotReadyReason("new-caller", "%s first called within the last %s, so more callers may appear", client,
-				model.Duration(c.RequiredStablePeriod))
+			s.addReasonUnsafeToEnforce("new-caller", "%s first called within the last %s, so more callers may appear", client,
+				model.Duration(c.MinTimeWithoutGapsOrNewCallers))
 		}
 	}
 }
@@ -295,21 +295,21 @@ func (c *ReadinessCheck) checkCalls(s *callDestination, h *CallHistory, firstScr
 // checkCronJobs adds a not-ready reason to s for each of the given CronJobs
 // that the policies might not allow. These jobs run so rarely that the history
 // may not include their calls.
-func (c *ReadinessCheck) checkCronJobs(s *callDestination, jobs []manifest.CronJob) {
+func (c *SafeToEnforceCheck) checkCronJobs(s *destinationWithObservedCalls, jobs []manifest.CronJob) {
 	policies := *c.PolicyReplayer
 	policies.TargetOptions.TargetName = s.Target
 	for _, job := range jobs {
 		call := traffic.ObservedCall{
 			ClientDestinationPair: traffic.ClientDestinationPair{
-				ClientIdentity: policies.Manifests.Principal(job.Namespace, job.ServiceAccount),
+				ClientIdentity: policies.Manifests.ServiceAccountPrincipal(job.Namespace, job.ServiceAccount),
 			},
 			Count: 1,
 		}
 		if decision, err := policies.Decide(call.ToLogEntry()); err != nil || decision.Decision != traffic.Allowed {
-			s.addNotReadyReason("cronjob",
+			s.addReasonUnsafeToEnforce("cronjob",
 				"CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this "+
 					"Service, pass --ignore-cronjob %[1]s/%[2]s",
-				job.Namespace, job.Name, job.Schedule, model.Duration(c.RequiredStablePeriod))
+				job.Namespace, job.Name, job.Schedule, model.Duration(c.MinTimeWithoutGapsOrNewCallers))
 		}
 	}
 }

@@ -117,7 +117,7 @@ func TestReadConfigDumpRejectsInvalidInput(t *testing.T) {
 }
 
 func TestSharedFindingAppliesToEveryService(t *testing.T) {
-	checkServiceCounts(t, &Result{Services: []Service{
+	checkServiceCounts(t, &Result{Services: []ServiceCompatibility{
 		{Findings: []Finding{{FailsClosed: true}}}, {Host: "cart"}, {Host: "orders", Findings: []Finding{{}}},
 	}}, [3]int{0, 0, 2})
 }
@@ -127,7 +127,7 @@ func TestSharedFindingAppliesToEveryService(t *testing.T) {
 func TestTextGroupsServices(t *testing.T) {
 	r := &Result{}
 	for _, host := range []string{"a\x1b", "b", "c", "d", "e"} {
-		r.Services = append(r.Services, Service{host, []Finding{{Setting: "two\nlines", Effect: "ignored"}}})
+		r.Services = append(r.Services, ServiceCompatibility{host, []Finding{{Setting: "two\nlines", Effect: "ignored"}}})
 	}
 	const want = `a , b, c, and 2 more
   differs: two lines: ignored

@@ -19,15 +19,15 @@ import (
 type Result struct {
 	// Services lists all services of the waypoint, sorted by host name.
 	// Findings that apply to every service are in an entry whose Host is "".
-	Services []Service `json:"services"`
+	Services []ServiceCompatibility `json:"services"`
 	// HarmlessDifferences lists the harmless differences.
-	HarmlessDifferences []HarmlessDifference `json:"remarks,omitempty"`
+	HarmlessDifferencesFromEnvoy []HarmlessDifferenceFromEnvoy `json:"remarks,omitempty"`
 }
 
 // A HarmlessDifference describes a harmless difference from Envoy, and how many
 // parts of the configuration it applies to.
-type HarmlessDifference struct {
-	Text                string `json:"text"`
+type HarmlessDifferenceFromEnvoy struct {
+	Description         string `json:"text"`
 	AffectedConfigCount int    `json:"parts"`
 	// ExampleConfigName names one of the affected parts of the configuration.
 	ExampleConfigName string `json:"part"`
@@ -36,7 +36,7 @@ type HarmlessDifference struct {
 // A Service holds the compatibility findings for one service that the waypoint
 // serves. If there are no findings, gowaypoint would handle the service's
 // traffic as Envoy does.
-type Service struct {
+type ServiceCompatibility struct {
 	Host     string    `json:"host"`
 	Findings []Finding `json:"findings,omitempty"`
 }
@@ -59,7 +59,7 @@ type Finding struct {
 // extensions would, and returns the differences from Envoy.
 func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 	report, findings, err := waypoint.DryRun(waypoint.Config{
-		Node: d.Node, Compressors: brotli.Libraries(), Extensions: extensions,
+		Node: d.Node, Compressors: brotli.CompressorsByConfigType(), Extensions: extensions,
 	}, d.Resources)
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
 			add(cmp.Or(f.FilterChainName, f.Name), Finding{
 				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, Effect: f.Reason,
-				SourceKubeObjects: kubeObjectsConfiguringField(f.Path, d.sourceKubeObjects[p]),
+				SourceKubeObjects: kubeObjectsConfiguringField(f.Path, d.kubeObjectsByXDSResource[p]),
 			})
 		}
 	}
@@ -100,18 +100,18 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 		// Not already reported for one of its fields.
 		if p := (resourceOrChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
 			add(cmp.Or(chain, r.Name), Finding{
-				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, SourceKubeObjects: d.sourceKubeObjects[p],
+				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, SourceKubeObjects: d.kubeObjectsByXDSResource[p],
 			})
 		}
 	}
 	r := &Result{}
 	for _, n := range report.Notes {
-		if i := slices.IndexFunc(r.HarmlessDifferences,
-			func(m HarmlessDifference) bool { return m.Text == n.Text }); i >= 0 {
-			r.HarmlessDifferences[i].AffectedConfigCount++
+		if i := slices.IndexFunc(r.HarmlessDifferencesFromEnvoy,
+			func(m HarmlessDifferenceFromEnvoy) bool { return m.Description == n.Text }); i >= 0 {
+			r.HarmlessDifferencesFromEnvoy[i].AffectedConfigCount++
 			continue
 		}
-		r.HarmlessDifferences = append(r.HarmlessDifferences, HarmlessDifference{n.Text, 1, n.Resource})
+		r.HarmlessDifferencesFromEnvoy = append(r.HarmlessDifferencesFromEnvoy, HarmlessDifferenceFromEnvoy{n.Text, 1, n.ResourceKindAndName})
 	}
 	for _, text := range d.unknownFieldErrors {
 		add("", Finding{Setting: "Envoy is newer than this gowaypoint version", Effect: text})
@@ -120,7 +120,7 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 		slices.SortStableFunc(services[h], func(a, b Finding) int {
 			return boolToInt(b.FailsClosed) - boolToInt(a.FailsClosed)
 		})
-		r.Services = append(r.Services, Service{h, services[h]})
+		r.Services = append(r.Services, ServiceCompatibility{h, services[h]})
 	}
 	return r, nil
 }
@@ -135,7 +135,7 @@ func boolToInt(failsClosed bool) int {
 // chainNames returns the set of all filter chain names in d.
 func (d *ConfigDump) chainNames() config.ResourceSet {
 	out := config.ResourceSet{}
-	for p := range d.sourceKubeObjects {
+	for p := range d.kubeObjectsByXDSResource {
 		if p.filterChainName != "" {
 			out[p.filterChainName] = config.Resource{}
 		}

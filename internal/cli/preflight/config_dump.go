@@ -35,7 +35,7 @@ type ConfigDump struct {
 	Resources config.Resources
 	// sourceKubeObjects lists the user's Kubernetes objects that istiod names
 	// in each resource or filter chain.
-	sourceKubeObjects map[resourceOrChainID][]string
+	kubeObjectsByXDSResource map[resourceOrChainID][]string
 	// unknownFieldErrors has the decoding errors for fields and types that are
 	// newer than this binary.
 	unknownFieldErrors []string
@@ -56,8 +56,8 @@ type dumpSection struct {
 		Active  listenerState `json:"active_state"`
 		Warming listenerState `json:"warming_state"`
 	} `json:"dynamic_listeners"`
-	Clusters        []clusterState `json:"dynamic_active_clusters"`
-	WarmingClusters []clusterState `json:"dynamic_warming_clusters"`
+	Clusters        []configDumpClusterEntry `json:"dynamic_active_clusters"`
+	WarmingClusters []configDumpClusterEntry `json:"dynamic_warming_clusters"`
 	Endpoints       []struct {
 		Config json.RawMessage `json:"endpoint_config"`
 	} `json:"dynamic_endpoint_configs"`
@@ -73,7 +73,7 @@ type listenerState struct {
 	Listener json.RawMessage `json:"listener"`
 }
 
-type clusterState struct {
+type configDumpClusterEntry struct {
 	Cluster json.RawMessage `json:"cluster"`
 }
 
@@ -105,7 +105,7 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 	if err := json.Unmarshal(data, &all); err != nil {
 		return nil, fmt.Errorf("is not an Envoy config_dump: %w", err)
 	}
-	d := &ConfigDump{Node: &corev3.Node{}, sourceKubeObjects: map[resourceOrChainID][]string{}}
+	d := &ConfigDump{Node: &corev3.Node{}, kubeObjectsByXDSResource: map[resourceOrChainID][]string{}}
 	for i := range all.Configs {
 		if err := d.readSection(&all.Configs[i]); err != nil {
 			return nil, err
@@ -157,7 +157,7 @@ func (d *ConfigDump) addResource(typeURL string, raw json.RawMessage) error {
 	if len(raw) == 0 {
 		return nil
 	}
-	m := config.NewMessage(typeURL)
+	m := config.NewProtoForTypeURL(typeURL)
 	if err := d.decodeMessage(raw, m); err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (d *ConfigDump) addResource(typeURL string, raw json.RawMessage) error {
 	}
 	name := resourceName(m)
 	d.Resources.ByType(typeURL, true)[name] = config.Resource{Serialized: wire}
-	d.recordSourceObjects(typeURL, name, raw)
+	d.recordOriginatingKubeObjects(typeURL, name, raw)
 	return nil
 }
 
@@ -266,12 +266,12 @@ func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType,
 
 // recordSourceObjects records the Kubernetes objects from which a resource was
 // generated. For a listener, it records them per filter chain.
-func (d *ConfigDump) recordSourceObjects(typeURL, name string, raw json.RawMessage) {
+func (d *ConfigDump) recordOriginatingKubeObjects(typeURL, name string, raw json.RawMessage) {
 	var l struct {
 		Chains []json.RawMessage `json:"filter_chains"`
 	}
 	if typeURL != config.TypeListener || json.Unmarshal(raw, &l) != nil {
-		d.sourceKubeObjects[resourceOrChainID{typeURL, name, ""}] = findSourceKubeObjects(raw)
+		d.kubeObjectsByXDSResource[resourceOrChainID{typeURL, name, ""}] = findSourceKubeObjects(raw)
 		return
 	}
 	for _, c := range l.Chains {
@@ -279,7 +279,7 @@ func (d *ConfigDump) recordSourceObjects(typeURL, name string, raw json.RawMessa
 			Name string `json:"name"`
 		}
 		if json.Unmarshal(c, &named) == nil {
-			d.sourceKubeObjects[resourceOrChainID{typeURL, name, named.Name}] = findSourceKubeObjects(c)
+			d.kubeObjectsByXDSResource[resourceOrChainID{typeURL, name, named.Name}] = findSourceKubeObjects(c)
 		}
 	}
 }

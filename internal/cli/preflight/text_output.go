@@ -11,7 +11,7 @@ import (
 // differ, and would fail closed. A finding that applies to all services counts
 // for each of them.
 func (r *Result) ServiceCounts() (same, differ, failClosed int) {
-	var all Service
+	var all ServiceCompatibility
 	for _, s := range r.Services {
 		if s.Host == "" {
 			all = s
@@ -53,8 +53,8 @@ func (r *Result) Text() string {
 		}
 		fmt.Fprintf(&b, "%s\n%s\n", strings.Join(hosts, ", "), text)
 	}
-	for _, m := range r.HarmlessDifferences {
-		fmt.Fprintf(&b, "note: %s (%s", stripControlChars(m.Text), stripControlChars(m.ExampleConfigName))
+	for _, m := range r.HarmlessDifferencesFromEnvoy {
+		fmt.Fprintf(&b, "note: %s (%s", stripControlChars(m.Description), stripControlChars(m.ExampleConfigName))
 		if m.AffectedConfigCount > 1 {
 			fmt.Fprintf(&b, ", and %d more", m.AffectedConfigCount-1)
 		}

@@ -14,12 +14,12 @@ import (
 
 // counterTotals accumulates the increases of all replicas' counters. A sum of
 // their current values would decrease whenever a replica exits.
-type counterTotals struct {
+type counterSumsAcrossReplicas struct {
 	startTime time.Time
 	// hasInitialSample is set after the first sample of the initial replicas.
 	// The route counts in that sample date from another client's session and
 	// serve only as a baseline.
-	hasInitialSample          bool
+	hasBaselineSample         bool
 	totalsByRoute             map[metrics.RouteKey]*routeTotals
 	policyDecisionCounts      map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
 	failureCounts             map[failureKey]diagnosis.FailureCount
@@ -39,11 +39,11 @@ type failureKey struct {
 }
 
 func newFailureKey(f *diagnosis.FailureCount) failureKey {
-	return failureKey{f.Cause, f.Cluster, f.Service, f.Route, f.GroupID}
+	return failureKey{f.Cause, f.Cluster, f.Service, f.Route, f.FailureGroupID}
 }
 
-func newCounterTotals() *counterTotals {
-	return &counterTotals{
+func newCounterTotals() *counterSumsAcrossReplicas {
+	return &counterSumsAcrossReplicas{
 		startTime: time.Now(), totalsByRoute: map[metrics.RouteKey]*routeTotals{},
 		policyDecisionCounts:      map[admin.PolicyDecisionCount]uint64{},
 		failureCounts:             map[failureKey]diagnosis.FailureCount{},
@@ -64,8 +64,8 @@ func counterIncrease(before, now uint64) uint64 {
 
 // addSnapshotDelta adds to the totals the amount by which one replica's
 // counters grew between an earlier and a later /top response.
-func (t *counterTotals) addSnapshotDelta(before, now *admin.TopSnapshot) {
-	if t.hasInitialSample {
+func (t *counterSumsAcrossReplicas) addSnapshotDelta(before, now *admin.TopEndpointResponse) {
+	if t.hasBaselineSample {
 		t.addRoutes(before, now)
 		t.addCallers(before, now)
 	}
@@ -81,7 +81,7 @@ func (t *counterTotals) addSnapshotDelta(before, now *admin.TopSnapshot) {
 		t.policyDecisionCounts[p] += counterIncrease(decisions[p], n)
 	}
 	addFailures(t.failureCounts, before.FailureCounts, now.FailureCounts)
-	addFailures(t.applicationResponseCounts, before.App404And429Counts, now.App404And429Counts)
+	addFailures(t.applicationResponseCounts, before.Backend404And429ResponseCounts, now.Backend404And429ResponseCounts)
 	maps.Copy(t.descriptionByFailureCause, now.FailureCauseDescriptions)
 }
 
@@ -97,7 +97,7 @@ func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []dia
 		key := newFailureKey(&f)
 		total, known := totals[key]
 		count := total.Count + counterIncrease(previous[key], f.Count)
-		if !known || f.LastSeen.After(total.LastSeen) {
+		if !known || f.LastFailureAt.After(total.LastFailureAt) {
 			total = f
 		}
 		total.Count = count
@@ -105,7 +105,7 @@ func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []dia
 	}
 }
 
-func (t *counterTotals) addCallers(before, now *admin.TopSnapshot) {
+func (t *counterSumsAcrossReplicas) addCallers(before, now *admin.TopEndpointResponse) {
 	previous := map[metrics.CallerKey]metrics.CallerCounts{}
 	// Otherwise the proxy has restarted the count.
 	if before.CountingSince.Equal(now.CountingSince) {
@@ -122,7 +122,7 @@ func (t *counterTotals) addCallers(before, now *admin.TopSnapshot) {
 	}
 }
 
-func (t *counterTotals) addRoutes(before, now *admin.TopSnapshot) {
+func (t *counterSumsAcrossReplicas) addRoutes(before, now *admin.TopEndpointResponse) {
 	previous := map[metrics.RouteKey]metrics.RouteCounts{}
 	// Otherwise the proxy has restarted the count.
 	if before.CountingSince.Equal(now.CountingSince) {
@@ -150,8 +150,8 @@ func (t *counterTotals) addRoutes(before, now *admin.TopSnapshot) {
 }
 
 // snapshot returns a copy of the totals in a stable order.
-func (t *counterTotals) snapshot() *admin.TopSnapshot {
-	out := &admin.TopSnapshot{
+func (t *counterSumsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
+	out := &admin.TopEndpointResponse{
 		CountingSince: t.startTime, RouteCounts: []metrics.RouteCounts{},
 		PolicyDecisionCounts:     []admin.PolicyDecisionCount{},
 		FailureCounts:            slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failureCounts)),
@@ -175,11 +175,11 @@ func (t *counterTotals) snapshot() *admin.TopSnapshot {
 	})
 	slices.SortFunc(out.PolicyDecisionCounts, func(a, b admin.PolicyDecisionCount) int {
 		return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),
-			cmp.Compare(a.Result, b.Result), cmp.Compare(a.Enforcement, b.Enforcement))
+			cmp.Compare(a.Result, b.Result), cmp.Compare(a.EnforcedOrDryRun, b.EnforcedOrDryRun))
 	})
-	latestFirst := func(a, b diagnosis.FailureCount) int { return b.LastSeen.Compare(a.LastSeen) }
+	latestFirst := func(a, b diagnosis.FailureCount) int { return b.LastFailureAt.Compare(a.LastFailureAt) }
 	slices.SortFunc(out.FailureCounts, latestFirst)
-	out.App404And429Counts = slices.SortedFunc(maps.Values(t.applicationResponseCounts), latestFirst)
+	out.Backend404And429ResponseCounts = slices.SortedFunc(maps.Values(t.applicationResponseCounts), latestFirst)
 	out.CallerCounts = slices.SortedFunc(maps.Values(t.countsByCaller), func(a, b metrics.CallerCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
 	})

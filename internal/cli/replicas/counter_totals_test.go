@@ -12,25 +12,25 @@ import (
 
 // newTopSnapshot returns a /top response with n requests that each took micros
 // microseconds.
-func newTopSnapshot(since int64, n, micros uint64) *admin.TopSnapshot {
-	return &admin.TopSnapshot{
+func newTopSnapshot(since int64, n, micros uint64) *admin.TopEndpointResponse {
+	return &admin.TopEndpointResponse{
 		CountingSince: time.Unix(since, 0),
 		RouteCounts: []metrics.RouteCounts{{
 			RouteKey: metrics.RouteKey{Service: "cart"}, Requests: n,
 			Durations: []metrics.DurationCount{{Micros: micros, Count: n}},
 		}},
 		PolicyDecisionCounts: []admin.PolicyDecisionCount{{Policy: "shop/read", Decisions: n}},
-		FailureCounts:        []diagnosis.FailureCount{{GroupID: "x", Count: n}},
+		FailureCounts:        []diagnosis.FailureCount{{FailureGroupID: "x", Count: n}},
 	}
 }
 
 func TestTotalsAddHistograms(t *testing.T) {
 	totals := newCounterTotals()
 	// Another client was already watching.
-	totals.addSnapshotDelta(&admin.TopSnapshot{}, newTopSnapshot(1, 500, 9000))
-	totals.hasInitialSample = true
+	totals.addSnapshotDelta(&admin.TopEndpointResponse{}, newTopSnapshot(1, 500, 9000))
+	totals.hasBaselineSample = true
 	totals.addSnapshotDelta(newTopSnapshot(1, 500, 9000), newTopSnapshot(1, 502, 9000))
-	totals.addSnapshotDelta(&admin.TopSnapshot{}, newTopSnapshot(2, 98, 1000)) // A new pod.
+	totals.addSnapshotDelta(&admin.TopEndpointResponse{}, newTopSnapshot(2, 98, 1000)) // A new pod.
 
 	got := totals.snapshot()
 	want := []metrics.DurationCount{{Micros: 1000, Count: 98}, {Micros: 9000, Count: 2}}
@@ -48,8 +48,8 @@ func TestTotalsAddHistograms(t *testing.T) {
 
 func TestTotalsSurviveCounterReset(t *testing.T) {
 	totals := newCounterTotals()
-	totals.hasInitialSample = true
-	totals.addSnapshotDelta(&admin.TopSnapshot{}, newTopSnapshot(1, 10, 1000))
+	totals.hasBaselineSample = true
+	totals.addSnapshotDelta(&admin.TopEndpointResponse{}, newTopSnapshot(1, 10, 1000))
 	totals.addSnapshotDelta(newTopSnapshot(1, 10, 1000), newTopSnapshot(2, 15, 1000))
 	if got := totals.snapshot().RouteCounts[0].Requests; got != 25 {
 		t.Errorf("requests = %d, want 25", got)

@@ -24,7 +24,7 @@ type tapEvent struct {
 // called from the calling goroutine. Tap returns nil when ctx is canceled, and
 // an error if emit fails or no replica accepts the stream.
 func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
-	report func(*admin.ReplicaCoverage),
+	report func(*admin.IncludedAndMissingReplicas),
 ) error {
 	var streams sync.WaitGroup
 	defer streams.Wait()
@@ -34,7 +34,7 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapSt
 	events := make(chan tapEvent)
 	active := map[*replica]bool{}
 	results := map[*replica]error{}
-	var reported *admin.ReplicaCoverage
+	var reported *admin.IncludedAndMissingReplicas
 	for refresh, changed := true, (<-chan struct{})(nil); ; {
 		if refresh {
 			s.mu.Lock()
@@ -44,7 +44,7 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapSt
 					streams.Go(func() { s.streamTap(ctx, r, filter, events) })
 				}
 			}
-			coverage := s.replicaCoverage(results)
+			coverage := s.summarizeWhichPodsResponded(results)
 			changed = s.replicaChanged
 			s.mu.Unlock()
 			switch {

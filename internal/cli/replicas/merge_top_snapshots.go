@@ -15,7 +15,7 @@ import (
 // MergedTopSnapshot samples every replica and returns the merged /top response.
 // Its counters never decrease: they keep the requests of replicas that have
 // since exited.
-func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopSnapshot {
+func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopEndpointResponse {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
@@ -24,7 +24,7 @@ func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopSnapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.counterTotals.snapshot()
-	t.NodeID, t.TakenAt, t.ReplicaCoverage = s.WaypointName(), at, s.replicaCoverage(results)
+	t.NodeID, t.TakenAt, t.ReplicaCoverage = s.WaypointName(), at, s.summarizeWhichPodsResponded(results)
 	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.ReplicaCoverage.IncludedPodCount > 0
 	for _, r := range s.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
@@ -40,7 +40,7 @@ func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopSnapshot {
 // mergeHealth adds the state and the problems that the replica in the named pod
 // reported to the combined snapshot t. The waypoint is live if any replica is,
 // and connected to istiod only if all replicas are.
-func mergeHealth(t *admin.TopSnapshot, pod string, one *admin.TopSnapshot) {
+func mergeHealth(t *admin.TopEndpointResponse, pod string, one *admin.TopEndpointResponse) {
 	if t.ServerState != "LIVE" {
 		t.ServerState, t.NotReadyReason = one.ServerState, one.NotReadyReason
 	}
@@ -64,7 +64,7 @@ func (s *Set) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.Por
 	r.sampleMu.Lock()
 	defer r.sampleMu.Unlock()
 	body, err := Fetch(ctx, "http://"+tunnel.Address+"/top")
-	now := &admin.TopSnapshot{}
+	now := &admin.TopEndpointResponse{}
 	if err == nil {
 		err = json.Unmarshal(body, now)
 	}

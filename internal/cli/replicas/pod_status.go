@@ -128,7 +128,7 @@ type NotReadyReason struct {
 	Reason, Message string
 	// Failing is true if the pod has a problem, and false if it is only going
 	// through a normal start.
-	Failing bool
+	IsFailureNotNormalStartup bool
 }
 
 func (o NotReadyReason) String() string { return strings.TrimSuffix(o.Reason+": "+o.Message, ": ") }

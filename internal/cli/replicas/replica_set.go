@@ -37,7 +37,7 @@ type Set struct {
 	mu             sync.Mutex
 	replicas       map[string]*replica // by pod UID and restart count
 	podListErr     error
-	counterTotals  *counterTotals
+	counterTotals  *counterSumsAcrossReplicas
 	replicaChanged chan struct{} // closed and replaced when a replica changes
 }
 
@@ -55,13 +55,13 @@ type replica struct {
 	removed       bool // the pod is gone, or its container has restarted
 	// lastTopSnapshot is the baseline for the next sample, or nil if there is
 	// none.
-	lastTopSnapshot *admin.TopSnapshot
+	lastTopSnapshot *admin.TopEndpointResponse
 }
 
 // FollowGateway connects to the pods of a Gateway and tracks them until Close
 // is called. If gateway is empty, it selects the namespace's only waypoint, or
 // the one named "waypoint". It returns an error if no pod can be reached.
-func FollowGateway(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
+func ConnectAndWatchGatewayPods(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
 	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway 
 	}
 	slices.Sort(waypoints)
 	waypoints = slices.Compact(waypoints)
-	gateway = cmp.Or(gateway, DefaultGateway(waypoints))
+	gateway = cmp.Or(gateway, ChooseDefaultWaypointName(waypoints))
 	if len(byGateway[gateway]) == 0 {
 		hint := "check the namespace (-n)"
 		if len(waypoints) > 0 {
@@ -111,7 +111,7 @@ func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway 
 // DefaultGateway returns the name of the waypoint to use when the user names
 // none. That is the only element of waypoints if there is exactly one, and
 // "waypoint" otherwise.
-func DefaultGateway(waypoints []string) string {
+func ChooseDefaultWaypointName(waypoints []string) string {
 	if len(waypoints) == 1 {
 		return waypoints[0]
 	}
@@ -130,7 +130,7 @@ func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("pod %s: %w", r.podName, r.disconnectErr))
 		}
 		if !pending {
-			s.counterTotals.hasInitialSample = true
+			s.counterTotals.hasBaselineSample = true
 		}
 		s.mu.Unlock()
 		if !pending && connected {
@@ -168,7 +168,7 @@ func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
 	for i := range pods {
 		p := &pods[i]
 		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxyStatus().Restarts)
-		r := cmp.Or(s.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopSnapshot{}})
+		r := cmp.Or(s.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopEndpointResponse{}})
 		current[id], r.terminating = r, p.Terminating()
 		switch {
 		case r.stop != nil:
@@ -200,7 +200,7 @@ func (s *Set) keepConnected(ctx context.Context, r *replica) {
 		// Discard the baseline, or all requests during the outage would be
 		// counted in one interval. A pod that is only just starting keeps its
 		// zero baseline.
-		if r.portForward != nil || !s.counterTotals.hasInitialSample || delay == maxRetryDelay {
+		if r.portForward != nil || !s.counterTotals.hasBaselineSample || delay == maxRetryDelay {
 			r.lastTopSnapshot = nil
 		}
 		r.portForward, r.disconnectErr = nil, err
@@ -268,8 +268,8 @@ func (s *Set) sortedReplicas() []*replica {
 // replicaCoverage reports which of the waypoint's replicas contributed to a
 // combined response. The map results has a nil error for each replica that did.
 // The caller must hold s.mu.
-func (s *Set) replicaCoverage(results map[*replica]error) *admin.ReplicaCoverage {
-	c := &admin.ReplicaCoverage{}
+func (s *Set) summarizeWhichPodsResponded(results map[*replica]error) *admin.IncludedAndMissingReplicas {
+	c := &admin.IncludedAndMissingReplicas{}
 	for _, r := range s.sortedReplicas() {
 		err, tried := results[r]
 		switch {
@@ -280,7 +280,7 @@ func (s *Set) replicaCoverage(results map[*replica]error) *admin.ReplicaCoverage
 			continue
 		default:
 			reason := cmp.Or(r.disconnectErr, err, errors.New("connecting"))
-			c.MissingPods = append(c.MissingPods, admin.MissingReplica{Pod: r.podName, Reason: reason.Error()})
+			c.MissingPods = append(c.MissingPods, admin.ReplicaMissingFromResponse{Pod: r.podName, Reason: reason.Error()})
 		}
 		c.TotalPodCount++
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // Options configures [Apply] and [Canary].
-type Options struct {
+type ApplyAndCanaryOptions struct {
 	// ServiceAccount is the service account whose pods will use the waypoint.
 	ServiceAccount string
 	// WaypointName is the name of the Gateway. The default is the
@@ -59,7 +59,7 @@ func WaypointName(account string) string {
 
 // resolveWaypoint sets o.WaypointName to its default if it is empty, validates
 // the name, and returns a reference to the waypoint.
-func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
+func (o *ApplyAndCanaryOptions) resolveWaypoint(f *NamespaceSnapshot) (waypointRef, error) {
 	if o.WaypointName == "" {
 		o.WaypointName = WaypointName(o.ServiceAccount)
 	}
@@ -80,7 +80,7 @@ func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
 // Apply returns the steps that create a waypoint for the pods of a service
 // account and for the Services that select those pods. The notes describe side
 // effects and limitations to the user.
-func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
+func Apply(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, notes []string, err error) {
 	if o.TrafficType != "service" && o.TrafficType != "workload" && o.TrafficType != "all" {
 		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.TrafficType)
 	}
@@ -96,7 +96,7 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
 			"use \"waypoint canary --name %[1]s\" to send it traffic", newWaypoint.name)
 	}
-	services, notes, err := f.servicesForAccount(o.ServiceAccount)
+	services, notes, err := f.servicesBackedByServiceAccount(o.ServiceAccount)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -127,7 +127,7 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(steps, gatewayStep, f.awaitPodsWithImageStep(newWaypoint, &o.Image),
+	steps = append(steps, gatewayStep, f.stepWaitingForPodsToRunImage(newWaypoint, &o.Image),
 		awaitProgrammedStep(newWaypoint))
 	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	if err != nil {
@@ -139,7 +139,7 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 			"restarts the pods")
 		return steps, notes, nil
 	}
-	labelled, more, err := f.podLabelSteps(pods, o.WaypointName)
+	labelled, more, err := f.stepsToSetPodWaypointLabel(pods, o.WaypointName)
 	return append(steps, labelled...), append(append(notes, more...), "the pods will restart because the label is "+
 		"added to their pod templates"), err
 }
@@ -147,13 +147,13 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 // trafficShiftSteps returns the steps that send the given percentage of the
 // Services' connections to newWaypoint. All precondition checks are first, so
 // that a failed check changes no label. The waits for istiod are last.
-func (f *NamespaceState) trafficShiftSteps(
+func (f *NamespaceSnapshot) trafficShiftSteps(
 	services []*kubeObject, newWaypoint waypointRef, percent int,
-) ([]Step, error) {
-	var checks, changes, waits []Step
-	var h waypointHandover
+) ([]KubectlStep, error) {
+	var checks, changes, waits []KubectlStep
+	var h gracefulWaypointSwitch
 	for _, s := range services {
-		handedOver, err := h.addService(f, s, newWaypoint, percent)
+		handedOver, err := h.planTrafficShiftForService(f, s, newWaypoint, percent)
 		if err != nil {
 			return nil, err
 		}
@@ -162,24 +162,24 @@ func (f *NamespaceState) trafficShiftSteps(
 			return nil, err
 		}
 		if rest := f.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) &&
-			shiftsTrafficBack(s, newWaypoint, percent) {
+			reducesTrafficToNewWaypoint(s, newWaypoint, percent) {
 			first = slices.Insert(first, 0, f.awaitFallbackWaypointStep(rest))
 		}
 		for _, step := range first {
-			if step.clusterChange != nil {
+			if step.effectOnKubeObject != nil {
 				changes = append(changes, step)
-			} else if !slices.ContainsFunc(checks, func(c Step) bool { return slices.Equal(c.Args, step.Args) }) {
+			} else if !slices.ContainsFunc(checks, func(c KubectlStep) bool { return slices.Equal(c.Args, step.Args) }) {
 				checks = append(checks, step)
 			}
 		}
 		waits = append(waits, then...)
 	}
-	return slices.Concat(checks, h.steps(), changes, waits), nil
+	return slices.Concat(checks, h.orderedKubectlSteps(), changes, waits), nil
 }
 
 // servicesForAccount returns the Services that select pods of the service
 // account. The notes name the Services that also select pods of other accounts.
-func (f *NamespaceState) servicesForAccount(account string) (services []*kubeObject, notes []string, err error) {
+func (f *NamespaceSnapshot) servicesBackedByServiceAccount(account string) (services []*kubeObject, notes []string, err error) {
 	if !slices.Contains(f.serviceAccounts(), account) {
 		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s",
 			f.namespaceName(), account, strings.Join(f.serviceAccounts(), ", "))
@@ -212,7 +212,7 @@ func (f *NamespaceState) servicesForAccount(account string) (services []*kubeObj
 
 // applyGatewayStep returns the step that creates the waypoint's Gateway or
 // updates the existing one.
-func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (Step, error) {
+func (f *NamespaceSnapshot) applyGatewayStep(o *ApplyAndCanaryOptions, services []*kubeObject) (KubectlStep, error) {
 	labels := jsonObject{waypointForLabel: o.TrafficType}
 	if revision := f.istiodRevision(o, services); revision != "" {
 		labels[revisionLabel] = revision
@@ -229,9 +229,9 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 		},
 	}
 	b, err := yaml.Marshal(manifest)
-	return Step{
-		Args: []string{"apply", "-f", "-"}, Stdin: string(b),
-		clusterChange: &objectChange{"Gateway", f.namespaceName(), o.WaypointName, manifest},
+	return KubectlStep{
+		Args: []string{"apply", "-f", "-"}, StdinManifest: string(b),
+		effectOnKubeObject: &kubeObjectMergePatch{"Gateway", f.namespaceName(), o.WaypointName, manifest},
 	}, err
 }
 
@@ -241,12 +241,12 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 // revision would ignore a Gateway without the label. A revision label on the
 // namespace is not copied, because it already applies to every Gateway in the
 // namespace.
-func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) string {
+func (f *NamespaceSnapshot) istiodRevision(o *ApplyAndCanaryOptions, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
 	}
 	for _, s := range services {
-		if p := f.waypointOf(s); p.namespace == f.namespaceName() {
+		if p := f.effectiveWaypointOfObject(s); p.namespace == f.namespaceName() {
 			if g := f.findGateway(p.name); g != nil && g.Metadata.Labels[revisionLabel] != "" {
 				return g.Metadata.Labels[revisionLabel]
 			}
@@ -260,12 +260,12 @@ func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) stri
 // the account's Services go through that waypoint. With 0 the waypoint gets no
 // traffic, and with 100 it becomes the Services' only waypoint. Percentages in
 // between require Istio 1.32; earlier versions ignore them.
-func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
+func PlanCanaryTrafficShift(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, notes []string, err error) {
 	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err
 	}
-	services, notes, err := f.servicesForAccount(o.ServiceAccount)
+	services, notes, err := f.servicesBackedByServiceAccount(o.ServiceAccount)
 	// Include Services that use the waypoint but currently have no pods.
 	for i := range f.Services {
 		s := &f.Services[i]
@@ -293,7 +293,7 @@ func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err err
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
 		notes, steps = append(notes, more...),
-			append(steps, f.awaitPodsWithImageStep(newWaypoint, image), awaitProgrammedStep(newWaypoint))
+			append(steps, f.stepWaitingForPodsToRunImage(newWaypoint, image), awaitProgrammedStep(newWaypoint))
 	}
 	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	return append(steps, sent...), notes, err

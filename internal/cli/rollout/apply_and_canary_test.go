@@ -45,7 +45,7 @@ func fakeObjectGetter(all map[string]string) func(kind, name string) (*kubeObjec
 // shopNamespaceState returns a namespace with one Service for the cart pods,
 // one for the web pods and one for both, plus any additional objects that are
 // passed as JSON. If waypoint is not empty, the namespace is labeled to use it.
-func shopNamespaceState(t *testing.T, waypoint string, more ...string) *NamespaceState {
+func shopNamespaceState(t *testing.T, waypoint string, more ...string) *NamespaceSnapshot {
 	t.Helper()
 	label := ""
 	if waypoint != "" {
@@ -54,9 +54,9 @@ func shopNamespaceState(t *testing.T, waypoint string, more ...string) *Namespac
 	return parseState(t, strings.Replace(shopObjectsJSON, "NAMESPACE", label, 1)+strings.Join(more, "\n"))
 }
 
-func parseState(t *testing.T, objects string) *NamespaceState {
+func parseState(t *testing.T, objects string) *NamespaceSnapshot {
 	t.Helper()
-	f := &NamespaceState{getObject: fakeObjectGetter(shopPodOwners)}
+	f := &NamespaceSnapshot{getObject: fakeObjectGetter(shopPodOwners)}
 	for line := range strings.Lines(strings.TrimSpace(objects)) {
 		var o kubeObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
@@ -73,11 +73,11 @@ func parseState(t *testing.T, objects string) *NamespaceState {
 
 // stateAfterSteps returns the state of the namespace f after steps have been
 // applied.
-func stateAfterSteps(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
+func stateAfterSteps(t *testing.T, f *NamespaceSnapshot, steps []KubectlStep) *NamespaceSnapshot {
 	t.Helper()
-	now := f.snapshot()
+	now := f.allObjectsAsJSON()
 	for i := range steps {
-		if c := steps[i].clusterChange; c != nil {
+		if c := steps[i].effectOnKubeObject; c != nil {
 			now.applyChange(c)
 		}
 	}
@@ -94,10 +94,10 @@ func stateAfterSteps(t *testing.T, f *NamespaceState, steps []Step) *NamespaceSt
 
 // mutatingCommands returns the command lines of the steps that change the
 // cluster, without the leading "kubectl".
-func mutatingCommands(steps []Step) string {
+func mutatingCommands(steps []KubectlStep) string {
 	var out []string
 	for i := range steps {
-		if steps[i].clusterChange != nil {
+		if steps[i].effectOnKubeObject != nil {
 			line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.DefaultCommand), " <<")
 			out = append(out, strings.TrimPrefix(line, "kubectl "))
 		}
@@ -108,10 +108,10 @@ func mutatingCommands(steps []Step) string {
 // describeCartWaypoints describes the waypoints of the cart Service: its
 // primary waypoint, followed by the canary percentage and canary waypoint if
 // there is one.
-func (f *NamespaceState) describeCartWaypoints() string {
+func (f *NamespaceSnapshot) describeWaypointsOfCartService() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {
-			text := f.waypointOf(s).name
+			text := f.effectiveWaypointOfObject(s).name
 			if canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel); canary.name != "" {
 				text += " " + s.Metadata.Annotations[canaryWeightAnnotation] + "% " + canary.name
 			}
@@ -142,15 +142,15 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 			for _, one := range strings.Split(story, " | ") {
 				command, want, _ := strings.Cut(one, ": ")
 				verb, share, _ := strings.Cut(command, " ")
-				o := Options{ServiceAccount: "cart", TrafficType: "service", Image: "a/b"}
+				o := ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", Image: "a/b"}
 				_, _ = fmt.Sscan(share, &o.TrafficPercent) // delete has no percentage
-				var steps []Step
+				var steps []KubectlStep
 				var err error
 				switch verb {
 				case "apply":
 					steps, _, err = Apply(f, o)
 				case "canary":
-					steps, _, err = Canary(f, o)
+					steps, _, err = PlanCanaryTrafficShift(f, o)
 				case "delete":
 					steps, _, err = f.planDelete("cart-waypoint")
 				}
@@ -170,12 +170,12 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 				}
 				lost, err := f.PoliciesUnenforcedAfter(steps)
 				next := stateAfterSteps(t, f, steps)
-				if got := next.describeCartWaypoints(); err != nil || got != want {
+				if got := next.describeWaypointsOfCartService(); err != nil || got != want {
 					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err,
 						mutatingCommands(steps))
 				}
-				if leaves := f.describeCartWaypoints() != "" &&
-					next.describeCartWaypoints() == ""; (len(lost) > 0) != leaves {
+				if leaves := f.describeWaypointsOfCartService() != "" &&
+					next.describeWaypointsOfCartService() == ""; (len(lost) > 0) != leaves {
 					t.Errorf("%s (from %q): %s loses %v", story, start, command, lost)
 				}
 				f = next
@@ -192,7 +192,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 // unenforced, before anything changes, if its waypoint would be deleted or
 // would stop handling Service traffic.
 func TestUnenforcedPoliciesAreReported(t *testing.T) {
-	loses := func(f *NamespaceState, steps []Step) string {
+	loses := func(f *NamespaceSnapshot, steps []KubectlStep) string {
 		t.Helper()
 		lost, err := f.PoliciesUnenforcedAfter(steps)
 		if err != nil {
@@ -210,12 +210,12 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 		"label namespace shop --overwrite istio.io/use-waypoint-") {
 		t.Errorf("the namespace's label stays:\n%s", got)
 	}
-	steps, _, err = Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
+	steps, _, err = Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
 	f = stateAfterSteps(t, f, steps)
 	if got := loses(f, steps); err != nil || got != "[]" {
 		t.Errorf("%v %s", err, got)
 	}
-	steps, _, err = Apply(f, Options{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+	steps, _, err = Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := loses(f, steps); err != nil || !strings.Contains(got, "shop/read") {
 		t.Errorf("the waypoint no longer takes what is sent to Services, which loses %s, %v", got, err)
 	}
@@ -230,13 +230,13 @@ func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.waypointUsersInOtherNamespaces = []kubeObject{}
+	f.crossNamespaceWaypointConsumers = []kubeObject{}
 	var other kubeObject
 	if err := json.Unmarshal(
 		[]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
 		t.Fatal(err)
 	}
-	f.waypointUsersInOtherNamespaces = append(f.waypointUsersInOtherNamespaces, other)
+	f.crossNamespaceWaypointConsumers = append(f.crossNamespaceWaypointConsumers, other)
 	steps, _, err := f.planDelete("own")
 	if got, want := mutatingCommands(steps),
 		`annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
@@ -252,7 +252,7 @@ delete gateway.gateway.networking.k8s.io own -n shop`; err != nil || got != want
 }
 
 func TestApply(t *testing.T) {
-	o := Options{
+	o := ApplyAndCanaryOptions{
 		ServiceAccount: "cart", Image: "registry.example/waypoint:1", TrafficType: "service", TrafficPercent: 100,
 	}
 	steps, notes, err := Apply(shopNamespaceState(t, ""), o)
@@ -275,13 +275,13 @@ until kubectl get service cart -n shop -o 'jsonpath={.status.conditions[?(@.type
 until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done`; strings.Join(got, "\n") != want {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
-	if !strings.Contains(steps[0].Stdin, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") ||
+	if !strings.Contains(steps[0].StdinManifest, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") ||
 		!strings.Contains(notes[0], "also selects pods of service "+
 			"account web") {
-		t.Errorf("%s\n%q", steps[0].Stdin, notes)
+		t.Errorf("%s\n%q", steps[0].StdinManifest, notes)
 	}
 	if _, _, err := Apply(shopNamespaceState(t, ""),
-		Options{ServiceAccount: "card", TrafficType: "service"}); err == nil ||
+		ApplyAndCanaryOptions{ServiceAccount: "card", TrafficType: "service"}); err == nil ||
 		!strings.Contains(err.Error(), "in use: cart, web") {
 		t.Error(err)
 	}
@@ -293,12 +293,12 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 func TestGatewayGetsRevisionLabel(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
 	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
-	for want, o := range map[string]Options{
+	for want, o := range map[string]ApplyAndCanaryOptions{
 		"istio.io/rev: blue": {}, "istio.io/rev: green": {IstiodRevision: "green"},
 	} {
 		o.ServiceAccount, o.TrafficType = "cart", "service"
 		steps, _, err := Apply(f, o)
-		if err != nil || !slices.ContainsFunc(steps, func(s Step) bool { return strings.Contains(s.Stdin, want) }) {
+		if err != nil || !slices.ContainsFunc(steps, func(s KubectlStep) bool { return strings.Contains(s.StdinManifest, want) }) {
 			t.Errorf("no %s: %v %+v", want, err, steps)
 		}
 	}
@@ -322,7 +322,7 @@ func TestWaypointName(t *testing.T) {
 	}
 	for _, name := range []string{long, "7up", "a.b", "none"} {
 		if _, _, err := Apply(shopNamespaceState(t, ""),
-			Options{ServiceAccount: "cart", TrafficType: "service", WaypointName: name}); err == nil {
+			ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", WaypointName: name}); err == nil {
 			t.Errorf("%s is taken", name)
 		}
 	}
@@ -363,7 +363,7 @@ func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 		f := parseState(t,
 			`{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
 		f.getObject = fakeObjectGetter(all)
-		steps, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+		steps, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s\nwant %s", owner, got, want)
 		}

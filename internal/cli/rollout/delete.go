@@ -17,28 +17,28 @@ import (
 // harmless, whereas a policy without any target would apply to the whole
 // namespace.
 func DeleteSteps(
-	ctx context.Context, k kubectl.Command, f *NamespaceState, waypoint string,
-) (steps []Step, notes []string, err error) {
-	f.readCrossNamespaceUsers(ctx, k, waypoint)
+	ctx context.Context, k kubectl.Command, f *NamespaceSnapshot, waypoint string,
+) (steps []KubectlStep, notes []string, err error) {
+	f.findWaypointUseInOtherNamespaces(ctx, k, waypoint)
 	return f.planDelete(waypoint)
 }
 
-func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []string, err error) {
+func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, notes []string, err error) {
 	deleted := waypointRef{f.namespaceName(), waypoint}
-	var waits []Step
-	var checks []Step
-	var h waypointHandover
+	var waits []KubectlStep
+	var checks []KubectlStep
+	var h gracefulWaypointSwitch
 	services := slices.Clone(f.Services)
 	for i := range services {
 		s := &f.Services[i]
 		// If the remaining waypoint does not exist, PoliciesUnenforcedAfter
 		// reports the consequences.
 		rest := f.fallbackWaypoint(s, deleted)
-		if shiftsTrafficBack(s, deleted, 0) && rest.namespace == f.namespaceName() && f.findGateway(rest.name) != nil &&
-			!slices.ContainsFunc(checks, func(c Step) bool { return c.awaitedReadiness.waypoint == rest }) {
+		if reducesTrafficToNewWaypoint(s, deleted, 0) && rest.namespace == f.namespaceName() && f.findGateway(rest.name) != nil &&
+			!slices.ContainsFunc(checks, func(c KubectlStep) bool { return c.awaitedReadiness.waypoint == rest }) {
 			checks = append(checks, f.awaitFallbackWaypointStep(rest))
 		}
-		handedOver, err := h.addService(f, s, deleted, 0)
+		handedOver, err := h.planTrafficShiftForService(f, s, deleted, 0)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -47,7 +47,7 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	// Change the namespace's label last, because every object without a label
 	// inherits it.
 	for _, list := range [][]kubeObject{
-		services, f.serviceAndWorkloadEntries, f.waypointUsersInOtherNamespaces, {f.Namespace},
+		services, f.serviceAndWorkloadEntries, f.crossNamespaceWaypointConsumers, {f.Namespace},
 	} {
 		for i := range list {
 			o := &list[i]
@@ -74,11 +74,11 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 			pods = append(pods, &f.Pods[i])
 		}
 	}
-	labelled, notes, err := f.podLabelSteps(pods, "")
+	labelled, notes, err := f.stepsToSetPodWaypointLabel(pods, "")
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = slices.Concat(checks, h.steps(), steps, labelled, waits)
+	steps = slices.Concat(checks, h.orderedKubectlSteps(), steps, labelled, waits)
 	g := f.findGateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
@@ -90,9 +90,9 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 		return nil, nil, fmt.Errorf("Gateway %s is not a waypoint: its class is %s", waypoint,
 			g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
 	default:
-		steps = append(steps, Step{
-			Args:          []string{"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName()},
-			clusterChange: &objectChange{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
+		steps = append(steps, KubectlStep{
+			Args:               []string{"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName()},
+			effectOnKubeObject: &kubeObjectMergePatch{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
 		})
 	}
 	for _, p := range f.gatewayExtensions {
@@ -112,10 +112,10 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 // from using the waypoint that is being deleted. They remove the labels and
 // annotations that refer to that waypoint. If they restore the waypoint that o
 // used earlier, the second result identifies it.
-func (f *NamespaceState) detachFromWaypointSteps(o *kubeObject, deleted waypointRef) (steps []Step, rest waypointRef) {
+func (f *NamespaceSnapshot) detachFromWaypointSteps(o *kubeObject, deleted waypointRef) (steps []KubectlStep, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {
-		labels[useWaypointLabel] = previousWaypointLabel(o)
+		labels[useWaypointLabel] = waypointLabelBeforeRollout(o)
 		if _, exists := o.Metadata.Labels[waypointNamespaceLabel]; exists {
 			labels[waypointNamespaceLabel] = nil // it referred to the deleted waypoint
 		}

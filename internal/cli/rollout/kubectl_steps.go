@@ -15,44 +15,44 @@ import (
 )
 
 // A Step is one kubectl invocation, or a pause, in a rollout plan.
-type Step struct {
-	Args  []string
-	Stdin string // a manifest for standard input
+type KubectlStep struct {
+	Args          []string
+	StdinManifest string // a manifest for standard input
 	// RepeatUntil, if not nil, repeats the invocation until its output meets
 	// the condition. Otherwise the invocation runs once.
-	RepeatUntil *OutputCondition
+	RepeatUntil *KubectlOutputCheck
 	// clusterChange describes the step's effect on the cluster. It is nil for a
 	// step that only waits.
-	clusterChange *objectChange
+	effectOnKubeObject *kubeObjectMergePatch
 	// awaitedReadiness, if set, replaces the kubectl invocation when the step
 	// is run, so that the command can report progress and the reason why a pod
 	// fails.
-	awaitedReadiness *readinessCondition
+	awaitedReadiness *waypointReadinessCheck
 	// pauseDuration, if set, makes the step a pause instead of a kubectl
 	// invocation.
 	pauseDuration time.Duration
 }
 
-func pauseStep(d time.Duration) Step {
-	return Step{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, pauseDuration: d}
+func pauseStep(d time.Duration) KubectlStep {
+	return KubectlStep{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, pauseDuration: d}
 }
 
 // An OutputCondition is a condition on the output of a kubectl command. The
 // output must contain Substring, or must not contain it if MustBeAbsent is
 // true.
-type OutputCondition struct {
-	Substring    string
-	MustBeAbsent bool
+type KubectlOutputCheck struct {
+	Substring             string
+	SubstringMustBeAbsent bool
 }
 
-func (u *OutputCondition) isMet(output string) bool {
-	return strings.Contains(output, u.Substring) != u.MustBeAbsent
+func (u *KubectlOutputCheck) isMet(output string) bool {
+	return strings.Contains(output, u.Substring) != u.SubstringMustBeAbsent
 }
 
 // An objectChange describes the effect of a rollout step on one Kubernetes
 // object, as a JSON merge patch. The object is created if it does not exist. A
 // nil patch deletes the object.
-type objectChange struct {
+type kubeObjectMergePatch struct {
 	kind, namespace, name string
 	mergePatch            jsonObject
 }
@@ -60,21 +60,21 @@ type objectChange struct {
 type jsonObject = map[string]any
 
 // ShellCommand returns the step as shell commands that a user can run.
-func (s *Step) ShellCommand(k kubectl.Command) string {
+func (s *KubectlStep) ShellCommand(k kubectl.Command) string {
 	line := k.CommandLine(s.Args...)
 	switch {
 	case s.pauseDuration > 0:
 		return strings.Join(s.Args, " ")
 	case s.awaitedReadiness != nil:
-		for _, args := range slices.Backward(s.awaitedReadiness.waitForImageCommands()) {
+		for _, args := range slices.Backward(s.awaitedReadiness.kubectlArgsToWaitForImage()) {
 			line = k.CommandLine(args...) + "\n" + line
 		}
-	case s.RepeatUntil != nil && s.RepeatUntil.MustBeAbsent:
+	case s.RepeatUntil != nil && s.RepeatUntil.SubstringMustBeAbsent:
 		return "while " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
 	case s.RepeatUntil != nil:
 		return "until " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
-	case s.Stdin != "":
-		line += " <<'EOF'\n" + strings.TrimSpace(s.Stdin) + "\nEOF"
+	case s.StdinManifest != "":
+		line += " <<'EOF'\n" + strings.TrimSpace(s.StdinManifest) + "\nEOF"
 	}
 	return line
 }
@@ -86,12 +86,12 @@ const istiodTimeout = 2 * time.Minute
 // Run executes the steps in order and stops at the first failure, because later
 // steps rely on earlier ones. It writes kubectl's output to out and progress
 // messages to log.
-func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Writer) error {
+func RunKubectlSteps(ctx context.Context, k kubectl.Command, steps []KubectlStep, out, log io.Writer) error {
 	for i := range steps {
 		var err error
 		switch s := &steps[i]; {
 		case s.awaitedReadiness != nil:
-			read := func(ctx context.Context) (*waypointWorkload, error) {
+			read := func(ctx context.Context) (*waypointDeploymentAndPods, error) {
 				return readWaypointWorkload(ctx, k, s.awaitedReadiness.waypoint)
 			}
 			// All readiness waits precede the first change to a Service or a
@@ -109,7 +109,7 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 			err = s.pollUntilMet(ctx, k)
 		default:
 			var output []byte
-			output, err = k.Run(ctx, s.Stdin, s.Args...)
+			output, err = k.Run(ctx, s.StdinManifest, s.Args...)
 			fmt.Fprint(out, string(output))
 		}
 		if err != nil {
@@ -119,7 +119,7 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 	return nil
 }
 
-func (s *Step) pollUntilMet(ctx context.Context, k kubectl.Command) error {
+func (s *KubectlStep) pollUntilMet(ctx context.Context, k kubectl.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, istiodTimeout)
 	defer cancel()
 	last := ""
@@ -144,17 +144,17 @@ func (s *Step) pollUntilMet(ctx context.Context, k kubectl.Command) error {
 
 // labelStep returns a step that sets the given labels on o in one update. A nil
 // value removes the label.
-func labelStep(o *kubeObject, labels jsonObject) Step {
+func labelStep(o *kubeObject, labels jsonObject) KubectlStep {
 	return metadataUpdateStep("label", "labels", o, labels)
 }
 
 // annotateStep returns a step that sets the given annotations on o in one
 // update. A nil value removes the annotation.
-func annotateStep(o *kubeObject, annotations jsonObject) Step {
+func annotateStep(o *kubeObject, annotations jsonObject) KubectlStep {
 	return metadataUpdateStep("annotate", "annotations", o, annotations)
 }
 
-func metadataUpdateStep(verb, field string, o *kubeObject, values jsonObject) Step {
+func metadataUpdateStep(verb, field string, o *kubeObject, values jsonObject) KubectlStep {
 	args := []string{verb, kubectlResourceType(o), o.Metadata.Name}
 	if o.Kind != "Namespace" {
 		args = append(args, "-n", o.Metadata.Namespace)
@@ -167,22 +167,22 @@ func metadataUpdateStep(verb, field string, o *kubeObject, values jsonObject) St
 			args = append(args, fmt.Sprintf("%s=%v", name, values[name]))
 		}
 	}
-	return Step{
-		Args: args, clusterChange: &objectChange{
+	return KubectlStep{
+		Args: args, effectOnKubeObject: &kubeObjectMergePatch{
 			o.Kind, o.Metadata.Namespace, o.Metadata.Name, jsonObject{"metadata": jsonObject{field: values}},
 		},
 	}
 }
 
 // patchStep returns a step that applies a JSON merge patch to o.
-func patchStep(o *kubeObject, patch jsonObject) Step {
+func patchStep(o *kubeObject, patch jsonObject) KubectlStep {
 	b, _ := json.Marshal(patch) // only strings, so this cannot fail
-	return Step{
+	return KubectlStep{
 		Args: []string{
 			"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge",
 			"-p", string(b),
 		},
-		clusterChange: &objectChange{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
+		effectOnKubeObject: &kubeObjectMergePatch{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
 	}
 }
 
@@ -200,8 +200,8 @@ func kubectlResourceType(o *kubeObject) string {
 // awaitProgrammedStep returns a step that waits until istiod has programmed the
 // waypoint p. Traffic that is directed to a waypoint that does not exist
 // bypasses it and goes straight to the pods.
-func awaitProgrammedStep(p waypointRef) Step {
-	return Step{
+func awaitProgrammedStep(p waypointRef) KubectlStep {
+	return KubectlStep{
 		Args: []string{
 			"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name,
 			"--timeout=" + istiodTimeout.String(),
@@ -212,14 +212,14 @@ func awaitProgrammedStep(p waypointRef) Step {
 // awaitWaypointBindingStep returns a step that waits until istiod reports that
 // the Service o is bound to the given waypoint. If unbound is true, the step
 // waits until the Service is no longer bound to it.
-func awaitWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
-	return Step{
+func awaitWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) KubectlStep {
+	return KubectlStep{
 		Args: []string{
 			"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o",
 			`jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.`,
 		},
 		// istiod's message is "Successfully attached to waypoint shop/cart",
 		// possibly followed by ". " and more text.
-		RepeatUntil: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", MustBeAbsent: unbound},
+		RepeatUntil: &KubectlOutputCheck{Substring: "attached to waypoint " + to.String() + ".", SubstringMustBeAbsent: unbound},
 	}
 }

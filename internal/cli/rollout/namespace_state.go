@@ -13,7 +13,7 @@ import (
 
 // A NamespaceState is a snapshot of the resources in a namespace that affect
 // its waypoints.
-type NamespaceState struct {
+type NamespaceSnapshot struct {
 	Namespace      kubeObject
 	Pods, Services []kubeObject
 	// PodWaitTimeout limits each wait for a waypoint's pods. Zero means
@@ -30,7 +30,7 @@ type NamespaceState struct {
 	gatewayExtensions []kubeObject // objects of extensionKinds
 	// waypointUsersInOtherNamespaces are the objects in other namespaces whose
 	// labels name a waypoint of this namespace.
-	waypointUsersInOtherNamespaces []kubeObject
+	crossNamespaceWaypointConsumers []kubeObject
 
 	networkPolicies []kubeObject
 	// extensionReadErrors are the errors from reading resources that could deny
@@ -46,7 +46,7 @@ type NamespaceState struct {
 
 // requiredResourceKinds are the resource kinds that must be readable for any
 // command to work.
-const requiredResourceKinds = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
+const kubeResourcesThatMustBeReadable = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
 
 // rootNamespace is Istio's default root namespace, which holds the mesh-wide
 // policies. MeshConfig can name a different one.
@@ -54,8 +54,8 @@ const rootNamespace = "istio-system"
 
 // ReadNamespace reads the resources of a namespace, along with the mesh-wide
 // policies that may apply to its waypoints.
-func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*NamespaceState, error) {
-	f := &NamespaceState{getObject: func(kind, name string) (*kubeObject, error) {
+func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*NamespaceSnapshot, error) {
+	f := &NamespaceSnapshot{getObject: func(kind, name string) (*kubeObject, error) {
 		var o kubeObject
 		return &o, k.Get(ctx, &o, kind, name, "-n", namespace)
 	}}
@@ -63,7 +63,7 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 		return nil, err
 	}
 	var all objectList
-	if err := k.Get(ctx, &all, requiredResourceKinds, "-n", namespace); err != nil {
+	if err := k.Get(ctx, &all, kubeResourcesThatMustBeReadable, "-n", namespace); err != nil {
 		return nil, err
 	}
 	f.addObjects(all.Items)
@@ -80,7 +80,7 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 
 // addObjects stores each Kubernetes object in the field of f that holds objects
 // of its kind, such as Pods or Services.
-func (f *NamespaceState) addObjects(objects []kubeObject) {
+func (f *NamespaceSnapshot) addObjects(objects []kubeObject) {
 	lists := map[string]*[]kubeObject{
 		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.serviceAndWorkloadEntries,
 		"WorkloadEntry":       &f.serviceAndWorkloadEntries,
@@ -98,7 +98,7 @@ func (f *NamespaceState) addObjects(objects []kubeObject) {
 // readCrossNamespaceUsers finds the Kubernetes objects in other namespaces that
 // are labeled to use the given waypoint. They can use the waypoint only if its
 // Gateway permits that.
-func (f *NamespaceState) readCrossNamespaceUsers(ctx context.Context, k kubectl.Command, waypoint string) {
+func (f *NamespaceSnapshot) findWaypointUseInOtherNamespaces(ctx context.Context, k kubectl.Command, waypoint string) {
 	for _, label := range []string{useWaypointLabel, canaryLabel} {
 		var all objectList
 		if err := k.Get(ctx, &all, "namespaces,services,serviceentries.networking.istio.io", "-A", "-l",
@@ -108,7 +108,7 @@ func (f *NamespaceState) readCrossNamespaceUsers(ctx context.Context, k kubectl.
 		}
 		for _, o := range all.Items {
 			if o.namespace() != f.namespaceName() {
-				f.waypointUsersInOtherNamespaces = append(f.waypointUsersInOtherNamespaces, o)
+				f.crossNamespaceWaypointConsumers = append(f.crossNamespaceWaypointConsumers, o)
 			}
 		}
 	}
@@ -123,7 +123,7 @@ func (o *kubeObject) namespace() string {
 	return o.Metadata.Namespace
 }
 
-func (f *NamespaceState) namespaceName() string { return f.Namespace.Metadata.Name }
+func (f *NamespaceSnapshot) namespaceName() string { return f.Namespace.Metadata.Name }
 
 // A waypointRef identifies a waypoint by namespace and name. The zero value
 // means no waypoint.
@@ -146,7 +146,7 @@ func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (p waypoint
 
 // waypointOf returns the waypoint of a Service or pod: the one that its own
 // label names, or else that of the namespace.
-func (f *NamespaceState) waypointOf(o *kubeObject) waypointRef {
+func (f *NamespaceSnapshot) effectiveWaypointOfObject(o *kubeObject) waypointRef {
 	if p, named := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); named {
 		return p
 	}
@@ -155,14 +155,14 @@ func (f *NamespaceState) waypointOf(o *kubeObject) waypointRef {
 
 // namespaceWaypoint returns the waypoint that the namespace's label names.
 // Objects without a waypoint label inherit it.
-func (f *NamespaceState) namespaceWaypoint() waypointRef {
+func (f *NamespaceSnapshot) namespaceWaypoint() waypointRef {
 	p, _ := waypointFromLabels(&f.Namespace, useWaypointLabel, waypointNamespaceLabel)
 	return p
 }
 
 // findGateway returns the namespace's Gateway with the given name, or nil if it
 // does not exist.
-func (f *NamespaceState) findGateway(name string) *kubeObject {
+func (f *NamespaceSnapshot) findGateway(name string) *kubeObject {
 	for i := range f.gateways {
 		if f.gateways[i].Metadata.Name == name {
 			return &f.gateways[i]
@@ -172,7 +172,7 @@ func (f *NamespaceState) findGateway(name string) *kubeObject {
 }
 
 // waypointNames returns the names of the namespace's waypoint Gateways.
-func (f *NamespaceState) waypointNames() (names []string) {
+func (f *NamespaceSnapshot) waypointNames() (names []string) {
 	for i := range f.gateways {
 		if f.gateways[i].Spec.GatewayClassName == waypointClass {
 			names = append(names, f.gateways[i].Metadata.Name)
@@ -183,7 +183,7 @@ func (f *NamespaceState) waypointNames() (names []string) {
 
 // serviceAccounts returns the sorted service accounts of the namespace's pods,
 // excluding gateway pods.
-func (f *NamespaceState) serviceAccounts() []string {
+func (f *NamespaceSnapshot) serviceAccounts() []string {
 	all := map[string]bool{}
 	for i := range f.Pods {
 		if p := &f.Pods[i]; p.Metadata.Labels[gatewayNameLabel] == "" {

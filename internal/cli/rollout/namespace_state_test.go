@@ -15,7 +15,7 @@ import (
 // The fake cluster has no TrafficExtension CRD and forbids reading Telemetries.
 var fakeKubectlOutput = map[string]string{
 	"namespace":                             `{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}`,
-	requiredResourceKinds:                   `{"items":[{"kind":"Pod","metadata":{"name":"a"}},{"kind":"Gateway","metadata":{"name":"old"}}]}`,
+	kubeResourcesThatMustBeReadable:         `{"items":[{"kind":"Pod","metadata":{"name":"a"}},{"kind":"Gateway","metadata":{"name":"old"}}]}`,
 	"envoyfilters.networking.istio.io":      `{"items":[{"kind":"EnvoyFilter","metadata":{"name":"lua"}}]}`,
 	"trafficextensions.extensions.istio.io": `error: the server doesn't have a resource type "trafficextensions"`,
 	"telemetries.telemetry.istio.io":        `Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden`,
@@ -84,7 +84,7 @@ func TestReadNamespace(t *testing.T) {
 // whichever step fails.
 func TestRunStopsAtFirstFailedStep(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
-	steps, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
+	steps, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
 	if err != nil || len(steps) < 5 {
 		t.Fatalf("%d steps: %v", len(steps), err)
 	}
@@ -96,11 +96,11 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 			// The fake kubectl records every step as a call.
 			marked[j].awaitedReadiness, marked[j].pauseDuration = nil, 0
 			if marked[j].RepeatUntil != nil {
-				marked[j].RepeatUntil = &OutputCondition{Substring: "done"}
+				marked[j].RepeatUntil = &KubectlOutputCheck{Substring: "done"}
 			}
 		}
 		log := t.TempDir() + "/calls"
-		err := Run(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked, io.Discard, io.Discard)
+		err := RunKubectlSteps(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked, io.Discard, io.Discard)
 		calls, readErr := os.ReadFile(log) // a path that the test chose
 		if err == nil || readErr != nil || strings.Count(string(calls), "\n") != i+1 {
 			t.Errorf("step %d fails: %v, %v, and these were done:\n%s", i, err, readErr, calls)

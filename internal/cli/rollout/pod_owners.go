@@ -21,7 +21,7 @@ var podTemplatePaths = [][]string{
 // podLabelSteps returns the steps that set the waypoint label in the templates
 // of pods. If waypoint is empty, the steps remove the label or restore its
 // previous value.
-func (f *NamespaceState) podLabelSteps(pods []*kubeObject, waypoint string) (steps []Step, notes []string, err error) {
+func (f *NamespaceSnapshot) stepsToSetPodWaypointLabel(pods []*kubeObject, waypoint string) (steps []KubectlStep, notes []string, err error) {
 	done := map[string]bool{}
 	for _, p := range pods {
 		labels := jsonObject{useWaypointLabel: waypoint}
@@ -30,7 +30,7 @@ func (f *NamespaceState) podLabelSteps(pods []*kubeObject, waypoint string) (ste
 		_, kept := p.Metadata.Annotations[previousWaypointAnnotation]
 		switch {
 		case waypoint == "":
-			if labels[useWaypointLabel] = previousWaypointLabel(p); kept {
+			if labels[useWaypointLabel] = waypointLabelBeforeRollout(p); kept {
 				meta["annotations"] = jsonObject{previousWaypointAnnotation: nil}
 			}
 		case named && own != waypoint && !kept:
@@ -63,7 +63,7 @@ func nestJSONUnderPath(path []string, value jsonObject) jsonObject {
 // path to the pod metadata within it. That object is the outermost owner, or
 // the pod itself if it has no owner. A change to an inner owner would be
 // reverted by its controller.
-func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
+func (f *NamespaceSnapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
 	at := pod
 	for {
 		i := slices.IndexFunc(at.Metadata.Owners, func(o ownerReference) bool {

@@ -31,7 +31,7 @@ const networkPolicyKind = "networkpolicies.networking.k8s.io"
 // kubectl call for all kinds fails, it reads each kind separately, because some
 // may not be installed or readable. An error matters only if a Service leaves a
 // waypoint, so it is saved for retargetPolicies.
-func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
+func (f *NamespaceSnapshot) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
 	kinds := slices.Concat(extensionKinds, serviceAndWorkloadEntryKinds, []string{networkPolicyKind})
 	var all objectList
 	if k.Get(ctx, &all, strings.Join(kinds, ","), "-n", namespace) == nil {
@@ -61,12 +61,12 @@ func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, 
 //
 // These steps must run before any traffic moves. If the resources cannot be
 // retargeted, retargetPolicies returns an error so that no traffic moves.
-func (f *NamespaceState) retargetPolicies(
+func (f *NamespaceSnapshot) retargetPolicies(
 	newWaypoint waypointRef, objects []*kubeObject,
-) (steps []Step, notes []string, err error) {
+) (steps []KubectlStep, notes []string, err error) {
 	var oldWaypoints []string
 	for _, moved := range objects {
-		old := f.waypointOf(moved)
+		old := f.effectiveWaypointOfObject(moved)
 		switch {
 		case old == waypointRef{} || old == newWaypoint:
 		case old.namespace != newWaypoint.namespace:
@@ -120,7 +120,7 @@ const maxTargetRefs = 16
 // checkNetworkPolicies returns an error if a NetworkPolicy selects the pods of
 // one of oldWaypoints but none selects those of the new waypoint. The policy is
 // not copied, because only its author knows which clients it must admit.
-func (f *NamespaceState) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
+func (f *NamespaceSnapshot) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
 	policyIndex := func(gateway string) int {
 		return slices.IndexFunc(f.networkPolicies, func(p kubeObject) bool {
 			return p.Spec.PodSelector.selectsGateway(gateway)

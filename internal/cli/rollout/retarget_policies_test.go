@@ -9,7 +9,7 @@ const gatewayRefJSON = `{"group":"gateway.networking.k8s.io","kind":"Gateway","n
 
 // gatewayTargetingObjects are policies and extensions that target a Gateway by
 // name, most of them the namespace's waypoint.
-var gatewayTargetingObjects = []string{
+var resourcesWithGatewayTargetRefs = []string{
 	`{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"gateway","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `],"rules":[{}]}}`,
 	`{"kind":"RequestAuthentication","apiVersion":"security.istio.io/v1","metadata":{"name":"login","namespace":"shop"},"spec":{"targetRef":` + gatewayRefJSON + `}}`,
 	`{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"other","namespace":"shop"},"spec":{"targetRefs":[{"kind":"Gateway","name":"other"}]}}`,
@@ -27,8 +27,8 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 		`patch requestauthentication.security.istio.io login -n shop --type merge -p '{"spec":{"targetRef":null,` +
 		both +
 		`patch envoyfilter.networking.istio.io lua -n shop --type merge -p '{"spec":{` + both
-	f := shopNamespaceState(t, "waypoint", gatewayTargetingObjects...)
-	o := Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
+	f := shopNamespaceState(t, "waypoint", resourcesWithGatewayTargetRefs...)
+	o := ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
 	steps, notes, err := Apply(f, o)
 	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") ||
 		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
@@ -47,18 +47,18 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 // TestRolloutFailsIfProtectionWouldBeLost verifies that a Service is not moved
 // if a resource that applies to its current waypoint cannot be applied to the
 // new one.
-func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
-	for want, change := range map[string]func(*NamespaceState){
-		"waypoint in namespace infra": func(f *NamespaceState) {
+func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
+	for want, change := range map[string]func(*NamespaceSnapshot){
+		"waypoint in namespace infra": func(f *NamespaceSnapshot) {
 			f.Namespace.Metadata.Labels[waypointNamespaceLabel] = "infra"
 		},
-		"cannot read all resources": func(f *NamespaceState) { f.extensionReadErrors = []string{"forbidden"} },
-		"Istio's maximum of 16 targetRefs": func(f *NamespaceState) {
+		"cannot read all resources": func(f *NamespaceSnapshot) { f.extensionReadErrors = []string{"forbidden"} },
+		"Istio's maximum of 16 targetRefs": func(f *NamespaceSnapshot) {
 			f.gatewayExtensions = parseState(t,
 				`{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+
 					gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).gatewayExtensions
 		},
-		"NetworkPolicy web restricts access": func(f *NamespaceState) {
+		"NetworkPolicy web restricts access": func(f *NamespaceSnapshot) {
 			f.networkPolicies = parseState(t, `{"kind":"NetworkPolicy","metadata":{"name":"all"}}
 {"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"gateway.networking.k8s.io/gateway-name":"waypoint"}}}}`).networkPolicies
 		},
@@ -67,23 +67,23 @@ func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
 			`{"kind":"Gateway","metadata":{"name":"cart-waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
 		change(f)
 		for _, percent := range []int{10, 100} {
-			o := Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: percent}
+			o := ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: percent}
 			if steps, _, err := Apply(f, o); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("apply: want %q: %v\n%s", want, err, mutatingCommands(steps))
 			}
-			if steps, _, err := Canary(f, o); err == nil || !strings.Contains(err.Error(), want) {
+			if steps, _, err := PlanCanaryTrafficShift(f, o); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("canary: want %q: %v\n%s", want, err, mutatingCommands(steps))
 			}
 		}
 	}
 	f := shopNamespaceState(t, "")
 	f.extensionReadErrors = []string{"forbidden"}
-	if _, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
+	if _, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
 		t.Errorf("who leaves no waypoint loses nothing: %v", err)
 	}
 	f = shopNamespaceState(t, "waypoint",
 		`{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
-	if _, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
+	if _, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
 		t.Error(err)
 	}
 }
@@ -91,7 +91,7 @@ func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
 func TestDeleteRestoresPodWaypoint(t *testing.T) {
 	f := shopNamespaceState(t, "")
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
-	steps, _, err := Apply(f, Options{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+	steps, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("%v\n%s", err, got)

@@ -57,7 +57,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	if err != nil {
 		return nil, err
 	}
-	waypoint = cmp.Or(waypoint, replicas.DefaultGateway(f.waypointNames()))
+	waypoint = cmp.Or(waypoint, replicas.ChooseDefaultWaypointName(f.waypointNames()))
 	r := &StatusReport{Namespace: namespace, Gateway: waypoint, OK: true}
 	if !r.checkGateway(f) {
 		return r, nil
@@ -67,7 +67,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 		return nil, err
 	}
 	r.checkWaypointPods(f.findGateway(waypoint), w)
-	f.readCrossNamespaceUsers(ctx, k, waypoint)
+	f.findWaypointUseInOtherNamespaces(ctx, k, waypoint)
 	services := r.checkTrafficUsesWaypoint(f)
 	r.checkProxies(readProxyStatuses(ctx, k, namespace, w.pods))
 	r.checkPolicies(f, services)
@@ -75,7 +75,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 }
 
 // checkGateway reports whether the Gateway exists and is a waypoint.
-func (r *StatusReport) checkGateway(f *NamespaceState) bool {
+func (r *StatusReport) checkGateway(f *NamespaceSnapshot) bool {
 	switch g := f.findGateway(r.Gateway); {
 	case g == nil:
 		r.addCheck("gateway", Failed,
@@ -112,7 +112,7 @@ func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, h
 
 // checkWaypointPods adds checks of the number, the state and the container
 // images of the waypoint's pods to the report.
-func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
+func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointDeploymentAndPods) {
 	d, ready := w.deployment, w.readyPodCount()
 	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
 	if d != nil {
@@ -136,7 +136,7 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 			r.RolloutInProgress = true
 		case p.Ready():
 			images = append(images, p.Image())
-		case p.NotReadyReason().Failing:
+		case p.NotReadyReason().IsFailureNotNormalStartup:
 			r.addCheck("pod", Failed, "pod "+p.Name()+" is not ready: "+p.NotReadyReason().String(),
 				p.TroubleshootingHint(r.Namespace))
 		default:
@@ -155,7 +155,7 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 
 // checkRequestedImage checks that the ready pods run the image that the Gateway
 // and the Deployment specify.
-func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
+func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointDeploymentAndPods) {
 	d, annotated := w.deployment, g.Metadata.Annotations[proxyImageAnnotation]
 	image := d.Spec.Template.Image()
 	switch {
@@ -181,7 +181,7 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 
 // checkPolicies adds a check to the report that lists the policies and
 // extensions that target the waypoint or one of its Services.
-func (r *StatusReport) checkPolicies(f *NamespaceState, services []string) {
+func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, services []string) {
 	for _, p := range slices.Concat(f.policies, f.gatewayExtensions) {
 		for _, ref := range p.targetRefs() {
 			target := strings.ToLower(ref.Kind) + " " + ref.Name

@@ -25,8 +25,8 @@ type proxyStatus struct {
 	ready        bool
 	err          error
 	version      string
-	topSnapshot  *admin.TopSnapshot // nil if the proxy is Envoy
-	certExpiry   time.Time          // zero if there is no certificate
+	topSnapshot  *admin.TopEndpointResponse // nil if the proxy is Envoy
+	certExpiry   time.Time                  // zero if there is no certificate
 	requestCount float64
 }
 
@@ -99,7 +99,7 @@ func (p *proxyStatus) readAdminEndpoints(get func(path string) ([]byte, error)) 
 		p.version = parts[1]
 	}
 	if strings.HasPrefix(parts[len(parts)-1], "go") {
-		p.topSnapshot = &admin.TopSnapshot{}
+		p.topSnapshot = &admin.TopEndpointResponse{}
 		if err := decode("top", p.topSnapshot); err != nil {
 			return err
 		}

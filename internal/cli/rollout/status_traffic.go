@@ -18,7 +18,7 @@ const (
 
 // checkTrafficUsesWaypoint checks that traffic is directed to the waypoint, and
 // returns the names of the Services that use it.
-func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceState) (names []string) {
+func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (names []string) {
 	here := waypointRef{r.Namespace, r.Gateway}
 	handles := cmp.Or(f.findGateway(r.Gateway).Metadata.Labels[waypointForLabel], "service")
 	before := len(r.Checks)
@@ -27,18 +27,18 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceState) (names []stri
 		_, labeled := waypointFromLabels(&o, useWaypointLabel, waypointNamespaceLabel)
 		switch {
 		case o.Kind == "WorkloadEntry":
-			if f.waypointOf(&o) == here && (handles == "workload" || handles == "all") {
+			if f.effectiveWaypointOfObject(&o) == here && (handles == "workload" || handles == "all") {
 				r.addPassedCheck("binding", describeObject(&o)+" uses the waypoint")
 			}
 		case o.isGatewayService(), o.Spec.Type == "ExternalName": // Istio binds neither.
 		case !labeled && handles == "workload":
 			// The namespace's label is meant for its pods.
-		case r.checkWaypointBinding(&o, f.waypointOf(&o)) && o.Kind == "Service":
+		case r.checkWaypointBinding(&o, f.effectiveWaypointOfObject(&o)) && o.Kind == "Service":
 			services, names = append(services, &o), append(names, o.Metadata.Name)
 		}
 	}
-	for i := range f.waypointUsersInOtherNamespaces {
-		o := &f.waypointUsersInOtherNamespaces[i]
+	for i := range f.crossNamespaceWaypointConsumers {
+		o := &f.crossNamespaceWaypointConsumers[i]
 		if primaryWaypoint, _ := waypointFromLabels(o, useWaypointLabel,
 			waypointNamespaceLabel); o.Kind != "Namespace" {
 			r.checkWaypointBinding(o, primaryWaypoint)
@@ -55,7 +55,7 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceState) (names []stri
 			continue
 		}
 		switch {
-		case f.waypointOf(p) == here && (handles == "workload" || handles == "all"):
+		case f.effectiveWaypointOfObject(p) == here && (handles == "workload" || handles == "all"):
 			pods, direct = append(pods, p), direct+1
 		case slices.ContainsFunc(services, func(s *kubeObject) bool { return s.selectsPod(p) }):
 			pods = append(pods, p)
@@ -111,7 +111,7 @@ func (r *StatusReport) checkWaypointBinding(o *kubeObject, primaryWaypoint waypo
 // isInAmbientMesh reports whether ztunnel handles the traffic of pod p. It
 // checks the labels as well as the annotation, because the annotation is not
 // removed if istio-cni is not running.
-func (f *NamespaceState) isInAmbientMesh(p *kubeObject) bool {
+func (f *NamespaceSnapshot) isInAmbientMesh(p *kubeObject) bool {
 	mode := cmp.Or(p.Metadata.Labels[dataplaneModeLabel], f.Namespace.Metadata.Labels[dataplaneModeLabel])
 	return mode == "ambient" && p.Metadata.Annotations[redirectionAnnotation] == "enabled"
 }
@@ -119,7 +119,7 @@ func (f *NamespaceState) isInAmbientMesh(p *kubeObject) bool {
 // checkAmbientEnrollment checks that the pods behind the waypoint, and the
 // namespace's other pods, are in the ambient mesh. Only ztunnel sends traffic
 // to a waypoint.
-func (r *StatusReport) checkAmbientEnrollment(f *NamespaceState, backends, clients []*kubeObject) {
+func (r *StatusReport) checkAmbientEnrollment(f *NamespaceSnapshot, backends, clients []*kubeObject) {
 	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
 	if f.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
 		hint = "Enroll the namespace: kubectl label namespace " + r.Namespace + " --overwrite " +

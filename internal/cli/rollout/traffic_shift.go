@@ -13,9 +13,9 @@ import (
 // previous waypoint exists and then change the Service's labels. Those in the
 // second list wait for istiod to apply the change and remove annotations that
 // are no longer needed.
-func (f *NamespaceState) serviceTrafficSteps(
+func (f *NamespaceSnapshot) serviceTrafficSteps(
 	s *kubeObject, newWaypoint waypointRef, percent int,
-) (steps, after []Step, err error) {
+) (steps, after []KubectlStep, err error) {
 	own, named := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 	if shared && canary != newWaypoint && percent > 0 {
@@ -52,7 +52,7 @@ func (f *NamespaceState) serviceTrafficSteps(
 		fallthrough
 	default:
 		if own == newWaypoint {
-			labels[useWaypointLabel] = previousWaypointLabel(s)
+			labels[useWaypointLabel] = waypointLabelBeforeRollout(s)
 		}
 	}
 	if len(labels) == 0 && percent == 0 {
@@ -60,7 +60,7 @@ func (f *NamespaceState) serviceTrafficSteps(
 	}
 	if len(labels) > 0 {
 		if rest != (waypointRef{}) && percent < 100 {
-			steps = append([]Step{awaitProgrammedStep(rest)}, steps...)
+			steps = append([]KubectlStep{awaitProgrammedStep(rest)}, steps...)
 		}
 		steps = append(steps, labelStep(s, labels))
 	}
@@ -76,18 +76,18 @@ func (f *NamespaceState) serviceTrafficSteps(
 
 // awaitTrafficShiftSteps returns the steps that wait until istiod reports that
 // Service s is bound to the intended waypoints.
-func (f *NamespaceState) awaitTrafficShiftSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []Step {
+func (f *NamespaceSnapshot) awaitTrafficShiftSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []KubectlStep {
 	switch {
 	case percent == 100:
-		return []Step{awaitWaypointBindingStep(s, newWaypoint, false)}
+		return []KubectlStep{awaitWaypointBindingStep(s, newWaypoint, false)}
 	case rest == (waypointRef{}):
-		return []Step{awaitWaypointBindingStep(s, newWaypoint, true)}
+		return []KubectlStep{awaitWaypointBindingStep(s, newWaypoint, true)}
 	case percent == 0:
-		return []Step{awaitWaypointBindingStep(s, rest, false)}
+		return []KubectlStep{awaitWaypointBindingStep(s, rest, false)}
 	}
 	canaryAccepted := awaitWaypointBindingStep(s, rest, false)
-	canaryAccepted.RepeatUntil = &OutputCondition{Substring: canaryRejectedMessage, MustBeAbsent: true}
-	return []Step{awaitWaypointBindingStep(s, rest, false), canaryAccepted}
+	canaryAccepted.RepeatUntil = &KubectlOutputCheck{Substring: canaryRejectedMessage, SubstringMustBeAbsent: true}
+	return []KubectlStep{awaitWaypointBindingStep(s, rest, false), canaryAccepted}
 }
 
 // canaryRejectedMessage appears in a Service's status if istiod rejects its
@@ -98,8 +98,8 @@ const canaryRejectedMessage = "Canary waypoint not attached"
 // the waypoint rolledOut. That waypoint carries the connections that have not
 // been moved. It is the Service's current waypoint, or its previous one if the
 // rollout is complete. The result is the zero value if there is none.
-func (f *NamespaceState) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
-	now := f.waypointOf(s)
+func (f *NamespaceSnapshot) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
+	now := f.effectiveWaypointOfObject(s)
 	if now != rolledOut {
 		return now
 	}
@@ -117,7 +117,7 @@ func (f *NamespaceState) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) 
 
 // previousWaypointLabel returns the waypoint label that o had before it was
 // moved to another waypoint, or nil if it had none.
-func previousWaypointLabel(o *kubeObject) any {
+func waypointLabelBeforeRollout(o *kubeObject) any {
 	if old, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 		return old
 	}

@@ -12,24 +12,24 @@ import (
 
 // PoliciesUnenforcedAfter returns the policies that are enforced now but would
 // no longer be enforced after steps have run.
-func (f *NamespaceState) PoliciesUnenforcedAfter(steps []Step) ([]proxypath.EnforcementLoss, error) {
-	now := f.snapshot()
+func (f *NamespaceSnapshot) PoliciesUnenforcedAfter(steps []KubectlStep) ([]proxypath.NoLongerEnforcedPolicy, error) {
+	now := f.allObjectsAsJSON()
 	before, err := now.toManifestSet()
 	if err != nil {
 		return nil, err
 	}
 	for i := range steps {
-		if c := steps[i].clusterChange; c != nil {
+		if c := steps[i].effectOnKubeObject; c != nil {
 			now.applyChange(c)
 		}
 	}
-	var out []proxypath.EnforcementLoss
-	for _, after := range now.statesWithAndWithoutCanary() {
+	var out []proxypath.NoLongerEnforcedPolicy
+	for _, after := range now.withPrimaryAndCanaryWaypoints() {
 		set, err := after.toManifestSet()
 		if err != nil {
 			return nil, err
 		}
-		lost, err := proxypath.LostEnforcement(before, set)
+		lost, err := proxypath.FindPoliciesNoLongerEnforced(before, set)
 		if err != nil {
 			return nil, err
 		}
@@ -44,15 +44,15 @@ func (f *NamespaceState) PoliciesUnenforcedAfter(steps []Step) ([]proxypath.Enfo
 
 // An objectSet holds Kubernetes objects as decoded JSON, keyed by kind,
 // namespace and name.
-type objectSet map[string]jsonObject
+type kubeObjectsByKindAndName map[string]jsonObject
 
 func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
 
-func (f *NamespaceState) snapshot() objectSet {
-	s := objectSet{}
+func (f *NamespaceSnapshot) allObjectsAsJSON() kubeObjectsByKindAndName {
+	s := kubeObjectsByKindAndName{}
 	for _, list := range [][]kubeObject{
 		{f.Namespace}, f.Pods, f.Services, f.serviceAndWorkloadEntries, f.gateways, f.policies,
-		f.waypointUsersInOtherNamespaces,
+		f.crossNamespaceWaypointConsumers,
 	} {
 		for i := range list {
 			o := &list[i]
@@ -65,7 +65,7 @@ func (f *NamespaceState) snapshot() objectSet {
 	return s
 }
 
-func (s objectSet) applyChange(c *objectChange) {
+func (s kubeObjectsByKindAndName) applyChange(c *kubeObjectMergePatch) {
 	key := objectKey(c.kind, c.namespace, c.name)
 	switch {
 	case c.mergePatch == nil:
@@ -103,7 +103,7 @@ func mergePatch(to, patch jsonObject) jsonObject {
 // policy enforcement must be checked. The first is s itself. If any Service has
 // a canary waypoint, there is a second set, in which each Service uses its
 // canary as its primary waypoint.
-func (s objectSet) statesWithAndWithoutCanary() []objectSet {
+func (s kubeObjectsByKindAndName) withPrimaryAndCanaryWaypoints() []kubeObjectsByKindAndName {
 	shared := maps.Clone(s)
 	second := false
 	for key, o := range s {
@@ -121,14 +121,14 @@ func (s objectSet) statesWithAndWithoutCanary() []objectSet {
 		}
 	}
 	if second {
-		return []objectSet{s, shared}
+		return []kubeObjectsByKindAndName{s, shared}
 	}
-	return []objectSet{s}
+	return []kubeObjectsByKindAndName{s}
 }
 
 // toManifestSet parses the objects in s into a manifest set, from which the
 // enforcing proxies of each policy can be determined.
-func (s objectSet) toManifestSet() (*manifest.Set, error) {
+func (s kubeObjectsByKindAndName) toManifestSet() (*manifest.Set, error) {
 	var sources []manifest.SourceFile
 	for _, key := range slices.Sorted(maps.Keys(s)) {
 		b, err := json.Marshal(s[key])

@@ -21,16 +21,16 @@ const propagationDelay = 2 * time.Second
 // with weight 0 avoids that, because it is configured for the Service but
 // receives no traffic. Istio versions before 1.32 ignore the canary, so these
 // steps have no effect there.
-type waypointHandover struct {
-	configureWaypointSteps []Step // configure the waypoint that gains traffic
-	trafficShiftSteps      []Step // move the traffic while both waypoints are configured
+type gracefulWaypointSwitch struct {
+	stepsToPrepareGainingWaypoint []KubectlStep // configure the waypoint that gains traffic
+	stepsToShiftTraffic           []KubectlStep // move the traffic while both waypoints are configured
 }
 
 // addService plans the steps that send the given percentage of the connections
 // of Service s to newWaypoint. It returns the Service as it will be after the
 // handover, when only the final labels remain to be set.
-func (h *waypointHandover) addService(
-	f *NamespaceState, s *kubeObject, newWaypoint waypointRef, percent int,
+func (h *gracefulWaypointSwitch) planTrafficShiftForService(
+	f *NamespaceSnapshot, s *kubeObject, newWaypoint waypointRef, percent int,
 ) (*kubeObject, error) {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
@@ -46,16 +46,16 @@ func (h *waypointHandover) addService(
 	if err := json.Unmarshal(s.raw, &state); err != nil {
 		return nil, err
 	}
-	record := func(phase *[]Step, step Step) {
-		*phase, state = append(*phase, step), mergePatch(state, step.clusterChange.mergePatch)
+	record := func(phase *[]KubectlStep, step KubectlStep) {
+		*phase, state = append(*phase, step), mergePatch(state, step.effectOnKubeObject.mergePatch)
 	}
 	prepare := func(waypoint waypointRef) {
 		labels := jsonObject{canaryLabel: waypoint.name}
 		if _, set := s.Metadata.Labels[canaryNamespaceLabel]; set {
 			labels[canaryNamespaceLabel] = nil
 		}
-		record(&h.configureWaypointSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
-		record(&h.configureWaypointSteps, labelStep(s, labels))
+		record(&h.stepsToPrepareGainingWaypoint, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
+		record(&h.stepsToPrepareGainingWaypoint, labelStep(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
@@ -63,8 +63,8 @@ func (h *waypointHandover) addService(
 		prepare(rest)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
-		record(&h.trafficShiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
-			"labels":      jsonObject{useWaypointLabel: previousWaypointLabel(s), canaryLabel: newWaypoint.name},
+		record(&h.stepsToShiftTraffic, patchStep(s, jsonObject{"metadata": jsonObject{
+			"labels":      jsonObject{useWaypointLabel: waypointLabelBeforeRollout(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
 	case own == newWaypoint, !shared && percent == 0:
@@ -73,7 +73,7 @@ func (h *waypointHandover) addService(
 			prepare(newWaypoint)
 		}
 		if percent%100 == 0 {
-			record(&h.trafficShiftSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
+			record(&h.stepsToShiftTraffic, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
 	raw, err := json.Marshal(state)
@@ -86,10 +86,10 @@ func (h *waypointHandover) addService(
 
 // steps returns the steps that configure the waypoint that gains traffic, and
 // then the steps that move the traffic. Each group is followed by a pause.
-func (h *waypointHandover) steps() (steps []Step) {
-	for _, phase := range [][]Step{h.configureWaypointSteps, h.trafficShiftSteps} {
+func (h *gracefulWaypointSwitch) orderedKubectlSteps() (steps []KubectlStep) {
+	for _, phase := range [][]KubectlStep{h.stepsToPrepareGainingWaypoint, h.stepsToShiftTraffic} {
 		if len(phase) > 0 {
-			steps = slices.Concat(steps, phase, []Step{pauseStep(propagationDelay)})
+			steps = slices.Concat(steps, phase, []KubectlStep{pauseStep(propagationDelay)})
 		}
 	}
 	return steps
@@ -98,7 +98,7 @@ func (h *waypointHandover) steps() (steps []Step) {
 // shiftsTrafficBack reports whether sending the given percentage of the
 // connections of Service s to newWaypoint moves some connections back to the
 // Service's other waypoint.
-func shiftsTrafficBack(s *kubeObject, newWaypoint waypointRef, percent int) bool {
+func reducesTrafficToNewWaypoint(s *kubeObject, newWaypoint waypointRef, percent int) bool {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 	// Istio ignores an invalid weight, too.

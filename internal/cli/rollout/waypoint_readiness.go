@@ -71,21 +71,21 @@ func (d *deployment) podCreationError() string {
 }
 
 // A waypointWorkload is the Deployment and the pods of a waypoint.
-type waypointWorkload struct {
+type waypointDeploymentAndPods struct {
 	deployment *deployment // nil if there is none
 	pods       []replicas.Pod
 }
 
-func readWaypointWorkload(ctx context.Context, k kubectl.Command, p waypointRef) (*waypointWorkload, error) {
+func readWaypointWorkload(ctx context.Context, k kubectl.Command, p waypointRef) (*waypointDeploymentAndPods, error) {
 	var all objectList
 	if err := k.Get(ctx, &all, "deployments,pods", "-n", p.namespace, "-l", gatewayNameLabel+"="+p.name); err != nil {
 		return nil, err
 	}
-	return newWaypointWorkload(all.Items)
+	return decodeWaypointDeploymentAndPods(all.Items)
 }
 
-func newWaypointWorkload(objects []kubeObject) (*waypointWorkload, error) {
-	w := &waypointWorkload{}
+func decodeWaypointDeploymentAndPods(objects []kubeObject) (*waypointDeploymentAndPods, error) {
+	w := &waypointDeploymentAndPods{}
 	for i := range objects {
 		var target any
 		if objects[i].Kind == "Deployment" {
@@ -103,7 +103,7 @@ func newWaypointWorkload(objects []kubeObject) (*waypointWorkload, error) {
 	return w, nil
 }
 
-func (w *waypointWorkload) readyPodCount() (n int) {
+func (w *waypointDeploymentAndPods) readyPodCount() (n int) {
 	for i := range w.pods {
 		if w.pods[i].Ready() {
 			n++
@@ -115,39 +115,39 @@ func (w *waypointWorkload) readyPodCount() (n int) {
 // A readinessCondition is the condition that a waypoint must meet before it
 // receives traffic. A Programmed Gateway is not enough, because istiod sets
 // that status even if no pod can start.
-type readinessCondition struct {
+type waypointReadinessCheck struct {
 	waypoint waypointRef
 	// requiredImage is the image that all pods must run; nil accepts any.
 	requiredImage *string
 	// isFallbackWaypoint is true for a waypoint that traffic returns to. One
 	// ready pod is then enough, so that an unfinished rollout of that waypoint
 	// does not block a rollback.
-	isFallbackWaypoint bool
-	timeout            time.Duration
+	isRollbackTarget bool
+	timeout          time.Duration
 }
 
 // awaitPodsWithImageStep returns a step that waits until all pods of the
 // waypoint p are ready and run image. A nil image accepts any image.
-func (f *NamespaceState) awaitPodsWithImageStep(p waypointRef, image *string) Step {
+func (f *NamespaceSnapshot) stepWaitingForPodsToRunImage(p waypointRef, image *string) KubectlStep {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
-	return Step{
+	return KubectlStep{
 		Args: []string{
 			"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String(),
 		},
-		awaitedReadiness: &readinessCondition{waypoint: p, requiredImage: image, timeout: timeout},
+		awaitedReadiness: &waypointReadinessCheck{waypoint: p, requiredImage: image, timeout: timeout},
 	}
 }
 
 // awaitFallbackWaypointStep returns a rollout step that waits until the
 // waypoint p, to which traffic is about to return, has at least one ready pod.
-func (f *NamespaceState) awaitFallbackWaypointStep(p waypointRef) Step {
+func (f *NamespaceSnapshot) awaitFallbackWaypointStep(p waypointRef) KubectlStep {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
-	return Step{
+	return KubectlStep{
 		Args: []string{
 			"wait", "-n", p.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + p.name,
 			"--timeout=" + timeout.String(),
 		},
-		awaitedReadiness: &readinessCondition{waypoint: p, isFallbackWaypoint: true, timeout: timeout},
+		awaitedReadiness: &waypointReadinessCheck{waypoint: p, isRollbackTarget: true, timeout: timeout},
 	}
 }
 
@@ -155,7 +155,7 @@ func (f *NamespaceState) awaitFallbackWaypointStep(p waypointRef) Step {
 // that wait until the waypoint's Deployment exists and specifies the required
 // image. A printed script runs them before "kubectl rollout status", which
 // could otherwise report on the previous image.
-func (r *readinessCondition) waitForImageCommands() (calls [][]string) {
+func (r *waypointReadinessCheck) kubectlArgsToWaitForImage() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
 			"wait", "-n", r.waypoint.namespace, "--for=" + condition, "deployment/" + r.waypoint.name,
@@ -173,38 +173,38 @@ func (r *readinessCondition) waitForImageCommands() (calls [][]string) {
 
 // A readinessState describes how close a waypoint is to meeting a
 // readinessCondition.
-type readinessState struct {
+type waypointReadinessStatus struct {
 	conditionMet, failing bool
 	message, hint         string
 }
 
 // evaluatePods evaluates the condition against the waypoint's Deployment and
 // pods.
-func (r *readinessCondition) evaluatePods(w *waypointWorkload) readinessState {
+func (r *waypointReadinessCheck) evaluatePods(w *waypointDeploymentAndPods) waypointReadinessStatus {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
-	case ready > 0 && (r.isFallbackWaypoint || d == nil && r.requiredImage == nil):
-		return readinessState{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
+	case ready > 0 && (r.isRollbackTarget || d == nil && r.requiredImage == nil):
+		return waypointReadinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
-		return readinessState{
+		return waypointReadinessStatus{
 			message: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
 		}
 	case d == nil:
 	case r.requiredImage != nil && !d.usesImage(*r.requiredImage):
-		return readinessState{
+		return waypointReadinessStatus{
 			message: "its Deployment still has image " + d.Spec.Template.Image(),
 			hint:    "Check istiod's log, and that nothing else sets the Deployment's image.",
 		}
 	case d.Spec.Replicas == 0:
-		return readinessState{message: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
+		return waypointReadinessStatus{message: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
 	case d.isRolledOut() && ready > 0:
-		return readinessState{
+		return waypointReadinessStatus{
 			conditionMet: true, message: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image()),
 		}
 	case d.podCreationError() != "":
-		return readinessState{message: "its pods cannot be created: " + d.podCreationError(), failing: true}
+		return waypointReadinessStatus{message: "its pods cannot be created: " + d.podCreationError(), failing: true}
 	}
-	state := readinessState{message: "the rollout is in progress"}
+	state := waypointReadinessStatus{message: "the rollout is in progress"}
 	for i := range w.pods {
 		p := &w.pods[i]
 		// A pod of an earlier, failed attempt is about to be replaced.
@@ -214,8 +214,8 @@ func (r *readinessCondition) evaluatePods(w *waypointWorkload) readinessState {
 			continue
 		}
 		obstacle := p.NotReadyReason()
-		state = readinessState{
-			failing: obstacle.Failing, message: "pod " + p.Name() + ": " + obstacle.String(),
+		state = waypointReadinessStatus{
+			failing: obstacle.IsFailureNotNormalStartup, message: "pod " + p.Name() + ": " + obstacle.String(),
 			hint: p.TroubleshootingHint(r.waypoint.namespace),
 		}
 	}
@@ -225,14 +225,14 @@ func (r *readinessCondition) evaluatePods(w *waypointWorkload) readinessState {
 // pollUntilMet calls readWorkload repeatedly until the waypoint's pods meet the
 // readiness condition. It writes each change of their state to log. It returns
 // an error if the timeout expires or a pod keeps failing.
-func (r *readinessCondition) pollUntilMet(
-	ctx context.Context, readWorkload func(context.Context) (*waypointWorkload, error), log io.Writer,
+func (r *waypointReadinessCheck) pollUntilMet(
+	ctx context.Context, readWorkload func(context.Context) (*waypointDeploymentAndPods, error), log io.Writer,
 ) error {
 	start, healthyAt, last := time.Now(), time.Now(), ""
 	for {
 		w, err := readWorkload(ctx)
 		// It may be in another team's namespace.
-		if r.isFallbackWaypoint && kubectl.IsForbidden(err) {
+		if r.isRollbackTarget && kubectl.IsForbidden(err) {
 			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
 			return nil
 		} else if err != nil {

@@ -22,7 +22,7 @@ const (
 
 // newTestWorkload returns a one-replica Deployment with the given image, and
 // its pods, which are given as pairs of image and status.
-func newTestWorkload(t *testing.T, image string, pods ...string) *waypointWorkload {
+func newTestWorkload(t *testing.T, image string, pods ...string) *waypointDeploymentAndPods {
 	t.Helper()
 	const template = `"metadata":{"name":"p","annotations":{"sidecar.istio.io/proxyImage":%[1]q}},
 		"spec":{"containers":[{"image":%[1]q}]}`
@@ -44,7 +44,7 @@ func newTestWorkload(t *testing.T, image string, pods ...string) *waypointWorklo
 	if err := json.Unmarshal([]byte(items), &objects); err != nil {
 		t.Fatal(err)
 	}
-	w, err := newWaypointWorkload(objects)
+	w, err := decodeWaypointDeploymentAndPods(objects)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,13 +54,13 @@ func newTestWorkload(t *testing.T, image string, pods ...string) *waypointWorklo
 func TestAwaitReadiness(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		workload *waypointWorkload
+		workload *waypointDeploymentAndPods
 		fallback bool
 		after    time.Duration
 		want     string
 	}{
 		{"ready", newTestWorkload(t, "a/new", "a/new", readyStatus), false, 0, "<nil>"},
-		{"no Deployment", &waypointWorkload{}, false, DefaultTimeout, "no Deployment"},
+		{"no Deployment", &waypointDeploymentAndPods{}, false, DefaultTimeout, "no Deployment"},
 		{
 			"not updated", newTestWorkload(t, "a/old", "a/old", readyStatus), false, DefaultTimeout,
 			"still has image a/old",
@@ -91,12 +91,12 @@ func TestAwaitReadiness(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := readinessCondition{
-				requiredImage: new("a/new"), isFallbackWaypoint: c.fallback, timeout: DefaultTimeout,
+			r := waypointReadinessCheck{
+				requiredImage: new("a/new"), isRollbackTarget: c.fallback, timeout: DefaultTimeout,
 			}
 			start := time.Now()
 			err := r.pollUntilMet(t.Context(),
-				func(context.Context) (*waypointWorkload, error) { return c.workload, nil }, io.Discard)
+				func(context.Context) (*waypointDeploymentAndPods, error) { return c.workload, nil }, io.Discard)
 			if took := time.Since(start); took != c.after || !strings.Contains(fmt.Sprint(err), c.want) {
 				t.Errorf("%s: returned %v after %v, want %q after %v", c.name, err, took, c.want, c.after)
 			}
@@ -116,18 +116,18 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 		{"apply", 10, "cart-waypoint"}, {"canary", 100, "cart-waypoint"}, {"canary", 50, "cart-waypoint waypoint"},
 		{"canary", 0, "waypoint"}, {"canary", 100, "cart-waypoint"}, {"delete", 0, "waypoint"},
 	} {
-		plan := map[string]func(*NamespaceState, Options) ([]Step, []string, error){
-			"apply": Apply, "canary": Canary,
-			"delete": func(f *NamespaceState, _ Options) ([]Step, []string, error) {
+		plan := map[string]func(*NamespaceSnapshot, ApplyAndCanaryOptions) ([]KubectlStep, []string, error){
+			"apply": Apply, "canary": PlanCanaryTrafficShift,
+			"delete": func(f *NamespaceSnapshot, _ ApplyAndCanaryOptions) ([]KubectlStep, []string, error) {
 				return f.planDelete("cart-waypoint")
 			},
 		}[c.command]
-		steps, _, err := plan(f, Options{
+		steps, _, err := plan(f, ApplyAndCanaryOptions{
 			ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent,
 		})
 		var awaited []string
 		for _, s := range steps {
-			if s.clusterChange != nil && s.clusterChange.kind == "Service" {
+			if s.effectOnKubeObject != nil && s.effectOnKubeObject.kind == "Service" {
 				break
 			}
 			if s.awaitedReadiness != nil {
@@ -144,7 +144,7 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 // TestHandoverKeepsWaypointsConfigured verifies that a waypoint is configured
 // for a Service before it receives the first connection, and stays configured
 // until after the last one.
-func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
+func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
 	for _, c := range []struct {
 		percent int
@@ -158,7 +158,7 @@ func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
 		{0, "waypoint 0% cart-waypoint | waypoint"},
 		{0, "waypoint"},
 	} {
-		o := Options{ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent}
+		o := ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent}
 		steps, _, err := Apply(f, o)
 		if err != nil {
 			t.Fatal(err)
@@ -169,15 +169,15 @@ func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
 				continue
 			}
 			interrupted := stateAfterSteps(t, f, steps[:i])
-			states = append(states, interrupted.describeCartWaypoints())
+			states = append(states, interrupted.describeWaypointsOfCartService())
 			again, _, err := Apply(interrupted, o)
-			if got := stateAfterSteps(t, interrupted, again).describeCartWaypoints(); err != nil ||
+			if got := stateAfterSteps(t, interrupted, again).describeWaypointsOfCartService(); err != nil ||
 				!strings.HasSuffix(c.want, "| "+got) {
 				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v)", c.percent, i, got, err)
 			}
 		}
 		f = stateAfterSteps(t, f, steps)
-		if got := strings.Join(append(states, f.describeCartWaypoints()), " | "); got != c.want {
+		if got := strings.Join(append(states, f.describeWaypointsOfCartService()), " | "); got != c.want {
 			t.Errorf("%d%%: got %q, want %q", c.percent, got, c.want)
 		}
 	}

@@ -24,7 +24,7 @@ type IntervalStats struct {
 	Policies        []PolicyStats  `json:"policies"`
 	Failures        []FailureStats `json:"failures"`
 	// Replicas is set if the window merges the replicas of a waypoint.
-	Replicas *admin.ReplicaCoverage `json:"replicas,omitempty"`
+	Replicas *admin.IncludedAndMissingReplicas `json:"replicas,omitempty"`
 }
 
 // RouteStats holds the traffic statistics of one route for one sampling
@@ -66,7 +66,7 @@ type FailureStats struct {
 // NewIntervalStats returns the traffic statistics for the interval between an
 // earlier and a later /top sample. A counter that was reset in between is
 // counted from zero.
-func NewIntervalStats(from, to *admin.TopSnapshot) IntervalStats {
+func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
 	w := IntervalStats{
 		NodeID: to.NodeID, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
 		Routes:   []RouteStats{},
@@ -106,10 +106,10 @@ func NewIntervalStats(from, to *admin.TopSnapshot) IntervalStats {
 	return w
 }
 
-func (w *IntervalStats) computeFailureStats(from, to *admin.TopSnapshot) {
+func (w *IntervalStats) computeFailureStats(from, to *admin.TopEndpointResponse) {
 	type kind struct{ cause, cluster, service, route, id string }
 	of := func(f *diagnosis.FailureCount) kind {
-		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.GroupID}
+		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.FailureGroupID}
 	}
 	before := map[kind]uint64{}
 	for i := range from.FailureCounts {
@@ -129,7 +129,7 @@ func (w *IntervalStats) computeFailureStats(from, to *admin.TopSnapshot) {
 	})
 }
 
-func (w *IntervalStats) computePolicyStats(from, to *admin.TopSnapshot) {
+func (w *IntervalStats) computePolicyStats(from, to *admin.TopEndpointResponse) {
 	before := map[admin.PolicyDecisionCount]uint64{}
 	for _, p := range from.PolicyDecisionCounts {
 		n := p.Decisions

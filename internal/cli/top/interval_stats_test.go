@@ -18,7 +18,7 @@ func TestIntervalStatsTable(t *testing.T) {
 	key := func(service, route string) metrics.RouteKey {
 		return metrics.RouteKey{Service: service, Port: 80, Route: route}
 	}
-	from := &admin.TopSnapshot{TakenAt: since, CountingSince: since, RouteCounts: []metrics.RouteCounts{
+	from := &admin.TopEndpointResponse{TakenAt: since, CountingSince: since, RouteCounts: []metrics.RouteCounts{
 		{
 			RouteKey: key("cart.shop", "default"), Requests: 100, Denied: 50,
 			Durations: []metrics.DurationCount{{Micros: 1000, Count: 50}},
@@ -28,10 +28,10 @@ func TestIntervalStatsTable(t *testing.T) {
 			Durations: []metrics.DurationCount{{Micros: 1000, Count: 7}},
 		},
 	}, PolicyDecisionCounts: []admin.PolicyDecisionCount{
-		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", Enforcement: "enforced", Decisions: 57},
-		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 3},
+		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcedOrDryRun: "enforced", Decisions: 57},
+		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcedOrDryRun: "enforced", Decisions: 3},
 	}}
-	to := &admin.TopSnapshot{NodeID: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
+	to := &admin.TopEndpointResponse{NodeID: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
 		TakenAt: since.Add(10 * time.Second), CountingSince: since, RouteCounts: []metrics.RouteCounts{
 			{
 				RouteKey: key("cart.shop", "default"), Requests: 700, Errors: 5, Denied: 150,
@@ -40,9 +40,9 @@ func TestIntervalStatsTable(t *testing.T) {
 			from.RouteCounts[1],
 			{RouteKey: key("pay.shop", "pay.0"), Requests: 2, Denied: 2},
 		}, PolicyDecisionCounts: []admin.PolicyDecisionCount{
-			{Policy: "none", Action: "ALLOW", Result: "denied", Enforcement: "dry_run", Decisions: 4},
-			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", Enforcement: "enforced", Decisions: 557},
-			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 105},
+			{Policy: "none", Action: "ALLOW", Result: "denied", EnforcedOrDryRun: "dry_run", Decisions: 4},
+			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcedOrDryRun: "enforced", Decisions: 557},
+			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcedOrDryRun: "enforced", Decisions: 105},
 		}}
 	w := NewIntervalStats(from, to)
 	const want = `waypoint-1.shop  12:00:10  requests 60/s  errors 1.0 %  denied 10/s
@@ -88,13 +88,13 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 			LogEntry: diagnosis.LogEntry{Cause: cause, Cluster: cluster, Reason: reason}, Count: n,
 		}
 	}
-	from := &admin.TopSnapshot{
+	from := &admin.TopEndpointResponse{
 		TakenAt: at, FailureCounts: []diagnosis.FailureCount{
 			of(failures.NoRoute, "", "no rule is for the request's path", 7),
 			of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 2),
 		},
 	}
-	to := &admin.TopSnapshot{
+	to := &admin.TopEndpointResponse{
 		TakenAt: at.Add(10 * time.Second), FailureCounts: []diagnosis.FailureCount{
 			from.FailureCounts[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
 		},

@@ -101,7 +101,7 @@ func formatPolicy(p *PolicyStats) string {
 	if p.Policy == "none" {
 		s = p.Result + ": no " + p.Action + " policy matched"
 	}
-	if p.Enforcement == "dry_run" {
+	if p.EnforcedOrDryRun == "dry_run" {
 		s += " (dry run)"
 	}
 	return s

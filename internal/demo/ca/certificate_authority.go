@@ -84,7 +84,7 @@ func New() (*CA, error) {
 func (c *CA) RootPEM() []byte { return c.rootPEM }
 
 // Pool returns a pool that contains the root certificate.
-func (c *CA) Pool() *x509.CertPool { return c.rootCertPool }
+func (c *CA) RootCertPool() *x509.CertPool { return c.rootCertPool }
 
 // NewToken returns a new bearer token for identity. It takes the place of a
 // Kubernetes service account token.

@@ -70,7 +70,7 @@ func TestCertificateIdentityComesFromToken(t *testing.T) {
 	if left := time.Until(leaf.NotAfter); left > time.Hour || left < 59*time.Minute {
 		t.Errorf("valid for %s, asked for 1h", left)
 	}
-	if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.Pool(),
+	if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.RootCertPool(),
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
 		t.Error(err)
 	}

@@ -37,7 +37,7 @@ const (
 
 // serviceIndependentClusters returns the clusters that every waypoint has,
 // regardless of its Services.
-func (b *xdsBuilder) serviceIndependentClusters() []*clusterv3.Cluster {
+func (b *xdsBuilder) clustersCommonToAllWaypoints() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdleTimeout)},
 		UpstreamProtocolOptions:   explicitHTTP2(&corev3.Http2ProtocolOptions{AllowConnect: true}),
@@ -63,7 +63,7 @@ func (b *xdsBuilder) serviceIndependentClusters() []*clusterv3.Cluster {
 			{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: "waypoint"}},
 		}}
 	// A SPIFFE prefix that ends in /sa/.
-	ns := manifests.Account{Namespace: b.mesh.Waypoint.Namespace}.Principal()
+	ns := manifests.ServiceAccount{Namespace: b.mesh.Waypoint.Namespace}.Principal()
 	originate.TransportSocket = b.upstreamTLS(ns)
 
 	inner := b.baseCluster("inner_connect_originate", once)

@@ -46,17 +46,17 @@ func (b *xdsBuilder) httpChain(s *manifests.Service, p *manifests.Port) *listene
 // workloadHTTPFilterChain and workloadTCPFilterChain return the filter chains
 // for traffic addressed to workloads instead of a Service. Only policies that
 // target the waypoint itself apply to this traffic.
-func (b *xdsBuilder) workloadHTTPFilterChain() *listenerv3.FilterChain {
+func (b *xdsBuilder) httpChainForDirectPodTraffic() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
 	return &listenerv3.FilterChain{
-		Name: "direct-http", Filters: []*listenerv3.Filter{b.connectAuthorityFilter(), b.hcmFilter(m)},
+		Name: "direct-http", Filters: []*listenerv3.Filter{b.filterSavingOriginalDstForHBONE(), b.hcmFilter(m)},
 	}
 }
 
-func (b *xdsBuilder) workloadTCPFilterChain() *listenerv3.FilterChain {
+func (b *xdsBuilder) tcpChainForDirectPodTraffic() *listenerv3.FilterChain {
 	return &listenerv3.FilterChain{
-		Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.connectAuthorityFilter()},
+		Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.filterSavingOriginalDstForHBONE()},
 			b.tcpFilters("encap", b.compilePolicies(nil, true))...),
 	}
 }
@@ -84,7 +84,7 @@ func (b *xdsBuilder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv
 // connectAuthorityFilter returns a network filter that makes the connection's
 // original destination available to the cluster named "encap", which forwards
 // traffic over HBONE.
-func (b *xdsBuilder) connectAuthorityFilter() *listenerv3.Filter {
+func (b *xdsBuilder) filterSavingOriginalDstForHBONE() *listenerv3.Filter {
 	const key = "envoy.filters.listener.original_dst.local_ip"
 	v := filterStateValue(key, "%FILTER_STATE("+key+":PLAIN)%")
 	v.SharedWithUpstream = filterstatev3.FilterStateValue_ONCE

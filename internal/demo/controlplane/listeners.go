@@ -152,7 +152,7 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 			}, nil),
 		})
 	}
-	l.FilterChains = append(l.FilterChains, b.workloadTCPFilterChain(), b.workloadHTTPFilterChain())
+	l.FilterChains = append(l.FilterChains, b.tcpChainForDirectPodTraffic(), b.httpChainForDirectPodTraffic())
 	l.FilterChainMatcher = &xdsmatcherv3.Matcher{
 		MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
 			Input:    b.typedExtension("ip", &inputv3.DestinationIPInput{}),
@@ -252,7 +252,7 @@ func (b *xdsBuilder) connectOriginateListener() *listenerv3.Listener {
 // innerConnectOriginateListener and outerConnectOriginateListener return the
 // listeners for double HBONE to other networks. Every managed waypoint has
 // them.
-func (b *xdsBuilder) innerConnectOriginateListener() *listenerv3.Listener {
+func (b *xdsBuilder) doubleHBONEInnerListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
 	l := b.hboneOriginateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",
 		&corev3.HeaderValue{Key: "x-forwarded-network"})
@@ -271,7 +271,7 @@ func (b *xdsBuilder) innerConnectOriginateListener() *listenerv3.Listener {
 	return l
 }
 
-func (b *xdsBuilder) outerConnectOriginateListener() *listenerv3.Listener {
+func (b *xdsBuilder) doubleHBONEOuterListener() *listenerv3.Listener {
 	l := b.hboneOriginateListener("outer_connect_originate",
 		"%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%",
 		&corev3.HeaderValue{Key: "x-istio-source", Value: "waypoint"})

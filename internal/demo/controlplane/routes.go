@@ -41,14 +41,14 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 			continue
 		}
 		if r.IsVirtualService {
-			routes, incomplete = append(routes, extractEnvoyRoutes(b.routesWithPrecedence(r, s, p))...),
+			routes, incomplete = append(routes, extractEnvoyRoutes(b.buildEnvoyRoutesWithSortKeys(r, s, p))...),
 				incomplete || r.HasSkippedMatches
 			continue
 		}
 		if mergedAt < 0 {
 			mergedAt = len(routes)
 		}
-		merged = append(merged, b.routesWithPrecedence(r, s, p)...)
+		merged = append(merged, b.buildEnvoyRoutesWithSortKeys(r, s, p)...)
 	}
 	switch {
 	case mergedAt >= 0:
@@ -128,7 +128,7 @@ type routeWithPrecedence struct {
 	route         *routev3.Route
 }
 
-func (b *xdsBuilder) routesWithPrecedence(
+func (b *xdsBuilder) buildEnvoyRoutesWithSortKeys(
 	r *manifests.Route, s *manifests.Service, p *manifests.Port,
 ) []routeWithPrecedence {
 	var out []routeWithPrecedence
@@ -228,7 +228,7 @@ func headerMatch(name string, m *matcherv3.StringMatcher) *routev3.HeaderMatcher
 	return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m}}
 }
 
-func valueMatcher(v manifests.ValueMatch) *matcherv3.StringMatcher {
+func valueMatcher(v manifests.HeaderOrQueryParamMatch) *matcherv3.StringMatcher {
 	if v.Type == "RegularExpression" {
 		return &matcherv3.StringMatcher{
 			MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: v.Value}},
@@ -246,7 +246,7 @@ func exactMatcher(v string) *matcherv3.StringMatcher {
 
 // setRouteAction sets the action of route from rule: a redirect, a direct
 // response or a set of backends, along with any header changes and rewrites.
-func (b *xdsBuilder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *manifests.RouteMatch, port uint16) {
+func (b *xdsBuilder) setRouteAction(route *routev3.Route, rule *manifests.RouteRule, m *manifests.RouteMatch, port uint16) {
 	var redirect *manifests.Redirect
 	var rewrite *manifests.Rewrite
 	for _, f := range rule.Filters {
@@ -353,13 +353,13 @@ func applyRewrite(a *routev3.RouteAction, r *manifests.Rewrite, m *manifests.Rou
 	case p.ReplacePrefixMatch == "" || p.ReplacePrefixMatch == "/":
 		// Remove the slash after the prefix too, so that /v1/x becomes /x and
 		// not //x.
-		a.RegexRewrite = regexRewrite("^"+regexp.QuoteMeta(matchedPrefix(m))+"(/?)(.*)", `/\2`)
+		a.RegexRewrite = regexRewrite("^"+regexp.QuoteMeta(routePathWithoutTrailingSlash(m))+"(/?)(.*)", `/\2`)
 	default:
 		a.PrefixRewrite = strings.TrimSuffix(p.ReplacePrefixMatch, "/")
 	}
 }
 
-func matchedPrefix(m *manifests.RouteMatch) string {
+func routePathWithoutTrailingSlash(m *manifests.RouteMatch) string {
 	if m.Path == nil {
 		return ""
 	}

@@ -62,11 +62,11 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	out := Resources{}
 	for _, l := range []*listenerv3.Listener{
 		b.connectTerminateListener(), b.mainInternalListener(), b.connectOriginateListener(),
-		b.innerConnectOriginateListener(), b.outerConnectOriginateListener(),
+		b.doubleHBONEInnerListener(), b.doubleHBONEOuterListener(),
 	} {
 		out.add(xdsclient.TypeListener, l.GetName(), l)
 	}
-	clusters := b.serviceIndependentClusters()
+	clusters := b.clustersCommonToAllWaypoints()
 	if o.TraceCollectorAddr != "" {
 		clusters = append(clusters, b.collectorCluster())
 	}

@@ -32,7 +32,7 @@ func (r *meshReader) attachVirtualService(route *Route) {
 	// A waypoint that the manifests do not define may really be in the
 	// Service's namespace.
 	isExported := func(namespace string) bool {
-		return route.isExportedTo(waypoint) || r.userDefinesNoWaypoint && route.isExportedTo(namespace)
+		return route.isExportedTo(waypoint) || r.userManifestsLackWaypoint && route.isExportedTo(namespace)
 	}
 	isInScope := func(namespace string) bool { return route.Namespace == namespace || route.Namespace == waypoint }
 	route.Parents = slices.DeleteFunc(route.Parents, func(p RouteParent) bool {
@@ -76,7 +76,7 @@ func (r *meshReader) routePrecedence(route *Route) int {
 	isLocal := route.Namespace == r.mesh.Waypoint.Namespace
 	isPublic := len(route.exportTo) == 0 || slices.Contains(route.exportTo, "*")
 	switch {
-	case r.userDefinesNoWaypoint &&
+	case r.userManifestsLackWaypoint &&
 		slices.ContainsFunc(route.Parents, func(p RouteParent) bool { return p.Namespace != route.Namespace }) &&
 		!slices.ContainsFunc(route.Parents, func(p RouteParent) bool { return p.Namespace == route.Namespace }):
 		// The route applies only because of where the demo put the waypoint, so
@@ -86,7 +86,7 @@ func (r *meshReader) routePrecedence(route *Route) int {
 		return 0
 	case !isPublic:
 		return 1
-	case !route.IsVirtualService && (isLocal || r.userDefinesNoWaypoint):
+	case !route.IsVirtualService && (isLocal || r.userManifestsLackWaypoint):
 		return 2
 	}
 	return 3

@@ -54,9 +54,9 @@ type manifestIndex struct {
 	// By Service key; defined by a ServiceEntry.
 	externalHosts               map[string]bool
 	subsetLabelsByService       map[string][]map[string]string // labels by Service key
-	referencedServiceAccounts   []Account
+	referencedServiceAccounts   []ServiceAccount
 	pods                        []namespacedPodLabels
-	policySelectors             []namespacedPodLabels // of policies
+	podLabelsSelectedByPolicies []namespacedPodLabels // of policies
 	generatedObjectDescriptions []string
 }
 
@@ -75,7 +75,7 @@ func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []s
 	}
 	resources := readValidResources(userFiles)
 	for _, r := range resources {
-		o.hostParser.recordNamespaceAndHosts(r)
+		o.hostParser.learnNamespaceAndExternalHosts(r)
 	}
 	for _, r := range resources {
 		o.recordDefinition(r)
@@ -103,8 +103,8 @@ func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []s
 	), o.generatedObjectDescriptions
 }
 
-func readValidResources(files []File) []*manifest.Resource {
-	var all []*manifest.Resource
+func readValidResources(files []File) []*manifest.UndecodedResource {
+	var all []*manifest.UndecodedResource
 	for _, f := range files {
 		// Load reports errors.
 		resources, _ := manifest.ReadResources(manifest.SourceFile{Name: f.Name, Data: f.Data})
@@ -113,7 +113,7 @@ func readValidResources(files []File) []*manifest.Resource {
 	return all
 }
 
-func decodePartialObject(r *manifest.Resource) *partialKubeObject {
+func decodePartialObject(r *manifest.UndecodedResource) *partialKubeObject {
 	var outline partialKubeObject
 	_ = json.Unmarshal(r.JSON(), &outline)
 	return &outline
@@ -123,7 +123,7 @@ func serviceKey(namespace, name string) string { return "Service " + namespace +
 
 // recordDefinition records in the index that the user's manifests define the
 // Kubernetes object r.
-func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
+func (o *manifestIndex) recordDefinition(r *manifest.UndecodedResource) {
 	if r.Kind == "Gateway" && r.Group() != gatewayAPIGroup {
 		return // Istio's own Gateway kind is always an ingress or egress gateway
 	}
@@ -131,7 +131,7 @@ func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 	outline := decodePartialObject(r)
 	switch spec := &outline.Spec; {
 	case r.Kind == "Gateway":
-		o.hasWaypoint = o.hasWaypoint || handlesServices(spec.GatewayClassName, outline.Metadata.Labels)
+		o.hasWaypoint = o.hasWaypoint || isWaypointForServices(spec.GatewayClassName, outline.Metadata.Labels)
 	case r.Kind == "Pod":
 		o.pods = append(o.pods, namespacedPodLabels{r.Namespace, outline.Metadata.Labels})
 	case r.Group() == "apps":
@@ -146,7 +146,7 @@ func (o *manifestIndex) recordDefinition(r *manifest.Resource) {
 
 // collectReferences records the objects that r refers to, unless the demo skips
 // r.
-func (o *manifestIndex) collectReferences(r *manifest.Resource) {
+func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 	spec := &decodePartialObject(r).Spec
 	switch r.Kind {
 	case "VirtualService":
@@ -168,7 +168,7 @@ func (o *manifestIndex) collectReferences(r *manifest.Resource) {
 		}
 	case "AuthorizationPolicy":
 		if len(spec.Selector.MatchLabels) > 0 {
-			o.policySelectors = append(o.policySelectors, namespacedPodLabels{r.Namespace, spec.Selector.MatchLabels})
+			o.podLabelsSelectedByPolicies = append(o.podLabelsSelectedByPolicies, namespacedPodLabels{r.Namespace, spec.Selector.MatchLabels})
 		}
 	case "RequestAuthentication", "WasmPlugin", "TrafficExtension":
 	default:
@@ -216,9 +216,9 @@ func (o *manifestIndex) collectFieldReferences(value any, field, namespace strin
 		case field == "host":
 			o.addHost(value, namespace, 0)
 		case field == "principals" && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa":
-			o.referencedServiceAccounts = append(o.referencedServiceAccounts, Account{parts[2], parts[4]})
+			o.referencedServiceAccounts = append(o.referencedServiceAccounts, ServiceAccount{parts[2], parts[4]})
 		case field == "namespaces":
-			o.referencedServiceAccounts = append(o.referencedServiceAccounts, Account{value, "default"})
+			o.referencedServiceAccounts = append(o.referencedServiceAccounts, ServiceAccount{value, "default"})
 		}
 	}
 }
@@ -286,7 +286,7 @@ metadata: {name: %q, namespace: %q}
 // accounts that are referred to but not defined.
 func (o *manifestIndex) generateMissingManifests() []byte {
 	selectorLabels := map[string]map[string]string{}
-	for _, s := range o.policySelectors {
+	for _, s := range o.podLabelsSelectedByPolicies {
 		name := firstNonEmptyLabel(s.labels, "", "app", "app.kubernetes.io/name")
 		if name != "" && !slices.ContainsFunc(o.pods, func(p namespacedPodLabels) bool {
 			return p.namespace == s.namespace && matchesSelector(s.labels, p.labels)

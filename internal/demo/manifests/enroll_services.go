@@ -13,16 +13,16 @@ const useWaypointLabel = "istio.io/use-waypoint"
 // recordPolicyTargets records the Gateways and Services that d targets, if d is
 // a policy or an extension.
 func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
-	if !isPolicyOrExtension(d.Resource) {
+	if !looksLikePolicyOrExtensionKind(d.UndecodedResource) {
 		return
 	}
-	spec := &decodePartialObject(d.Resource).Spec
+	spec := &decodePartialObject(d.UndecodedResource).Spec
 	for _, ref := range append(spec.TargetRefs, spec.TargetRef) {
 		switch w := (Waypoint{d.Namespace, ref.Name}); {
 		case ref.Kind == "Service":
 			r.policyTargetServices[serviceKey(d.Namespace, ref.Name)] = true
-		case ref.Kind == "Gateway" && !slices.Contains(r.policyTargetGateways, w):
-			r.policyTargetGateways = append(r.policyTargetGateways, w)
+		case ref.Kind == "Gateway" && !slices.Contains(r.gatewaysNamedInTargetRefs, w):
+			r.gatewaysNamedInTargetRefs = append(r.gatewaysNamedInTargetRefs, w)
 		}
 	}
 }
@@ -31,7 +31,7 @@ func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 // the Service s, or of its Namespace, selects. The name is empty if there is no
 // such label. When the demo's built-in manifests only supplement a user's
 // manifests, their labels are ignored.
-func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
+func (r *meshReader) waypointFromUseWaypointLabel(s serviceWithSourceManifest) Waypoint {
 	labels := s.sourceManifest.Labels
 	if _, ok := labels[useWaypointLabel]; !ok && !r.builtInNamespaces[s.Namespace] {
 		labels = r.labelsByNamespace[s.Namespace]
@@ -43,10 +43,10 @@ func (r *meshReader) labeledWaypoint(s loadedService) Waypoint {
 // has no waypoint label, might be meant to use. It considers only waypoints
 // that the demo does not run and that have policies or extensions. It returns
 // false if there is none.
-func (r *meshReader) findAlternativeWaypoint(s loadedService) (Waypoint, bool) {
+func (r *meshReader) findAlternativeWaypoint(s serviceWithSourceManifest) (Waypoint, bool) {
 	var elsewhere Waypoint
-	for _, w := range r.policyTargetGateways {
-		if forServices, defined := r.gatewayHandlesServices[w]; w == r.mesh.Waypoint || defined && !forServices {
+	for _, w := range r.gatewaysNamedInTargetRefs {
+		if forServices, defined := r.isServiceWaypointByGateway[w]; w == r.mesh.Waypoint || defined && !forServices {
 			continue
 		}
 		if w.Namespace == s.Namespace {
@@ -65,8 +65,8 @@ func (r *meshReader) findAlternativeWaypoint(s loadedService) (Waypoint, bool) {
 func (r *meshReader) enrollServices() error {
 	// Manifests often leave the label to "istioctl waypoint apply
 	// --enroll-namespace".
-	enrollAll := r.usesBuiltInManifests || !slices.ContainsFunc(r.services, func(s loadedService) bool {
-		name := r.labeledWaypoint(s).Name
+	enrollAll := r.usesBuiltInManifests || !slices.ContainsFunc(r.services, func(s serviceWithSourceManifest) bool {
+		name := r.waypointFromUseWaypointLabel(s).Name
 		return name != "" && name != "none"
 	})
 	if enrollAll && !r.usesBuiltInManifests {
@@ -75,19 +75,19 @@ func (r *meshReader) enrollServices() error {
 			useWaypointLabel)
 	}
 	var excluded []string
-	exclude := func(s loadedService, verb string, other Waypoint) {
+	exclude := func(s serviceWithSourceManifest, verb string, other Waypoint) {
 		problem := fmt.Sprintf("cannot be called because it %s the waypoint %s, which the demo does not run",
 			verb, other)
 		r.warnf(s.sourceManifest, "%s", problem)
 		excluded = append(excluded, s.sourceManifest.String()+" "+problem)
-		if forServices, defined := r.gatewayHandlesServices[other]; forServices ||
-			!defined && r.userDefinesNoWaypoint {
+		if forServices, defined := r.isServiceWaypointByGateway[other]; forServices ||
+			!defined && r.userManifestsLackWaypoint {
 			r.alternativeWaypoint = cmp.Or(r.alternativeWaypoint, other)
 		}
 	}
 	for _, s := range r.services {
 		list := &r.mesh.ServicesWithoutWaypoint
-		switch w := r.labeledWaypoint(s); {
+		switch w := r.waypointFromUseWaypointLabel(s); {
 		case w == r.mesh.Waypoint:
 			list = &r.mesh.Services
 		case w.Name == "none", w.Name == "" && !enrollAll:
@@ -97,10 +97,10 @@ func (r *meshReader) enrollServices() error {
 			} else {
 				list = &r.mesh.Services
 			}
-		case !enrollAll, slices.Contains(r.policyTargetGateways, w),
+		case !enrollAll, slices.Contains(r.gatewaysNamedInTargetRefs, w),
 			// ALLOW policies add up, so those of the demo's waypoint could
 			// allow a request that the Service's own policies do not.
-			slices.Contains(r.policyTargetGateways, r.mesh.Waypoint) &&
+			slices.Contains(r.gatewaysNamedInTargetRefs, r.mesh.Waypoint) &&
 				r.policyTargetServices[serviceKey(s.Namespace, s.Name)]:
 			exclude(s, "uses", w)
 		default:

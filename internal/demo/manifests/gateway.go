@@ -27,7 +27,7 @@ var errNoWaypoint = errors.New("the demo requires a Gateway with gatewayClassNam
 
 // handlesServices reports whether a Gateway with the given class and labels is
 // a waypoint for Services.
-func handlesServices(class string, labels map[string]string) bool {
+func isWaypointForServices(class string, labels map[string]string) bool {
 	g := istio.Gateway{Class: class, For: labels[waypointForLabel]}
 	return class == istio.WaypointClass && g.Takes("service")
 }
@@ -40,10 +40,10 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
 	}
-	self, forServices := Waypoint{d.Namespace, d.Name}, handlesServices(spec.GatewayClassName, d.Labels)
-	r.gatewayHandlesServices[self] = forServices
+	self, forServices := Waypoint{d.Namespace, d.Name}, isWaypointForServices(spec.GatewayClassName, d.Labels)
+	r.isServiceWaypointByGateway[self] = forServices
 	if forServices {
-		r.waypointNamespaces[d.Namespace], r.userDefinesNoWaypoint = true, d.file.BuiltIn
+		r.waypointNamespaces[d.Namespace], r.userManifestsLackWaypoint = true, d.file.BuiltIn
 	}
 	switch w := r.mesh.Waypoint; {
 	case spec.GatewayClassName != istio.WaypointClass:

@@ -12,8 +12,8 @@ type grpcRouteSpec struct {
 	Rules      []struct {
 		Name    string `json:"name"`
 		Matches []struct {
-			Method  grpcMethod   `json:"method"`
-			Headers []ValueMatch `json:"headers"`
+			Method  grpcMethod                `json:"method"`
+			Headers []HeaderOrQueryParamMatch `json:"headers"`
 		} `json:"matches"`
 		Filters            []RouteFilter    `json:"filters"`
 		BackendRefs        []backendRef     `json:"backendRefs"`

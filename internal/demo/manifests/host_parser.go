@@ -26,7 +26,7 @@ type hostParser struct {
 
 // recordNamespaceAndHosts records the namespace and the external hosts that r
 // defines.
-func (p *hostParser) recordNamespaceAndHosts(r *manifest.Resource) {
+func (p *hostParser) learnNamespaceAndExternalHosts(r *manifest.UndecodedResource) {
 	if p.knownNamespaces == nil {
 		p.knownNamespaces, p.serviceEntryHosts = map[string]bool{}, map[string]bool{}
 	}

@@ -108,8 +108,8 @@ func (r *meshReader) addHTTPRoute(d *manifestDocument, spec *httpRouteSpec) erro
 }
 
 // convertRouteRule converts the HTTPRoute rule at path in d.
-func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *routeRule) (Rule, error) {
-	out := Rule{Name: in.Name, Matches: in.Matches}
+func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *routeRule) (RouteRule, error) {
+	out := RouteRule{Name: in.Name, Matches: in.Matches}
 	if len(out.Matches) == 0 {
 		out.Matches = []RouteMatch{{}}
 	}
@@ -124,7 +124,7 @@ func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *rout
 		case "RequestMirror", "CORS":
 			r.warnIgnoredField(d, at+" ("+f.Type+")")
 		case "ExternalAuth", "ExtensionRef":
-			return out, d.Errorf(at, unsafeToIgnoreMessage)
+			return out, d.Errorf(at, unsupportedAuthzFeatureMessage)
 		default:
 			if err := f.validate(); err != nil {
 				return out, d.Errorf(at, "%v", err)
@@ -144,7 +144,7 @@ func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *rout
 		if slices.ContainsFunc(b.Filters, func(f RouteFilter) bool {
 			return f.Type == "ExternalAuth" || f.Type == "ExtensionRef"
 		}) {
-			return out, d.Errorf(at+".filters", unsafeToIgnoreMessage)
+			return out, d.Errorf(at+".filters", unsupportedAuthzFeatureMessage)
 		}
 		if len(b.Filters) > 0 {
 			r.warnIgnoredField(d, at+".filters")
@@ -162,7 +162,7 @@ func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *rout
 
 // convertTimeoutsAndRetries sets the timeout and the retry policy of out as
 // istiod does.
-func convertTimeoutsAndRetries(d *manifestDocument, path string, in *routeRule, out *Rule) error {
+func convertTimeoutsAndRetries(d *manifestDocument, path string, in *routeRule, out *RouteRule) error {
 	var failure error
 	parse := func(field, text string) time.Duration {
 		duration, err := time.ParseDuration(cmp.Or(text, "0"))
@@ -205,7 +205,7 @@ func (m *RouteMatch) validate() error {
 			return fmt.Errorf("path.value: %q must start with /", p.Value)
 		}
 	}
-	for field, list := range map[string][]ValueMatch{"headers": m.Headers, "queryParams": m.Query} {
+	for field, list := range map[string][]HeaderOrQueryParamMatch{"headers": m.Headers, "queryParams": m.Query} {
 		for i := range list {
 			v := &list[i]
 			if v.Type = cmp.Or(v.Type, "Exact"); v.Type != "Exact" && v.Type != "RegularExpression" || v.Name == "" {

@@ -20,7 +20,7 @@ type File struct {
 	Data []byte
 	// Subdirectory is the directory that contains the file, directly below a
 	// path that the user supplied. It is empty for a top-level file.
-	Subdirectory string
+	TopLevelSubdirectory string
 	// BuiltIn is true for the built-in manifests that complete a user's
 	// manifests. If such a file is loaded, the waypoint serves every Service
 	// that does not opt out or depend on another waypoint's policies. A user
@@ -81,7 +81,7 @@ func IsManifest(name string) bool {
 
 // A manifestDocument is an object together with the file that defines it.
 type manifestDocument struct {
-	*manifest.Resource
+	*manifest.UndecodedResource
 	file *File
 }
 
@@ -90,19 +90,19 @@ type manifestDocument struct {
 type meshReader struct {
 	mesh                 Mesh
 	labelsByNamespace    map[string]map[string]string // labels by namespace name
-	services             []loadedService
+	services             []serviceWithSourceManifest
 	pods                 []*Pod
-	policies             *manifest.Set
+	policyManifests      *manifest.Set
 	warnings             manifestWarnings
 	hostParser           hostParser
 	usesBuiltInManifests bool // the input includes the built-in manifests
 
-	builtInNamespaces      map[string]bool
-	gatewayHandlesServices map[Waypoint]bool // whether each is a waypoint for Services
-	waypointNamespaces     map[string]bool   // namespaces with a waypoint for Services
-	userDefinesNoWaypoint  bool              // the user defines no waypoint
-	policyTargetGateways   []Waypoint        // by policies and extensions
-	policyTargetServices   map[string]bool   // by Service key
+	builtInNamespaces          map[string]bool
+	isServiceWaypointByGateway map[Waypoint]bool // whether each is a waypoint for Services
+	waypointNamespaces         map[string]bool   // namespaces with a waypoint for Services
+	userManifestsLackWaypoint  bool              // the user defines no waypoint
+	gatewaysNamedInTargetRefs  []Waypoint        // by policies and extensions
+	policyTargetServices       map[string]bool   // by Service key
 	// alternativeWaypoint is a waypoint that a Service would use, if none uses
 	// the demo's.
 	alternativeWaypoint Waypoint
@@ -124,8 +124,8 @@ func Load(files []File) (*Mesh, error) {
 func newReader(w Waypoint) *meshReader {
 	return &meshReader{
 		mesh: Mesh{Waypoint: w}, labelsByNamespace: map[string]map[string]string{},
-		builtInNamespaces:      map[string]bool{},
-		gatewayHandlesServices: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
+		builtInNamespaces:          map[string]bool{},
+		isServiceWaypointByGateway: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
 		policyTargetServices: map[string]bool{},
 	}
 }
@@ -133,7 +133,7 @@ func newReader(w Waypoint) *meshReader {
 func (r *meshReader) load(files []File) (*Mesh, error) {
 	documents, sources, errs := r.parseFiles(files)
 	for _, d := range documents {
-		r.hostParser.recordNamespaceAndHosts(d.Resource)
+		r.hostParser.learnNamespaceAndExternalHosts(d.UndecodedResource)
 		r.recordPolicyTargets(d)
 	}
 	// Other objects refer to the waypoint, so Gateways are read first.
@@ -173,7 +173,7 @@ func (r *meshReader) parseFiles(
 			continue
 		}
 		errs = append(errs, err)
-		if !slices.ContainsFunc(resources, func(r *manifest.Resource) bool { return r.Kind != "" }) {
+		if !slices.ContainsFunc(resources, func(r *manifest.UndecodedResource) bool { return r.Kind != "" }) {
 			if len(resources) > 0 {
 				r.warnings.add(f.Name, "skipped because it contains no Kubernetes object")
 			}
@@ -185,7 +185,7 @@ func (r *meshReader) parseFiles(
 			if at, ok := positions[key]; ok && d.Name != "" {
 				if old := documents[at]; !bytes.Equal(old.JSON(), d.JSON()) {
 					r.warnf(d, "the definition at %s replaces the one at %s", d.SourceLocation, old.SourceLocation)
-					r.mesh.FirstRedefinedObject = cmp.Or(r.mesh.FirstRedefinedObject, d.String())
+					r.mesh.FirstObjectDefinedTwice = cmp.Or(r.mesh.FirstObjectDefinedTwice, d.String())
 				}
 				documents[at] = d
 				continue
@@ -199,7 +199,7 @@ func (r *meshReader) parseFiles(
 
 // objectReaders returns a map from each supported Kubernetes kind and API group
 // to the function that reads objects of that kind.
-func (r *meshReader) objectReaders() map[string]func(*manifestDocument) error {
+func (r *meshReader) readFuncsByKubeKind() map[string]func(*manifestDocument) error {
 	readElsewhere := func(*manifestDocument) error { return nil } // see readPolicies
 	return map[string]func(*manifestDocument) error{
 		"Namespace.": func(d *manifestDocument) error {
@@ -207,7 +207,7 @@ func (r *meshReader) objectReaders() map[string]func(*manifestDocument) error {
 			return nil
 		},
 		"ServiceAccount.": func(d *manifestDocument) error {
-			r.mesh.ServiceAccounts = append(r.mesh.ServiceAccounts, Account{d.Namespace, d.Name})
+			r.mesh.ServiceAccounts = append(r.mesh.ServiceAccounts, ServiceAccount{d.Namespace, d.Name})
 			return nil
 		},
 		"Service.":                                r.readService,
@@ -230,7 +230,7 @@ func (r *meshReader) objectReaders() map[string]func(*manifestDocument) error {
 }
 
 func (r *meshReader) readObject(d *manifestDocument) error {
-	read := r.objectReaders()[d.Kind+"."+d.Group()]
+	read := r.readFuncsByKubeKind()[d.Kind+"."+d.Group()]
 	switch {
 	case d.Kind == "":
 		return d.Errorf("", "not a Kubernetes object")
@@ -274,7 +274,7 @@ func (r *meshReader) resolveReferences() error {
 	for _, p := range r.mesh.Pods {
 		r.mesh.ServiceAccounts = append(r.mesh.ServiceAccounts, p.ServiceAccount)
 	}
-	slices.SortFunc(r.mesh.ServiceAccounts, func(a, b Account) int {
+	slices.SortFunc(r.mesh.ServiceAccounts, func(a, b ServiceAccount) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	r.mesh.ServiceAccounts = slices.Compact(r.mesh.ServiceAccounts)

@@ -28,7 +28,7 @@ type Mesh struct {
 	// waypoint. They receive requests only as the backend of a route.
 	ServicesWithoutWaypoint []*Service
 	Pods                    []*Pod
-	ServiceAccounts         []Account // all service accounts mentioned, sorted
+	ServiceAccounts         []ServiceAccount // all service accounts mentioned, sorted
 	Policies                []istio.Policy
 	// RequestAuthentications are the RequestAuthentications. Their keys are not
 	// used, because the demo signs tokens with its own key.
@@ -41,7 +41,7 @@ type Mesh struct {
 	Warnings []string
 	// FirstRedefinedObject is the first object that has two different
 	// definitions, if any.
-	FirstRedefinedObject string
+	FirstObjectDefinedTwice string
 }
 
 // A Waypoint identifies the waypoint's Gateway.
@@ -52,19 +52,19 @@ type Waypoint struct {
 func (w Waypoint) String() string { return w.Namespace + "/" + w.Name }
 
 // An Account is a Kubernetes service account.
-type Account struct{ Namespace, Name string }
+type ServiceAccount struct{ Namespace, Name string }
 
 // Principal returns the SPIFFE identity of the account.
-func (a Account) Principal() string {
+func (a ServiceAccount) Principal() string {
 	return "spiffe://" + TrustDomain + "/ns/" + a.Namespace + "/sa/" + a.Name
 }
 
 var accountPattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?/[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?$`)
 
 // IsValid reports whether Kubernetes accepts the account's namespace and name.
-func (a Account) IsValid() bool { return accountPattern.MatchString(a.String()) }
+func (a ServiceAccount) IsValid() bool { return accountPattern.MatchString(a.String()) }
 
-func (a Account) String() string { return a.Namespace + "/" + a.Name }
+func (a ServiceAccount) String() string { return a.Namespace + "/" + a.Name }
 
 // A Service is a Kubernetes Service with its assigned address.
 type Service struct {
@@ -120,7 +120,7 @@ type Pod struct {
 	Namespace, Name   string
 	IP                netip.Addr
 	Labels            map[string]string
-	ServiceAccount    Account
+	ServiceAccount    ServiceAccount
 	WorkloadName      string            // name of the Deployment, or of the pod
 	OwnedByDeployment bool              // Workload names a Deployment
 	NamedPorts        map[string]uint16 // container ports by name

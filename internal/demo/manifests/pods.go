@@ -28,7 +28,7 @@ func (r *meshReader) readPods(d *manifestDocument) error {
 		p := &Pod{
 			Namespace: d.Namespace, Name: d.Name, Labels: info.Labels, WorkloadName: d.Name,
 			OwnedByDeployment: d.Kind != "Pod",
-			NamedPorts:        map[string]uint16{}, ServiceAccount: Account{d.Namespace, info.ServiceAccount},
+			NamedPorts:        map[string]uint16{}, ServiceAccount: ServiceAccount{d.Namespace, info.ServiceAccount},
 			UsesHBONE: !info.HostNetwork, // Istio does not enroll pods on the host network
 		}
 		if p.OwnedByDeployment {
@@ -69,7 +69,7 @@ func (r *meshReader) assignPodIPs() {
 // addClientPods creates a pod for each service account that has none, so that
 // every account can send requests.
 func (r *meshReader) addClientPods() {
-	taken, has := map[netip.Addr]bool{}, map[Account]bool{}
+	taken, has := map[netip.Addr]bool{}, map[ServiceAccount]bool{}
 	for _, p := range r.mesh.Pods {
 		taken[p.IP], has[p.ServiceAccount] = true, true
 	}
@@ -83,9 +83,11 @@ func (r *meshReader) addClientPods() {
 // NewClient returns a client pod for a service account that the manifests do
 // not define. The control plane does not know the pod, so only its identity
 // appears in telemetry.
-func NewClient(a Account) *Pod { return newClientPod(a, extraClientPodCIDR, map[netip.Addr]bool{}) }
+func NewClient(a ServiceAccount) *Pod {
+	return newClientPod(a, extraClientPodCIDR, map[netip.Addr]bool{})
+}
 
-func newClientPod(a Account, addresses netip.Prefix, taken map[netip.Addr]bool) *Pod {
+func newClientPod(a ServiceAccount, addresses netip.Prefix, taken map[netip.Addr]bool) *Pod {
 	return &Pod{
 		Namespace: a.Namespace, Name: a.Name + "-client", IP: allocateIP(addresses, a.String()+"-client", taken),
 		ServiceAccount: a, WorkloadName: a.Name,

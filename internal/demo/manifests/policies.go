@@ -23,7 +23,7 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	if err != nil {
 		return err
 	}
-	r.policies, r.mesh.Policies, r.mesh.RequestAuthentications = set, set.IstioPolicies(), set.IstioAuthentications()
+	r.policyManifests, r.mesh.Policies, r.mesh.RequestAuthentications = set, set.IstioPolicies(), set.IstioAuthentications()
 
 	config := set.MeshConfig
 	var setting string
@@ -70,7 +70,7 @@ func (r *meshReader) checkPolicies() []error {
 func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	name := "AuthorizationPolicy " + p.Namespace + "/" + p.Name
 	if err := p.Validate(istio.Newest); err != nil {
-		return r.policies.AddSourceLocationsToErrors(err)
+		return r.policyManifests.AddSourceLocationsToErrors(err)
 	}
 	targets, unenforced := []istio.Target{waypoint}, "it does not target the waypoint or a Service that uses it"
 	if len(manifest.TargetRefs(&p)) == 0 {
@@ -90,12 +90,12 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	}
 	rules, err := istio.Compile([]istio.Policy{p}, targets[0])
 	if err != nil {
-		return r.policies.AddSourceLocationsToErrors(err)
+		return r.policyManifests.AddSourceLocationsToErrors(err)
 	}
 	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
 		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides "+
 			"whether requests are allowed",
-			r.policies.Policy(p.Namespace, p.Name).FieldLocation("spec.action"), name, p.Spec.GetProvider().GetName())
+			r.policyManifests.Policy(p.Namespace, p.Name).FieldLocation("spec.action"), name, p.Spec.GetProvider().GetName())
 	}
 	for _, s := range rules.Skipped {
 		if s.Why == "targets other resources" {
@@ -129,13 +129,13 @@ func (r *meshReader) compileZtunnelPolicies() error {
 		}
 		rules, err := istio.Compile(r.mesh.Policies, ztunnelTarget(pod))
 		if err != nil {
-			return r.policies.AddSourceLocationsToErrors(err)
+			return r.policyManifests.AddSourceLocationsToErrors(err)
 		}
 		if pod.ztunnelAuthzChain, err = rules.Chain(); err != nil {
 			return err
 		}
 	}
-	waypoint := Account(r.mesh.Waypoint)
+	waypoint := ServiceAccount(r.mesh.Waypoint)
 	for _, s := range r.mesh.Services {
 		for _, pod := range r.mesh.Endpoints(s) {
 			for _, port := range s.Ports {
@@ -157,7 +157,7 @@ func (r *meshReader) compileZtunnelPolicies() error {
 // pod from a peer with the given SPIFFE ID and address.
 func (p *Pod) AllowsConnection(principal string, source netip.Addr, port uint16) bool {
 	q := query.Query{
-		TCP: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port,
+		IsTCPConnection: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port,
 	}
 	request, err := q.ToAuthzRequest(pathnorm.Base)
 	return err == nil && !slices.ContainsFunc(p.ztunnelAuthzChain, func(s authz.Stage) bool {

@@ -12,7 +12,7 @@ import (
 type Route struct {
 	Namespace, Name string
 	Parents         []RouteParent
-	Rules           []Rule
+	Rules           []RouteRule
 	// IsVirtualService is true for a VirtualService, in which the first
 	// matching rule applies. In an HTTPRoute, the most specific match applies.
 	IsVirtualService bool
@@ -33,7 +33,7 @@ type RouteParent struct {
 }
 
 // A Rule is one rule of a route.
-type Rule struct {
+type RouteRule struct {
 	Name     string // "" : none
 	Matches  []RouteMatch
 	Filters  []RouteFilter
@@ -48,14 +48,14 @@ type Rule struct {
 
 // A RouteMatch is a set of conditions on a request, all of which must be met.
 type RouteMatch struct {
-	Path    *PathMatch   `json:"path"`
-	Headers []ValueMatch `json:"headers"`
-	Query   []ValueMatch `json:"queryParams"`
-	Method  string       `json:"method"`
+	Path    *PathMatch                `json:"path"`
+	Headers []HeaderOrQueryParamMatch `json:"headers"`
+	Query   []HeaderOrQueryParamMatch `json:"queryParams"`
+	Method  string                    `json:"method"`
 
 	// Only a VirtualService has the remaining fields.
 	Name           string
-	WithoutHeaders []ValueMatch
+	WithoutHeaders []HeaderOrQueryParamMatch
 	IgnorePathCase bool
 	Port           uint16 // 0 matches any port
 }
@@ -70,7 +70,7 @@ type PathMatch struct {
 
 // A ValueMatch matches a header or a query parameter. Its Type is Exact (the
 // default) or RegularExpression, or Prefix for a VirtualService.
-type ValueMatch struct {
+type HeaderOrQueryParamMatch struct {
 	Type  string `json:"type"`
 	Name  string `json:"name"`
 	Value string `json:"value"`

@@ -21,7 +21,7 @@ var (
 	extraClientPodCIDR = netip.MustParsePrefix("10.246.0.0/16")
 )
 
-type loadedService struct {
+type serviceWithSourceManifest struct {
 	*Service
 	sourceManifest *manifestDocument
 }
@@ -57,7 +57,7 @@ func (r *meshReader) readService(d *manifestDocument) error {
 		}
 		s.Ports = append(s.Ports, Port{p.Name, p.Port, portProtocol(p), p.TargetPort, p.TargetPortName})
 	}
-	r.services = append(r.services, loadedService{s, d})
+	r.services = append(r.services, serviceWithSourceManifest{s, d})
 	return nil
 }
 
@@ -99,7 +99,7 @@ func portProtocol(p manifest.ServicePortInfo) Protocol {
 // resolveServices assigns a cluster IP to each Service that has none, and
 // determines which Services use the waypoint.
 func (r *meshReader) resolveServices() error {
-	slices.SortFunc(r.services, func(a, b loadedService) int {
+	slices.SortFunc(r.services, func(a, b serviceWithSourceManifest) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	taken := map[netip.Addr]bool{}

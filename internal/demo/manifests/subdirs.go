@@ -15,30 +15,30 @@ import (
 // decides whether requests are allowed. It is used for files that cannot be
 // parsed.
 var accessControlTextPattern = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
-	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + requestBlockingRouteFields)
+	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + denyingRouteFieldsExpr)
 
 // requestBlockingRouteFields is a regular expression for the route fields that
 // can keep a request from reaching its backends, such as directResponse.
-const requestBlockingRouteFields = `\b(directResponse|abort|externalAuth|extensionRef)\b`
+const denyingRouteFieldsExpr = `\b(directResponse|abort|externalAuth|extensionRef)\b`
 
-var requestBlockingRoutePattern = regexp.MustCompile(requestBlockingRouteFields)
+var denyingRouteFieldsRegexp = regexp.MustCompile(denyingRouteFieldsExpr)
 
 // isPolicyOrExtension reports whether r is a policy or an extension, including
 // one with a misspelled kind or API group.
-func isPolicyOrExtension(r *manifest.Resource) bool {
+func looksLikePolicyOrExtensionKind(r *manifest.UndecodedResource) bool {
 	return r.Kind != "PeerAuthentication" && accessControlTextPattern.MatchString(r.APIVersion+" "+r.Kind)
 }
 
 // controlsAccess reports whether the Kubernetes resource r can deny requests,
 // so that ignoring it could make the demo allow more requests.
-func controlsAccess(r *manifest.Resource) bool {
+func resourceCanDenyRequests(r *manifest.UndecodedResource) bool {
 	switch r.Kind {
 	case "VirtualService", "HTTPRoute", "GRPCRoute":
-		return requestBlockingRoutePattern.Match(r.JSON())
+		return denyingRouteFieldsRegexp.Match(r.JSON())
 	case "IstioOperator", "ConfigMap":
 		return bytes.Contains(r.JSON(), []byte("pathNormalization"))
 	}
-	return isPolicyOrExtension(r)
+	return looksLikePolicyOrExtensionKind(r)
 }
 
 var helmOrKustomizeFilePattern = regexp.MustCompile(
@@ -46,9 +46,11 @@ var helmOrKustomizeFilePattern = regexp.MustCompile(
 
 // isHelmOrKustomizeFile reports whether f configures Helm or Kustomize and is
 // not a manifest. The arguments resources and err are the result of parsing it.
-func isHelmOrKustomizeFile(f *File, resources []*manifest.Resource, err error) bool {
+func isHelmOrKustomizeFile(f *File, resources []*manifest.UndecodedResource, err error) bool {
 	if !helmOrKustomizeFilePattern.MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
-		func(r *manifest.Resource) bool { return r.Kind != "" && r.Group() != "kustomize.config.k8s.io" }) {
+		func(r *manifest.UndecodedResource) bool {
+			return r.Kind != "" && r.Group() != "kustomize.config.k8s.io"
+		}) {
 		return false
 	}
 	// A broken policy is an error regardless of the name of its file.
@@ -58,7 +60,7 @@ func isHelmOrKustomizeFile(f *File, resources []*manifest.Resource, err error) b
 var policyKindLinePattern = regexp.MustCompile(
 	`(?m)^kind: *"?(AuthorizationPolicy|RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter)`)
 
-func objectKey(r *manifest.Resource) string { return r.Group() + " " + r.String() }
+func objectKey(r *manifest.UndecodedResource) string { return r.Group() + " " + r.String() }
 
 // SubdirectoriesWithErrors returns the names of the manifest subdirectories
 // that cause problems. Such a subdirectory contains a file that the error
@@ -68,13 +70,13 @@ func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 	faulty, message := map[string]bool{}, fmt.Sprint(loadErr)
 	versions, places := map[string]map[string]bool{}, map[string][]string{}
 	for _, f := range files {
-		faulty[f.Subdirectory] = faulty[f.Subdirectory] || strings.Contains(message, f.Name+":")
+		faulty[f.TopLevelSubdirectory] = faulty[f.TopLevelSubdirectory] || strings.Contains(message, f.Name+":")
 		for _, r := range readValidResources([]File{f}) {
 			if key := objectKey(r); r.Name != "" {
 				if versions[key] == nil {
 					versions[key] = map[string]bool{}
 				}
-				versions[key][string(r.JSON())], places[key] = true, append(places[key], f.Subdirectory)
+				versions[key][string(r.JSON())], places[key] = true, append(places[key], f.TopLevelSubdirectory)
 			}
 		}
 	}
@@ -95,37 +97,37 @@ func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 func DropSubdirectories(files []File, drop func(name string) bool) (kept []File, dropped []string, err error) {
 	inTop := map[string]bool{}
 	for _, r := range readValidResources(slices.DeleteFunc(slices.Clone(files),
-		func(f File) bool { return f.Subdirectory != "" })) {
+		func(f File) bool { return f.TopLevelSubdirectory != "" })) {
 		inTop[objectKey(r)] = true
 	}
 	needed := map[string]bool{"": true}
 	for _, f := range files {
 		resources, err := manifest.ReadResources(manifest.SourceFile{Name: f.Name, Data: f.Data})
 		if err != nil && !isHelmOrKustomizeFile(&f, resources, err) && accessControlTextPattern.Match(f.Data) ||
-			slices.ContainsFunc(resources, func(r *manifest.Resource) bool {
-				return controlsAccess(r) && !inTop[objectKey(r)]
+			slices.ContainsFunc(resources, func(r *manifest.UndecodedResource) bool {
+				return resourceCanDenyRequests(r) && !inTop[objectKey(r)]
 			}) {
-			needed[f.Subdirectory] = true
+			needed[f.TopLevelSubdirectory] = true
 		}
 	}
 	type definition struct {
-		*manifest.Resource
+		*manifest.UndecodedResource
 		subdirectory string
 	}
 	definitions := map[string]definition{}
 	for _, f := range files {
-		if !needed[f.Subdirectory] && drop(f.Subdirectory) {
-			dropped = append(dropped, f.Subdirectory)
+		if !needed[f.TopLevelSubdirectory] && drop(f.TopLevelSubdirectory) {
+			dropped = append(dropped, f.TopLevelSubdirectory)
 			continue
 		}
 		kept = append(kept, f)
 		for _, r := range readValidResources([]File{f}) {
-			if old, ok := definitions[objectKey(r)]; ok && old.subdirectory != f.Subdirectory &&
-				(controlsAccess(r) || controlsAccess(old.Resource)) && !bytes.Equal(old.JSON(), r.JSON()) {
+			if old, ok := definitions[objectKey(r)]; ok && old.subdirectory != f.TopLevelSubdirectory &&
+				(resourceCanDenyRequests(r) || resourceCanDenyRequests(old.UndecodedResource)) && !bytes.Equal(old.JSON(), r.JSON()) {
 				return nil, nil, fmt.Errorf("%s is defined more than once, at %s and at %s; remove one definition",
 					r, old.SourceLocation, r.SourceLocation)
 			}
-			definitions[objectKey(r)] = definition{r, f.Subdirectory}
+			definitions[objectKey(r)] = definition{r, f.TopLevelSubdirectory}
 		}
 	}
 	return kept, slices.Compact(dropped), nil

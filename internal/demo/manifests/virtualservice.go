@@ -69,11 +69,11 @@ func GRPCStatus(name string) (codes.Code, bool) {
 
 // convertHTTPRule converts the rule at path in the VirtualService route. The
 // result has no matches if the demo skips the rule.
-func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1.HTTPRoute) (Rule, error) {
+func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1.HTTPRoute) (RouteRule, error) {
 	d := route.sourceManifest
-	out := Rule{Name: in.GetName(), Timeout: in.GetTimeout().AsDuration(), Retries: in.GetRetries()}
+	out := RouteRule{Name: in.GetName(), Timeout: in.GetTimeout().AsDuration(), Retries: in.GetRetries()}
 	if in.GetDelegate() != nil {
-		return out, d.Errorf(path+".delegate", unsafeToIgnoreMessage)
+		return out, d.Errorf(path+".delegate", unsupportedAuthzFeatureMessage)
 	}
 	r.warnUnsupportedFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout",
 		"retries", "headers",
@@ -81,7 +81,7 @@ func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1
 	r.warnUnsupportedFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
 	r.warnUnsupportedFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")
 	if other := unsupportedFields(in.GetFault().GetAbort(), "httpStatus", "grpcStatus", "percentage"); len(other) > 0 {
-		return out, d.Errorf(path+".fault.abort."+other[0], unsafeToIgnoreMessage)
+		return out, d.Errorf(path+".fault.abort."+other[0], unsupportedAuthzFeatureMessage)
 	}
 	if name := in.GetFault().GetAbort().GetGrpcStatus(); name != "" {
 		if _, ok := GRPCStatus(name); !ok {
@@ -109,7 +109,7 @@ func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1
 			out.Matches = append(out.Matches, convertHTTPMatch(m))
 		case len(in.GetRoute()) == 0 || in.GetFault().GetAbort() != nil:
 			// The rule keeps requests from reaching the backend.
-			return out, d.Errorf(at+"."+other[0], unsafeToIgnoreMessage)
+			return out, d.Errorf(at+"."+other[0], unsupportedAuthzFeatureMessage)
 		default:
 			r.warnf(d, "%s is skipped because the demo does not simulate its %s", at, other[0])
 			// istiod also drops a match with sourceLabels for a waypoint.
@@ -189,11 +189,11 @@ func convertHTTPMatch(in *networkingv1.HTTPMatchRequest) RouteMatch {
 
 // valueMatches converts a VirtualService's header or query parameter matches to
 // a list that is sorted by name.
-func valueMatches(byName map[string]*networkingv1.StringMatch) []ValueMatch {
-	var out []ValueMatch
+func valueMatches(byName map[string]*networkingv1.StringMatch) []HeaderOrQueryParamMatch {
+	var out []HeaderOrQueryParamMatch
 	for _, name := range sortedKeys(byName) {
 		kind, value := convertStringMatch(byName[name])
-		out = append(out, ValueMatch{kind, name, value})
+		out = append(out, HeaderOrQueryParamMatch{kind, name, value})
 	}
 	return out
 }

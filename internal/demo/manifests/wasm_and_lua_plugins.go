@@ -60,7 +60,7 @@ type WasmModule struct {
 	_ struct{} `others:"pluginName imagePullPolicy imagePullSecret verificationKey"`
 }
 
-const unsafeToIgnoreMessage = "the demo does not simulate this, and skipping it could change which requests are allowed"
+const unsupportedAuthzFeatureMessage = "the demo does not simulate this, and skipping it could change which requests are allowed"
 
 func (r *meshReader) readWasmPlugin(d *manifestDocument) error {
 	var spec struct {
@@ -124,16 +124,16 @@ func (r *meshReader) addPlugin(d *manifestDocument, a *PluginAttachment, wasm *W
 	}
 	switch {
 	case a.Match != nil:
-		return d.Errorf("spec.match", unsafeToIgnoreMessage)
+		return d.Errorf("spec.match", unsupportedAuthzFeatureMessage)
 	case !slices.Contains([]string{"", "UNSPECIFIED", "UNSPECIFIED_PHASE", "AUTHN", "AUTHZ", "STATS"}, a.Phase):
 		return d.Errorf("spec.phase", "invalid value %q; must be AUTHN, AUTHZ or STATS", a.Phase)
 	case wasm == nil:
 	case wasm.URL == "":
 		return d.Errorf(wasmPath+".url", "missing")
 	case wasm.Type == "NETWORK":
-		return d.Errorf(wasmPath+".type", unsafeToIgnoreMessage)
+		return d.Errorf(wasmPath+".type", unsupportedAuthzFeatureMessage)
 	case wasm.VMConfig != nil:
-		return d.Errorf(wasmPath+".vmConfig", unsafeToIgnoreMessage)
+		return d.Errorf(wasmPath+".vmConfig", unsupportedAuthzFeatureMessage)
 	default:
 		p.URL, p.ConfigJSON = wasm.URL, string(wasm.PluginConfig)
 		p.FailOpen = cmp.Or(wasm.FailStrategy, "FAIL_CLOSE") == "FAIL_OPEN"
@@ -164,7 +164,7 @@ func (r *meshReader) readEnvoyFilter(d *manifestDocument) error {
 	}
 	for _, t := range spec.TargetRefs {
 		if t.Kind != "Gateway" || r.mesh.Waypoint == (Waypoint{d.Namespace, t.Name}) {
-			return d.Errorf("spec.configPatches", unsafeToIgnoreMessage)
+			return d.Errorf("spec.configPatches", unsupportedAuthzFeatureMessage)
 		}
 	}
 	r.warnf(d, "skipped because its targetRefs do not name the waypoint or a Service")

@@ -23,11 +23,11 @@ type Client struct {
 	network *Network
 
 	mu    sync.Mutex
-	conns map[connKey]*h2.Conn
+	conns map[hboneConnPoolKey]*h2.Conn
 }
 
-type connKey struct {
-	sourceServiceAccount manifests.Account
+type hboneConnPoolKey struct {
+	sourceServiceAccount manifests.ServiceAccount
 	ip                   netip.Addr
 	waypoint             netip.AddrPort
 }
@@ -35,7 +35,7 @@ type connKey struct {
 // NewClient returns a client node that obtains certificates from authority and
 // dials through network.
 func NewClient(authority *ca.CA, network *Network) *Client {
-	return &Client{ca: authority, network: network, conns: map[connKey]*h2.Conn{}}
+	return &Client{ca: authority, network: network, conns: map[hboneConnPoolKey]*h2.Conn{}}
 }
 
 // OpenTunnel opens an HBONE tunnel from the given client pod to target, which
@@ -44,7 +44,7 @@ func NewClient(authority *ca.CA, network *Network) *Client {
 func (c *Client) OpenTunnel(
 	ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string,
 ) (net.Conn, error) {
-	k := connKey{from.ServiceAccount, from.IP, waypoint}
+	k := hboneConnPoolKey{from.ServiceAccount, from.IP, waypoint}
 	for try := 0; ; try++ {
 		conn, err := c.connFor(ctx, k, identity)
 		if err != nil {
@@ -67,7 +67,7 @@ func (c *Client) OpenTunnel(
 	}
 }
 
-func (c *Client) connFor(ctx context.Context, k connKey, identity string) (*h2.Conn, error) {
+func (c *Client) connFor(ctx context.Context, k hboneConnPoolKey, identity string) (*h2.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if conn := c.conns[k]; conn != nil && conn.CanOpen() {
@@ -81,7 +81,7 @@ func (c *Client) connFor(ctx context.Context, k connKey, identity string) (*h2.C
 	if err != nil {
 		return nil, err
 	}
-	conn, err := hboneclient.Connect(ctx, raw, cert, c.ca.Pool(), identity)
+	conn, err := hboneclient.Connect(ctx, raw, cert, c.ca.RootCertPool(), identity)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (c *Client) connFor(ctx context.Context, k connKey, identity string) (*h2.C
 	return conn, nil
 }
 
-func (c *Client) removeConn(k connKey, conn *h2.Conn) {
+func (c *Client) removeConn(k hboneConnPoolKey, conn *h2.Conn) {
 	c.mu.Lock()
 	if c.conns[k] == conn {
 		delete(c.conns, k)

@@ -157,7 +157,7 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 		return nil, err
 	}
 	conf := &tls.Config{
-		Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: d.ca.Pool(),
+		Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: d.ca.RootCertPool(),
 		NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
 	}
 	r.hboneAcceptor = &hbone.Acceptor{
@@ -201,7 +201,7 @@ func listenPorts(p *manifests.Pod) []uint16 {
 // peerPrincipal returns the SPIFFE ID in the client certificate of the stream's
 // connection, or "" if there is none.
 func peerPrincipal(s *h2.Stream) string {
-	conn, _ := s.Conn().Transport().(message.Conn)
+	conn, _ := s.Conn().Transport().(message.TransportConn)
 	if state := hbone.TLSState(conn); state != nil && len(state.PeerCertificates) > 0 &&
 		len(state.PeerCertificates[0].URIs) == 1 {
 		return state.PeerCertificates[0].URIs[0].String()
@@ -244,12 +244,12 @@ func (r *runningPod) serveStream(s *h2.Stream, principal string) {
 		_ = c.Close()
 		return
 	}
-	relay(s.Tunnel(), c.(*net.TCPConn))
+	relay(s.AsTunnelConn(), c.(*net.TCPConn))
 }
 
 // relay copies data between t and c in both directions, propagating
 // half-closes, until both directions are done.
-func relay(t message.Conn, c *net.TCPConn) {
+func relay(t message.TransportConn, c *net.TCPConn) {
 	t.OnReset(func(*message.ResetError) {
 		_ = c.SetLinger(0) // propagate the reset to the application
 		_ = c.Close()

@@ -25,11 +25,11 @@ type Options struct {
 	PolicyCount int
 	// ChangeOneRule adds a method to one rule in the first namespace, so that
 	// two generated directories can be compared.
-	ChangeOneRule bool
+	AddMethodToOnePolicyRule bool
 	// VaryNamespaces makes the mesh more like one that has grown over years.
 	// Each namespace gets twelve Services, and each policy has one to four
 	// distinct rules.
-	VaryNamespaces bool
+	UseVariedServicesAndPolicies bool
 }
 
 // These are the numbers of policies and Services in each generated namespace.
@@ -44,13 +44,13 @@ const (
 func WriteManifests(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
-		t := teamNamespace{
-			name: fmt.Sprintf("team-%04d", i), teamIndex: i, hasChangedRule: o.ChangeOneRule && i == 0,
-			hasVariedConfig: o.VaryNamespaces,
+		t := namespaceManifestGenerator{
+			name: fmt.Sprintf("team-%04d", i), teamIndex: i, hasChangedRule: o.AddMethodToOnePolicyRule && i == 0,
+			useVariedServicesAndPolicies: o.UseVariedServicesAndPolicies,
 		}
 		files[t.name+"/namespace.yaml"] = t.namespaceYAML()
 		files[t.name+"/workloads.yaml"] = t.workloadsYAML()
-		files[t.name+"/policies.yaml"] = t.policiesYAML()
+		files[t.name+"/policies.yaml"] = t.authorizationPoliciesYAML()
 	}
 	for name, text := range files {
 		file := filepath.Join(dir, name)
@@ -86,16 +86,16 @@ spec:
 `
 
 // A teamNamespace generates the manifests of one namespace.
-type teamNamespace struct {
-	name            string
-	teamIndex       int
-	hasChangedRule  bool
-	hasVariedConfig bool
+type namespaceManifestGenerator struct {
+	name                         string
+	teamIndex                    int
+	hasChangedRule               bool
+	useVariedServicesAndPolicies bool
 }
 
 // serviceCount returns the number of Services in the team's namespace.
-func (t *teamNamespace) serviceCount() int {
-	if t.hasVariedConfig {
+func (t *namespaceManifestGenerator) serviceCount() int {
+	if t.useVariedServicesAndPolicies {
 		return variedServicesPerNamespace
 	}
 	return servicesPerNamespace
@@ -103,10 +103,10 @@ func (t *teamNamespace) serviceCount() int {
 
 // isAmbient reports whether the team's pods use ambient mode instead of
 // sidecars.
-func (t *teamNamespace) isAmbient() bool    { return t.teamIndex%4 != 3 }
-func (t *teamNamespace) usesWaypoint() bool { return t.teamIndex%2 == 0 }
+func (t *namespaceManifestGenerator) isAmbient() bool    { return t.teamIndex%4 != 3 }
+func (t *namespaceManifestGenerator) usesWaypoint() bool { return t.teamIndex%2 == 0 }
 
-func (t *teamNamespace) namespaceYAML() string {
+func (t *namespaceManifestGenerator) namespaceYAML() string {
 	labels := "istio-injection: enabled"
 	if t.isAmbient() {
 		labels = "istio.io/dataplane-mode: ambient"
@@ -134,7 +134,7 @@ func serviceName(i int) string {
 	}[i%variedServicesPerNamespace]
 }
 
-func (t *teamNamespace) workloadsYAML() string {
+func (t *namespaceManifestGenerator) workloadsYAML() string {
 	var b strings.Builder
 	for i := range t.serviceCount() {
 		fmt.Fprintf(&b, `---
@@ -170,7 +170,7 @@ spec:
 	return b.String()
 }
 
-func (t *teamNamespace) policiesYAML() string {
+func (t *namespaceManifestGenerator) authorizationPoliciesYAML() string {
 	var b strings.Builder
 	for i := range policiesPerNamespace {
 		t.writePolicy(&b, i)
@@ -179,7 +179,7 @@ func (t *teamNamespace) policiesYAML() string {
 }
 
 // writePolicy writes the team's i-th policy to b.
-func (t *teamNamespace) writePolicy(b *strings.Builder, i int) {
+func (t *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
 	name, head, rule := serviceName(i%t.serviceCount()), "", ""
 	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.teamIndex/7*7+i%7,
 		serviceName((i+3)%servicesPerNamespace))
@@ -212,7 +212,7 @@ func (t *teamNamespace) writePolicy(b *strings.Builder, i int) {
 		head, rule = "  action: DENY\n", fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
 	}
 	for k := range i % 4 {
-		if !t.hasVariedConfig || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {
+		if !t.useVariedServicesAndPolicies || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {
 			break
 		}
 		n := t.teamIndex*31 + i*7 + k

@@ -11,7 +11,7 @@ import (
 
 // A TargetedQuery is a request to evaluate against authorization policies,
 // together with the Service or workload that it is sent to.
-type TargetedQuery struct {
+type RequestWithDestination struct {
 	query.Query
 	TargetResource string // as in --for; "" to infer from the input
 }
@@ -22,7 +22,7 @@ type TargetedQuery struct {
 // RequestAuthentications. Its policies use selectors, targetRefs or a
 // GatewayClass. Some resources are deliberately missing from the manifests. The
 // same seed always gives the same result.
-func RandomMesh(seed uint64) (string, TargetedQuery) {
+func RandomMesh(seed uint64) (string, RequestWithDestination) {
 	g := &randomGenerator{rand.New(rand.NewPCG(seed, 7))}
 	return g.meshYAML(), g.randomQuery()
 }
@@ -135,8 +135,8 @@ func RandomRules(r *rand.Rand) string {
 	return rules
 }
 
-func (g *randomGenerator) randomQuery() TargetedQuery {
-	q := TargetedQuery{Query: query.Query{Method: g.pick("GET", "POST"), Path: g.pick("/a", "/b")}}
+func (g *randomGenerator) randomQuery() RequestWithDestination {
+	q := RequestWithDestination{Query: query.Query{Method: g.pick("GET", "POST"), Path: g.pick("/a", "/b")}}
 	q.TargetResource = g.pick("", "Service/shop/cart", "Service/shop/cart", "Service/shop/stock", "Pod/shop/app=cart",
 		"Gateway/shop/waypoint", "Gateway/shop/ingress", "Pod/shop/istio=ingressgateway")
 	q.ClientIdentity = g.pick("", "cluster.local/ns/web/sa/front", "cluster.local/ns/web/sa/front",

@@ -12,7 +12,7 @@ import (
 // request, including through fields that are added later. An empty slice may
 // keep its capacity if all its elements are zero. Fields named in ignored are
 // not checked.
-func UnclearedFields(object any, ignored ...string) (fields []string) {
+func FieldsNotResetForReuse(object any, ignored ...string) (fields []string) {
 	v := reflect.ValueOf(object).Elem()
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name

@@ -58,10 +58,10 @@ var _ filter.Callbacks = (*FakeCallbacks)(nil)
 
 // CallbacksOf returns the fake callbacks of an exchange created by [New] or
 // [NewOnConn].
-func CallbacksOf(x *filter.Exchange) *FakeCallbacks { return x.Callbacks.(*FakeCallbacks) }
+func FakeCallbacksOf(x *filter.Exchange) *FakeCallbacks { return x.Callbacks.(*FakeCallbacks) }
 
 // PerRoute returns l.PerRouteConfig.
-func (l *FakeCallbacks) PerRoute(string) any { return l.PerRouteConfig }
+func (l *FakeCallbacks) PerRouteFilterConfig(string) any { return l.PerRouteConfig }
 
 // Route returns l.MatchedRoute and l.Cluster.
 func (l *FakeCallbacks) Route() (any, string) { return l.MatchedRoute, l.Cluster }
@@ -121,7 +121,7 @@ func (l *FakeCallbacks) EndRequest() {
 
 // HoldMemory adds n to l.ReservedMemoryBytes. It returns false instead if
 // l.MemoryBudgetExhausted is set.
-func (l *FakeCallbacks) HoldMemory(n int) bool {
+func (l *FakeCallbacks) TryReserveMemory(n int) bool {
 	if l.MemoryBudgetExhausted {
 		return false
 	}
@@ -132,18 +132,18 @@ func (l *FakeCallbacks) HoldMemory(n int) bool {
 // NewReservation returns a memory reservation for a filter's buffer. If
 // l.MemoryBudgetExhausted is set, the reservation behaves as if the proxy were
 // out of memory. Otherwise it has no limit.
-func (l *FakeCallbacks) NewReservation() *filter.Reservation {
-	return filter.NewReservation(fakeBudget{exhausted: l.MemoryBudgetExhausted})
+func (l *FakeCallbacks) NewReservation() *filter.MemoryReservation {
+	return filter.NewMemoryReservation(fakeBudget{exhausted: l.MemoryBudgetExhausted})
 }
 
 type fakeBudget struct{ exhausted bool }
 
-func (b fakeBudget) Hold(int64) bool { return !b.exhausted }
-func (fakeBudget) Release(int64)     {}
+func (b fakeBudget) TryReserve(int64) bool { return !b.exhausted }
+func (fakeBudget) Release(int64)           {}
 
 // Wait adds d to l.TotalWait without sleeping. It returns false if
 // l.ClientAborted is set.
-func (l *FakeCallbacks) Wait(d time.Duration) bool {
+func (l *FakeCallbacks) SleepUnlessAborted(d time.Duration) bool {
 	l.TotalWait += d
 	return !l.ClientAborted
 }
@@ -158,7 +158,7 @@ func (l *FakeCallbacks) OnAbort(f func()) bool {
 }
 
 // Interrupt does nothing, because there is no upstream request to abort.
-func (l *FakeCallbacks) Interrupt() {}
+func (l *FakeCallbacks) AbortRequest() {}
 
 // InjectTrace does nothing.
 func (l *FakeCallbacks) InjectTrace(*message.Head) {}
@@ -167,7 +167,7 @@ func (l *FakeCallbacks) InjectTrace(*message.Head) {}
 // the last call, and returns their concatenated output. The filters may modify
 // trailers, which may be nil.
 func RunBodyFilters(x *filter.Exchange, trailers *header.Fields, chunks ...string) (string, error) {
-	l := CallbacksOf(x)
+	l := FakeCallbacksOf(x)
 	bodies := l.BodyFilters
 	l.BodyFilters = nil
 	if trailers == nil {

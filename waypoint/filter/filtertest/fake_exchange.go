@@ -26,14 +26,14 @@ func New(method, path string, headers ...string) *filter.Exchange {
 		ID:        7,
 		LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"),
 	}
-	c.State.Set(filter.PeerPrincipalKey, Principal, filter.NotSharedWithUpstream)
-	c.State.Set(filter.LocalPrincipalKey, "spiffe://cluster.local/ns/shop/sa/waypoint", filter.NotSharedWithUpstream)
-	return NewOnConn(c, method, path, headers...)
+	c.FilterState.Set(filter.PeerPrincipalKey, Principal, filter.NotSharedWithUpstream)
+	c.FilterState.Set(filter.LocalPrincipalKey, "spiffe://cluster.local/ns/shop/sa/waypoint", filter.NotSharedWithUpstream)
+	return NewExchangeOnConn(c, method, path, headers...)
 }
 
 // NewOnConn returns a [filter.Exchange] for testing filters, with a request
 // that arrived on the connection c. Each header has the form "name: value".
-func NewOnConn(c *filter.Conn, method, path string, headers ...string) *filter.Exchange {
+func NewExchangeOnConn(c *filter.Conn, method, path string, headers ...string) *filter.Exchange {
 	h := &message.Head{Method: method, Path: path, Authority: "shop.example", Scheme: "http"}
 	for _, line := range headers {
 		name, value, _ := strings.Cut(line, ": ")
@@ -50,8 +50,8 @@ func NewOnConn(c *filter.Conn, method, path string, headers ...string) *filter.E
 		},
 		Callbacks: &FakeCallbacks{},
 	}
-	x.Record.PeerPrincipal, _ = c.State.Get(filter.PeerPrincipalKey)
-	x.Record.LocalPrincipal, _ = c.State.Get(filter.LocalPrincipalKey)
+	x.Record.PeerPrincipal, _ = c.FilterState.Get(filter.PeerPrincipalKey)
+	x.Record.LocalPrincipal, _ = c.FilterState.Get(filter.LocalPrincipalKey)
 	x.Record.Metadata, x.Record.FilterState = &x.Metadata, exchangeFilterState{x}
 	ct, _ := h.Get("content-type")
 	x.Record.GRPC = strings.HasPrefix(ct, "application/grpc")
@@ -64,7 +64,7 @@ func (s exchangeFilterState) Plain(key string) (string, bool)     { return s.x.F
 func (s exchangeFilterState) Field(string, string) (string, bool) { return "", false }
 
 // SetPerRoute makes config the per-route configuration of every filter in x.
-func SetPerRoute(x *filter.Exchange, config any) { CallbacksOf(x).PerRouteConfig = config }
+func SetPerRouteConfig(x *filter.Exchange, config any) { FakeCallbacksOf(x).PerRouteConfig = config }
 
 // ParseJSON unmarshals protobuf JSON into m and returns m. It fails the test on
 // error.
@@ -77,7 +77,7 @@ func ParseJSON[M proto.Message](t testing.TB, m M, json string) M {
 }
 
 // MustCompile compiles a filter with c. It fails the test on error.
-func MustCompile[F any](t testing.TB, c filter.Compiler[F], name string, config proto.Message) F {
+func MustCompile[F any](t testing.TB, c filter.ConfigCompiler[F], name string, config proto.Message) F {
 	t.Helper()
 	f, err := c.New(name, config)
 	if err != nil {
@@ -90,8 +90,8 @@ func MustCompile[F any](t testing.TB, c filter.Compiler[F], name string, config 
 // configuration settings that it ignores. It returns nil if f is not a
 // [filter.NoteReporter].
 func IgnoredSettingWarnings(f any) []string {
-	if n, ok := f.(filter.NoteReporter); ok {
-		return n.Notes()
+	if n, ok := f.(filter.ConfigWarningReporter); ok {
+		return n.ConfigWarnings()
 	}
 	return nil
 }

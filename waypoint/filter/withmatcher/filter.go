@@ -16,50 +16,50 @@ import (
 
 // An Action specifies the filters that run for a request that a [Matcher] has
 // matched.
-type Action struct {
+type MatchAction struct {
 	// Filters run in place of the default ones. The list is empty for
 	// SkipFilter.
-	Filters []filter.HTTP
+	Filters []filter.HTTPFilter
 	// UnsampledFraction is the fraction of matching requests, from 0 to 1, for
 	// which no filter runs.
-	UnsampledFraction float64
+	SkipFiltersProbability float64
 }
 
 // A Filter implements Envoy's ExtensionWithMatcher. For each request, it
 // evaluates a matcher and runs the HTTP filters that the matcher selects.
-type Filter struct {
-	filter.Named
+type ExtensionWithMatcher struct {
+	filter.InstanceName
 	// Matcher may be nil. A route can replace it with a *Matcher as its
 	// per-route configuration.
-	Matcher *Matcher
+	Matcher *FilterSelector
 	// DefaultAction runs if nothing matches. It has the wrapped filter, or no
 	// filter if that is a composite.
-	DefaultAction Action
+	DefaultAction MatchAction
 }
 
 // A filterSelection holds the filters that the matcher selected for a request,
 // and the number of them that have run.
-type filterSelection struct {
-	filters             []filter.HTTP
+type matchedFilters struct {
+	filters             []filter.HTTPFilter
 	executedFilterCount int
 }
 
-func (f *Filter) selectFilters(x *filter.Exchange) *filterSelection {
-	action := filter.PerRouteConfigOr(x, f.Name(), f.Matcher).match(x)
+func (f *ExtensionWithMatcher) selectFilters(x *filter.Exchange) *matchedFilters {
+	action := filter.PerRouteConfigOrDefault(x, f.Name(), f.Matcher).match(x)
 	if action == nil {
 		action = &f.DefaultAction
 	}
 	// Sampling needs no secrecy.
-	if action.UnsampledFraction > 0 && rand.Float64() < action.UnsampledFraction {
-		return &filterSelection{}
+	if action.SkipFiltersProbability > 0 && rand.Float64() < action.SkipFiltersProbability {
+		return &matchedFilters{}
 	}
-	return &filterSelection{filters: action.Filters}
+	return &matchedFilters{filters: action.Filters}
 }
 
 // Request implements [filter.HTTP].
-func (f *Filter) Request(x *filter.Exchange) filter.Action {
+func (f *ExtensionWithMatcher) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := f.selectFilters(x)
-	x.SetPerFilterValue(f, s)
+	x.SetFilterPrivateData(f, s)
 	for _, inner := range s.filters {
 		s.executedFilterCount++
 		if action := inner.Request(x); action != filter.Continue {
@@ -70,19 +70,21 @@ func (f *Filter) Request(x *filter.Exchange) filter.Action {
 }
 
 // Response implements [filter.Responder].
-func (f *Filter) Response(x *filter.Exchange) {
-	if s, ok := x.PerFilterValue(f).(*filterSelection); ok {
+func (f *ExtensionWithMatcher) Response(x *filter.Exchange) {
+	if s, ok := x.FilterPrivateData(f).(*matchedFilters); ok {
 		s.runResponseFilters(x)
 	}
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
-func (f *Filter) OnLocalReply(x *filter.Exchange) { f.selectFilters(x).runResponseFilters(x) }
+func (f *ExtensionWithMatcher) OnLocalReply(x *filter.Exchange) {
+	f.selectFilters(x).runResponseFilters(x)
+}
 
 // runResponseFilters passes the response through the filters in reverse order.
-func (s *filterSelection) runResponseFilters(x *filter.Exchange) {
+func (s *matchedFilters) runResponseFilters(x *filter.Exchange) {
 	for i, inner := range slices.Backward(s.filters) {
-		if r, ok := inner.(filter.Responder); ok && i < s.executedFilterCount {
+		if r, ok := inner.(filter.ResponseHeaderFilter); ok && i < s.executedFilterCount {
 			r.Response(x)
 		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= s.executedFilterCount {
 			b.OnLocalReply(x)
@@ -94,14 +96,14 @@ func (s *filterSelection) runResponseFilters(x *filter.Exchange) {
 }
 
 // Finish implements [filter.Finisher].
-func (f *Filter) Finish(x *filter.Exchange) {
+func (f *ExtensionWithMatcher) Finish(x *filter.Exchange) {
 	// The request may not have reached the matcher.
 	filters := f.DefaultAction.Filters
-	if s, ok := x.PerFilterValue(f).(*filterSelection); ok {
+	if s, ok := x.FilterPrivateData(f).(*matchedFilters); ok {
 		filters = s.filters
 	}
 	for _, inner := range filters {
-		if finisher, ok := inner.(filter.Finisher); ok {
+		if finisher, ok := inner.(filter.RequestEndObserver); ok {
 			finisher.Finish(x)
 		}
 	}
@@ -109,18 +111,18 @@ func (f *Filter) Finish(x *filter.Exchange) {
 
 // Filters returns all HTTP filters that f can run with its own configuration.
 // It omits those that only a per-route override of the matcher can select.
-func (f *Filter) Filters() []filter.HTTP {
+func (f *ExtensionWithMatcher) SelectableFilters() []filter.HTTPFilter {
 	if f.Matcher == nil {
 		return f.DefaultAction.Filters
 	}
-	return slices.Concat(f.DefaultAction.Filters, f.Matcher.allActionFilters)
+	return slices.Concat(f.DefaultAction.Filters, f.Matcher.selectableFilters)
 }
 
 // Policies implements [filter.PolicyEnforcer].
-func (f *Filter) Policies() (names []string) {
-	for _, inner := range f.Filters() {
-		if e, ok := inner.(filter.PolicyEnforcer); ok {
-			names = append(names, e.Policies()...)
+func (f *ExtensionWithMatcher) AuthzPolicyNames() (names []string) {
+	for _, inner := range f.SelectableFilters() {
+		if e, ok := inner.(filter.AuthzPolicyNameLister); ok {
+			names = append(names, e.AuthzPolicyNames()...)
 		}
 	}
 	return names

@@ -19,20 +19,20 @@ import (
 
 // A Matcher is a compiled xds.type.matcher.v3.Matcher. It is safe for
 // concurrent use.
-type Matcher struct {
-	root             matcherNode
-	allActionFilters []filter.HTTP // of all actions
+type FilterSelector struct {
+	root              matcherNode
+	selectableFilters []filter.HTTPFilter // of all actions
 }
 
 // A matcherNode is a part of a compiled matcher. It returns the action for a
 // request, or nil if it has none. After a nil result, the search continues with
 // the next candidate, as in Envoy.
-type matcherNode func(x *filter.Exchange) *Action
+type matcherNode func(x *filter.Exchange) *MatchAction
 
 type requestPredicate func(x *filter.Exchange) bool
 
 // match returns the action for a request, or nil. m may be nil.
-func (m *Matcher) match(x *filter.Exchange) *Action {
+func (m *FilterSelector) match(x *filter.Exchange) *MatchAction {
 	if m == nil {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (m *Matcher) match(x *filter.Exchange) *Action {
 
 // Compile compiles the xDS matcher m. It calls the function action to compile
 // the configuration of each action in m.
-func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) (*Matcher, error) {
+func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*MatchAction, error)) (*FilterSelector, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
 	}
@@ -50,18 +50,18 @@ func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) 
 	if err != nil {
 		return nil, err
 	}
-	return &Matcher{root: root, allActionFilters: c.allActionFilters}, nil
+	return &FilterSelector{root: root, selectableFilters: c.selectableFilters}, nil
 }
 
 type matcherCompiler struct {
-	compileAction    func(config *anypb.Any) (*Action, error)
-	allActionFilters []filter.HTTP
+	compileAction     func(config *anypb.Any) (*MatchAction, error)
+	selectableFilters []filter.HTTPFilter
 }
 
 // firstMatch combines the given matcher nodes into one, which tries them in
 // order and returns the first action that matches.
 func firstMatch(nodes []matcherNode) matcherNode {
-	return func(x *filter.Exchange) *Action {
+	return func(x *filter.Exchange) *MatchAction {
 		for _, n := range nodes {
 			if a := n(x); a != nil {
 				return a
@@ -82,7 +82,7 @@ func (c *matcherCompiler) compileMatcher(m *xdsv3.Matcher) (matcherNode, error) 
 		if err != nil {
 			return nil, fmt.Errorf("matcher_list.matchers[%d].on_match: %w", i, err)
 		}
-		nodes = append(nodes, func(x *filter.Exchange) *Action {
+		nodes = append(nodes, func(x *filter.Exchange) *MatchAction {
 			if !matches(x) {
 				return nil
 			}
@@ -126,7 +126,7 @@ func (c *matcherCompiler) compileTree(t *xdsv3.Matcher_MatcherTree) (matcherNode
 			return nil, fmt.Errorf("map[%q]: %w", key, err)
 		}
 	}
-	return func(x *filter.Exchange) *Action {
+	return func(x *filter.Exchange) *MatchAction {
 		value, ok := read(x)
 		if !ok {
 			return nil
@@ -159,8 +159,8 @@ func (c *matcherCompiler) compileOnMatch(m *xdsv3.Matcher_OnMatch) (matcherNode,
 	if err != nil {
 		return nil, fmt.Errorf("action: %w", err)
 	}
-	c.allActionFilters = append(c.allActionFilters, action.Filters...)
-	return func(*filter.Exchange) *Action { return action }, nil
+	c.selectableFilters = append(c.selectableFilters, action.Filters...)
+	return func(*filter.Exchange) *MatchAction { return action }, nil
 }
 
 func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (requestPredicate, error) {

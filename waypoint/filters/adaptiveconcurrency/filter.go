@@ -32,15 +32,15 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *adaptivev3.AdaptiveConcurrency) (filter.HTTPFilter, error) {
 			return compile(base, name, c, stats)
 		})
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	disabled        bool
 	rejectionStatus int
 	controller      *gradientController
@@ -48,10 +48,10 @@ type httpFilter struct {
 }
 
 func compile(
-	base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
-) (filter.HTTP, error) {
+	base string, name filter.InstanceName, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
+) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		Named: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
+		InstanceName: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
 		rejectionStatus: http.StatusServiceUnavailable,
 		blockedRequests: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
 	}
@@ -79,25 +79,25 @@ func compile(
 	return f, nil
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if f.disabled {
 		return filter.Continue
 	}
 	if !f.controller.tryAcquire(time.Now()) {
 		f.blockedRequests.Inc()
-		return x.Reply(filter.Reply{Status: f.rejectionStatus, Body: "reached concurrency limit",
+		return x.SendLocalReply(filter.Reply{Status: f.rejectionStatus, Body: "reached concurrency limit",
 			ResponseCodeDetails: "reached_concurrency_limit", Cause: failures.RateLimited,
 			Reason: "the service reached the concurrency limit of filter " + f.Name()})
 	}
-	x.SetPerFilterValue(f, time.Now())
+	x.SetFilterPrivateData(f, time.Now())
 	return filter.Continue
 }
 
 // Finish releases the request's concurrency slot. If the request received a
 // response, Finish also records its latency.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if start, ok := x.PerFilterValue(f).(time.Time); ok {
-		x.SetPerFilterValue(f, nil)
+	if start, ok := x.FilterPrivateData(f).(time.Time); ok {
+		x.SetFilterPrivateData(f, nil)
 		f.controller.release(start, time.Now(), x.Record.ResponseCode != 0)
 	}
 }

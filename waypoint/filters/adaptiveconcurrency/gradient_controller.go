@@ -46,7 +46,7 @@ type gradientController struct {
 	measuringMinRTT              bool
 	limitBeforeMinRTTMeasurement float64       // limit to restore after the measurement
 	minRTT                       time.Duration // latency at minimal concurrency
-	consecutiveUpdatesAtMinLimit int           // consecutive updates that kept minConcurrencyLimit
+	intervalsAtMinConcurrency    int           // consecutive updates that kept minConcurrencyLimit
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
@@ -76,7 +76,7 @@ func (g *gradientController) startMinRTTMeasurement(now time.Time) {
 func (g *gradientController) tryAcquire(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.runDueUpdates(now)
+	g.updateMinRTTOrLimitIfDue(now)
 	if g.inFlightRequests >= math.Floor(g.concurrencyLimit) {
 		return false
 	}
@@ -99,13 +99,13 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 		g.latencies[rand.IntN(maxLatencySamples)] = now.Sub(start)
 	}
 	if g.measuringMinRTT && len(g.latencies) >= g.minRTTSamples {
-		g.minRTT = g.takeLatencyQuantile()
+		g.minRTT = g.latencyQuantileAndReset()
 		g.measuringMinRTT, g.concurrencyLimit, g.nextLimitUpdateAt = false, g.limitBeforeMinRTTMeasurement,
 			now.Add(g.updateInterval)
 		g.nextMinRTTMeasurement = now.Add(g.minRTTInterval +
 			time.Duration(rand.Float64()*g.minRTTIntervalJitter*float64(g.minRTTInterval)))
 	}
-	g.runDueUpdates(now)
+	g.updateMinRTTOrLimitIfDue(now)
 }
 
 // maxLatencySamples is the number of latency samples kept between two limit
@@ -114,7 +114,7 @@ const maxLatencySamples = 10_000
 
 // runDueUpdates starts a new measurement of the minimum round-trip time, or
 // recomputes the concurrency limit, if the time for either has been reached.
-func (g *gradientController) runDueUpdates(now time.Time) {
+func (g *gradientController) updateMinRTTOrLimitIfDue(now time.Time) {
 	switch {
 	case g.measuringMinRTT:
 	case g.minRTTInterval > 0 && !now.Before(g.nextMinRTTMeasurement):
@@ -122,14 +122,14 @@ func (g *gradientController) runDueUpdates(now time.Time) {
 	case !now.Before(g.nextLimitUpdateAt):
 		g.nextLimitUpdateAt = now.Add(g.updateInterval)
 		if len(g.latencies) > 0 {
-			g.updateLimit(now, g.takeLatencyQuantile())
+			g.updateLimit(now, g.latencyQuantileAndReset())
 		}
 	}
 }
 
 // takeLatencyQuantile returns the configured quantile of the collected
 // latencies and discards the samples.
-func (g *gradientController) takeLatencyQuantile() time.Duration {
+func (g *gradientController) latencyQuantileAndReset() time.Duration {
 	slices.Sort(g.latencies)
 	d := g.latencies[min(int(g.latencyQuantile*float64(len(g.latencies))), len(g.latencies)-1)]
 	g.latencies = g.latencies[:0]
@@ -143,14 +143,14 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	limit := g.concurrencyLimit * slope
 	limit = math.Floor(min(max(limit+math.Sqrt(limit), g.minConcurrencyLimit), g.maxConcurrencyLimit))
 	if limit == g.minConcurrencyLimit && g.concurrencyLimit == g.minConcurrencyLimit {
-		g.consecutiveUpdatesAtMinLimit++
+		g.intervalsAtMinConcurrency++
 	} else {
-		g.consecutiveUpdatesAtMinLimit = 0
+		g.intervalsAtMinConcurrency = 0
 	}
 	g.concurrencyLimit = limit
 	// The measured minRTT may be wrong.
-	if g.consecutiveUpdatesAtMinLimit >= maxUpdatesAtMinLimit && g.minRTTInterval > 0 {
-		g.consecutiveUpdatesAtMinLimit = 0
+	if g.intervalsAtMinConcurrency >= intervalsBeforeRemeasuringMinRTT && g.minRTTInterval > 0 {
+		g.intervalsAtMinConcurrency = 0
 		g.startMinRTTMeasurement(now)
 	}
 }
@@ -158,4 +158,4 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 // maxUpdatesAtMinLimit is the number of consecutive updates that may leave the
 // concurrency limit at its minimum. After that many, the minimum round-trip
 // time is measured again.
-const maxUpdatesAtMinLimit = 5
+const intervalsBeforeRemeasuringMinRTT = 5

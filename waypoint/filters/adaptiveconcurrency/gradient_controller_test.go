@@ -20,14 +20,14 @@ const filterConfig = `{"gradient_controller_config":{"concurrency_limit_params":
 // limit settles near that capacity and that excess requests are rejected.
 func TestLimitConvergesToServiceCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := MustCompile(t, HTTP(metrics.NewStats()), "a",
+		f := MustCompile(t, NewHTTPFilterCompiler(metrics.NewStats()), "a",
 			ParseJSON(t, &adaptivev3.AdaptiveConcurrency{}, filterConfig)).(*httpFilter)
 		slots := make(chan struct{}, 10)
 		served, rejected := 0, 0
 		request := func() {
 			x := New("GET", "/")
 			if f.Request(x) == filter.Stop {
-				if r := x.TakeReply(); r.Status != 503 || r.ResponseCodeDetails != "reached_concurrency_limit" {
+				if r := x.TakePendingLocalReply(); r.Status != 503 || r.ResponseCodeDetails != "reached_concurrency_limit" {
 					t.Errorf("%+v", r)
 				}
 				rejected++

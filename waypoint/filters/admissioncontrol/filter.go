@@ -41,9 +41,9 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *admissionv3.AdmissionControl) (filter.HTTPFilter, error) {
 			return compile(base, name, c, stats)
 		})
 }
@@ -60,7 +60,7 @@ const (
 var defaultGRPCSuccessCodes = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	disabled bool
 	// httpSuccessRanges lists the HTTP statuses that count as successes. If it
 	// is empty, every status below 500 is a success.
@@ -75,11 +75,11 @@ type httpFilter struct {
 }
 
 func compile(
-	base string, name filter.Named, c *admissionv3.AdmissionControl, stats *metrics.Stats,
-) (filter.HTTP, error) {
+	base string, name filter.InstanceName, c *admissionv3.AdmissionControl, stats *metrics.Stats,
+) (filter.HTTPFilter, error) {
 	base += "admission_control."
 	f := &httpFilter{
-		Named: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
+		InstanceName: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
 		httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
 		grpcSuccessCodes:  c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
 		aggression:        max(c.GetAggression().GetDefaultValue(), 1), successThreshold: defaultSuccessThreshold,
@@ -107,19 +107,19 @@ func compile(
 	return f, nil
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if f.disabled {
 		return filter.Continue
 	}
 	if p := f.rejectionProbability(f.recentOutcomes.counts(time.Now())); p > 0 && rand.Float64() < p {
 		f.rejectedRequests.Inc()
-		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable,
+		return x.SendLocalReply(filter.Reply{Status: http.StatusServiceUnavailable,
 			ResponseCodeDetails: "denied_by_admission_control",
 			Cause:               failures.Dropped,
 			Reason: "the service's success rate is too low, so filter " + f.Name() +
 				" rejects a percentage of requests"})
 	}
-	x.SetPerFilterValue(f, true)
+	x.SetFilterPrivateData(f, true)
 	return filter.Continue
 }
 
@@ -141,10 +141,10 @@ func (f *httpFilter) rejectionProbability(requests, successes float64, seconds f
 // a request without a response, which carries no information about the
 // service's health.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if x.PerFilterValue(f) == nil {
+	if x.FilterPrivateData(f) == nil {
 		return
 	}
-	x.SetPerFilterValue(f, nil)
+	x.SetFilterPrivateData(f, nil)
 	r := x.Record
 	if r.ResponseCode == 0 {
 		return

@@ -35,9 +35,9 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *keyv3.ApiKeyAuth) (filter.HTTPFilter, error) {
 			s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
 			counter := func(suffix string) *metrics.Counter {
 				return stats.EnvoyCounter(base + "api_key_auth." + suffix)
@@ -89,14 +89,14 @@ func compile(
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	settings                                                 *authSettings
 	allowedRequests, unauthorizedRequests, forbiddenRequests *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := *f.settings
-	if routeSettings, ok := x.PerRoute(f.Name()).(*authSettings); ok {
+	if routeSettings, ok := x.PerRouteFilterConfig(f.Name()).(*authSettings); ok {
 		if s.allowedClients = routeSettings.allowedClients; routeSettings.clientsByKeyHash != nil {
 			s.clientsByKeyHash = routeSettings.clientsByKeyHash
 		}
@@ -121,7 +121,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return f.deny(x, "unknown_api_key")
 	case len(s.allowedClients) > 0 && !slices.Contains(s.allowedClients, client):
 		f.forbiddenRequests.Inc()
-		return x.Reply(filter.Reply{
+		return x.SendLocalReply(filter.Reply{
 			Status: http.StatusForbidden, Body: "Client is forbidden.", ResponseCodeDetails: "client_not_allowed",
 			Cause: failures.BadRequest, Reason: fmt.Sprintf("client %q is not allowed on this route", client),
 		})
@@ -133,14 +133,14 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if h := s.clientForwardingConfig.GetHeader(); h != "" {
-		x.Request.Fields.SetByName(strings.ToLower(h), client)
+		x.Request.Fields.SetByLowercaseName(strings.ToLower(h), client)
 	}
 	return filter.Continue
 }
 
-func (f *httpFilter) deny(x *filter.Exchange, details string) filter.Action {
+func (f *httpFilter) deny(x *filter.Exchange, details string) filter.FilterChainAction {
 	f.unauthorizedRequests.Inc()
-	return x.Reply(filter.Reply{
+	return x.SendLocalReply(filter.Reply{
 		Status: http.StatusUnauthorized, Body: "Client authentication failed.", ResponseCodeDetails: details,
 		Cause: failures.BadRequest, Reason: strings.ReplaceAll(details, "_", " "),
 	})

@@ -40,14 +40,14 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.NewCompiler(func(name filter.Named, c *basicv3.BasicAuth) (filter.HTTP, error) {
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.InstanceName, c *basicv3.BasicAuth) (filter.HTTPFilter, error) {
 		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
 			return nil, errors.New("allow_missing: requires emit_dynamic_metadata")
 		}
 		list, err := parseUserList(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
-			Named: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
+			InstanceName: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
 			authHeader:              cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
 			allowMissingCredentials: c.GetAllowMissing(), emitMetadata: c.GetEmitDynamicMetadata(), users: list,
 			allowedRequests: stats.Counter("http.basic_auth.allowed"),
@@ -95,7 +95,7 @@ func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	usernameHeader, authHeader      string // header names
 	allowMissingCredentials         bool
 	emitMetadata                    bool
@@ -103,9 +103,9 @@ type httpFilter struct {
 	allowedRequests, deniedRequests *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	list := f.users
-	if routeUsers, ok := x.PerRoute(f.Name()).(*userList); ok {
+	if routeUsers, ok := x.PerRouteFilterConfig(f.Name()).(*userList); ok {
 		list = &userList{routeUsers.passwordHashes, cmp.Or(routeUsers.realm, f.users.realm)}
 	}
 	// Repeated headers are joined, because the upstream might otherwise trust a
@@ -130,7 +130,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return f.deny(x, list, "Invalid username/password combination.", "invalid_credential_for_basic_auth")
 	}
 	if f.usernameHeader != "" {
-		x.Request.Fields.SetByName(f.usernameHeader, name)
+		x.Request.Fields.SetByLowercaseName(f.usernameHeader, name)
 	}
 	if f.emitMetadata {
 		x.Metadata.SetString(f.Name(), "username", name)
@@ -149,7 +149,7 @@ func (u *userList) verifyPassword(name, password string) bool {
 // in the default realm. Envoy uses the same limit.
 const maxRealmPathLen = 256
 
-func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details string) filter.Action {
+func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details string) filter.FilterChainAction {
 	f.deniedRequests.Inc()
 	realm := list.realm
 	if realm == "" {
@@ -158,7 +158,7 @@ func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details st
 	}
 	// A quote would end the realm.
 	realm = strings.ReplaceAll(strings.ReplaceAll(realm, `\`, `\\`), `"`, `\"`)
-	return x.Reply(filter.Reply{
+	return x.SendLocalReply(filter.Reply{
 		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, ResponseCodeDetails: details,
 		Cause: failures.BadRequest, Reason: reason,
 		Headers: []string{"www-authenticate", `Basic realm="` + realm + `"`},

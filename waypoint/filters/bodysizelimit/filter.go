@@ -24,18 +24,18 @@ import (
 )
 
 // HTTP returns the filter's compiler.
-func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.NewCompiler(func(name filter.Named, c *limitv3.BodySizeLimit) (filter.HTTP, error) {
-		return &httpFilter{Named: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil
+func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *limitv3.BodySizeLimit) (filter.HTTPFilter, error) {
+		return &httpFilter{InstanceName: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil
 	})
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	maxBytes uint64
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return filter.Continue
 	}
@@ -43,7 +43,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case err != nil:
 		x.AddBodyFilter(&limitedBody{parentFilter: f})
 	case n > f.maxBytes: // the codecs enforce Content-Length
-		return x.Reply(f.tooLargeReply("content length too large"))
+		return x.SendLocalReply(f.tooLargeReply("content length too large"))
 	}
 	return filter.Continue
 }

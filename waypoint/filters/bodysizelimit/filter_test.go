@@ -12,7 +12,7 @@ import (
 )
 
 func TestOversizedBodyIsRejected(t *testing.T) {
-	f := filtertest.MustCompile(t, HTTP(), "limit",
+	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "limit",
 		filtertest.ParseJSON(t, &limitv3.BodySizeLimit{}, `{"max_request_bytes": 5}`))
 	for _, c := range []struct {
 		name, header string
@@ -25,9 +25,9 @@ func TestOversizedBodyIsRejected(t *testing.T) {
 		{"in too many pieces", "a: b", []string{"123", "45", "6"}, http.StatusRequestEntityTooLarge},
 	} {
 		x := filtertest.New("POST", "/", c.header)
-		filtertest.CallbacksOf(x).Body = []byte{}
+		filtertest.FakeCallbacksOf(x).Body = []byte{}
 		f.Request(x)
-		got := x.TakeReply().Status
+		got := x.TakePendingLocalReply().Status
 		_, err := filtertest.RunBodyFilters(x, nil, c.chunks...)
 		if r, ok := errors.AsType[*filter.Reply](err); ok {
 			got = r.Status

@@ -33,9 +33,9 @@ type bodyLimit int
 const bufferingDisabled bodyLimit = -1
 
 // HTTP returns the filter's compiler.
-func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.NewCompiler(func(name filter.Named, c *bufferv3.Buffer) (filter.HTTP, error) {
-		return &httpFilter{Named: name, maxBytes: configuredLimit(c)}, nil
+func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.InstanceName, c *bufferv3.Buffer) (filter.HTTPFilter, error) {
+		return &httpFilter{InstanceName: name, maxBytes: configuredLimit(c)}, nil
 	})
 	return filter.WithPerRouteConfig(out, func(c *bufferv3.BufferPerRoute) (any, error) {
 		if c.GetDisabled() {
@@ -50,25 +50,25 @@ func configuredLimit(c *bufferv3.Buffer) bodyLimit {
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	maxBytes bodyLimit
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return filter.Continue
 	}
-	maxBytes := filter.PerRouteConfigOr(x, f.Name(), f.maxBytes)
+	maxBytes := filter.PerRouteConfigOrDefault(x, f.Name(), f.maxBytes)
 	if maxBytes == bufferingDisabled {
 		return filter.Continue
 	}
-	x.SetBodyLimit(int(maxBytes))
+	x.SetBodyBufferLimit(int(maxBytes))
 	body, complete, err := x.ReadBody(int(maxBytes) + 1) // the extra byte detects an oversized body
 	switch {
 	case err != nil:
 		return filter.Abandon
 	case !complete || len(body) > int(maxBytes):
-		return x.Reply(callout.PayloadTooLargeReply(
+		return x.SendLocalReply(callout.PayloadTooLargeReply(
 			fmt.Sprintf("the request body exceeds the buffer filter's limit of %d bytes", maxBytes)))
 	}
 	if !x.Request.Fields.Has(header.ContentLength) {

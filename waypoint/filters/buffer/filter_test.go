@@ -10,7 +10,7 @@ import (
 )
 
 func TestBuffersBodyUpToLimit(t *testing.T) {
-	f := filtertest.MustCompile(t, HTTP(), "limit",
+	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "limit",
 		filtertest.ParseJSON(t, &bufferv3.Buffer{}, `{"max_request_bytes": 5}`))
 	wider := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"buffer": {"max_request_bytes": 10}}`)
 	disabled := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"disabled": true}`)
@@ -33,17 +33,17 @@ func TestBuffersBodyUpToLimit(t *testing.T) {
 			x := filtertest.New("POST", "/")
 			x.Request.Upgrade = c.upgrade
 			if c.body != "" {
-				filtertest.CallbacksOf(x).Body = []byte(c.body)
+				filtertest.FakeCallbacksOf(x).Body = []byte(c.body)
 			}
 			if c.route != nil {
-				config, err := HTTP().NewPerRouteConfig(c.route)
+				config, err := NewHTTPFilterCompiler().NewPerRouteConfig(c.route)
 				if err != nil {
 					t.Fatal(err)
 				}
-				filtertest.SetPerRoute(x, config)
+				filtertest.SetPerRouteConfig(x, config)
 			}
 			action := f.Request(x)
-			if r := x.TakeReply(); r.Status != c.status || (action == filter.Stop) != (c.status != 0) {
+			if r := x.TakePendingLocalReply(); r.Status != c.status || (action == filter.Stop) != (c.status != 0) {
 				t.Errorf("action %v, reply %+v", action, r)
 			}
 			if c.length != "" && x.BodyLimit() > 10 {

@@ -56,7 +56,7 @@ func renderFilterMarkdownTables() string {
 		if c := r.HTTP[name]; c.NewPerRouteConfig != nil || c.NewPerRouteConfigAtLocation != nil {
 			perRoute = "yes"
 		}
-		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, perRoute)
+		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterNameFromConfigType(name), name, perRoute)
 	}
 
 	b.WriteString("\n`ExtensionWithMatcher` can wrap any of these filters, or the `composite` filter. ")
@@ -67,14 +67,14 @@ func renderFilterMarkdownTables() string {
 		"Every filter chain ends with `http_connection_manager` or `tcp_proxy`. These filters can precede it:\n\n")
 	b.WriteString("| Filter | Configuration type | Notes |\n|---|---|---|\n")
 	for _, name := range configTypesSortedByFilterName(r.Network) {
-		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, networkFilterCaveats[filterName(name)])
+		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterNameFromConfigType(name), name, networkFilterCaveats[filterNameFromConfigType(name)])
 	}
 
 	b.WriteString(
 		"\n## Supported listener filters\n\n`original_dst`, `http_inspector` and `tls_inspector` are supported.\n")
 
-	ignored := config.NoEffectExtensions()
-	for name, rule := range xdsfields.Load().ExtensionTypeRules {
+	ignored := config.SafelyIgnoredExtensions()
+	for name, rule := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
 		if rule.Class < xdsfields.FailClosed && strings.Contains(name, ".filters.") {
 			ignored[name] = rule.Reason
 		}
@@ -84,7 +84,7 @@ func renderFilterMarkdownTables() string {
 	b.WriteString("| Filter | Configuration type | Effect or reason |\n|---|---|---|\n")
 	for _, name := range configTypesSortedByFilterName(ignored) {
 		if r.HTTP[name].New == nil && r.Network[name].New == nil {
-			fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, ignored[name])
+			fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterNameFromConfigType(name), name, ignored[name])
 		}
 	}
 
@@ -106,7 +106,7 @@ var networkFilterCaveats = map[string]string{
 
 // filterName returns the short name of a filter, which is the last element of
 // its protobuf package other than a version or "config".
-func filterName(configType string) string {
+func filterNameFromConfigType(configType string) string {
 	parts := strings.Split(configType, ".")
 	parts = slices.DeleteFunc(parts[:len(parts)-1], func(p string) bool { return p == "v3" || p == "config" })
 	return parts[len(parts)-1]
@@ -116,6 +116,8 @@ func filterName(configType string) string {
 // by filter name.
 func configTypesSortedByFilterName[V any](m map[string]V) []string {
 	types := slices.Sorted(maps.Keys(m))
-	slices.SortStableFunc(types, func(a, b string) int { return strings.Compare(filterName(a), filterName(b)) })
+	slices.SortStableFunc(types, func(a, b string) int {
+		return strings.Compare(filterNameFromConfigType(a), filterNameFromConfigType(b))
+	})
 	return types
 }

@@ -91,18 +91,18 @@ type Dependencies struct {
 	// Node is the name by which those services know this proxy (node.cluster).
 	// Outages tracks which of the services are failing. Log receives the log
 	// output of scripts.
-	Clusters      *cluster.Manager
-	Node          string
-	OutageTracker *callout.OutageTracker
-	Log           *slog.Logger
+	Clusters        *cluster.Manager
+	NodeClusterName string
+	OutageTracker   *callout.OutageTracker
+	Log             *slog.Logger
 	// MemoryBudget limits the memory that filters hold. See [deps.Deps].
-	MemoryBudget *h2.Budget
+	MemoryBudget *h2.MemoryBudget
 	// WasmOptions holds the options for Wasm plugins that the other fields do
 	// not cover.
 	WasmOptions wasm.Options
 	// CompressionLibraries holds the compression libraries that are available
 	// in addition to gzip and zstd. See [compressor.Options].
-	CompressionLibraries map[string]compressor.Library
+	CompressionLibraries map[string]compressor.CompressionLibrary
 }
 
 func (d *Dependencies) wasmOptions() wasm.Options {
@@ -114,70 +114,70 @@ func (d *Dependencies) wasmOptions() wasm.Options {
 
 // Registry returns the compilers of all built-in filters, keyed by
 // configuration type.
-func Registry(d Dependencies) filter.Registry {
+func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 	policy := rbac.Options{
 		Stats: d.Stats, AuditWriter: d.AuditLogWriter, DecisionMetrics: d.AuthzDecisionMetrics,
 		DenialLogger: d.DenialLogger,
 	}
-	deps := deps.Deps{
-		Stats: d.Stats, RouteOptions: route.Options{Format: d.FormatOptions, NodeCluster: d.Node}, Clusters: d.Clusters,
-		OutageTracker:        d.OutageTracker,
-		AuthzDecisionMetrics: d.AuthzDecisionMetrics, DenialLogger: d.DenialLogger,
+	deps := deps.FilterDependencies{
+		Stats: d.Stats, RouteOptions: route.Options{Format: d.FormatOptions, NodeCluster: d.NodeClusterName}, Clusters: d.Clusters,
+		ExternalServiceOutages: d.OutageTracker,
+		AuthzDecisionMetrics:   d.AuthzDecisionMetrics, DenialLogger: d.DenialLogger,
 		MemoryBudget: d.MemoryBudget, Log: d.Log,
 	}
 	peers := peermetadata.Options{LookupPeer: d.LookupPeer, LocalNetworkName: d.Network, LocalBaggageHeader: d.Baggage}
 	decompression := decompressor.Options{
 		Stats: d.Stats, MemoryBudget: d.MemoryBudget, Libraries: d.CompressionLibraries,
 	}
-	return filter.Registry{
-		HTTP: map[string]filter.Compiler[filter.HTTP]{
-			"envoy.extensions.filters.http.rbac.v3.RBAC": rbac.HTTP(policy),
-			"envoy.extensions.filters.http.set_filter_state.v3.Config": setfilterstate.HTTP(
+	return filter.CompilerRegistry{
+		HTTP: map[string]filter.ConfigCompiler[filter.HTTPFilter]{
+			"envoy.extensions.filters.http.rbac.v3.RBAC": rbac.NewHTTPFilterCompiler(policy),
+			"envoy.extensions.filters.http.set_filter_state.v3.Config": setfilterstate.NewHTTPFilterCompiler(
 				d.FormatOptions),
-			"io.istio.http.peer_metadata.Config":                                       peermetadata.HTTP(peers),
-			"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig":                 grpcstats.HTTP(),
-			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                        grpcweb.HTTP(),
-			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder": grpcjson.HTTP(),
-			"envoy.extensions.filters.http.compressor.v3.Compressor": compressor.HTTP(
+			"io.istio.http.peer_metadata.Config":                                       peermetadata.NewHTTPFilterCompiler(peers),
+			"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig":                 grpcstats.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                        grpcweb.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder": grpcjson.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.compressor.v3.Compressor": compressor.NewHTTPFilterCompiler(
 				compressor.Options{Stats: d.Stats, Libraries: d.CompressionLibraries}),
-			"envoy.extensions.filters.http.decompressor.v3.Decompressor": decompressor.HTTP(
+			"envoy.extensions.filters.http.decompressor.v3.Decompressor": decompressor.NewHTTPFilterCompiler(
 				decompression),
-			"envoy.extensions.filters.http.fault.v3.HTTPFault":                    fault.HTTP(d.Stats),
-			"envoy.extensions.filters.http.cors.v3.Cors":                          cors.HTTP(d.Stats),
-			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":     headermutation.HTTP(d.FormatOptions),
-			"envoy.extensions.filters.http.header_to_metadata.v3.Config":          headertometadata.HTTP(),
-			"envoy.extensions.filters.http.buffer.v3.Buffer":                      buffer.HTTP(),
-			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit":      bodysizelimit.HTTP(),
-			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth":               basicauth.HTTP(d.Stats),
-			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth":            apikeyauth.HTTP(d.Stats),
-			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy":                    csrf.HTTP(d.Stats),
-			"envoy.extensions.filters.http.set_metadata.v3.Config":                setmetadata.HTTP(d.Stats),
-			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata":    jsontometadata.HTTP(d.Stats),
-			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging":               iptagging.HTTP(d.Stats),
-			"envoy.extensions.filters.http.lua.v3.Lua":                            lua.HTTP(deps),
-			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit":     localratelimit.HTTP(deps),
-			"envoy.extensions.filters.http.ratelimit.v3.RateLimit":                ratelimit.HTTP(deps),
-			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                 extauthz.HTTP(deps),
-			"envoy.extensions.filters.http.admission_control.v3.AdmissionControl": admissioncontrol.HTTP(d.Stats),
-			"envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency": adaptiveconcurrency.HTTP(
+			"envoy.extensions.filters.http.fault.v3.HTTPFault":                    fault.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.cors.v3.Cors":                          cors.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":     headermutation.NewHTTPFilterCompiler(d.FormatOptions),
+			"envoy.extensions.filters.http.header_to_metadata.v3.Config":          headertometadata.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.buffer.v3.Buffer":                      buffer.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit":      bodysizelimit.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth":               basicauth.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth":            apikeyauth.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy":                    csrf.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.set_metadata.v3.Config":                setmetadata.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata":    jsontometadata.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging":               iptagging.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.lua.v3.Lua":                            lua.NewHTTPFilterCompiler(deps),
+			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit":     localratelimit.NewHTTPFilterCompiler(deps),
+			"envoy.extensions.filters.http.ratelimit.v3.RateLimit":                ratelimit.NewHTTPFilterCompiler(deps),
+			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                 extauthz.NewHTTPFilterCompiler(deps),
+			"envoy.extensions.filters.http.admission_control.v3.AdmissionControl": admissioncontrol.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency": adaptiveconcurrency.NewHTTPFilterCompiler(
 				d.Stats),
-			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":  extproc.HTTP(deps),
-			"envoy.extensions.filters.http.wasm.v3.Wasm":                   wasm.HTTP(d.wasmOptions()),
-			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication": jwtauthn.HTTP(deps),
-			"stats.PluginConfig": stats.HTTP(d.MeshMetrics),
+			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":  extproc.NewHTTPFilterCompiler(deps),
+			"envoy.extensions.filters.http.wasm.v3.Wasm":                   wasm.NewHTTPFilterCompiler(d.wasmOptions()),
+			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication": jwtauthn.NewHTTPFilterCompiler(deps),
+			"stats.PluginConfig": stats.NewHTTPFilterCompiler(d.MeshMetrics),
 		},
-		Network: map[string]filter.Compiler[filter.Network]{
-			"envoy.extensions.filters.network.rbac.v3.RBAC":                        rbac.Network(policy),
-			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.Network(deps),
-			"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit":   localratelimit.Network(d.Stats),
-			"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit": connectionlimit.Network(d.Stats),
-			"envoy.extensions.filters.network.set_filter_state.v3.Config": setfilterstate.Network(
+		Network: map[string]filter.ConfigCompiler[filter.NetworkFilter]{
+			"envoy.extensions.filters.network.rbac.v3.RBAC":                        rbac.NewNetworkFilterCompiler(policy),
+			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.NewNetworkFilterCompiler(deps),
+			"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit":   localratelimit.NewNetworkFilterCompiler(d.Stats),
+			"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit": connectionlimit.NewNetworkFilterCompiler(d.Stats),
+			"envoy.extensions.filters.network.set_filter_state.v3.Config": setfilterstate.NewNetworkFilterCompiler(
 				d.FormatOptions),
-			"envoy.tcp.metadataexchange.config.MetadataExchange": peermetadata.MetadataExchange(
+			"envoy.tcp.metadataexchange.config.MetadataExchange": peermetadata.NewMetadataExchangeCompiler(
 				peers),
-			"envoy.extensions.filters.network.wasm.v3.Wasm":              wasm.Network(),
-			"stats.PluginConfig":                                         stats.Network(d.MeshMetrics),
-			"envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy": mongo.Network(),
+			"envoy.extensions.filters.network.wasm.v3.Wasm":              wasm.NewNetworkFilterCompiler(),
+			"stats.PluginConfig":                                         stats.NewNetworkFilterCompiler(d.MeshMetrics),
+			"envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy": mongo.NewNetworkFilterCompiler(),
 		},
 	}
 }

@@ -23,9 +23,9 @@ import (
 
 var sampleClientWorkload = &telemetry.Peer{Workload: "web", Namespace: "shop"}
 
-func newTestRegistry() (filter.Registry, *metrics.Registry) {
+func newTestRegistry() (filter.CompilerRegistry, *metrics.Registry) {
 	m := metrics.NewRegistry(metrics.MeshOptions{}, slog.New(slog.DiscardHandler))
-	return builtin.Registry(builtin.Dependencies{Stats: m.Stats, MeshMetrics: m.Mesh,
+	return builtin.NewFilterRegistry(builtin.Dependencies{Stats: m.Stats, MeshMetrics: m.Mesh,
 		LookupPeer: func(a netip.Addr) *telemetry.Peer {
 			if a == netip.MustParseAddr("10.0.0.1") {
 				return sampleClientWorkload
@@ -85,10 +85,10 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	filters, m := newTestRegistry()
 	p, report := config.New(config.Options{FilterRegistry: filters}).Compile(loadIstiodSamples(t))
 	for _, r := range report.FailClosedResources {
-		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
+		t.Errorf("refused: %s: %s", r.KindAndName, r.Reason)
 	}
 	for _, n := range report.Notes {
-		t.Errorf("note: %s: %s", n.Resource, n.Text)
+		t.Errorf("note: %s: %s", n.ResourceKindAndName, n.Text)
 	}
 	outerChain := p.Listeners[0].Chain
 	if got := httpFilterNames(outerChain); got != "waypoint_downstream_peer_metadata connect_authority" {
@@ -103,16 +103,16 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"), LocalAddr: netip.MustParseAddrPort("10.0.0.9:15008")}
 	tunnel := func(authority string) *filter.Conn {
 		connCopy := hbone // each CONNECT gets a separate Conn
-		x := NewOnConn(&connCopy, "CONNECT", "", ":authority: "+authority)
+		x := NewExchangeOnConn(&connCopy, "CONNECT", "", ":authority: "+authority)
 		for _, f := range outerChain.HTTP.Filters {
 			if f.Request(x) != filter.Continue {
 				t.Fatalf("%s stopped the CONNECT", f.Name())
 			}
 		}
-		c := &filter.Conn{ID: 1, Peer: connCopy.Peer}
-		x.State.CopySharedWithUpstream(nil, &c.State)
-		local, _ := c.State.Get(filter.OriginalDstLocalKey)
-		remote, _ := c.State.Get(filter.OriginalDstRemoteKey)
+		c := &filter.Conn{ID: 1, ClientWorkload: connCopy.ClientWorkload}
+		x.State.CopySharedWithUpstream(nil, &c.FilterState)
+		local, _ := c.FilterState.Get(filter.OriginalDstLocalKey)
+		remote, _ := c.FilterState.Get(filter.OriginalDstRemoteKey)
 		c.LocalAddr, c.RemoteAddr = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote)
 		return c
 	}
@@ -137,12 +137,12 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		t.Errorf("the chain has %s", got)
 	}
 	for method, want := range map[string]string{"GET": "", "POST": "rbac_access_denied_matched_policy[none]"} {
-		x := NewOnConn(c, method, "/hello")
-		x.Record.Source = c.Peer
+		x := NewExchangeOnConn(c, method, "/hello")
+		x.Record.Source = c.ClientWorkload
 		got := ""
 		for _, f := range chain.HTTP.Filters {
 			if f.Request(x) == filter.Stop {
-				got = x.TakeReply().ResponseCodeDetails
+				got = x.TakePendingLocalReply().ResponseCodeDetails
 				x.Record.ResponseCode = 403
 				break
 			}
@@ -151,7 +151,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 			t.Errorf("%s: %q, want %q", method, got, want)
 		}
 		for _, f := range chain.HTTP.Filters {
-			if f, ok := f.HTTP.(filter.Finisher); ok {
+			if f, ok := f.HTTPFilter.(filter.RequestEndObserver); ok {
 				f.Finish(x)
 			}
 		}
@@ -168,8 +168,8 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	if denied != "rbac_access_denied_matched_policy[none]" {
 		t.Errorf("TCP: %q", denied)
 	}
-	if c.Peer != sampleClientWorkload {
-		t.Errorf("the client is %+v", c.Peer)
+	if c.ClientWorkload != sampleClientWorkload {
+		t.Errorf("the client is %+v", c.ClientWorkload)
 	}
 
 	var text strings.Builder
@@ -217,7 +217,7 @@ func BenchmarkRequest(b *testing.B) {
 			f.Request(x)
 		}
 		for _, f := range chain.HTTP.Filters {
-			if f, ok := f.HTTP.(filter.Finisher); ok {
+			if f, ok := f.HTTPFilter.(filter.RequestEndObserver); ok {
 				f.Finish(x)
 			}
 		}

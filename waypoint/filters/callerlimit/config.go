@@ -31,7 +31,7 @@ const (
 type Config struct {
 	Limits []Limit `json:"limits"`
 	// DryRun applies to all limits.
-	DryRun bool `json:"dryRun"`
+	DryRunAllLimits bool `json:"dryRun"`
 }
 
 // A Limit configures one rate limit. It has one token bucket for each Service,
@@ -41,16 +41,16 @@ type Limit struct {
 	// "limits[0]".
 	Name string `json:"name"`
 	// Rate is a count per period, such as "50/s", "5/m" or "100/10m".
-	Rate string `json:"rate"`
+	RequestsPerPeriod string `json:"rate"`
 	// Burst is the size of a bucket. The default is the count of Rate.
 	Burst *float64 `json:"burst"`
 	// Per is "client", "namespace", "header:NAME" or "claim:NAME". If it is
 	// empty, all requests to the Service share one bucket.
-	Per string `json:"per"`
+	GroupRequestsBy string `json:"per"`
 	// DryRun counts and logs the requests that exceed the limit, but allows
 	// them.
 	DryRun bool `json:"dryRun"`
-	Match
+	RequestMatch
 }
 
 // A compiledLimit is a validated rate limit that is ready to be enforced. It
@@ -59,13 +59,13 @@ type compiledLimit struct {
 	name, summary string
 	// bucketReuseKey is equal for limits that can share their buckets across a
 	// push.
-	bucketReuseKey  string
-	rate            bucketRate
-	groupBy         requestGrouping
-	dryRun          bool
-	matchConditions authz.Chain // nil if the limit applies to all requests
+	keyForReusingBuckets string
+	rate                 bucketRate
+	groupBy              bucketSelector
+	dryRun               bool
+	matchConditions      authz.Chain // nil if the limit applies to all requests
 
-	tokenBuckets  *bucketTable
+	tokenBuckets  *tokenBucketTable
 	exceededCount *atomic.Uint64
 }
 
@@ -88,7 +88,7 @@ func (c Config) compile(namespace string) ([]*compiledLimit, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s.%w", field, err)
 		}
-		l.name, l.dryRun = cmp.Or(spec.Name, field), c.DryRun || spec.DryRun
+		l.name, l.dryRun = cmp.Or(spec.Name, field), c.DryRunAllLimits || spec.DryRun
 		if slices.ContainsFunc(limits, func(other *compiledLimit) bool { return other.name == l.name }) {
 			return nil, fmt.Errorf("%s.name: %q is already the name of another limit", field, l.name)
 		}
@@ -100,7 +100,7 @@ func (c Config) compile(namespace string) ([]*compiledLimit, error) {
 // compile validates and compiles one limit of a WasmPlugin in the given
 // namespace. Its errors begin with the name of the invalid field.
 func (spec Limit) compile(namespace string) (*compiledLimit, error) {
-	count, period, err := parseRate(spec.Rate)
+	count, period, err := parseRate(spec.RequestsPerPeriod)
 	if err != nil {
 		return nil, fmt.Errorf("rate: %w", err)
 	}
@@ -110,26 +110,26 @@ func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 	}
 	switch {
 	case interval < float64(minTokenInterval):
-		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", spec.Rate)
+		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", spec.RequestsPerPeriod)
 	case burst < 1 || burst != math.Trunc(burst):
 		return nil, fmt.Errorf("burst: invalid value %v: must be a whole number of at least 1", burst)
 	case interval > float64(maxBucketRefillTime):
-		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", spec.Rate)
+		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", spec.RequestsPerPeriod)
 	case burst*interval > float64(maxBucketRefillTime):
-		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst, spec.Rate)
+		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst, spec.RequestsPerPeriod)
 	}
-	l := &compiledLimit{rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.Rate)}
-	if l.groupBy, err = parseGrouping(spec.Per); err != nil {
+	l := &compiledLimit{rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.RequestsPerPeriod)}
+	if l.groupBy, err = parseGrouping(spec.GroupRequestsBy); err != nil {
 		return nil, fmt.Errorf("per: %w", err)
 	}
-	if l.groupBy.kind != "" {
+	if l.groupBy.groupBy != "" {
 		l.summary += " per " + l.groupBy.String()
 	}
-	if l.matchConditions, err = spec.Match.compile(namespace); err != nil {
+	if l.matchConditions, err = spec.RequestMatch.compile(namespace); err != nil {
 		return nil, err
 	}
-	conditions, err := json.Marshal(spec.Match)
-	l.bucketReuseKey = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
+	conditions, err := json.Marshal(spec.RequestMatch)
+	l.keyForReusingBuckets = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
 	return l, err
 }
 

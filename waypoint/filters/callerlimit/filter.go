@@ -31,40 +31,40 @@ const Name = "ratelimit"
 // A Registry holds the buckets and counters of all rate limit plugins. State is
 // kept while some configuration uses it, so it survives pushes. A Registry is
 // safe for concurrent use.
-type Registry struct {
-	eventLog  *eventlog.Log
+type RateLimiterStore struct {
+	eventLog  *eventlog.RateLimitedLog
 	startTime time.Time
 	hashSeed  maphash.Seed // random, so that a client cannot construct colliding keys
 
-	pluginLocks      filter.WeakCache[string, sync.Mutex]
-	bucketTables     filter.WeakCache[bucketTableKey, bucketTable]
-	exceededCounters filter.WeakCache[CounterKey, atomic.Uint64]
+	locksByPluginName        filter.WeakValueCache[string, sync.Mutex]
+	bucketTables             filter.WeakValueCache[rateLimitIdentity, tokenBucketTable]
+	overLimitRequestCounters filter.WeakValueCache[OverLimitCounterKey, atomic.Uint64]
 }
 
 // A bucketTableKey identifies the token buckets of one rate limit, so that an
 // unchanged limit keeps its buckets after a configuration push.
-type bucketTableKey struct {
+type rateLimitIdentity struct {
 	pluginName, limitDefinition string
-	duplicateIndex              int // distinguishes a plugin's identical limits
+	indexAmongIdenticalLimits   int // distinguishes a plugin's identical limits
 }
 
 // A CounterKey identifies the counter of the requests that have exceeded one
 // rate limit.
-type CounterKey struct {
+type OverLimitCounterKey struct {
 	Plugin, Limit string
 	DryRun        bool
 }
 
 // NewRegistry returns an empty Registry. Requests that exceed a limit in
 // dry-run mode are logged to the given event log.
-func NewRegistry(events *eventlog.Log) *Registry {
-	return &Registry{eventLog: events, startTime: time.Now(), hashSeed: maphash.MakeSeed()}
+func NewRegistry(events *eventlog.RateLimitedLog) *RateLimiterStore {
+	return &RateLimiterStore{eventLog: events, startTime: time.Now(), hashSeed: maphash.MakeSeed()}
 }
 
 // ExceededCounts yields the number of requests that have exceeded each active
 // limit.
-func (r *Registry) ExceededCounts(yield func(CounterKey, uint64) bool) {
-	for series, n := range r.exceededCounters.All {
+func (r *RateLimiterStore) ExceededCounts(yield func(OverLimitCounterKey, uint64) bool) {
+	for series, n := range r.overLimitRequestCounters.All {
 		if !yield(series, n.Load()) {
 			return
 		}
@@ -73,30 +73,30 @@ func (r *Registry) ExceededCounts(yield func(CounterKey, uint64) bool) {
 
 // Extension returns the rate limit filter for the named WasmPlugin resource.
 // The name has istiod's form NAMESPACE.NAME.
-func (r *Registry) Extension(plugin string) extend.Extension {
+func (r *RateLimiterStore) NewRateLimitExtension(plugin string) extend.Extension {
 	return extend.Filter(Name, func(c Config) extend.Hooks {
 		namespace, _, _ := strings.Cut(plugin, ".")
 		limits, _ := c.compile(namespace) // Validate has succeeded.
-		l := &limiter{registry: r, pluginName: plugin, limits: limits, mu: getOrCreate(&r.pluginLocks, plugin)}
+		l := &pluginRateLimiter{registry: r, pluginName: plugin, limits: limits, mu: getOrCreateCachedValue(&r.locksByPluginName, plugin)}
 		seen := map[string]int{}
 		for _, limit := range limits {
-			limit.tokenBuckets = getOrCreate(&r.bucketTables,
-				bucketTableKey{plugin, limit.bucketReuseKey, seen[limit.bucketReuseKey]})
-			limit.exceededCount = getOrCreate(&r.exceededCounters, CounterKey{plugin, limit.name, limit.dryRun})
-			seen[limit.bucketReuseKey]++
+			limit.tokenBuckets = getOrCreateCachedValue(&r.bucketTables,
+				rateLimitIdentity{plugin, limit.keyForReusingBuckets, seen[limit.keyForReusingBuckets]})
+			limit.exceededCount = getOrCreateCachedValue(&r.overLimitRequestCounters, OverLimitCounterKey{plugin, limit.name, limit.dryRun})
+			seen[limit.keyForReusingBuckets]++
 		}
 		return extend.Hooks{Request: l.onRequest}
 	})
 }
 
-func getOrCreate[K comparable, V any](s *filter.WeakCache[K, V], key K) *V {
+func getOrCreateCachedValue[K comparable, V any](s *filter.WeakValueCache[K, V], key K) *V {
 	v, _ := s.GetOrCreate(key, func() (*V, error) { return new(V), nil })
 	return v
 }
 
 // A limiter enforces one version of a plugin's configuration.
-type limiter struct {
-	registry   *Registry
+type pluginRateLimiter struct {
+	registry   *RateLimiterStore
 	pluginName string
 	limits     []*compiledLimit
 	// mu guards the tables of all versions of the plugin. One lock makes a
@@ -106,31 +106,31 @@ type limiter struct {
 
 // A tokenRequest describes the token that a request needs from one limit's
 // bucket.
-type tokenRequest struct {
+type requiredBucketToken struct {
 	limit          *compiledLimit
 	bucketKey      bucketKey
 	timeUntilToken time.Duration // until the bucket has a token; zero if it has one now
 }
 
-func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
+func (l *pluginRateLimiter) onRequest(r *extend.Request) *extend.Reply {
 	x := extension.Unwrap(r)
 	// istiod names a chain "inbound-vip|PORT|PROTOCOL|HOST". All ports share
 	// buckets.
 	service := x.Record.FilterChain[strings.LastIndexByte(x.Record.FilterChain, '|')+1:]
 	owner := l.hashBucketID(service, x.Record.PeerPrincipal, "")
 
-	var storage [maxLimitsPerPlugin]tokenRequest
+	var storage [maxLimitsPerPlugin]requiredBucketToken
 	charges := storage[:0]
 	for _, limit := range l.limits {
-		if limit.matchConditions != nil && !rbac.PolicyChainAllowsRequest(limit.matchConditions, x) {
+		if limit.matchConditions != nil && !rbac.PoliciesAllowRequest(limit.matchConditions, x) {
 			continue
 		}
 		// A request without a value is limited by client.
-		key := bucketKey{bucketHash: owner, clientAndServiceHash: owner}
+		key := bucketKey{tokenBucketID: owner, clientAndServiceHash: owner}
 		if scope, value, ok := limit.groupBy.groupingValue(r); ok {
-			key.bucketHash = l.hashBucketID(service, scope, value)
+			key.tokenBucketID = l.hashBucketID(service, scope, value)
 		}
-		charges = append(charges, tokenRequest{limit: limit, bucketKey: key})
+		charges = append(charges, requiredBucketToken{limit: limit, bucketKey: key})
 	}
 	longest := l.takeTokens(charges)
 	for _, c := range charges {
@@ -152,7 +152,7 @@ func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 	}
 }
 
-func (l *limiter) hashBucketID(service, scope, value string) uint64 {
+func (l *pluginRateLimiter) hashBucketID(service, scope, value string) uint64 {
 	return maphash.Comparable(l.registry.hashSeed, [3]string{service, scope, value})
 }
 
@@ -164,7 +164,7 @@ func (l *limiter) hashBucketID(service, scope, value string) uint64 {
 // returns nil. Otherwise it consumes none, and returns the enforced element
 // with the longest wait. Dry-run limits never reject a request, but their
 // tokens are consumed only if all of them have one, as if they were enforced.
-func (l *limiter) takeTokens(charges []tokenRequest) (longest *tokenRequest) {
+func (l *pluginRateLimiter) takeTokens(charges []requiredBucketToken) (longest *requiredBucketToken) {
 	if len(charges) == 0 {
 		return nil
 	}
@@ -193,15 +193,15 @@ func (l *limiter) takeTokens(charges []tokenRequest) (longest *tokenRequest) {
 
 // describeRejection returns a message for the log and the admin UI that names
 // the exceeded limit and the caller.
-func (l *limiter) describeRejection(limit *compiledLimit, r *extend.Request) string {
+func (l *pluginRateLimiter) describeRejection(limit *compiledLimit, r *extend.Request) string {
 	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r),
 		limit.name, limit.summary, l.pluginName)
 }
 
-func (l *limiter) logDryRun(limit *compiledLimit, r *extend.Request, service string) {
-	kind := eventlog.EventKey{Cause: "rate limit dry run", Location: service, Route: l.pluginName + " " + limit.name}
+func (l *pluginRateLimiter) logDryRun(limit *compiledLimit, r *extend.Request, service string) {
+	kind := eventlog.EventGroupKey{Cause: "rate limit dry run", ClusterChainOrClient: service, Route: l.pluginName + " " + limit.name}
 	if example := l.registry.eventLog.CountEvent(kind); example != nil {
-		example.SetSampleEvent(dryRunEvent{strings.Clone(service), l.describeRejection(limit, r)})
+		example.SetExampleAndQueueLogLine(dryRunEvent{strings.Clone(service), l.describeRejection(limit, r)})
 	}
 }
 

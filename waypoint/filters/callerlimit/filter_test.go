@@ -24,15 +24,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
 )
 
-func compile(r *Registry, config string) (filter.HTTP, error) {
+func compile(r *RateLimiterStore, config string) (filter.HTTPFilter, error) {
 	text, err := yaml.YAMLToJSON([]byte(config))
 	if err != nil {
 		return nil, err
 	}
-	return extension.New("limits", Name, r.Extension("shop.limits"), text, slog.New(slog.DiscardHandler))
+	return extension.New("limits", Name, r.NewRateLimitExtension("shop.limits"), text, slog.New(slog.DiscardHandler))
 }
 
-func mustCompile(t testing.TB, r *Registry, config string) filter.HTTP {
+func mustCompile(t testing.TB, r *RateLimiterStore, config string) filter.HTTPFilter {
 	t.Helper()
 	f, err := compile(r, config)
 	if err != nil {
@@ -41,7 +41,7 @@ func mustCompile(t testing.TB, r *Registry, config string) filter.HTTP {
 	return f
 }
 
-func newRegistry() *Registry { return NewRegistry(eventlog.New(nil)) }
+func newRegistry() *RateLimiterStore { return NewRegistry(eventlog.New(nil)) }
 
 // newRequest builds a test request from spec, a space-separated list of any of
 // POST, /PATH, as=NAMESPACE/ACCOUNT, to=SERVICE, port=N, user=HEADER and
@@ -59,11 +59,11 @@ func newRequest(spec string) *filter.Exchange {
 	}
 	x := filtertest.New(method, path)
 	if user, ok := values["user"]; ok {
-		x.Request.Fields.SetByName("x-user", user)
-		x.Request.Fields.SetByName("x-api-key", user)
+		x.Request.Fields.SetByLowercaseName("x-user", user)
+		x.Request.Fields.SetByLowercaseName("x-api-key", user)
 	}
 	x.Record.PeerPrincipal = "spiffe://cluster.local/ns/" + strings.Replace(values["as"], "/", "/sa/", 1)
-	x.Conn.State.Set(filter.PeerPrincipalKey, x.Record.PeerPrincipal, filter.NotSharedWithUpstream)
+	x.Conn.FilterState.Set(filter.PeerPrincipalKey, x.Record.PeerPrincipal, filter.NotSharedWithUpstream)
 	x.Record.FilterChain = "inbound-vip|" + values["port"] + "|http|" + values["to"]
 	if issuer, subject, ok := strings.Cut(values["jwt"], "/"); ok {
 		claims, _ := structpb.NewValue(map[string]any{
@@ -76,12 +76,12 @@ func newRequest(spec string) *filter.Exchange {
 
 // sendRequest builds a request from spec with newRequest and runs it through f.
 // It returns "ok", or the Retry-After header of the rejection.
-func sendRequest(f filter.HTTP, spec string) string {
+func sendRequest(f filter.HTTPFilter, spec string) string {
 	x := newRequest(spec)
 	if f.Request(x) == filter.Continue {
 		return "ok"
 	}
-	return x.TakeReply().Headers[1]
+	return x.TakePendingLocalReply().Headers[1]
 }
 
 // TestRateLimitsAllowAndRejectRequests runs scripted scenarios. Each step is
@@ -128,7 +128,7 @@ func TestRateLimitsAllowAndRejectRequests(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newRegistry()
-				var f filter.HTTP
+				var f filter.HTTPFilter
 				for i, step := range steps {
 					if config, ok := strings.CutPrefix(step, "push "); ok {
 						next := mustCompile(t, r, config)
@@ -160,7 +160,7 @@ func TestRejectionNamesClientAndLimit(t *testing.T) {
 		f, x := mustCompile(t, newRegistry(), "limits: ["+config+"]"), newRequest("user=ann")
 		f.Request(x)
 		f.Request(x)
-		r := x.TakeReply()
+		r := x.TakePendingLocalReply()
 		code, _ := r.GRPCStatus.Code()
 		if r.Status != 429 || code != 8 || r.ResponseFlag != telemetry.FlagRateLimited ||
 			r.Cause != failures.RateLimited ||
@@ -176,7 +176,7 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	for range 4 {
 		sendRequest(f, "")
 	}
-	want := map[CounterKey]uint64{
+	want := map[OverLimitCounterKey]uint64{
 		{"shop.limits", "trial", true}: 2, {"shop.limits", "limits[1]", false}: 1,
 		{"shop.limits", "limits[2]", false}: 0,
 	}
@@ -260,11 +260,11 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 			sendRequest(f, "user=ann")
 			before, allowed, x := heap(), 0, newRequest("as=other/inventor")
 			for i := range keys {
-				x.Request.Fields.SetByName("x-user", strconv.Itoa(i))
+				x.Request.Fields.SetByLowercaseName("x-user", strconv.Itoa(i))
 				if f.Request(x) == filter.Continue {
 					allowed++
 				}
-				x.TakeReply()
+				x.TakePendingLocalReply()
 			}
 			if grown := heap() - before; allowed < want || allowed > want+1 || grown > 2<<20 {
 				t.Errorf("total %s: %d requests were allowed and the heap grew by %d bytes, want %d and at most 2 MiB",
@@ -291,8 +291,8 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 // TestExcessClientsShareFallbackBucket verifies that when there are more
 // clients than the rate limiter has token buckets, the remaining clients share
 // one fallback bucket.
-func TestExcessClientsShareFallbackBucket(t *testing.T) {
-	var buckets bucketTable
+func TestClientsShareOneTokenBucketWhenTableIsFull(t *testing.T) {
+	var buckets tokenBucketTable
 	r, allowed := bucketRate{tokenInterval: time.Hour, burst: 1}, 0
 	for client := uint64(1); client <= 2*maxTokenBuckets; client++ {
 		if key, wait := buckets.findBucketAndWaitTime(bucketKey{client, client}, r, 0); wait == 0 {

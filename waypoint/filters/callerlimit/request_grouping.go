@@ -16,23 +16,23 @@ import (
 
 // A requestGrouping is the parsed form of [Limit.Per]. It determines which
 // requests share a bucket.
-type requestGrouping struct {
-	kind      string   // "", "client", "namespace", "header" or "claim"
-	header    string   // in lowercase
-	claimPath []string // the path of a nested claim
+type bucketSelector struct {
+	groupBy    string   // "", "client", "namespace", "header" or "claim"
+	headerName string   // in lowercase
+	claimPath  []string // the path of a nested claim
 }
 
-func parseGrouping(text string) (requestGrouping, error) {
+func parseGrouping(text string) (bucketSelector, error) {
 	kind, name, hasName := strings.Cut(text, ":")
-	p := requestGrouping{kind: strings.ToLower(strings.TrimSpace(kind))}
+	p := bucketSelector{groupBy: strings.ToLower(strings.TrimSpace(kind))}
 	name = strings.TrimSpace(name)
 	switch {
-	case !hasName && (p.kind == "" || p.kind == "client" || p.kind == "namespace"):
+	case !hasName && (p.groupBy == "" || p.groupBy == "client" || p.groupBy == "namespace"):
 		return p, nil
-	case p.kind == "header" && httpguts.ValidHeaderFieldName(name):
-		p.header = strings.ToLower(name)
+	case p.groupBy == "header" && httpguts.ValidHeaderFieldName(name):
+		p.headerName = strings.ToLower(name)
 		return p, nil
-	case p.kind == "claim":
+	case p.groupBy == "claim":
 		p.claimPath = []string{name}
 		if strings.HasPrefix(name, "[") && strings.HasSuffix(name, "]") {
 			p.claimPath = strings.Split(name[1:len(name)-1], "][")
@@ -44,14 +44,14 @@ func parseGrouping(text string) (requestGrouping, error) {
 	return p, fmt.Errorf(`invalid value %q: must be "client", "namespace", "header:NAME" or "claim:NAME"`, text)
 }
 
-func (p requestGrouping) String() string {
-	switch p.kind {
+func (p bucketSelector) String() string {
+	switch p.groupBy {
 	case "header":
-		return "header " + p.header
+		return "header " + p.headerName
 	case "claim":
 		return "claim [" + strings.Join(p.claimPath, "][") + "]"
 	}
-	return p.kind
+	return p.groupBy
 }
 
 // groupingValue returns the request attribute, such as a header or JWT claim,
@@ -61,8 +61,8 @@ func (p requestGrouping) String() string {
 // The result scope is a namespace for the value, so that equal values in
 // different scopes use different buckets. A scope never equals a client
 // identity.
-func (p requestGrouping) groupingValue(r *extend.Request) (scope, value string, ok bool) {
-	switch p.kind {
+func (p bucketSelector) groupingValue(r *extend.Request) (scope, value string, ok bool) {
+	switch p.groupBy {
 	case "":
 		return "", "all", true
 	case "namespace":
@@ -71,7 +71,7 @@ func (p requestGrouping) groupingValue(r *extend.Request) (scope, value string, 
 		value, _, ok = strings.Cut(extension.Unwrap(r).Record.PeerPrincipal, "/sa/")
 		return "", value, ok
 	case "header":
-		value, _ = extension.Unwrap(r).Request.JoinedHeaderValues(p.header)
+		value, _ = extension.Unwrap(r).Request.JoinedHeaderValues(p.headerName)
 		return "", value, value != ""
 	case "claim":
 		// Istio stores the claims of a verified JWT here.
@@ -97,11 +97,11 @@ func claimString(v *structpb.Value) string {
 const maxLoggedValueBytes = 64
 
 // describeCaller returns a description of the request's sender for the log.
-func (p requestGrouping) describeCaller(r *extend.Request) string {
+func (p bucketSelector) describeCaller(r *extend.Request) string {
 	client := r.Client()
 	caller := cmp.Or(client.Identity, client.Address)
 	_, value, ok := p.groupingValue(r)
-	if !ok || p.kind != "header" && p.kind != "claim" || isCredentialHeader(p.header) {
+	if !ok || p.groupBy != "header" && p.groupBy != "claim" || isCredentialHeader(p.headerName) {
 		return caller
 	}
 	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValueBytes)])

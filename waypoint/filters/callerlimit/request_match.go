@@ -15,7 +15,7 @@ import (
 // Match selects the requests that a limit applies to. Its fields are those of
 // the source, the operation and the conditions of an AuthorizationPolicy rule.
 // A request must match all fields that are set.
-type Match struct {
+type RequestMatch struct {
 	Principals           []string `json:"principals"`
 	NotPrincipals        []string `json:"notPrincipals"`
 	RequestPrincipals    []string `json:"requestPrincipals"`
@@ -38,11 +38,11 @@ type Match struct {
 	Paths      []string `json:"paths"`
 	NotPaths   []string `json:"notPaths"`
 
-	When []Condition `json:"when"`
+	When []WhenCondition `json:"when"`
 }
 
 // A Condition is an entry of an AuthorizationPolicy rule's "when".
-type Condition struct {
+type WhenCondition struct {
 	Key       string   `json:"key"`
 	Values    []string `json:"values"`
 	NotValues []string `json:"notValues"`
@@ -51,11 +51,11 @@ type Condition struct {
 // policyFieldPathPrefixPattern matches the field path prefix, such as
 // "rules[0].from[0].source.", in an AuthorizationPolicy validation error. The
 // name of a field of [Match] follows that prefix.
-var policyFieldPathPrefixPattern = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
+var policyErrorPathPrefixRegexp = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
 
 // compile translates m into a policy that allows the matching requests. It
 // returns nil if m is empty. namespace is the WasmPlugin's namespace.
-func (m Match) compile(namespace string) (authz.Chain, error) {
+func (m RequestMatch) compile(namespace string) (authz.Chain, error) {
 	rule := m.policyRule()
 	if proto.Size(rule) == 0 {
 		return nil, nil
@@ -70,12 +70,12 @@ func (m Match) compile(namespace string) (authz.Chain, error) {
 		}},
 	}, istio.Target{Gateway: gateway})
 	if err != nil {
-		return nil, errors.New(policyFieldPathPrefixPattern.ReplaceAllString(err.Error(), ""))
+		return nil, errors.New(policyErrorPathPrefixRegexp.ReplaceAllString(err.Error(), ""))
 	}
 	return rules.Chain()
 }
 
-func (m Match) policyRule() *securityv1beta1.Rule {
+func (m RequestMatch) policyRule() *securityv1beta1.Rule {
 	rule := &securityv1beta1.Rule{}
 	source := &securityv1beta1.Source{
 		Principals: m.Principals, NotPrincipals: m.NotPrincipals,

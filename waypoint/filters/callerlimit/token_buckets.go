@@ -22,7 +22,7 @@ type bucketRate struct {
 // A bucketKey identifies a token bucket of a rate limit. It consists of hashes,
 // so its size does not depend on the data that the client sends.
 type bucketKey struct {
-	bucketHash uint64
+	tokenBucketID uint64
 	// clientAndServiceHash identifies the client and the Service of the
 	// request. It is also the ID of that client's overflow bucket.
 	clientAndServiceHash uint64
@@ -30,9 +30,9 @@ type bucketKey struct {
 
 // A bucket is a token bucket, represented by the time at which it will be full
 // again.
-type bucket struct {
-	fullAt               time.Duration
-	clientAndServiceHash uint64 // of the request that created it
+type tokenBucket struct {
+	fullyRefilledAt             time.Duration
+	creatorClientAndServiceHash uint64 // of the request that created it
 }
 
 // A bucketTable holds the token buckets of one rate limit, up to a fixed
@@ -42,12 +42,12 @@ type bucket struct {
 // another client's bucket. A client may create a new bucket only while it owns
 // fewer buckets than the table has free slots, which limits it to half of the
 // table. Its further requests share one overflow bucket.
-type bucketTable struct {
-	buckets                    map[uint64]bucket
-	bucketCountByClientService map[uint64]int // the number of buckets by owner
+type tokenBucketTable struct {
+	buckets              map[uint64]tokenBucket
+	bucketCountByCreator map[uint64]int // the number of buckets by owner
 	// overflowBucketFullAt is the time at which the spare bucket is full again.
 	// Requests that find no free slot share the spare bucket.
-	overflowBucketFullAt time.Duration
+	overflowBucketRefilledAt time.Duration
 
 	lastSweep          time.Duration
 	nextSweepThreshold int // the number of buckets at which the next sweep is worthwhile
@@ -60,50 +60,50 @@ var overflowBucketKey = bucketKey{}
 // findBucketAndWaitTime selects the token bucket for a request with the given
 // key. It returns that bucket's key and the time until the bucket has a token.
 // It neither blocks nor removes a token.
-func (t *bucketTable) findBucketAndWaitTime(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
-	b, ok := t.buckets[key.bucketHash]
+func (t *tokenBucketTable) findBucketAndWaitTime(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
+	b, ok := t.buckets[key.tokenBucketID]
 	if !ok {
 		key = t.assignBucket(key, now)
-		b = t.buckets[key.bucketHash]
+		b = t.buckets[key.tokenBucketID]
 	}
 	if key == overflowBucketKey {
-		b.fullAt = t.overflowBucketFullAt
+		b.fullyRefilledAt = t.overflowBucketRefilledAt
 	}
-	return key, max(b.fullAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
+	return key, max(b.fullyRefilledAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
 }
 
 // assignBucket chooses a token bucket for a key that is not in the table yet.
 // It uses a new bucket if the client may create one. Otherwise it uses the
 // client's shared overflow bucket, or the fallback bucket that all clients
 // share.
-func (t *bucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
+func (t *tokenBucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
 	if (!t.canAddBucket(key.clientAndServiceHash) || len(t.buckets) >= t.nextSweepThreshold) &&
 		now-t.lastSweep >= fullBucketSweepInterval {
-		t.removeFullBuckets(now)
+		t.evictRefilledBuckets(now)
 	}
 	if t.canAddBucket(key.clientAndServiceHash) {
 		return key
 	}
 	if _, ok := t.buckets[key.clientAndServiceHash]; ok || len(t.buckets) < maxTokenBuckets {
-		return bucketKey{bucketHash: key.clientAndServiceHash, clientAndServiceHash: key.clientAndServiceHash}
+		return bucketKey{tokenBucketID: key.clientAndServiceHash, clientAndServiceHash: key.clientAndServiceHash}
 	}
 	return overflowBucketKey
 }
 
-func (t *bucketTable) canAddBucket(owner uint64) bool {
-	return t.bucketCountByClientService[owner] < maxTokenBuckets-len(t.buckets)
+func (t *tokenBucketTable) canAddBucket(owner uint64) bool {
+	return t.bucketCountByCreator[owner] < maxTokenBuckets-len(t.buckets)
 }
 
 // removeFullBuckets removes the token buckets that have completely refilled, to
 // make room for new ones.
-func (t *bucketTable) removeFullBuckets(now time.Duration) {
+func (t *tokenBucketTable) evictRefilledBuckets(now time.Duration) {
 	for id, b := range t.buckets {
-		if b.fullAt > now {
+		if b.fullyRefilledAt > now {
 			continue
 		}
 		delete(t.buckets, id)
-		if t.bucketCountByClientService[b.clientAndServiceHash]--; t.bucketCountByClientService[b.clientAndServiceHash] == 0 {
-			delete(t.bucketCountByClientService, b.clientAndServiceHash)
+		if t.bucketCountByCreator[b.creatorClientAndServiceHash]--; t.bucketCountByCreator[b.creatorClientAndServiceHash] == 0 {
+			delete(t.bucketCountByCreator, b.creatorClientAndServiceHash)
 		}
 	}
 	t.lastSweep, t.nextSweepThreshold = now, 2*len(t.buckets)
@@ -111,19 +111,19 @@ func (t *bucketTable) removeFullBuckets(now time.Duration) {
 
 // takeToken removes a token from the bucket with the given key, which
 // findBucketAndWaitTime must have returned.
-func (t *bucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) {
+func (t *tokenBucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) {
 	if key == overflowBucketKey {
-		t.overflowBucketFullAt = max(t.overflowBucketFullAt, now) + r.tokenInterval
+		t.overflowBucketRefilledAt = max(t.overflowBucketRefilledAt, now) + r.tokenInterval
 		return
 	}
-	b, ok := t.buckets[key.bucketHash]
+	b, ok := t.buckets[key.tokenBucketID]
 	if !ok {
 		if t.buckets == nil {
-			t.buckets, t.bucketCountByClientService = map[uint64]bucket{}, map[uint64]int{}
+			t.buckets, t.bucketCountByCreator = map[uint64]tokenBucket{}, map[uint64]int{}
 		}
-		b.clientAndServiceHash = key.clientAndServiceHash
-		t.bucketCountByClientService[key.clientAndServiceHash]++
+		b.creatorClientAndServiceHash = key.clientAndServiceHash
+		t.bucketCountByCreator[key.clientAndServiceHash]++
 	}
-	b.fullAt = max(b.fullAt, now) + r.tokenInterval
-	t.buckets[key.bucketHash] = b
+	b.fullyRefilledAt = max(b.fullyRefilledAt, now) + r.tokenInterval
+	t.buckets[key.tokenBucketID] = b
 }

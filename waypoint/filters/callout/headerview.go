@@ -35,8 +35,8 @@ func (v HeaderView) ForEachHeader(yield func(name, value string)) {
 	if h := v.Head; h != nil {
 		for _, p := range [...][2]string{
 			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme},
-			{":status", v.status()}, {"upgrade", h.Upgrade}, {"connection", h.ConnectionHeader},
-			{transferEncoding, v.transferCoding()},
+			{":status", v.responseStatusString()}, {"upgrade", h.Upgrade}, {"connection", h.ConnectionHeader},
+			{transferEncodingHeader, v.transferCoding()},
 		} {
 			if p[1] != "" {
 				yield(p[0], p[1])
@@ -52,14 +52,14 @@ func (v HeaderView) ForEachHeader(yield func(name, value string)) {
 
 // status returns the response status as a string, or "" if v does not hold
 // response headers.
-func (v HeaderView) status() string {
+func (v HeaderView) responseStatusString() string {
 	if v.Head == nil || v.Head.Status == 0 {
 		return ""
 	}
 	return strconv.Itoa(v.Head.Status)
 }
 
-const transferEncoding = "transfer-encoding"
+const transferEncodingHeader = "transfer-encoding"
 
 // transferCoding returns the value of the Transfer-Encoding header with which
 // the response arrived, or "" if there is none.
@@ -74,9 +74,9 @@ func (v HeaderView) transferCoding() string {
 func (v HeaderView) Get(name string, i int) (string, bool) {
 	switch {
 	case name == ":status":
-		status := v.status()
+		status := v.responseStatusString()
 		return status, status != "" && i == 0
-	case name == transferEncoding:
+	case name == transferEncodingHeader:
 		coding := v.transferCoding()
 		return coding, coding != "" && i == 0
 	case v.Head != nil:
@@ -92,7 +92,7 @@ func (v HeaderView) JoinedValues(name string) (string, bool) {
 	switch {
 	case v.Head == nil:
 		return v.Fields.Joined(name)
-	case name == ":status", name == transferEncoding:
+	case name == ":status", name == transferEncodingHeader:
 		return v.Get(name, 0)
 	}
 	return v.Head.JoinedHeaderValues(name)
@@ -132,7 +132,7 @@ func (v HeaderView) Set(name, value string, add bool) SetHeaderResult {
 	case add:
 		v.Fields.Append(name, value)
 	default:
-		v.Fields.SetByName(name, value)
+		v.Fields.SetByLowercaseName(name, value)
 	}
 	return SetHeaderOK
 }
@@ -140,7 +140,7 @@ func (v HeaderView) Set(name, value string, add bool) SetHeaderResult {
 // Del removes the named header. It does not remove framing headers or
 // pseudo-headers.
 func (v HeaderView) Del(name string) {
-	if name == transferEncoding && v.Head != nil {
+	if name == transferEncodingHeader && v.Head != nil {
 		v.Head.Chunked = false
 	}
 	if !v.isProtectedHeader(name) {

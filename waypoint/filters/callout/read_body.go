@@ -19,24 +19,24 @@ import (
 // If the returned action is not Continue, the request has failed. The filter's
 // Request method must then return that action, and its Response method must
 // simply return.
-func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
+func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.FilterChainAction) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)
 	switch {
 	case err != nil:
 		return nil, HandleReadError(x, err)
 	case !complete || len(body) > limit:
-		return nil, x.Reply(BodyTooLargeReply(x.Response != nil, limit, reader))
+		return nil, x.SendLocalReply(BodyTooLargeReply(x.Response != nil, limit, reader))
 	}
 	return body, filter.Continue
 }
 
 // HandleReadError ends a request after ReadBody has returned err. It returns
 // the action that the filter must return.
-func HandleReadError(x *filter.Exchange, err error) filter.Action {
+func HandleReadError(x *filter.Exchange, err error) filter.FilterChainAction {
 	// For a request, the exchange replies.
 	if errors.Is(err, filter.ErrNoMemory) && x.Response != nil {
-		return x.Reply(NoMemoryReply(err.Error()))
+		return x.SendLocalReply(NoMemoryReply(err.Error()))
 	}
 	return filter.Abandon
 }

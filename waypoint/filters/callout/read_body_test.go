@@ -26,13 +26,13 @@ func TestReadWholeBodyEnforcesSizeLimit(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			x := filtertest.New("POST", "/")
 			x.Conn.BufferLimit = c.listener
-			x.SetBodyLimit(c.filter)
-			filtertest.CallbacksOf(x).Body = make([]byte, c.size)
+			x.SetBodyBufferLimit(c.filter)
+			filtertest.FakeCallbacksOf(x).Body = make([]byte, c.size)
 			if c.response {
 				x.Response = &message.Head{Status: 200}
 			}
 			body, action := callout.ReadWholeBody(x, "a test")
-			status := x.TakeReply().Status
+			status := x.TakePendingLocalReply().Status
 			if ok := action == filter.Continue && len(body) == c.size; status != c.status || ok != (c.status == 0) {
 				t.Errorf("got %d bytes, action %v, status %d; want status %d", len(body), action, status, c.status)
 			}
@@ -42,8 +42,8 @@ func TestReadWholeBodyEnforcesSizeLimit(t *testing.T) {
 
 func TestReadWholeBodyReplies503WhenOutOfMemory(t *testing.T) {
 	x := filtertest.New("GET", "/")
-	x.Response, filtertest.CallbacksOf(x).ReadErr = &message.Head{Status: 200}, filter.ErrNoMemory
-	if _, action := callout.ReadWholeBody(x, "a test"); action != filter.Stop || x.TakeReply().Status != 503 {
+	x.Response, filtertest.FakeCallbacksOf(x).ReadErr = &message.Head{Status: 200}, filter.ErrNoMemory
+	if _, action := callout.ReadWholeBody(x, "a test"); action != filter.Stop || x.TakePendingLocalReply().Status != 503 {
 		t.Errorf("action %v, want a 503 reply", action)
 	}
 }

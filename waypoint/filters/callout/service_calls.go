@@ -98,34 +98,34 @@ func PayloadTooLargeReply(reason string) filter.Reply {
 }
 
 // A Fraction is the proportion of requests to which a feature applies.
-type Fraction struct{ Numerator, Denominator uint64 }
+type RequestFraction struct{ Numerator, Denominator uint64 }
 
 // FractionOfAllRequests is the [Fraction] that selects every request.
-var FractionOfAllRequests = Fraction{100, 100}
+var HundredPercent = RequestFraction{100, 100}
 
 // RuntimeFraction returns the default value of f, or fallback if f is nil. The
 // runtime key is ignored, because this proxy has no runtime layer.
-func RuntimeFraction(f *corev3.RuntimeFractionalPercent, fallback Fraction) Fraction {
+func RuntimeFraction(f *corev3.RuntimeFractionalPercent, fallback RequestFraction) RequestFraction {
 	if f == nil {
 		return fallback
 	}
-	return NewFraction(f.GetDefaultValue())
+	return RequestFractionFromProto(f.GetDefaultValue())
 }
 
 // NewFraction converts p to a Fraction. A nil p selects no requests.
-func NewFraction(p *typev3.FractionalPercent) Fraction {
+func RequestFractionFromProto(p *typev3.FractionalPercent) RequestFraction {
 	numerator, denominator := xdsvalue.Fraction(p)
-	return Fraction{uint64(numerator), uint64(denominator)}
+	return RequestFraction{uint64(numerator), uint64(denominator)}
 }
 
 // Sample randomly decides whether a request is selected. It returns true with
 // the probability s.
-func (s Fraction) Sample() bool { return s.SampleWithRand(rand.Uint64N) }
+func (s RequestFraction) SelectsRandomly() bool { return s.SampleWithRand(rand.Uint64N) }
 
 // SampleWithRand randomly decides whether a request is selected, and returns
 // true with the probability s. It gets random numbers from the given function,
 // which must return a number in [0, n).
-func (s Fraction) SampleWithRand(draw func(n uint64) uint64) bool {
+func (s RequestFraction) SampleWithRand(draw func(n uint64) uint64) bool {
 	return s.Numerator > 0 && (s.Numerator >= s.Denominator || draw(s.Denominator) < s.Numerator)
 }
 

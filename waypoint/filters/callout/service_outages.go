@@ -16,14 +16,14 @@ type OutageTracker struct {
 
 	outageCount atomic.Int64 // len(outages), readable without mu
 	mu          sync.Mutex
-	outages     map[serviceKey]externalServiceOutage
+	outages     map[externalServiceKey]externalServiceOutage
 }
 
-type serviceKey struct{ description, cluster string }
+type externalServiceKey struct{ description, cluster string }
 
 type externalServiceOutage struct {
 	startedAt, lastFailure time.Time
-	deniesRequests         bool
+	failsClosed            bool
 	err                    error
 }
 
@@ -41,7 +41,7 @@ func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer func() { t.outageCount.Store(int64(len(t.outages))) }()
-	key, now := serviceKey{description, cluster}, time.Now()
+	key, now := externalServiceKey{description, cluster}, time.Now()
 	if err == nil {
 		delete(t.outages, key)
 		return
@@ -50,9 +50,9 @@ func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err
 	if !known || now.Sub(o.lastFailure) > outageExpiry {
 		o.startedAt = now
 	}
-	o.lastFailure, o.deniesRequests, o.err = now, denied, err
+	o.lastFailure, o.failsClosed, o.err = now, denied, err
 	if t.outages == nil {
-		t.outages = map[serviceKey]externalServiceOutage{}
+		t.outages = map[externalServiceKey]externalServiceOutage{}
 	}
 	t.outages[key] = o
 	t.Notifier.Notify()
@@ -72,11 +72,11 @@ func (t *OutageTracker) Problems() (list []problems.Problem) {
 			Kind: problems.ServiceDown, Reason: key.description +
 				" is unavailable; requests are allowed without calling it", Error: o.err.Error(),
 			AffectedScope: "cluster " + key.cluster,
-			ServingState:  problems.ServesAll, Since: o.startedAt,
+			TrafficImpact: problems.ServesAll, Since: o.startedAt,
 			Hint: "Check that the service is running and that the configured port is correct.",
 		}
-		if o.deniesRequests {
-			p.Reason, p.ServingState = key.description+" is unavailable; requests that depend on it are denied",
+		if o.failsClosed {
+			p.Reason, p.TrafficImpact = key.description+" is unavailable; requests that depend on it are denied",
 				problems.ServesNone
 		}
 		list = append(list, p)

@@ -17,13 +17,13 @@ import (
 
 // A Library is a compression algorithm that the filter can use. It is compiled
 // once for each configuration.
-type Library struct {
+type CompressionLibrary struct {
 	// Encoding is the library's Content-Encoding value. StatName is the
 	// library's name within counter names.
 	Encoding, StatName string
 	// Compile compiles the library's configuration. It reports the fields that
 	// it ignores in [Settings.IgnoredSettingWarnings].
-	Compile func(config proto.Message) (Settings, error)
+	Compile func(config proto.Message) (CompiledLibraryConfig, error)
 	// OpenDecoder is used by the decompressor filter. It may be nil.
 	OpenDecoder DecoderOpener
 }
@@ -34,7 +34,7 @@ type Library struct {
 type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
 // Settings is the compiled configuration of a [Library].
-type Settings struct {
+type CompiledLibraryConfig struct {
 	// NewWriter returns a Writer that writes compressed data to w. It must be
 	// safe for concurrent use.
 	NewWriter func(w io.Writer) Writer
@@ -57,7 +57,7 @@ type Writer interface {
 }
 
 // A codec is a configured compression library with its pool of encoders.
-type codec struct {
+type pooledCompressor struct {
 	encoding, statName     string
 	encoderMemoryBytes     int
 	ignoredSettingWarnings []string
@@ -66,7 +66,7 @@ type codec struct {
 
 // compileCodec compiles the compressor_library field c. It returns nil and no
 // error if the library is not available.
-func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*codec, error) {
+func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*pooledCompressor, error) {
 	name := string(c.GetTypedConfig().MessageName())
 	l, ok := builtinLibraries[name]
 	if !ok {
@@ -88,7 +88,7 @@ func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*codec, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	k := &codec{
+	k := &pooledCompressor{
 		encoding: l.Encoding, statName: l.StatName, encoderMemoryBytes: s.WriterMemoryBytes,
 		ignoredSettingWarnings: s.IgnoredSettingWarnings,
 	}
@@ -116,7 +116,7 @@ const encoderOutputBytes = 32 << 10
 // returns to the pool. It returns false if there is not enough memory for an
 // encoder.
 func (m *candidateCompressor) startCompression(x *filter.Exchange, d *directionConfig) bool {
-	if !x.HoldMemory(encoderOutputBytes + m.codec.encoderMemoryBytes) {
+	if !x.TryReserveMemory(encoderOutputBytes + m.codec.encoderMemoryBytes) {
 		return false
 	}
 	e := m.codec.encoderPool.Get().(*encoder)

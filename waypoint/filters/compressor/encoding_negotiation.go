@@ -16,14 +16,14 @@ type encodingNegotiation struct {
 	candidateCompressors []candidateCompressor // in filter chain order
 	encodingSelected     bool
 	encoding             string
-	outcome              negotiationOutcome
+	outcome              acceptEncodingOutcome
 }
 
 // A candidateCompressor is the per-request state of a compressor filter that
 // has seen the request.
 type candidateCompressor struct {
 	filter              *httpFilter
-	codec               *codec
+	codec               *pooledCompressor
 	compressesResponses bool   // response compression is enabled
 	acceptEncoding      string // the request's Accept-Encoding value
 	hasAcceptEncoding   bool
@@ -33,10 +33,10 @@ type candidateCompressor struct {
 
 // A negotiationOutcome is the result of evaluating Accept-Encoding. Each
 // outcome has a counter.
-type negotiationOutcome uint8
+type acceptEncodingOutcome uint8
 
 const (
-	acceptEncodingInvalid negotiationOutcome = iota
+	acceptEncodingInvalid acceptEncodingOutcome = iota
 	acceptEncodingIdentity
 	acceptEncodingWildcard
 	outcomeEncodingChosen
@@ -62,25 +62,25 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 		}}
 }
 
-var negotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation) }}
+var encodingNegotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation) }}
 
 // negotiationStateKey is the key under which a request's [encodingNegotiation]
 // is stored with [filter.Exchange.SetPerFilterValue]. A separate key is needed
 // because all compressor filters of the chain share that value.
-type negotiationStateKey struct{}
+type encodingNegotiationKey struct{}
 
 func addCandidateCompressor(x *filter.Exchange, m candidateCompressor) {
-	c, ok := x.PerFilterValue(negotiationStateKey{}).(*encodingNegotiation)
+	c, ok := x.FilterPrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if !ok {
-		c = negotiationPool.Get().(*encodingNegotiation)
-		x.SetPerFilterValue(negotiationStateKey{}, c)
+		c = encodingNegotiationPool.Get().(*encodingNegotiation)
+		x.SetFilterPrivateData(encodingNegotiationKey{}, c)
 	}
 	c.candidateCompressors = append(c.candidateCompressors, m)
 }
 
 func releaseEncodingNegotiation(x *filter.Exchange) {
-	if c, ok := x.PerFilterValue(negotiationStateKey{}).(*encodingNegotiation); ok {
-		x.SetPerFilterValue(negotiationStateKey{}, nil)
+	if c, ok := x.FilterPrivateData(encodingNegotiationKey{}).(*encodingNegotiation); ok {
+		x.SetFilterPrivateData(encodingNegotiationKey{}, nil)
 		for i := range c.candidateCompressors {
 			m := &c.candidateCompressors[i]
 			for _, e := range m.encoders {
@@ -89,12 +89,12 @@ func releaseEncodingNegotiation(x *filter.Exchange) {
 		}
 		clear(c.candidateCompressors)
 		*c = encodingNegotiation{candidateCompressors: c.candidateCompressors[:0]}
-		negotiationPool.Put(c)
+		encodingNegotiationPool.Put(c)
 	}
 }
 
 func findCandidateCompressor(x *filter.Exchange, f *httpFilter) (*encodingNegotiation, *candidateCompressor) {
-	c, ok := x.PerFilterValue(negotiationStateKey{}).(*encodingNegotiation)
+	c, ok := x.FilterPrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if !ok {
 		return nil, nil
 	}
@@ -132,7 +132,7 @@ func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompres
 // header value, following Envoy's rules. Encoding names are case-sensitive, and
 // the highest q-value wins. In a tie, the last encoding that has choose_first
 // set wins, or the first encoding if none has it.
-func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, negotiationOutcome) {
+func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, acceptEncodingOutcome) {
 	var available []string // encodings enabled for this content type
 	var preferred []string
 	for i := range c.candidateCompressors {
@@ -140,7 +140,7 @@ func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) 
 		if !m.filter.responseConfig.allowsContentType(&x.Response.Fields) {
 			continue
 		}
-		if m.filter.chooseFirst {
+		if m.filter.preferredOnEqualQValue {
 			preferred = append(preferred, m.codec.encoding)
 		}
 		available = append(available, m.codec.encoding)

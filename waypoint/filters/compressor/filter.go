@@ -46,13 +46,13 @@ type Options struct {
 	Stats *metrics.Stats
 	// Libraries holds the compression libraries that are available in addition
 	// to gzip and zstd, keyed by the type name of their configuration.
-	Libraries map[string]Library
+	Libraries map[string]CompressionLibrary
 }
 
 // HTTP returns the filter's compiler.
-func HTTP(o Options) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *compressorv3.Compressor) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out,
@@ -60,10 +60,10 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 }
 
 type httpFilter struct {
-	filter.Named
-	filter.NoteList
-	codec       *codec
-	chooseFirst bool
+	filter.InstanceName
+	filter.ConfigWarningList
+	codec                  *pooledCompressor
+	preferredOnEqualQValue bool
 
 	requestConfig, responseConfig directionConfig
 	counters                      negotiationCounters // for responses only
@@ -95,10 +95,10 @@ var defaultContentTypes = []string{
 	"application/json", "image/svg+xml", "text/xml", "application/xhtml+xml",
 }
 
-func compile(base string, name filter.Named, c *compressorv3.Compressor, o Options) (filter.HTTP, error) {
+func compile(base string, name filter.InstanceName, c *compressorv3.Compressor, o Options) (filter.HTTPFilter, error) {
 	r := c.GetResponseDirectionConfig()
 	f := &httpFilter{
-		Named: name, chooseFirst: c.GetChooseFirst(),
+		InstanceName: name, preferredOnEqualQValue: c.GetChooseFirst(),
 		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(),
 		removeAcceptEncoding: r.GetRemoveAcceptEncodingHeader(),
 		statusHeaderEnabled:  r.GetStatusHeaderEnabled(), uncompressibleStatusCodes: r.GetUncompressibleResponseCodes(),
@@ -118,12 +118,12 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 	}
 	if f.codec == nil {
 		return &filter.Noop{
-			Named: name, NoteList: []string{
+			InstanceName: name, ConfigWarningList: []string{
 				"compressor_library: this library is not included in this binary; responses are not compressed",
 			},
 		}, nil
 	}
-	f.NoteList = f.codec.ignoredSettingWarnings
+	f.ConfigWarningList = f.codec.ignoredSettingWarnings
 	base += "compressor." + c.GetCompressorLibrary().GetName() + "." + f.codec.statName + "."
 	f.counters = newNegotiationCounters(o.Stats, base)
 	responsePrefix := base
@@ -194,10 +194,10 @@ func (d *directionConfig) allowsContentType(h *header.Fields) bool {
 // A routeConfig is a compiled CompressorPerRoute. A nil field leaves the
 // filter's setting in effect.
 type routeConfig struct {
-	filter.NoteList
+	filter.ConfigWarningList
 	compressResponses    *wrapperspb.BoolValue // whether to compress responses
 	removeAcceptEncoding *wrapperspb.BoolValue
-	codec                *codec
+	codec                *pooledCompressor
 }
 
 func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
@@ -217,7 +217,7 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 			}
 			if r.codec == nil {
 				r.compressResponses = wrapperspb.Bool(false)
-				r.NoteList = append(r.NoteList,
+				r.ConfigWarningList = append(r.ConfigWarningList,
 					"overrides.compressor_library: this library is not included in this binary; responses are "+
 						"not compressed")
 			}
@@ -228,11 +228,11 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 
 // Request records the client's Accept-Encoding header for the response, and
 // compresses the request body if that is configured.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	h := &x.Request.Fields
 	m := candidateCompressor{filter: f, codec: f.codec, compressesResponses: f.responseConfig.enabled}
 	remove := f.removeAcceptEncoding
-	if r, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
+	if r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
 		m.compressesResponses = xdsvalue.ValueOr(r.compressResponses, m.compressesResponses)
 		m.codec = cmp.Or(r.codec, m.codec)
 		remove = xdsvalue.ValueOr(r.removeAcceptEncoding, remove)
@@ -267,7 +267,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 		return
 	}
 	h, d := &x.Response.Fields, &f.responseConfig
-	longEnough, reason := m.compressesResponses && d.meetsMinContentLength(h), skipReasonWithoutStatusHeader
+	longEnough, reason := m.compressesResponses && d.meetsMinContentLength(h), unnamedCompressionSkipReason
 	if longEnough {
 		reason = f.reasonToSkipCompression(x.Response)
 	} else if m.compressesResponses {
@@ -288,7 +288,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	} else {
 		d.notCompressedCount.Inc()
 	}
-	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != skipReasonWithoutStatusHeader {
+	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != unnamedCompressionSkipReason {
 		h.Append("x-envoy-compression-status", m.codec.encoding+";"+reason)
 	}
 }
@@ -296,7 +296,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // skipReasonWithoutStatusHeader is the result of reasonToSkipCompression if a
 // response must not be compressed, but the x-envoy-compression-status header
 // has no value for the cause.
-const skipReasonWithoutStatusHeader = "-"
+const unnamedCompressionSkipReason = "-"
 
 // reasonToSkipCompression returns the reason why a sufficiently long response
 // must not be compressed, regardless of the client's Accept-Encoding. It
@@ -305,16 +305,16 @@ func (f *httpFilter) reasonToSkipCompression(response *message.Head) string {
 	h := &response.Fields
 	switch {
 	case response.Upgrade != "":
-		return skipReasonWithoutStatusHeader
+		return unnamedCompressionSkipReason
 	case !f.responseConfig.allowsContentType(h):
 		return "ContentTypeNotAllowed"
 	case hasToken(h, "cache-control", "no-transform"):
-		return skipReasonWithoutStatusHeader
+		return unnamedCompressionSkipReason
 	case f.disableOnEtag && !f.weakenEtag && hasHeader(h, "etag"):
 		f.counters.skippedForETag.Inc()
 		return "EtagNotAllowed"
 	case hasHeader(h, "content-encoding"):
-		return skipReasonWithoutStatusHeader
+		return unnamedCompressionSkipReason
 	case slices.Contains(f.uncompressibleStatusCodes, uint32(response.Status)):
 		// A status has three digits.
 		return "StatusCodeNotAllowed"
@@ -330,7 +330,7 @@ func (f *httpFilter) adjustEtag(h *header.Fields) {
 	switch {
 	case !ok, strings.HasPrefix(tag, "W/"), strings.HasPrefix(tag, "w/"):
 	case f.weakenEtag:
-		h.SetByName("etag", "W/"+tag)
+		h.SetByLowercaseName("etag", "W/"+tag)
 	default:
 		h.DelByName("etag")
 	}
@@ -345,7 +345,7 @@ func addVaryHeader(h *header.Fields) {
 	case !ok:
 		h.Append("vary", name)
 	case !listContains(list, func(w string) bool { return w == name }):
-		h.SetByName("vary", list+", "+name)
+		h.SetByLowercaseName("vary", list+", "+name)
 	}
 }
 

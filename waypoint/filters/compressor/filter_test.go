@@ -22,10 +22,10 @@ import (
 
 const compressorLibraryJSONTemplate = `"compressor_library":{"name":"l","typed_config":{"@type":"type.googleapis.com/envoy.extensions.compression.%[1]s.compressor.v3.%[2]s"}}`
 
-func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) filter.HTTP {
+func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) filter.HTTPFilter {
 	t.Helper()
 	title := strings.ToUpper(library[:1]) + library[1:]
-	return MustCompile(t, HTTP(Options{Stats: stats}), library,
+	return MustCompile(t, NewHTTPFilterCompiler(Options{Stats: stats}), library,
 		ParseJSON(t, &compressorv3.Compressor{},
 			"{"+fmt.Sprintf(compressorLibraryJSONTemplate, library, title)+config+"}"))
 }
@@ -36,7 +36,7 @@ func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) fil
 // response headers as alternating names and values. roundTrip returns the
 // exchange and the resulting response headers.
 func roundTrip(
-	t testing.TB, chain []filter.HTTP, accept string, length int, headers ...string,
+	t testing.TB, chain []filter.HTTPFilter, accept string, length int, headers ...string,
 ) (*filter.Exchange, *header.Fields) {
 	t.Helper()
 	x := New("GET", "/")
@@ -53,36 +53,36 @@ func roundTrip(
 		h.Append("content-length", fmt.Sprint(length))
 	}
 	for i := 0; i < len(headers); i += 2 {
-		h.SetByName(headers[i], headers[i+1])
+		h.SetByLowercaseName(headers[i], headers[i+1])
 	}
-	CallbacksOf(x).Body = []byte("some")
+	FakeCallbacksOf(x).Body = []byte("some")
 	for i := len(chain) - 1; i >= 0; i-- {
-		if r, ok := chain[i].(filter.Responder); ok {
+		if r, ok := chain[i].(filter.ResponseHeaderFilter); ok {
 			r.Response(x)
 		}
 	}
 	return x, h
 }
 
-func callFinishOnFilters(chain []filter.HTTP, x *filter.Exchange) {
+func callFinishOnFilters(chain []filter.HTTPFilter, x *filter.Exchange) {
 	for _, f := range chain {
-		f.(filter.Finisher).Finish(x)
+		f.(filter.RequestEndObserver).Finish(x)
 	}
 }
 
 // TestSelectedEncodingDoesNotLeakBetweenRequests verifies that the encoding
 // selected for one request does not leak to the next.
 func TestSelectedEncodingDoesNotLeakBetweenRequests(t *testing.T) {
-	chain := []filter.HTTP{
+	chain := []filter.HTTPFilter{
 		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
 	}
 	x, _ := roundTrip(t, chain, "zstd, gzip", -1)
-	c := x.PerFilterValue(negotiationStateKey{}).(*encodingNegotiation)
+	c := x.FilterPrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if _, err := RunBodyFilters(x, nil, "a text"); err != nil {
 		t.Fatal(err)
 	}
 	callFinishOnFilters(chain, x)
-	if dirty := UnclearedFields(c); len(dirty) > 0 || x.PerFilterValue(negotiationStateKey{}) != nil {
+	if dirty := FieldsNotResetForReuse(c); len(dirty) > 0 || x.FilterPrivateData(encodingNegotiationKey{}) != nil {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }
@@ -95,13 +95,13 @@ func TestEachChunkIsFlushed(t *testing.T) {
 		"gzip": func(r io.Reader) (io.Reader, error) { return gzip.NewReader(r) },
 		"zstd": func(r io.Reader) (io.Reader, error) { return zstd.NewReader(r, zstd.WithDecoderConcurrency(1)) },
 	} {
-		chain := []filter.HTTP{buildFilter(t, metrics.NewStats(), library, "")}
+		chain := []filter.HTTPFilter{buildFilter(t, metrics.NewStats(), library, "")}
 		for range 2 { // the second pass reuses the encoder
 			x, h := roundTrip(t, chain, library, -1)
 			if got, _ := h.Get("content-encoding"); got != library {
 				t.Fatalf("%s: content-encoding %q", library, got)
 			}
-			body := CallbacksOf(x).BodyFilters[0]
+			body := FakeCallbacksOf(x).BodyFilters[0]
 			in, out := io.Pipe()
 			read := make(chan string)
 			go func() {
@@ -148,7 +148,7 @@ func TestEachChunkIsFlushed(t *testing.T) {
 // followed by gzip selects the same encoding as Envoy.
 func TestAcceptEncodingSelectionMatchesEnvoy(t *testing.T) {
 	stats := metrics.NewStats()
-	chain := []filter.HTTP{buildFilter(t, stats, "zstd", ""), buildFilter(t, stats, "gzip", "")}
+	chain := []filter.HTTPFilter{buildFilter(t, stats, "zstd", ""), buildFilter(t, stats, "gzip", "")}
 	for accept, want := range map[string]string{
 		"gzip": "gzip", "zstd": "zstd", "gzip,zstd": "gzip", "zstd;q=0.5, gzip": "gzip", "*": "zstd",
 		"gzip;q=0.9,*": "zstd", "*;q=0,gzip": "gzip",
@@ -163,13 +163,13 @@ func TestAcceptEncodingSelectionMatchesEnvoy(t *testing.T) {
 		}
 		callFinishOnFilters(chain, x)
 	}
-	both := []filter.HTTP{
+	both := []filter.HTTPFilter{
 		buildFilter(t, stats, "gzip", `,"choose_first":true`), buildFilter(t, stats, "zstd", `,"choose_first":true`),
 	}
 	if _, h := roundTrip(t, both, "zstd,gzip", 1000); headerValue(h, "content-encoding") != "gzip" {
 		t.Errorf("of two that are preferred, %q is taken and not the client's last", headerValue(h, "content-encoding"))
 	}
-	prefers := []filter.HTTP{buildFilter(t, stats, "gzip", ""), buildFilter(t, stats, "zstd", `,"choose_first":true`)}
+	prefers := []filter.HTTPFilter{buildFilter(t, stats, "gzip", ""), buildFilter(t, stats, "zstd", `,"choose_first":true`)}
 	if _, h := roundTrip(t, prefers, "gzip,zstd", 1000); h.Len() == 0 || headerValue(h, "content-encoding") != "zstd" {
 		t.Errorf("%v", h.All())
 	}
@@ -183,7 +183,7 @@ func headerValue(h *header.Fields, name string) string {
 // TestCompressionStatusHeaderMatchesEnvoy verifies that
 // x-envoy-compression-status reports the same reasons as in Envoy.
 func TestCompressionStatusHeaderMatchesEnvoy(t *testing.T) {
-	chain := []filter.HTTP{
+	chain := []filter.HTTPFilter{
 		buildFilter(t, metrics.NewStats(), "gzip",
 			`,"response_direction_config":{"status_header_enabled":true,"disable_on_etag_header":true}`),
 	}
@@ -211,30 +211,30 @@ func TestCompressionStatusHeaderMatchesEnvoy(t *testing.T) {
 // TestBodyStaysUncompressed verifies that nothing is compressed if memory is
 // exhausted, if the route disables the filter or if the library is unavailable.
 func TestBodyStaysUncompressed(t *testing.T) {
-	c := HTTP(Options{Stats: metrics.NewStats()})
+	c := NewHTTPFilterCompiler(Options{Stats: metrics.NewStats()})
 	f := buildFilter(t, metrics.NewStats(), "gzip", `,"request_direction_config":{}`)
 	x := New("POST", "/", "content-type: text/plain")
-	CallbacksOf(x).Body, CallbacksOf(x).MemoryBudgetExhausted = []byte("some"), true
-	if f.Request(x); len(CallbacksOf(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
+	FakeCallbacksOf(x).Body, FakeCallbacksOf(x).MemoryBudgetExhausted = []byte("some"), true
+	if f.Request(x); len(FakeCallbacksOf(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
 		t.Error("without memory")
 	}
-	callFinishOnFilters([]filter.HTTP{f}, x)
+	callFinishOnFilters([]filter.HTTPFilter{f}, x)
 
 	off, err := c.NewPerRouteConfig(ParseJSON(t, &compressorv3.CompressorPerRoute{}, `{"disabled":true}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x = New("GET", "/", "accept-encoding: gzip")
-	SetPerRoute(x, off)
+	SetPerRouteConfig(x, off)
 	f.Request(x)
-	x.Response, CallbacksOf(x).Body = &message.Head{Status: 200}, []byte("some")
-	if f.(filter.Responder).Response(x); x.Response.Fields.Len() > 0 {
+	x.Response, FakeCallbacksOf(x).Body = &message.Head{Status: 200}, []byte("some")
+	if f.(filter.ResponseHeaderFilter).Response(x); x.Response.Fields.Len() > 0 {
 		t.Errorf("where the route turns it off: %v", x.Response.Fields.All())
 	}
 
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")
-	if x, h := roundTrip(t, []filter.HTTP{f}, "br", 1000); len(IgnoredSettingWarnings(f)) != 1 || h.Len() != 2 ||
-		len(CallbacksOf(x).BodyFilters) > 0 {
+	if x, h := roundTrip(t, []filter.HTTPFilter{f}, "br", 1000); len(IgnoredSettingWarnings(f)) != 1 || h.Len() != 2 ||
+		len(FakeCallbacksOf(x).BodyFilters) > 0 {
 		t.Errorf("without the library: notes %q, %v", IgnoredSettingWarnings(f), h.All())
 	}
 }

@@ -16,15 +16,15 @@ import (
 )
 
 // builtinLibraries holds the compression libraries that every binary includes.
-var builtinLibraries = map[string]Library{
+var builtinLibraries = map[string]CompressionLibrary{
 	"envoy.extensions.compression.gzip.compressor.v3.Gzip": {Encoding: "gzip", StatName: "gzip", Compile: compileGzip},
 	"envoy.extensions.compression.zstd.compressor.v3.Zstd": {Encoding: "zstd", StatName: "zstd", Compile: compileZstd},
 }
 
-func compileGzip(config proto.Message) (Settings, error) {
+func compileGzip(config proto.Message) (CompiledLibraryConfig, error) {
 	c, ok := config.(*gzipv3.Gzip)
 	if !ok {
-		return Settings{}, errors.New("not a Gzip configuration")
+		return CompiledLibraryConfig{}, errors.New("not a Gzip configuration")
 	}
 	level := int(c.GetCompressionLevel())
 	switch {
@@ -34,7 +34,7 @@ func compileGzip(config proto.Message) (Settings, error) {
 		level = flate.DefaultCompression
 	}
 	if _, err := flate.NewWriter(io.Discard, level); err != nil {
-		return Settings{}, err
+		return CompiledLibraryConfig{}, err
 	}
 	flatePool := &sync.Pool{New: func() any {
 		z, err := flate.NewWriter(nil, level)
@@ -43,7 +43,7 @@ func compileGzip(config proto.Message) (Settings, error) {
 		}
 		return z
 	}}
-	return Settings{NewWriter: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} }}, nil
+	return CompiledLibraryConfig{NewWriter: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} }}, nil
 }
 
 // A gzipWriter writes the gzip format (RFC 1952) without holding memory between
@@ -128,10 +128,10 @@ const (
 	zstdEncoderMemoryBytes = 2 << 20
 )
 
-func compileZstd(config proto.Message) (Settings, error) {
+func compileZstd(config proto.Message) (CompiledLibraryConfig, error) {
 	c, ok := config.(*zstdv3.Zstd)
 	if !ok {
-		return Settings{}, errors.New("not a Zstd configuration")
+		return CompiledLibraryConfig{}, errors.New("not a Zstd configuration")
 	}
 	level := int(c.GetCompressionLevel().GetValue())
 	if level == 0 {
@@ -142,7 +142,7 @@ func compileZstd(config proto.Message) (Settings, error) {
 		zstd.WithWindowSize(zstdWindowBytes),
 		zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true),
 	}
-	s := Settings{WriterMemoryBytes: zstdEncoderMemoryBytes, NewWriter: func(w io.Writer) Writer {
+	s := CompiledLibraryConfig{WriterMemoryBytes: zstdEncoderMemoryBytes, NewWriter: func(w io.Writer) Writer {
 		z, err := zstd.NewWriter(w, options...)
 		if err != nil {
 			panic(err) // the options are validated below

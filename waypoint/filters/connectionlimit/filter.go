@@ -31,10 +31,10 @@ import (
 
 // Network returns the filter's compiler. The filter registers its counter in
 // stats.
-func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
-	return filter.NewCompiler(func(name filter.Named, c *limitv3.ConnectionLimit) (filter.Network, error) {
+func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.NetworkFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
 		return &networkFilter{
-			Named: name, maxConnections: c.GetMaxConnections().GetValue(), closeDelay: c.GetDelay().AsDuration(),
+			InstanceName: name, maxConnections: c.GetMaxConnections().GetValue(), closeDelay: c.GetDelay().AsDuration(),
 			disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
 			limitedConns: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
 			openConns:    map[uint64]bool{},
@@ -43,7 +43,7 @@ func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 }
 
 type networkFilter struct {
-	filter.Named
+	filter.InstanceName
 	maxConnections uint64
 	closeDelay     time.Duration
 	disabled       bool
@@ -57,7 +57,7 @@ type networkFilter struct {
 func (f *networkFilter) TCPOnly() {}
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.disabled || !c.MarkCountedByFilter(f) {
+	if f.disabled || !c.CountOncePerFilter(f) {
 		return nil
 	}
 	f.mu.Lock()
@@ -75,7 +75,7 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 }
 
 // Report stops counting a session when it closes.
-func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
+func (f *networkFilter) ReportTCPSession(r *telemetry.Record, phase filter.TCPSessionPhase) {
 	if phase == filter.SessionClosed {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -84,4 +84,4 @@ func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 }
 
 // Interval returns 0, because the filter needs no periodic reports.
-func (f *networkFilter) Interval() time.Duration { return 0 }
+func (f *networkFilter) ReportInterval() time.Duration { return 0 }

@@ -12,10 +12,10 @@ import (
 )
 
 func TestConnectionsAboveLimitAreRejected(t *testing.T) {
-	f := MustCompile(t, Network(metrics.NewStats()), "a", ParseJSON(t, &limitv3.ConnectionLimit{},
+	f := MustCompile(t, NewNetworkFilterCompiler(metrics.NewStats()), "a", ParseJSON(t, &limitv3.ConnectionLimit{},
 		`{"stat_prefix":"a","max_connections":2,"delay":"1s"}`)).(*networkFilter)
 	connect := func(id uint64) *filter.Denial { return f.Connect(&filter.Conn{ID: id}) }
-	end := func(id uint64) { f.Report(&telemetry.Record{ConnectionID: id}, filter.SessionClosed) }
+	end := func(id uint64) { f.ReportTCPSession(&telemetry.Record{ConnectionID: id}, filter.SessionClosed) }
 	if connect(1) != nil || connect(2) != nil {
 		t.Fatal("two may be open")
 	}
@@ -32,7 +32,7 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 	if connect(5) != nil {
 		t.Error("there is room again")
 	}
-	if f.Connect(&filter.Conn{ID: 6, PassedNetworkFilters: true}) != nil || len(f.openConns) != 2 {
+	if f.Connect(&filter.Conn{ID: 6, AllowedByNetworkFilters: true}) != nil || len(f.openConns) != 2 {
 		t.Error("a session that was open before the filter came is left alone, and not counted")
 	}
 	rechecked := &filter.Conn{ID: 7}

@@ -40,11 +40,13 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return newCompiler(stats, rand.Uint64N) }
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+	return newCompiler(stats, rand.Uint64N)
+}
 
-func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	out := filter.NewCompiler(func(name filter.Named, _ *corsv3.Cors) (filter.HTTP, error) {
-		return &httpFilter{Named: name, randN: randN,
+func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.InstanceName, _ *corsv3.Cors) (filter.HTTPFilter, error) {
+		return &httpFilter{InstanceName: name, randN: randN,
 			validOriginCount:   stats.Counter("http.cors.origin_valid"),
 			invalidOriginCount: stats.Counter("http.cors.origin_invalid")}, nil
 	})
@@ -53,7 +55,7 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compi
 
 // A policy is a compiled CorsPolicy.
 type policy struct {
-	filter.NoteList
+	filter.ConfigWarningList
 	allowedOrigins             route.NameMatcher
 	allowMethods, allowHeaders string // "*" echoes the requested values
 	exposeHeaders, maxAge      string
@@ -62,7 +64,7 @@ type policy struct {
 	// forwardUnmatchedPreflights makes the filter forward preflight requests
 	// from disallowed origins upstream.
 	forwardUnmatchedPreflights             bool
-	enabledFraction, shadowEnabledFraction callout.Fraction
+	enabledFraction, shadowEnabledFraction callout.RequestFraction
 }
 
 func compile(c *corsv3.CorsPolicy) (*policy, error) {
@@ -75,8 +77,8 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 		forwardUnmatchedPreflights: xdsvalue.ValueOr(c.GetForwardNotMatchingPreflights(), true),
 	}
 	p.enabledFraction, p.shadowEnabledFraction = p.compileFraction("filter_enabled", c.GetFilterEnabled(),
-		callout.FractionOfAllRequests),
-		p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.Fraction{})
+		callout.HundredPercent),
+		p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.RequestFraction{})
 	var err error
 	if p.allowedOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
 		Patterns: c.GetAllowOriginStringMatch(),
@@ -87,10 +89,10 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 }
 
 func (p *policy) compileFraction(
-	field string, f *corev3.RuntimeFractionalPercent, fallback callout.Fraction,
-) callout.Fraction {
+	field string, f *corev3.RuntimeFractionalPercent, fallback callout.RequestFraction,
+) callout.RequestFraction {
 	if f.GetRuntimeKey() != "" {
-		p.NoteList = append(p.NoteList, field+".runtime_key: Envoy runtime keys are not supported; using default_value")
+		p.ConfigWarningList = append(p.ConfigWarningList, field+".runtime_key: Envoy runtime keys are not supported; using default_value")
 	}
 	return callout.RuntimeFraction(f, fallback)
 }
@@ -103,7 +105,7 @@ func (p *policy) allowsOrigin(o string) bool {
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	randN                                func(n uint64) uint64
 	validOriginCount, invalidOriginCount *metrics.Counter
 }
@@ -118,8 +120,8 @@ type allowedOrigin struct {
 
 // Request checks the request's origin against the route's policy and responds
 // to preflight requests.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	p, ok := x.PerRoute(f.Name()).(*policy)
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	p, ok := x.PerRouteFilterConfig(f.Name()).(*policy)
 	if !ok {
 		return filter.Continue
 	}
@@ -141,13 +143,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	if ok {
-		x.SetPerFilterValue(f, &allowedOrigin{p, o})
+		x.SetFilterPrivateData(f, &allowedOrigin{p, o})
 	}
 	requestedMethod, _ := x.Request.Get("access-control-request-method")
 	if x.Request.Method != http.MethodOptions || requestedMethod == "" || !ok && p.forwardUnmatchedPreflights {
 		return filter.Continue
 	}
-	return x.Reply(filter.Reply{
+	return x.SendLocalReply(filter.Reply{
 		Status: http.StatusOK, ResponseCodeDetails: "cors_response",
 		Headers: p.preflightHeaders(x, o, ok, requestedMethod),
 	})
@@ -188,16 +190,16 @@ func (p *policy) preflightHeaders(x *filter.Exchange, origin string, ok bool, me
 // Response adds the CORS headers to the response for an allowed origin. As in
 // Envoy, this includes preflight responses.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	a, ok := x.PerFilterValue(f).(*allowedOrigin)
+	a, ok := x.FilterPrivateData(f).(*allowedOrigin)
 	if !ok {
 		return
 	}
 	h := &x.Response.Fields
-	h.SetByName("access-control-allow-origin", a.origin)
+	h.SetByLowercaseName("access-control-allow-origin", a.origin)
 	if a.policy.allowCredentials {
-		h.SetByName("access-control-allow-credentials", "true")
+		h.SetByLowercaseName("access-control-allow-credentials", "true")
 	}
 	if a.policy.exposeHeaders != "" {
-		h.SetByName("access-control-expose-headers", a.policy.exposeHeaders)
+		h.SetByLowercaseName("access-control-expose-headers", a.policy.exposeHeaders)
 	}
 }

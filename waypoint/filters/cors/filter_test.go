@@ -28,12 +28,12 @@ func roundTrip(
 		if err != nil {
 			t.Fatal(err)
 		}
-		SetPerRoute(x, p)
+		SetPerRouteConfig(x, p)
 	}
 	x.Response = &message.Head{Status: 200}
 	preflight = f.Request(x) == filter.Stop
 	if preflight {
-		r := x.TakeReply()
+		r := x.TakePendingLocalReply()
 		if r.Status != 200 || r.Body != "" || r.ResponseCodeDetails != "cors_response" {
 			t.Errorf("%+v", r)
 		}
@@ -186,7 +186,7 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	}
 	p, err := compile(ParseJSON(t, &corsv3.CorsPolicy{},
 		`{"filter_enabled":{"runtime_key":"x","default_value":{"numerator":100}}}`))
-	if err != nil || len(p.Notes()) != 1 {
-		t.Errorf("notes %q, error %v", p.Notes(), err)
+	if err != nil || len(p.ConfigWarnings()) != 1 {
+		t.Errorf("notes %q, error %v", p.ConfigWarnings(), err)
 	}
 }

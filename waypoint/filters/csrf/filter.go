@@ -31,9 +31,9 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *csrfv3.CsrfPolicy) (filter.HTTPFilter, error) {
 			p, err := compile(c)
 			counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + suffix) }
 			return &httpFilter{
@@ -44,14 +44,14 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 }
 
 type policy struct {
-	enabledFraction, shadowEnabledFraction callout.Fraction
+	enabledFraction, shadowEnabledFraction callout.RequestFraction
 	additionalOrigins                      route.NameMatcher // other hosts that may send requests
 }
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 	p := &policy{
-		enabledFraction:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.FractionOfAllRequests),
-		shadowEnabledFraction: callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{}),
+		enabledFraction:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
+		shadowEnabledFraction: callout.RuntimeFraction(c.GetShadowEnabled(), callout.RequestFraction{}),
 	}
 	var err error
 	if p.additionalOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
@@ -63,20 +63,20 @@ func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	policy                                             *policy
 	missingOriginCount, invalidRequests, validRequests *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	switch x.Request.Method {
 	case http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete:
 	default:
 		return filter.Continue
 	}
-	p := filter.PerRouteConfigOr(x, f.Name(), f.policy)
-	enforced := p.enabledFraction.Sample()
-	if !enforced && !p.shadowEnabledFraction.Sample() {
+	p := filter.PerRouteConfigOrDefault(x, f.Name(), f.policy)
+	enforced := p.enabledFraction.SelectsRandomly()
+	if !enforced && !p.shadowEnabledFraction.SelectsRandomly() {
 		return filter.Continue
 	}
 	source, present := x.Request.Get("origin")
@@ -95,7 +95,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !enforced {
 		return filter.Continue
 	}
-	return x.Reply(filter.Reply{
+	return x.SendLocalReply(filter.Reply{
 		Status: http.StatusForbidden, Body: "Invalid origin", ResponseCodeDetails: "csrf_origin_mismatch",
 		Cause: failures.BadRequest, Reason: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
 	})

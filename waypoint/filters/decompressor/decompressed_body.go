@@ -122,9 +122,9 @@ func (b *decompressedBody) addTrailers() {
 	if received := b.compressedInput.source.Trailer(); received != nil {
 		b.trailers = received.Clone()
 	}
-	b.trailers.SetByName(b.filter.byteCountTrailerPrefix+"-compressed-bytes",
+	b.trailers.SetByLowercaseName(b.filter.byteCountTrailerPrefix+"-compressed-bytes",
 		strconv.FormatUint(b.compressedInput.bytesRead, 10))
-	b.trailers.SetByName(b.filter.byteCountTrailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
+	b.trailers.SetByLowercaseName(b.filter.byteCountTrailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
 }
 
 // reserveMemory charges the given number of bytes to the memory budget until
@@ -132,7 +132,7 @@ func (b *decompressedBody) addTrailers() {
 func (b *decompressedBody) reserveMemory(bytes int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.memoryReleased || !b.filter.memoryBudget.Hold(int64(bytes)) {
+	if b.memoryReleased || !b.filter.memoryBudget.TryReserve(int64(bytes)) {
 		return errNoMemory
 	}
 	b.reservedBytes += int64(bytes)

@@ -32,19 +32,21 @@ type Options struct {
 	Stats *metrics.Stats
 	// MemoryBudget limits the memory of all decoders. A nil Budget is
 	// unlimited.
-	MemoryBudget *h2.Budget
+	MemoryBudget *h2.MemoryBudget
 	// Libraries are the optional compression libraries; see
 	// [compressor.Options].
-	Libraries map[string]compressor.Library
+	Libraries map[string]compressor.CompressionLibrary
 }
 
 // HTTP returns the filter's compiler.
-func HTTP(o Options) filter.Compiler[filter.HTTP] { return filter.NewCompilerWithStatPrefix(o.compile) }
+func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompilerWithStatPrefix(o.compile)
+}
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	library                       decoderLibrary
-	memoryBudget                  *h2.Budget
+	memoryBudget                  *h2.MemoryBudget
 	requestConfig, responseConfig directionConfig
 	advertiseEncoding             bool   // add the coding to the request's Accept-Encoding
 	byteCountTrailerPrefix        string // of the trailers with the byte counts
@@ -58,7 +60,7 @@ type directionConfig struct {
 	decompressedCount, notDecompressedCount, compressedBytes, uncompressedBytes *metrics.Counter
 }
 
-func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Decompressor) (filter.HTTP, error) {
+func (o Options) compile(stats string, name filter.InstanceName, c *decompressorv3.Decompressor) (filter.HTTPFilter, error) {
 	lib, err := o.compileLibrary(c.GetDecompressorLibrary().GetTypedConfig())
 	if err != nil {
 		return nil, fmt.Errorf("decompressor_library: %w", err)
@@ -66,7 +68,7 @@ func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Deco
 	libraryName := c.GetDecompressorLibrary().GetName()
 	stats += "decompressor." + libraryName + "." + lib.statName + "."
 	f := &httpFilter{
-		Named: name, library: lib, memoryBudget: o.MemoryBudget,
+		InstanceName: name, library: lib, memoryBudget: o.MemoryBudget,
 		requestConfig: o.newDirectionConfig(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
 		responseConfig: o.newDirectionConfig(stats+"response.",
 			c.GetResponseDirectionConfig().GetCommonConfig()),
@@ -94,7 +96,7 @@ func (o Options) newDirectionConfig(
 }
 
 // Request implements [filter.HTTP].
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	fields := &x.Request.Fields
 	if f.advertiseEncoding {
 		// As in Envoy, the coding replaces an entry for it that has a q-value.
@@ -102,7 +104,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 			coding, _, _ := strings.Cut(t, ";")
 			return strings.EqualFold(strings.TrimSpace(coding), f.library.encoding)
 		})
-		fields.SetByName("accept-encoding", strings.Join(append(accepted, f.library.encoding), ","))
+		fields.SetByLowercaseName("accept-encoding", strings.Join(append(accepted, f.library.encoding), ","))
 	}
 	f.decompress(x, fields, &f.requestConfig)
 	return filter.Continue
@@ -133,7 +135,7 @@ func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *di
 	d.decompressedCount.Inc()
 	fields.Del(header.ContentLength)
 	if len(codings) > 1 {
-		fields.SetByName("content-encoding", strings.Join(codings[1:], ","))
+		fields.SetByLowercaseName("content-encoding", strings.Join(codings[1:], ","))
 	} else {
 		fields.DelByName("content-encoding")
 	}

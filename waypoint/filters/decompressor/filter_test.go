@@ -53,34 +53,34 @@ func (c testEncoding) compress(text string) []byte {
 	return b.Bytes()
 }
 
-func (c testEncoding) buildFilter(t *testing.T, budget *h2.Budget, settings string) filter.HTTP {
+func (c testEncoding) buildFilter(t *testing.T, budget *h2.MemoryBudget, settings string) filter.HTTPFilter {
 	t.Helper()
 	config := filtertest.ParseJSON(t, &decompressorv3.Decompressor{},
 		`{"decompressor_library": {"name": "lib", "typed_config":
 		{"@type": "type.googleapis.com/envoy.extensions.compression.`+c.configType+`"}}`+settings+`}`)
-	return filtertest.MustCompile(t, HTTP(Options{
-		Stats: metrics.NewStats(), MemoryBudget: budget, Libraries: brotli.Libraries(),
+	return filtertest.MustCompile(t, NewHTTPFilterCompiler(Options{
+		Stats: metrics.NewStats(), MemoryBudget: budget, Libraries: brotli.CompressorsByConfigType(),
 	}), "f", config)
 }
 
 // A readerSource supplies a compressed body from an io.Reader.
-type readerSource struct{ io.Reader }
+type readerBodySource struct{ io.Reader }
 
-func (readerSource) Buffered() (int, bool)   { return 0, false }
-func (readerSource) Trailer() *header.Fields { return nil }
-func (readerSource) Close()                  {}
+func (readerBodySource) Buffered() (int, bool)   { return 0, false }
+func (readerBodySource) Trailer() *header.Fields { return nil }
+func (readerBodySource) Close()                  {}
 
 // startRequest passes a request through the filter and returns its decompressed
 // body.
 func (c testEncoding) startRequest(
-	t *testing.T, budget *h2.Budget, compressed io.Reader,
+	t *testing.T, budget *h2.MemoryBudget, compressed io.Reader,
 ) (filter.BodySource, *filtertest.FakeCallbacks) {
 	t.Helper()
 	x := filtertest.New("POST", "/", "content-encoding: "+c.name)
-	callbacks := filtertest.CallbacksOf(x)
+	callbacks := filtertest.FakeCallbacksOf(x)
 	callbacks.Body = []byte{}
 	c.buildFilter(t, budget, "").Request(x)
-	callbacks.BodySource.(*decompressedBody).compressedInput.source = readerSource{compressed}
+	callbacks.BodySource.(*decompressedBody).compressedInput.source = readerBodySource{compressed}
 	return callbacks.BodySource, callbacks
 }
 
@@ -190,7 +190,7 @@ func TestRequestEncodingHeadersAreUpdated(t *testing.T) {
 		{`, "request_direction_config": {"advertise_accept_encoding": false}`, nil, "|5|"},
 	} {
 		x := filtertest.New("POST", "/", append(c.headers, "content-length: 5")...)
-		filtertest.CallbacksOf(x).Body = []byte("12345")
+		filtertest.FakeCallbacksOf(x).Body = []byte("12345")
 		testEncodings()[0].buildFilter(t, nil, c.settings).Request(x)
 		value := func(name string) string { v, _ := x.Request.Get(name); return v }
 		if got := value("content-encoding") + "|" + value("content-length") + "|" +

@@ -15,15 +15,15 @@ import (
 
 // Deps holds the parts of the proxy that filters use, such as metrics, clusters
 // and the log. Each filter uses only some of them.
-type Deps struct {
+type FilterDependencies struct {
 	Stats *metrics.Stats
 	// RouteOptions holds the options for settings that filters have in common
 	// with routes: format strings, expressions and the node's name.
 	RouteOptions route.Options
 	// Clusters provides connections to the external services that filters call.
 	// Outages tracks when those services fail and recover, and may be nil.
-	Clusters      *cluster.Manager
-	OutageTracker *callout.OutageTracker
+	Clusters               *cluster.Manager
+	ExternalServiceOutages *callout.OutageTracker
 	// AuthzDecisionMetrics and DenialLogger record the decisions of
 	// authorization services. Both may be nil.
 	AuthzDecisionMetrics *metrics.Decisions
@@ -31,7 +31,7 @@ type Deps struct {
 	// MemoryBudget accounts for memory that outlives a request, such as the
 	// state of a script. Memory of a single request is reserved with
 	// Exchange.Hold, which draws on the same budget. A nil Budget is unlimited.
-	MemoryBudget *h2.Budget
+	MemoryBudget *h2.MemoryBudget
 	// Log receives script output, script errors and other rarely needed
 	// messages. If it is nil, they are discarded.
 	Log *slog.Logger
@@ -39,7 +39,7 @@ type Deps struct {
 
 // WithDefaults returns a copy of p in which Log and DenialLogger are not nil.
 // All filters of one compiler share the copy.
-func (p Deps) WithDefaults() *Deps {
+func (p FilterDependencies) WithDefaults() *FilterDependencies {
 	if p.Log == nil {
 		p.Log = slog.New(slog.DiscardHandler)
 	}

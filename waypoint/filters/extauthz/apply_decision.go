@@ -26,13 +26,13 @@ const (
 
 // Request implements [filter.HTTP]. If the filter is enabled for the request,
 // it calls the authorization service and applies the decision.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	routeConfig, _ := x.PerRoute(f.Name()).(*routeSettings)
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	routeConfig, _ := x.PerRouteFilterConfig(f.Name()).(*routeSettings)
 	if routeConfig != nil && routeConfig.disabled {
 		return filter.Continue
 	}
-	if enabled := f.enabledFraction.Sample(); !enabled ||
-		f.enabledMetadataMatcher != nil && !f.enabledMetadataMatcher.Match(x.Metadata.Get) {
+	if enabled := f.enabledFraction.SelectsRandomly(); !enabled ||
+		f.runOnlyIfMetadataMatches != nil && !f.runOnlyIfMetadataMatches.Match(x.Metadata.Get) {
 		f.counters.disabledRequestCount.Inc()
 		if f.denyWhenDisabled {
 			return f.failClosed(x, f.errorStatus, responseCodeDetailsError,
@@ -49,7 +49,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return f.authorize(x, routeConfig)
 }
 
-func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) filter.Action {
+func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) filter.FilterChainAction {
 	q := checkInput{service: f.service}
 	settings := f.requestBodySettings
 	if routeConfig != nil {
@@ -74,7 +74,7 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) f
 			// As in Envoy, failure_mode_allow does not apply here.
 			reply := callout.PayloadTooLargeReply(strconv.Itoa(settings.maxBytes))
 			reply.Cause = failures.AuthorizationLimit
-			return x.Reply(reply)
+			return x.SendLocalReply(reply)
 		}
 	}
 	q.contextExtensions = f.contextExtensions(x, routeConfig)
@@ -110,7 +110,7 @@ func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *routeSet
 // the request's route, and elapsed is the duration of the call to the service.
 func (f *httpFilter) applyResult(
 	x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration,
-) filter.Action {
+) filter.FilterChainAction {
 	if a.hasUnknownAppendAction && f.validateMutations {
 		return f.rejectInvalidResponse(x, routeCluster, "a header has an unknown append_action")
 	}
@@ -129,7 +129,7 @@ func (f *httpFilter) applyResult(
 			f.storeShadowDecision(x, shadowDecision{Result: "OK", Status: http.StatusOK})
 		}
 		if len(a.responseHeaders) > 0 {
-			x.SetPerFilterValue(f, a.responseHeaders)
+			x.SetFilterPrivateData(f, a.responseHeaders)
 		}
 		return filter.Continue
 	case outcomeDenied:
@@ -143,7 +143,7 @@ func (f *httpFilter) applyResult(
 		}
 		status := validStatusOr(a.status, http.StatusForbidden)
 		f.recordDecision(x, false, deniedReason(status))
-		return x.Reply(filter.Reply{
+		return x.SendLocalReply(filter.Reply{
 			Status: status, Body: body, ResponseCodeDetails: responseCodeDetailsDenied,
 			ResponseFlag: telemetry.FlagUnauthorizedExternalService,
 			Headers:      a.replyHeaders(),
@@ -162,7 +162,7 @@ func (f *httpFilter) applyResult(
 		return f.rejectInvalidResponse(x, routeCluster, err.Error())
 	}
 	f.recordDecision(x, false, serviceFailureReasonPrefix+a.errorReason)
-	return x.Reply(filter.Reply{Status: validStatusOr(a.status, f.errorStatus), Body: a.body,
+	return x.SendLocalReply(filter.Reply{Status: validStatusOr(a.status, f.errorStatus), Body: a.body,
 		ResponseCodeDetails: responseCodeDetailsError,
 		ResponseFlag:        telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
 		Cause: failures.AuthorizationService, Reason: a.errorReason})
@@ -170,7 +170,7 @@ func (f *httpFilter) applyResult(
 
 // rejectInvalidResponse ends the request with a 500 because the service's
 // response cannot be applied.
-func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, reason string) filter.Action {
+func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, reason string) filter.FilterChainAction {
 	f.counters.inc("invalid", routeCluster)
 	return f.failClosed(x, http.StatusInternalServerError, responseCodeDetailsInvalid,
 		"invalid response from the authorization service: "+reason)
@@ -178,9 +178,9 @@ func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, rea
 
 // failClosed ends the request with a local reply regardless of the service's
 // decision, even in shadow_mode.
-func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.Action {
-	f.recordDecisionWithDryRun(x, false, false, reason)
-	return x.Reply(filter.Reply{Status: status, ResponseCodeDetails: details,
+func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.FilterChainAction {
+	f.recordEnforcedOrDryRunDecision(x, false, false, reason)
+	return x.SendLocalReply(filter.Reply{Status: status, ResponseCodeDetails: details,
 		ResponseFlag: telemetry.FlagUnauthorizedExternalService,
 		Cause:        failures.AuthorizationService, Reason: reason})
 }
@@ -212,12 +212,12 @@ func deniedReason(status int) string {
 // recordDecision records the decision for the request in its telemetry record,
 // the metrics and the denial log. In shadow_mode, it is recorded as a dry run.
 func (f *httpFilter) recordDecision(x *filter.Exchange, allowed bool, reason string) {
-	f.recordDecisionWithDryRun(x, allowed, f.shadowMode, reason)
+	f.recordEnforcedOrDryRunDecision(x, allowed, f.shadowMode, reason)
 }
 
-func (f *httpFilter) recordDecisionWithDryRun(x *filter.Exchange, allowed, dryRun bool, reason string) {
-	policy := f.matchedCustomPolicyID(&x.Metadata)
-	r := f.cachedPolicyOutcome(policy, allowed, dryRun)
+func (f *httpFilter) recordEnforcedOrDryRunDecision(x *filter.Exchange, allowed, dryRun bool, reason string) {
+	policy := f.triggeringCustomPolicyID(&x.Metadata)
+	r := f.getOrCreatePolicyDecision(policy, allowed, dryRun)
 	if allowed && x.Record.Wanted&telemetry.WantReasons == 0 {
 		reason = ""
 	} else {
@@ -232,7 +232,7 @@ func (f *httpFilter) recordDecisionWithDryRun(x *filter.Exchange, allowed, dryRu
 // Response implements [filter.Responder]. It applies the response header
 // mutations that the service returned when it allowed the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if list, ok := x.PerFilterValue(f).([]headerMutation); ok {
+	if list, ok := x.FilterPrivateData(f).([]headerMutation); ok {
 		for i := range list {
 			list[i].apply(&x.Response.Fields)
 		}

@@ -141,7 +141,7 @@ func TestFailureReasonNamesInvalidMutation(t *testing.T) {
 		w.setResponse(`{"ok_response":{` + c.response + `}}`)
 		x := New("GET", "/")
 		w.grpcFilter("grpc", c.config).Request(x)
-		if r := x.TakeReply(); r.Cause != failures.AuthorizationService ||
+		if r := x.TakePendingLocalReply(); r.Cause != failures.AuthorizationService ||
 			r.Reason != "invalid response from the authorization service: "+c.want {
 			t.Errorf("%s: %v, %s", c.response, r.Cause, r.Reason)
 		}
@@ -251,9 +251,9 @@ func TestPerClusterCounters(t *testing.T) {
 		w := newTestEnv(t)
 		w.setResponse(c.response)
 		x := New("GET", "/")
-		CallbacksOf(x).Cluster = c.cluster
+		FakeCallbacksOf(x).Cluster = c.cluster
 		w.grpcFilter("grpc", c.config).Request(x)
-		if got := w.namesOfCountersEqualToOne(); got != c.want {
+		if got := w.countersIncrementedOnce(); got != c.want {
 			t.Errorf("%s%s: counted %s, want %s", c.response, c.config, got, c.want)
 		}
 	}
@@ -261,7 +261,7 @@ func TestPerClusterCounters(t *testing.T) {
 
 // namesOfCountersEqualToOne returns the names of the counters whose value is 1,
 // separated by spaces.
-func (w *testEnv) namesOfCountersEqualToOne() string {
+func (w *testEnv) countersIncrementedOnce() string {
 	w.t.Helper()
 	var all strings.Builder
 	if err := w.stats.WriteText(&all, nil); err != nil {
@@ -299,13 +299,13 @@ func TestRequestBodyLimit(t *testing.T) {
 		if c.length != "" {
 			x.Request.Fields.Append("content-length", c.length)
 		}
-		x.Request.Upgrade, CallbacksOf(x).Body = c.upgrade, []byte(c.body)
+		x.Request.Upgrade, FakeCallbacksOf(x).Body = c.upgrade, []byte(c.body)
 		got := "too long"
 		if w.grpcFilter("grpc", `,"with_request_body":`+c.settings).Request(x) == filter.Continue {
 			checks := w.requests()
 			h := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp()
 			got = fmt.Sprint(h.GetBody(), " ", h.GetSize(), " ", h.GetHeaders()[partialBodyHeader])
-		} else if r := x.TakeReply(); r.Status != http.StatusRequestEntityTooLarge ||
+		} else if r := x.TakePendingLocalReply(); r.Status != http.StatusRequestEntityTooLarge ||
 			r.Cause != failures.AuthorizationLimit || r.Reason != "3" {
 			t.Errorf("%+v: %+v", c, r)
 		}

@@ -29,9 +29,9 @@ import (
 // httpServiceFilter returns a filter that calls the HTTP service in the cluster
 // "http". service holds additional JSON fields for http_service, and config
 // holds additional fields for the filter.
-func (w *testEnv) httpServiceFilter(timeout, service, config string) filter.HTTP {
+func (w *testEnv) httpServiceFilter(timeout, service, config string) filter.HTTPFilter {
 	w.t.Helper()
-	return MustCompile(w.t, HTTP(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
+	return MustCompile(w.t, NewHTTPFilterCompiler(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"`+timeout+`"}`+service+
 			`}`+config+`}`))
 }
@@ -43,7 +43,7 @@ func newHTTPTestEnv(t *testing.T, service http.HandlerFunc) *testEnv {
 	t.Cleanup(server.Close)
 	stats := metrics.NewStats()
 	return &testEnv{
-		t: t, stats: stats, deps: deps.Deps{
+		t: t, stats: stats, deps: deps.FilterDependencies{
 			Stats:    stats,
 			Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
 		},
@@ -54,13 +54,13 @@ func newHTTPTestEnv(t *testing.T, service http.HandlerFunc) *testEnv {
 // and returns the denial, if any.
 func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, timeout, config string) *filter.Denial {
 	w.t.Helper()
-	f := MustCompile(w.t, Network(w.deps), "authz", ParseJSON(w.t, &networkv3.ExtAuthz{},
+	f := MustCompile(w.t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(w.t, &networkv3.ExtAuthz{},
 		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
 			`"},"timeout":"`+timeout+`"}`+config+`}`))
-	if d := f.Connect(c); d != nil || len(c.PendingExternalChecks) == 0 {
+	if d := f.Connect(c); d != nil || len(c.PendingExtAuthzChecks) == 0 {
 		return d
 	}
-	return c.PendingExternalChecks[0].Run(ctx)
+	return c.PendingExtAuthzChecks[0].CallService(ctx)
 }
 
 // TestServiceFailureIsReportedAsProblem verifies that a failing service is
@@ -75,10 +75,10 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 			"HTTP":         func() { w.httpServiceFilter("60s", "", config).Request(New("GET", "/")) },
 			"a connection": func() { w.checkConnection(t.Context(), New("GET", "/").Conn, "http", "60s", config) },
 		} {
-			w.deps.OutageTracker = &callout.OutageTracker{}
+			w.deps.ExternalServiceOutages = &callout.OutageTracker{}
 			runCheck()
-			if p := w.deps.OutageTracker.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
-				(p[0].ServingState == problems.ServesAll) != open {
+			if p := w.deps.ExternalServiceOutages.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
+				(p[0].TrafficImpact == problems.ServesAll) != open {
 				t.Errorf("%s%s: %+v", name, config, p)
 			}
 		}
@@ -88,11 +88,11 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 // TestServiceTimeoutConfig verifies that a service has its configured timeout,
 // or Envoy's default of 200 ms.
 func TestServiceTimeoutConfig(t *testing.T) {
-	o := deps.Deps{Stats: metrics.NewStats()}
+	o := deps.FilterDependencies{Stats: metrics.NewStats()}
 	for field, want := range map[string]time.Duration{``: 200 * time.Millisecond, `,"timeout":"7s"`: 7 * time.Second} {
 		service := `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}` + field + `}`
-		f := MustCompile(t, HTTP(o), "authz", ParseJSON(t, &authzv3.ExtAuthz{}, `{`+service+`}`))
-		network := MustCompile(t, Network(o), "authz",
+		f := MustCompile(t, NewHTTPFilterCompiler(o), "authz", ParseJSON(t, &authzv3.ExtAuthz{}, `{`+service+`}`))
+		network := MustCompile(t, NewNetworkFilterCompiler(o), "authz",
 			ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp",`+service+`}`))
 		for _, got := range []time.Duration{
 			f.(*httpFilter).service.(*grpcService).timeout, network.(*networkFilter).service.timeout,
@@ -128,8 +128,8 @@ func TestConnectionDenialReason(t *testing.T) {
 	} {
 		w.setResponse(c.response)
 		d := w.checkConnection(t.Context(), New("GET", "/").Conn, c.cluster, c.timeout, "")
-		if d == nil || d.Cause != c.cause || d.Authz.Detail != c.detail+d.Reason ||
-			!strings.Contains(d.Reason, c.reason) || (d.Reason == "") != (c.reason == "") || d.Authz.Allowed {
+		if d == nil || d.Cause != c.cause || d.AuthzDecision.Detail != c.detail+d.Reason ||
+			!strings.Contains(d.Reason, c.reason) || (d.Reason == "") != (c.reason == "") || d.AuthzDecision.Allowed {
 			t.Errorf("%+v: %+v", c, d)
 		}
 	}
@@ -175,7 +175,7 @@ func TestCountersForAllowedAndSkippedConnections(t *testing.T) {
 		for l, n := range w.deps.AuthzDecisionMetrics.All {
 			decided += fmt.Sprint(l.Policy, " ", l.Result(), " ", n)
 		}
-		if got := w.namesOfCountersEqualToOne(); got != c.counted || decided != c.decided {
+		if got := w.countersIncrementedOnce(); got != c.counted || decided != c.decided {
 			t.Errorf("counted %q and %q, want %q and %q", got, decided, c.counted, c.decided)
 		}
 	}
@@ -237,9 +237,9 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 		},
 	} {
 		x := New("GET", "/", "x-a: 1", "x-a: \xff", "te: trailers", "a: a name of one letter")
-		x.Callbacks = tracingCallbacks{CallbacksOf(x)}
+		x.Callbacks = tracingCallbacks{FakeCallbacksOf(x)}
 		if w.httpServiceFilter(c.timeout, c.service, c.config).Request(x) != filter.Continue {
-			t.Fatalf("%s: %+v", c.config, x.TakeReply())
+			t.Fatalf("%s: %+v", c.config, x.TakePendingLocalReply())
 		}
 		if got := <-checks; got != c.want {
 			t.Errorf("%s: %s, want %s", c.config, got, c.want)
@@ -261,11 +261,11 @@ func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 		x := New("GET", "/")
 		w.httpServiceFilter("60s",
 			`,"authorization_response":{"dynamic_metadata_from_headers":{"patterns":[{"prefix":"x-"}]}}`, "").Request(x)
-		got := x.Metadata.Struct(metadataNamespace).AsMap()
+		got := x.Metadata.NamespaceAsStruct(metadataNamespace).AsMap()
 		if delete(got, "ext_authz_duration"); fmt.Sprint(got) != "map[x-a:1 x-b:1]" {
 			t.Errorf("%d: metadata %v", status, got)
 		}
-		if headers := formatHeaders(x.TakeReply().Headers); strings.Contains(headers, headersToRemoveHeader) {
+		if headers := formatHeaders(x.TakePendingLocalReply().Headers); strings.Contains(headers, headersToRemoveHeader) {
 			t.Errorf("%d: the client gets%s", status, headers)
 		}
 	}
@@ -286,7 +286,7 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 		})
 		x := New("GET", "/")
 		w.httpServiceFilter("60s", "", "").Request(x)
-		if r := x.TakeReply(); r.ResponseCodeDetails != want || r.Body != "" {
+		if r := x.TakePendingLocalReply(); r.ResponseCodeDetails != want || r.Body != "" {
 			t.Errorf("%d: %+v", status, r)
 		}
 	}
@@ -295,9 +295,9 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	w := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) { t.Error("the service is asked") })
 	x := New("GET", "/")
-	CallbacksOf(x).ClientAborted = true
+	FakeCallbacksOf(x).ClientAborted = true
 	if a := w.httpServiceFilter("60s", "", `,"failure_mode_allow":true`).Request(x); a != filter.Abandon {
-		t.Errorf("%v: %+v", a, x.TakeReply())
+		t.Errorf("%v: %+v", a, x.TakePendingLocalReply())
 	}
 }
 
@@ -307,15 +307,15 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
-	config, err := HTTP(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+	config, err := NewHTTPFilterCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"context_extensions":{"a":"b"}}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := New("GET", "/")
-	SetPerRoute(x, config)
+	SetPerRouteConfig(x, config)
 	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-		t.Fatalf("%+v", x.TakeReply())
+		t.Fatalf("%+v", x.TakePendingLocalReply())
 	}
 	if got := fmt.Sprint(w.requests()[0].GetAttributes().GetContextExtensions()); got != "map[a:b]" {
 		t.Error(got)

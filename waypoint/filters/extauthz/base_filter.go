@@ -21,12 +21,12 @@ import (
 )
 
 // baseFilter holds the state that the HTTP filter and the network filter share.
-type baseFilter struct {
-	*deps.Deps
-	filter.Named
-	enabledMetadataMatcher *route.MetadataMatch // filter_enabled_metadata; may be nil
-	failOpen               bool
-	shadowMode             bool // shadow_mode: denials are not enforced
+type commonFilterState struct {
+	*deps.FilterDependencies
+	filter.InstanceName
+	runOnlyIfMetadataMatches *route.MetadataMatch // filter_enabled_metadata; may be nil
+	failOpen                 bool
+	shadowMode               bool // shadow_mode: denials are not enforced
 
 	// These fields select the optional information that is sent to the service.
 	includeCertificate, includeTLSSession bool
@@ -37,7 +37,7 @@ type baseFilter struct {
 
 // baseConfig is the configuration that the HTTP filter and the network filter
 // have in common.
-type baseConfig interface {
+type commonExtAuthzConfig interface {
 	GetFilterEnabledMetadata() *matcherv3.MetadataMatcher
 	GetFailureModeAllow() bool
 	GetShadowMode() bool
@@ -47,39 +47,39 @@ type baseConfig interface {
 	GetBootstrapMetadataLabelsKey() string
 }
 
-func newBaseFilter(name filter.Named, c baseConfig, o *deps.Deps) (f *baseFilter, err error) {
+func newBaseFilter(name filter.InstanceName, c commonExtAuthzConfig, o *deps.FilterDependencies) (f *commonFilterState, err error) {
 	if c.GetBootstrapMetadataLabelsKey() != "" {
 		return nil, errors.New(
 			"bootstrap_metadata_labels_key: not supported; the authorization service would not receive the labels")
 	}
-	f = &baseFilter{
-		Deps: o, Named: name, failOpen: c.GetFailureModeAllow(), shadowMode: c.GetShadowMode(),
+	f = &commonFilterState{
+		FilterDependencies: o, InstanceName: name, failOpen: c.GetFailureModeAllow(), shadowMode: c.GetShadowMode(),
 		includeCertificate: c.GetIncludePeerCertificate(), includeTLSSession: c.GetIncludeTlsSession(),
 		metadataNamespaces: c.GetMetadataContextNamespaces(),
 	}
 	if m := c.GetFilterEnabledMetadata(); m != nil {
-		f.enabledMetadataMatcher, err = route.CompileMetadataMatch(m)
+		f.runOnlyIfMetadataMatches, err = route.CompileMetadataMatch(m)
 	}
 	return f, wrapFieldError("filter_enabled_metadata", err)
 }
 
 // recordCallResult records whether a call to the service in cluster failed, for
 // the log and the list of problems.
-func (f *baseFilter) recordCallResult(cluster string, err error) {
-	f.OutageTracker.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
+func (f *commonFilterState) recordCallResult(cluster string, err error) {
+	f.ExternalServiceOutages.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
 }
 
 // matchedCustomPolicyID returns the ID of the CUSTOM policy that triggered the
 // check, or "" if there is none. The preceding RBAC filter has stored the ID in
 // the dynamic metadata m.
-func (f *baseFilter) matchedCustomPolicyID(m *filter.Metadata) string {
-	if f.enabledMetadataMatcher == nil {
+func (f *commonFilterState) triggeringCustomPolicyID(m *filter.DynamicMetadata) string {
+	if f.runOnlyIfMetadataMatches == nil {
 		return ""
 	}
-	return m.Get(f.enabledMetadataMatcher.Namespace, f.enabledMetadataMatcher.Path...).GetStringValue()
+	return m.Get(f.runOnlyIfMetadataMatches.Namespace, f.runOnlyIfMetadataMatches.Path...).GetStringValue()
 }
 
-type decisionKey struct {
+type policyDecisionCacheKey struct {
 	policy          string
 	allowed, dryRun bool
 }
@@ -88,17 +88,17 @@ type decisionKey struct {
 // authorization service allowed or denied a request under the given CUSTOM
 // policy. Outcomes are cached and shared by all requests. The size of the cache
 // is bounded by the number of policies.
-func (f *baseFilter) cachedPolicyOutcome(policy string, allowed, dryRun bool) *rbac.PolicyOutcome {
-	k := decisionKey{policy, allowed, dryRun}
+func (f *commonFilterState) getOrCreatePolicyDecision(policy string, allowed, dryRun bool) *rbac.ReportableDecision {
+	k := policyDecisionCacheKey{policy, allowed, dryRun}
 	if found, ok := f.decisionCache.Load(k); ok {
-		return found.(*rbac.PolicyOutcome)
+		return found.(*rbac.ReportableDecision)
 	}
 	v := telemetry.Verdict{Policy: cmp.Or(policy, f.Name()), Action: "CUSTOM", Allowed: allowed}
 	if s, ok := authz.ParseSource(policy); ok {
 		v.Policy, v.Rule = s.Namespace+"/"+s.Name, strconv.Itoa(s.Rule)
 	}
-	stored, _ := f.decisionCache.LoadOrStore(k, rbac.NewCustomPolicyOutcome(v, dryRun, f.AuthzDecisionMetrics))
-	return stored.(*rbac.PolicyOutcome)
+	stored, _ := f.decisionCache.LoadOrStore(k, rbac.NewExtAuthzDecision(v, dryRun, f.AuthzDecisionMetrics))
+	return stored.(*rbac.ReportableDecision)
 }
 
 // attributeContext builds the attributes of the connection c for an ext_authz
@@ -107,8 +107,8 @@ func (f *baseFilter) cachedPolicyOutcome(policy string, allowed, dryRun bool) *r
 // If the connection is inside an HBONE tunnel, the source and destination
 // principals are read from filter state, through the given lookup function.
 // Envoy sends no principals for such a connection.
-func (f *baseFilter) attributeContext(
-	c *filter.Conn, state func(key string) (string, bool), m *filter.Metadata,
+func (f *commonFilterState) attributeContext(
+	c *filter.Conn, state func(key string) (string, bool), m *filter.DynamicMetadata,
 ) *servicev3.AttributeContext {
 	peer := func(at netip.AddrPort, principal, key string) *servicev3.AttributeContext_Peer {
 		if principal == "" {
@@ -119,7 +119,7 @@ func (f *baseFilter) attributeContext(
 	a := &servicev3.AttributeContext{
 		Source:          peer(c.RemoteAddr, c.PeerURISAN, filter.PeerPrincipalKey),
 		Destination:     peer(c.LocalAddr, c.LocalURISAN, filter.LocalPrincipalKey),
-		MetadataContext: callout.SelectMetadata(f.metadataNamespaces, m.Struct),
+		MetadataContext: callout.SelectMetadata(f.metadataNamespaces, m.NamespaceAsStruct),
 	}
 	if cert := c.TLSHandshakeInfo.Peer(); f.includeCertificate && cert != nil {
 		a.Source.Certificate = telemetry.PEMText(cert)

@@ -29,14 +29,14 @@ func TestCheckRequestAttributes(t *testing.T) {
 		x := New("GET", "/\xff", "x-envoy-downstream-service-cluster: web\xc0", "x-a: 1", "x-a: \xe2\x82\xac\xff")
 		x.Conn.RequestedServerName = "shop.example"
 		x.Metadata.SetString("mine", "key", "of the request")
-		CallbacksOf(x).MatchedRoute = &route.Route{
+		FakeCallbacksOf(x).MatchedRoute = &route.Route{
 			Metadata: ParseJSON(t, &corev3.Metadata{},
 				`{"filter_metadata":{"mine":{"key":"of the route"}},"typed_filter_metadata":{"mine":{"@type":"type.googleapis.com/google.protobuf.StringValue","value":"typed"}}}`),
 		}
 		x.Record.Wanted = telemetry.WantPolicyTime
 		x.Record.Start = time.Now().Add(-time.Second)
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
-			t.Fatalf("%s: %+v", config, x.TakeReply())
+			t.Fatalf("%s: %+v", config, x.TakePendingLocalReply())
 		}
 		if r := x.Record.Timing; r.PolicyStart < telemetry.At(time.Second) || r.PolicyEnd < r.PolicyStart {
 			t.Errorf("policy took from %v to %v", r.PolicyStart, r.PolicyEnd)
@@ -83,16 +83,16 @@ func TestConnectionCheckAttributes(t *testing.T) {
 	for config, want := range map[string]bool{
 		"": false, `,"include_tls_session":true,"metadata_context_namespaces":["mine","none"]`: true,
 	} {
-		f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}`+config+`}`))
-		if !f.(filter.ServerNameReader).ReadsServerName() {
+		if !f.(filter.SNIReader).ReadsServerName() {
 			t.Error("the service would not be told the name")
 		}
 		c := New("GET", "/").Conn
 		c.RequestedServerName, c.RemoteAddr = "shop.example", netip.AddrPort{}
 		c.Metadata.SetString("mine", "key", "value")
-		if f.Connect(c) != nil || len(c.PendingExternalChecks) != 1 ||
-			c.PendingExternalChecks[0].Run(t.Context()) != nil {
+		if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 ||
+			c.PendingExtAuthzChecks[0].CallService(t.Context()) != nil {
 			t.Fatal("refused")
 		}
 		checks := w.requests()
@@ -127,13 +127,13 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 	} {
 		w := newTestEnv(t)
 		w.setResponse(c.response)
-		f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+
 				c.cluster+
 				`"},"timeout":"60s"}`+c.config+`}`))
 		conn := New("GET", "/").Conn
 		f.Connect(conn)
-		if passes := conn.PendingExternalChecks[0].Run(t.Context()) == nil; passes != c.passes {
+		if passes := conn.PendingExtAuthzChecks[0].CallService(t.Context()) == nil; passes != c.passes {
 			t.Errorf("%s%s %s: passes %t", c.cluster, c.config, c.response, passes)
 		}
 		var got []string
@@ -203,35 +203,35 @@ func TestClearRouteCacheAfterMutation(t *testing.T) {
 		w.setResponse(`{"ok_response":{"headers":[{"header":{"key":"x-a","value":"2"}}]}}`)
 		x := New("GET", "/")
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
-			t.Fatalf("%+v", x.TakeReply())
+			t.Fatalf("%+v", x.TakePendingLocalReply())
 		}
-		if n := CallbacksOf(x).ClearRouteCalls; n != want {
+		if n := FakeCallbacksOf(x).ClearRouteCalls; n != want {
 			t.Errorf("%s: chosen anew %d times", config, n)
 		}
 	}
 }
 
 func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
-	o := deps.Deps{Stats: newTestEnv(t).stats}
+	o := deps.FilterDependencies{Stats: newTestEnv(t).stats}
 	for config, want := range map[string]string{
 		`"bootstrap_metadata_labels_key":"labels"`: "bootstrap_metadata_labels_key: ",
 		`"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
 	} {
-		if _, err := Network(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{},
+		if _, err := NewNetworkFilterCompiler(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}},`+
 				config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", config, err, want)
 		}
 	}
 	for _, other := range []proto.Message{nil, &authzv3.ExtAuthz{}} {
-		if _, err := Network(o).New("authz", other); err == nil {
+		if _, err := NewNetworkFilterCompiler(o).New("authz", other); err == nil {
 			t.Errorf("%T makes a filter of connections", other)
 		}
-		if _, err := HTTP(o).NewPerRouteConfig(other); err == nil {
+		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(other); err == nil {
 			t.Errorf("%T is taken at a route", other)
 		}
 	}
-	if _, err := HTTP(o).NewPerRouteConfig(&authzv3.ExtAuthzPerRoute{}); err == nil {
+	if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(&authzv3.ExtAuthzPerRoute{}); err == nil {
 		t.Error("an empty configuration is taken at a route")
 	}
 }

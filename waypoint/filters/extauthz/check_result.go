@@ -66,7 +66,7 @@ func (m *headerMutation) apply(h *header.Fields) {
 		m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS && !exists:
 	case m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS,
 		m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD:
-		h.SetByName(m.name, m.value)
+		h.SetByLowercaseName(m.name, m.value)
 	default:
 		h.Append(m.name, m.value)
 	}
@@ -90,7 +90,7 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	}
 	for i := range a.requestHeaders {
 		m := &a.requestHeaders[i]
-		if ok, err := f.mutationRules.Allow(m.name, false); err != nil {
+		if ok, err := f.mutationRules.AllowsHeaderChange(m.name, false); err != nil {
 			return err
 		} else if !ok {
 			continue
@@ -106,7 +106,7 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	}
 	for _, name := range a.requestHeadersToRemove {
 		name = strings.ToLower(name)
-		if ok, err := f.mutationRules.Allow(name, true); err != nil {
+		if ok, err := f.mutationRules.AllowsHeaderChange(name, true); err != nil {
 			return err
 		} else if !ok || !callout.CanSendHeader(name, "") {
 			continue

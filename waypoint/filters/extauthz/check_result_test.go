@@ -21,11 +21,11 @@ import (
 
 // filterWithHTTPService returns a filter that calls service as its HTTP
 // authorization service.
-func filterWithHTTPService(t *testing.T, service http.HandlerFunc, config string) filter.HTTP {
+func filterWithHTTPService(t *testing.T, service http.HandlerFunc, config string) filter.HTTPFilter {
 	t.Helper()
 	server := httptest.NewServer(service)
 	t.Cleanup(server.Close)
-	return MustCompile(t, HTTP(deps.Deps{
+	return MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{
 		Stats:    metrics.NewStats(),
 		Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
 	}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
@@ -54,7 +54,7 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 		service := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 		x := New("GET", "/")
 		passed := filterWithHTTPService(t, service, "").Request(x) == filter.Continue
-		if r := x.TakeReply(); passed != (want.details == "") || r.ResponseCodeDetails != want.details ||
+		if r := x.TakePendingLocalReply(); passed != (want.details == "") || r.ResponseCodeDetails != want.details ||
 			r.Status != want.client {
 			t.Errorf("%d: passed %v, %+v", status, passed, r)
 		}
@@ -70,7 +70,7 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 func TestHeadersToRemove(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{"headers_to_remove":["X-Admin","x-role"]}}`)
-	for name, f := range map[string]filter.HTTP{
+	for name, f := range map[string]filter.HTTPFilter{
 		"gRPC": w.grpcFilter("grpc", ""),
 		"HTTP": filterWithHTTPService(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(headersToRemoveHeader, "X-Admin, x-role")
@@ -78,7 +78,7 @@ func TestHeadersToRemove(t *testing.T) {
 	} {
 		x := New("GET", "/", "x-admin: 1", "x-role: root", "x-kept: 1")
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("%s: %+v", name, x.TakeReply())
+			t.Fatalf("%s: %+v", name, x.TakePendingLocalReply())
 		}
 		if left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines))); !slices.Equal(left,
 			[]string{"x-kept"}) {
@@ -105,7 +105,7 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 		request := func() *filter.Exchange {
 			x := New("POST", "/", partialBodyHeader+": forged")
 			if c.body != "" {
-				CallbacksOf(x).Body = []byte(c.body)
+				FakeCallbacksOf(x).Body = []byte(c.body)
 			}
 			return x
 		}
@@ -129,7 +129,7 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 // reuses the exchange.
 func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 	w := newTestEnv(t)
-	for name, f := range map[string]filter.HTTP{
+	for name, f := range map[string]filter.HTTPFilter{
 		"gRPC": w.grpcFilter("grpc", ""),
 		"HTTP": filterWithHTTPService(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/first" {
@@ -142,8 +142,8 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		x := New("GET", "/first")
 		cookie := func() string {
 			x.Response = &message.Head{Status: 200}
-			f.(filter.Responder).Response(x)
-			x.ResetPerFilterValues()
+			f.(filter.ResponseHeaderFilter).Response(x)
+			x.ClearFilterPrivateData()
 			v, _ := x.Response.Get("set-cookie")
 			return v
 		}
@@ -155,7 +155,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		if f.Request(x) != filter.Continue || cookie() != "" {
 			t.Errorf("%s: the second client gets the first one's cookie", name)
 		}
-		if x.PerFilterValue(f) != nil {
+		if x.FilterPrivateData(f) != nil {
 			t.Errorf("%s: something is left of the request", name)
 		}
 	}
@@ -170,10 +170,10 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 		`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x-a","value":"1"},"append_action":99},{"header":{"key":"x-b","value":"1"}}]}}`)
 	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
 	if f.Request(x) != filter.Continue {
-		t.Fatalf("%+v", x.TakeReply())
+		t.Fatalf("%+v", x.TakePendingLocalReply())
 	}
 	x.Response = &message.Head{Status: 200}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseHeaderFilter).Response(x)
 	if _, a := x.Response.Get("x-a"); a {
 		t.Error("a header is set by an action that is not known")
 	}
@@ -181,7 +181,7 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 		t.Error("the other header is missing")
 	}
 	if x := New("GET", "/"); w.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop ||
-		x.TakeReply().ResponseCodeDetails != responseCodeDetailsInvalid {
+		x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid {
 		t.Error("it passes although mutations are validated")
 	}
 }
@@ -192,17 +192,17 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{}}`)
 	f := w.grpcFilter("grpc", `,"with_request_body":{"max_request_bytes":9}`)
-	config, err := HTTP(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+	config, err := NewHTTPFilterCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"disable_request_body_buffering":true}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for want, config := range map[string]any{"body": nil, "": config} {
 		x := New("POST", "/")
-		CallbacksOf(x).Body = []byte("body")
-		SetPerRoute(x, config)
+		FakeCallbacksOf(x).Body = []byte("body")
+		SetPerRouteConfig(x, config)
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("%+v", x.TakeReply())
+			t.Fatalf("%+v", x.TakePendingLocalReply())
 		}
 		checks := w.requests()
 		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetBody(); got != want {
@@ -215,12 +215,12 @@ func TestRouteDisablesFilter(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"status":{"code":7}}`)
 	f := w.grpcFilter("grpc", "")
-	config, err := HTTP(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
+	config, err := NewHTTPFilterCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := New("GET", "/")
-	SetPerRoute(x, config)
+	SetPerRouteConfig(x, config)
 	if f.Request(x) != filter.Continue || len(w.requests()) != 0 {
 		t.Errorf("the service is asked %d times", len(w.requests()))
 	}
@@ -235,11 +235,11 @@ func TestRouteDisablesFilter(t *testing.T) {
 func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x:","value":"a"}}]}}`)
-	for config, want := range map[string]filter.Action{"": filter.Continue, `,"validate_mutations":true`: filter.Stop} {
+	for config, want := range map[string]filter.FilterChainAction{"": filter.Continue, `,"validate_mutations":true`: filter.Stop} {
 		x := New("GET", "/")
 		if got := w.grpcFilter("grpc", config).Request(x); got != want {
 			t.Errorf("%s: %v", config, got)
-		} else if got == filter.Stop && x.TakeReply().ResponseCodeDetails != responseCodeDetailsInvalid {
+		} else if got == filter.Stop && x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid {
 			t.Errorf("%s: refused for another reason", config)
 		}
 	}
@@ -257,7 +257,7 @@ func TestDynamicMetadataFromResponse(t *testing.T) {
 		w.setResponse(response)
 		x := New("GET", "/")
 		if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-			t.Fatalf("%s: %+v", response, x.TakeReply())
+			t.Fatalf("%s: %+v", response, x.TakePendingLocalReply())
 		}
 		if got := x.Metadata.Get("envoy.filters.http.ext_authz", "user").GetStringValue(); got != want {
 			t.Errorf("%s: %q", response, got)

@@ -176,7 +176,7 @@ func runParityCases(t *testing.T) {
 	go func() { _ = server.Serve(overGRPC) }() // returns after Stop
 	t.Cleanup(server.Stop)
 	go func() { _ = http.Serve(overHTTP, s) }() // returns when the listener closes
-	o := deps.Deps{
+	o := deps.FilterDependencies{
 		Stats: metrics.NewStats(), Clusters: newClusterManagerWith(t, network,
 			staticCluster("authz", at(2), compiled.UpstreamHTTP2),
 			staticCluster("authz-http", at(3), compiled.UpstreamHTTP1),
@@ -186,7 +186,7 @@ func runParityCases(t *testing.T) {
 	var got strings.Builder
 	for _, c := range s.Cases {
 		fmt.Fprintf(&got, "## %s\n\n", c.Name)
-		compiler := HTTP(o)
+		compiler := NewHTTPFilterCompiler(o)
 		c.Filter["transport_api_version"] = "V3"
 		f := MustCompile(t, compiler, "authz", ParseJSON(t, &authzv3.ExtAuthz{}, asJSON(t, c.Filter)))
 		configs := func(of jsonObject) map[string]any {
@@ -207,7 +207,7 @@ func runParityCases(t *testing.T) {
 		for _, request := range c.Requests {
 			s.lastRequest.Store("nobody")
 			x := newExchangeFromText(request)
-			CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster, CallbacksOf(x).PerRouteConfig = r, "pod",
+			FakeCallbacksOf(x).MatchedRoute, FakeCallbacksOf(x).Cluster, FakeCallbacksOf(x).PerRouteConfig = r, "pod",
 				r.FilterConfig("authz", nil)
 			outcome := runFilterAndFormatResult(f, x)
 			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, abbreviateLongString(s.lastRequest.Load().(string)),
@@ -279,7 +279,7 @@ func newExchangeFromText(request string) *filter.Exchange {
 	}
 	x := New(method, path, headers...)
 	if body != "" {
-		CallbacksOf(x).Body = []byte(body)
+		FakeCallbacksOf(x).Body = []byte(body)
 	}
 	if _, marked := x.Request.Get("x-mark"); marked {
 		x.Metadata.SetString("envoy.filters.http.rbac", "istio_ext_authz_shadow_effective_policy_id",
@@ -299,14 +299,14 @@ func formatHeaders(list []string) (all string) {
 
 // runFilterAndFormatResult passes a request through the filter and returns a
 // description of the result.
-func runFilterAndFormatResult(f filter.HTTP, x *filter.Exchange) string {
+func runFilterAndFormatResult(f filter.HTTPFilter, x *filter.Exchange) string {
 	lines := func(h *header.Fields) (all string) {
 		h.Lines(func(name, value string) bool { all += " " + name + "=" + value; return true })
 		return all
 	}
 	switch f.Request(x) {
 	case filter.Stop:
-		r := x.TakeReply()
+		r := x.TakePendingLocalReply()
 		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.ResponseCodeDetails, formatHeaders(r.Headers),
 			r.GRPCStatus, telemetry.FlagsOf(r.ResponseFlag), r.Body)
 	case filter.Abandon:
@@ -316,12 +316,12 @@ func runFilterAndFormatResult(f filter.HTTP, x *filter.Exchange) string {
 	x.Response.Fields.Append("x-pod", "1")
 	out := "passes " + x.Request.Method + " " + x.Request.Path + " " + x.Request.Authority + lines(&x.Request.Fields)
 	f.(interface{ Response(*filter.Exchange) }).Response(x)
-	x.ResetPerFilterValues()
+	x.ClearFilterPrivateData()
 	out += ", and back" + lines(&x.Response.Fields)
-	if CallbacksOf(x).ClearRouteCalls > 0 {
+	if FakeCallbacksOf(x).ClearRouteCalls > 0 {
 		out += ", by another route"
 	}
-	if s := x.Metadata.Struct(metadataNamespace); s != nil {
+	if s := x.Metadata.NamespaceAsStruct(metadataNamespace); s != nil {
 		delete(s.GetFields(), "ext_authz_duration")
 		out += ", metadata " + canonicalJSON(s)
 	}

@@ -69,10 +69,10 @@ const metadataNamespace = "envoy.filters.http.ext_authz"
 const defaultTimeout = 200 * time.Millisecond
 
 // HTTP returns the compiler for the ext_authz HTTP filter.
-func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *authzv3.ExtAuthz) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
@@ -91,12 +91,12 @@ func newBodySettings(c *authzv3.BufferSettings) bodySettings {
 }
 
 type httpFilter struct {
-	*baseFilter
-	filter.NoteList
+	*commonFilterState
+	filter.ConfigWarningList
 	service             authzService
 	requestBodySettings bodySettings
 
-	enabledFraction   callout.Fraction
+	enabledFraction   callout.RequestFraction
 	denyWhenDisabled  bool
 	errorStatus       int
 	addFailOpenHeader bool // failure_mode_allow_header_add
@@ -112,13 +112,13 @@ type httpFilter struct {
 	counters filterCounters
 }
 
-func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) (*httpFilter, error) {
+func compile(base string, name filter.InstanceName, c *authzv3.ExtAuthz, o *deps.FilterDependencies) (*httpFilter, error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 && c.GetGrpcService() != nil {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{
 		requestBodySettings: newBodySettings(c.GetWithRequestBody()),
-		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.FractionOfAllRequests),
+		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
 		denyWhenDisabled:    c.GetDenyAtDisable().GetDefaultValue().GetValue(),
 		errorStatus:         validStatusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
 		addFailOpenHeader:   c.GetFailureModeAllowHeaderAdd(),
@@ -129,7 +129,7 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 		counters:                   newCounters(o.Stats, base, c.GetStatPrefix()),
 	}
 	var err error
-	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
+	if f.commonFilterState, err = newBaseFilter(name, c, o); err != nil {
 		return nil, err
 	}
 	if f.checkAttributeConfig, err = newCheckRequestConfig(c); err != nil {
@@ -138,7 +138,7 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 	if f.mutationRules, err = callout.NewMutationRules(c.GetDecoderHeaderMutationRules()); err != nil {
 		return nil, wrapFieldError("decoder_header_mutation_rules", err)
 	}
-	if f.service, f.NoteList, err = newAuthzService(c.GetGrpcService(), c.GetHttpService(), o); err == nil &&
+	if f.service, f.ConfigWarningList, err = newAuthzService(c.GetGrpcService(), c.GetHttpService(), o); err == nil &&
 		f.service == nil {
 		err = errors.New("grpc_service or http_service is required")
 	}
@@ -147,7 +147,7 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 
 // routeSettings is a compiled ExtAuthzPerRoute.
 type routeSettings struct {
-	filter.NoteList
+	filter.ConfigWarningList
 	disabled            bool
 	contextExtensions   map[string]string
 	disableBody         bool
@@ -155,7 +155,7 @@ type routeSettings struct {
 	service             authzService  // nil selects the filter's service
 }
 
-func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
+func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.FilterDependencies) (any, error) {
 	s := c.GetCheckSettings()
 	r := &routeSettings{
 		disabled: c.GetDisabled(), contextExtensions: s.GetContextExtensions(),
@@ -170,7 +170,7 @@ func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 		r.requestBodySettings = &settings
 	}
 	var err error
-	r.service, r.NoteList, err = newAuthzService(s.GetGrpcService(), s.GetHttpService(), o)
+	r.service, r.ConfigWarningList, err = newAuthzService(s.GetGrpcService(), s.GetHttpService(), o)
 	return r, wrapFieldError("check_settings", err)
 }
 
@@ -187,7 +187,7 @@ type authzService interface {
 // newAuthzService compiles the gRPC service g or the HTTP service h, whichever
 // is set. It returns a nil service if neither is set.
 func newAuthzService(
-	g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Deps,
+	g *corev3.GrpcService, h *authzv3.HttpService, o *deps.FilterDependencies,
 ) (s authzService, notes []string, err error) {
 	if g != nil {
 		s, err = newGRPCService(g)

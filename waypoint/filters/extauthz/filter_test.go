@@ -62,7 +62,7 @@ func (s *fakeAuthorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (
 type testEnv struct {
 	t       *testing.T
 	service *fakeAuthorizer
-	deps    deps.Deps
+	deps    deps.FilterDependencies
 	stats   *metrics.Stats
 }
 
@@ -77,7 +77,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	servicev3.RegisterAuthorizationServer(server, w.service)
 	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)
-	w.deps = deps.Deps{
+	w.deps = deps.FilterDependencies{
 		Stats: w.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2),
 			staticCluster("http1", l.Addr(), compiled.UpstreamHTTP1),
 			staticCluster("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, compiled.UpstreamHTTP2)),
@@ -129,9 +129,9 @@ func (w *testEnv) setResponse(response string) {
 	w.service.responseJSON = response
 }
 
-func (w *testEnv) grpcFilter(cluster, config string) filter.HTTP {
+func (w *testEnv) grpcFilter(cluster, config string) filter.HTTPFilter {
 	w.t.Helper()
-	return MustCompile(w.t, HTTP(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
+	return MustCompile(w.t, NewHTTPFilterCompiler(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
 		`{"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
 			`"},"timeout":"60s"}`+config+`}`))
 }
@@ -182,7 +182,7 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 		if w.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
 			t.Fatalf("%s %s: it passes", c.cluster, c.response)
 		}
-		if r := x.TakeReply(); r.Status != c.status || r.ResponseCodeDetails != c.details ||
+		if r := x.TakePendingLocalReply(); r.Status != c.status || r.ResponseCodeDetails != c.details ||
 			r.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
 			t.Errorf("%s %s: %+v", c.cluster, c.response, r)
 		}
@@ -219,7 +219,7 @@ func TestShadowMode(t *testing.T) {
 		w.setResponse(c.response)
 		x := New("GET", "/")
 		if w.grpcFilter(c.cluster, `,"shadow_mode":true`).Request(x) != filter.Continue {
-			t.Errorf("%s: %+v", c.response, x.TakeReply())
+			t.Errorf("%s: %+v", c.response, x.TakePendingLocalReply())
 		}
 		if got, _ := x.FilterState("authz.shadow"); got != c.state {
 			t.Errorf("%s: the filter state is %s, want %s", c.response, got, c.state)
@@ -234,16 +234,16 @@ func TestShadowMode(t *testing.T) {
 	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
 	x := New("GET", "/")
 	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
-		x.TakeReply().ResponseCodeDetails != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
+		x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
 		t.Errorf("an answer that cannot be obeyed: %+v", x.Record.Authz)
 	}
 
-	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+	f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 		`{"stat_prefix":"tcp","transport_api_version":"V3","shadow_mode":true,"grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}}`))
 	w.setResponse(`{"status":{"code":7}}`)
 	c := New("GET", "/").Conn
 	f.Connect(c)
-	if d := c.PendingExternalChecks[0].Run(t.Context()); d != nil {
+	if d := c.PendingExtAuthzChecks[0].CallService(t.Context()); d != nil {
 		t.Errorf("a connection: %+v", d)
 	}
 
@@ -277,7 +277,7 @@ func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 	}))
 	defer server.Close()
 	stats := metrics.NewStats()
-	f := MustCompile(t, HTTP(deps.Deps{
+	f := MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{
 		Stats:    stats,
 		Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
 	}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
@@ -286,7 +286,7 @@ func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 		x := New("GET", path)
 		if f.Request(x) != filter.Stop {
 			t.Errorf("%s: it passes", path)
-		} else if r := x.TakeReply(); r.Status != http.StatusUnauthorized ||
+		} else if r := x.TakePendingLocalReply(); r.Status != http.StatusUnauthorized ||
 			r.ResponseCodeDetails != responseCodeDetailsDenied {
 			t.Errorf("%s: %+v", path, r)
 		}
@@ -302,7 +302,7 @@ func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
 		"headers_to_remove":["content-length","x-forged"]}}`)
 	x := New("POST", "/", "content-length: 5", "x-user: forged", "x-forged: 1")
 	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-		t.Fatalf("%+v", x.TakeReply())
+		t.Fatalf("%+v", x.TakePendingLocalReply())
 	}
 	var got []string
 	for name, value := range x.Request.Fields.Lines {
@@ -319,13 +319,13 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	w := newTestEnv(t)
 	f := w.grpcFilter("grpc", `,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":10}`)
 	x := New("POST", "/")
-	CallbacksOf(x).ReadErr = errors.New("gone")
+	FakeCallbacksOf(x).ReadErr = errors.New("gone")
 	if f.Request(x) != filter.Abandon || len(w.requests()) > 0 {
 		t.Error("a body that cannot be read")
 	}
 	x = New("POST", "/")
-	CallbacksOf(x).Body = make([]byte, 100)
-	if f.Request(x) != filter.Stop || x.TakeReply().Status != http.StatusRequestEntityTooLarge ||
+	FakeCallbacksOf(x).Body = make([]byte, 100)
+	if f.Request(x) != filter.Stop || x.TakePendingLocalReply().Status != http.StatusRequestEntityTooLarge ||
 		len(w.requests()) > 0 {
 		t.Error("a body that is too long")
 	}
@@ -334,7 +334,7 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	w.service.hangStarted = hang
 	w.service.mu.Unlock()
 	x = New("GET", "/")
-	CallbacksOf(x).ClientAbortSignal = hang
+	FakeCallbacksOf(x).ClientAbortSignal = hang
 	if f.Request(x) != filter.Abandon {
 		t.Error("a client that left")
 	}
@@ -344,47 +344,47 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 // once for each policy, and that the decision lasts as long as the connection.
 func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	w := newTestEnv(t)
-	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+	f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"},
 		"filter_enabled_metadata":{"filter":"envoy.filters.network.rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || len(c.PendingExternalChecks) != 0 {
+	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 0 {
 		t.Fatal("no policy concerns the connection, and yet there is a question")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[2]")
-	if f.Connect(c) != nil || len(c.PendingExternalChecks) != 1 {
-		t.Fatalf("%d questions", len(c.PendingExternalChecks))
+	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {
+		t.Fatalf("%d questions", len(c.PendingExtAuthzChecks))
 	}
-	q := c.PendingExternalChecks[0]
+	q := c.PendingExtAuthzChecks[0]
 	w.setResponse(`{"status":{"code":7}}`)
-	d := q.Run(t.Context())
+	d := q.CallService(t.Context())
 	if d == nil || d.ResponseCodeDetails != responseCodeDetailsDenied ||
 		d.ResponseFlag != telemetry.FlagUnauthorizedExternalService ||
-		d.Authz.Policy != "shop/ask" || d.Authz.Rule != "2" {
+		d.AuthzDecision.Policy != "shop/ask" || d.AuthzDecision.Rule != "2" {
 		t.Errorf("%+v", d)
 	}
 	w.setResponse(`bad`)
-	if d = q.Run(t.Context()); d == nil || d.ResponseCodeDetails != responseCodeDetailsError {
+	if d = q.CallService(t.Context()); d == nil || d.ResponseCodeDetails != responseCodeDetailsError {
 		t.Errorf("%+v", d)
 	}
 	gone, leave := context.WithCancel(t.Context())
 	leave()
-	if q.Run(gone) == nil {
+	if q.CallService(gone) == nil {
 		t.Error("a client that has gone passes")
 	}
 	w.setResponse(`{}`)
-	if d = q.Run(t.Context()); d != nil {
+	if d = q.CallService(t.Context()); d != nil {
 		t.Errorf("%+v", d)
 	}
 	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
 		t.Errorf("the service gets to know %q", p)
 	}
-	c.PendingExternalChecks, c.PassedExternalCheckKeys = nil, []string{q.Key}
-	if f.Connect(c) != nil || len(c.PendingExternalChecks) != 0 {
+	c.PendingExtAuthzChecks, c.PassedExtAuthzCheckKeys = nil, []string{q.ServiceAndPolicyKey}
+	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 0 {
 		t.Error("it is asked again")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[other]-rule[0]")
-	if f.Connect(c) != nil || len(c.PendingExternalChecks) != 1 {
+	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {
 		t.Error("another policy is no other question")
 	}
 }

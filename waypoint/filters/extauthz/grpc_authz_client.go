@@ -18,7 +18,7 @@ import (
 // grpcService is a client of the gRPC service
 // envoy.service.auth.v3.Authorization.
 type grpcService struct {
-	*rpc.Service
+	*rpc.GRPCService
 	timeout time.Duration // 0 means no timeout
 }
 

@@ -143,13 +143,13 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkIn
 		if before, ok := h.Fields.Get(name); ok {
 			value = before + "," + value
 		}
-		h.Fields.SetByName(name, value)
+		h.Fields.SetByLowercaseName(name, value)
 	})
 	if q.hasBody {
-		h.Fields.SetByName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
+		h.Fields.SetByLowercaseName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
 	}
 	s.headersToAdd.Apply(h, x.Record)
-	h.Fields.SetByName("x-envoy-internal", "true") // this and the timeout header match Envoy
+	h.Fields.SetByLowercaseName("x-envoy-internal", "true") // this and the timeout header match Envoy
 	if s.timeout > 0 {
 		h.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(s.timeout.Milliseconds(), 10))
 	}

@@ -24,25 +24,25 @@ import (
 // connection, and before the upstream connection is opened. Envoy calls the
 // service at the client's first byte. A push never causes a call for an open
 // TCP session.
-func Network(parts deps.Deps) filter.Compiler[filter.Network] {
+func NewNetworkFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.NetworkFilter] {
 	o := parts.WithDefaults()
-	return filter.NewCompiler(func(name filter.Named, c *networkv3.ExtAuthz) (filter.Network, error) {
+	return filter.NewCompiler(func(name filter.InstanceName, c *networkv3.ExtAuthz) (filter.NetworkFilter, error) {
 		return newNetworkFilter(name, c, o)
 	})
 }
 
 type networkFilter struct {
-	*baseFilter
+	*commonFilterState
 	service    *grpcService
 	statPrefix string
 }
 
-func newNetworkFilter(name filter.Named, c *networkv3.ExtAuthz, o *deps.Deps) (_ filter.Network, err error) {
+func newNetworkFilter(name filter.InstanceName, c *networkv3.ExtAuthz, o *deps.FilterDependencies) (_ filter.NetworkFilter, err error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &networkFilter{statPrefix: "ext_authz." + c.GetStatPrefix() + "."}
-	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
+	if f.commonFilterState, err = newBaseFilter(name, c, o); err != nil {
 		return nil, err
 	}
 	f.service, err = newGRPCService(c.GetGrpcService())
@@ -58,24 +58,24 @@ func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPre
 // Connect implements [filter.Network]. It queues a deferred call to the
 // service, unless the connection has already passed the same check.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.enabledMetadataMatcher != nil && !f.enabledMetadataMatcher.Match(c.Metadata.Get) {
+	if f.runOnlyIfMetadataMatches != nil && !f.runOnlyIfMetadataMatches.Match(c.Metadata.Get) {
 		f.incCounter("disabled")
 		return nil
 	}
-	policy := f.matchedCustomPolicyID(&c.Metadata)
+	policy := f.triggeringCustomPolicyID(&c.Metadata)
 	// A different policy or service requires a new check.
 	key := f.service.Cluster + " " + policy
-	if slices.Contains(c.PassedExternalCheckKeys, key) {
+	if slices.Contains(c.PassedExtAuthzCheckKeys, key) {
 		return nil
 	}
-	q := &servicev3.CheckRequest{Attributes: f.attributeContext(c, c.State.Get, &c.Metadata)}
+	q := &servicev3.CheckRequest{Attributes: f.attributeContext(c, c.FilterState.Get, &c.Metadata)}
 	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.RequestedServerName)
 	logConn := &filter.Conn{
 		LocalAddr: c.LocalAddr, RemoteAddr: c.RemoteAddr, RequestedServerName: c.RequestedServerName,
-		State: c.State.Clone(),
+		FilterState: c.FilterState.Clone(),
 	} // a copy for the log
-	c.PendingExternalChecks = append(c.PendingExternalChecks, filter.DeferredExternalCheck{
-		Key: key, Run: func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
+	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.DeferredExtAuthzCheck{
+		ServiceAndPolicyKey: key, CallService: func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
 	})
 	return nil
 }
@@ -112,7 +112,7 @@ func (f *networkFilter) authorize(
 			reason += ": " + errText
 		}
 	}
-	r := f.cachedPolicyOutcome(policy, details == "", f.shadowMode)
+	r := f.getOrCreatePolicyDecision(policy, details == "", f.shadowMode)
 	if details == "" {
 		f.DenialLogger.RecordConn(logConn, r, "")
 		return nil
@@ -124,7 +124,7 @@ func (f *networkFilter) authorize(
 	f.incCounter("cx_closed")
 	return &filter.Denial{
 		ResponseCodeDetails: details, ResponseFlag: telemetry.FlagUnauthorizedExternalService,
-		Authz: logConn.LastAuthzDecision, Cause: cause,
+		AuthzDecision: logConn.LastAuthzDecision, Cause: cause,
 		Reason: errText,
 	}
 }

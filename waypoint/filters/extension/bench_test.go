@@ -46,12 +46,12 @@ func BenchmarkExtensions(b *testing.B) {
 				if f.Request(x) != filter.Continue {
 					b.Fatal("it does not go on")
 				}
-				if r, ok := f.(filter.Responder); ok {
+				if r, ok := f.(filter.ResponseHeaderFilter); ok {
 					x.Response = &message.Head{Status: 200}
 					r.Response(x)
 					x.Response = nil
 				}
-				filtertest.CallbacksOf(x).EndRequest()
+				filtertest.FakeCallbacksOf(x).EndRequest()
 			}
 		})
 	}

@@ -74,7 +74,7 @@ func (c *call) resume() (more bool) {
 	if paused, _ := c.coroutine.resume(); paused {
 		return true
 	}
-	c.m.coroutinePool.release(c.coroutine)
+	c.middleware.coroutinePool.release(c.coroutine)
 	c.coroutine = nil
 	return false
 }
@@ -86,7 +86,7 @@ func (c *call) resume() (more bool) {
 // Any goroutine of the middleware may call pause. The calls run one at a time,
 // because only one goroutine can wait in a coroutine. The caller must hold
 // c.mu.
-func (c *call) pause(chunk []byte) {
+func (c *call) yieldToProxy(chunk []byte) {
 	for !c.middlewareRunning && !c.middlewareReturned {
 		c.stateChanged.Wait()
 	}
@@ -95,7 +95,7 @@ func (c *call) pause(chunk []byte) {
 	}
 	c.middlewareRunning, c.pendingChunk = false, chunk
 	c.mu.Unlock()
-	c.yield(true)
+	c.yieldCoroutine(true)
 	c.mu.Lock()
 	c.middlewareRunning = true
 	c.stateChanged.Broadcast()
@@ -107,7 +107,7 @@ func (c *call) pause(chunk []byte) {
 // on a goroutine that the middleware started, it simply returns, because an
 // unrecovered panic there would crash the process.
 func abortHandler() {
-	if isOnMiddlewareCoroutine() {
+	if isCalledFromMiddlewareCoroutine() {
 		panic(http.ErrAbortHandler)
 	}
 }
@@ -115,7 +115,7 @@ func abortHandler() {
 // isOnMiddlewareCoroutine reports whether the caller is running on the
 // middleware's coroutine, rather than on a goroutine that the middleware has
 // started.
-func isOnMiddlewareCoroutine() bool {
+func isCalledFromMiddlewareCoroutine() bool {
 	callers := make([]uintptr, 256)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
 	for more := true; more; {

@@ -40,15 +40,17 @@ import (
 // while the filter f is in use, by storing a reference to it in f. This keeps
 // the object's entry alive in a cache of weak pointers. f must have been
 // returned by [New] and must not be in use yet.
-func KeepAliveWithFilter(f filter.HTTP, owner any) { f.(interface{ keepAlive(any) }).keepAlive(owner) }
+func PreventGCWhileFilterInUse(f filter.HTTPFilter, owner any) {
+	f.(interface{ protectFromGC(any) }).protectFromGC(owner)
+}
 
-func (p *baseFilter) keepAlive(owner any) { p.objectProtectedFromGC = owner }
+func (p *commonFilterState) protectFromGC(owner any) { p.keepAliveReference = owner }
 
 // New creates a filter from an extension and its JSON configuration.
 // displayName is the extension's name in logs. New returns an error if the
 // extension rejects the configuration or panics.
-func New(name, displayName string, e extend.Extension, config []byte, log *slog.Logger) (_ filter.HTTP, err error) {
-	base := baseFilter{Named: filter.Named(name), displayName: displayName, log: log.With("extension", displayName)}
+func New(name, displayName string, e extend.Extension, config []byte, log *slog.Logger) (_ filter.HTTPFilter, err error) {
+	base := commonFilterState{InstanceName: filter.InstanceName(name), displayName: displayName, log: log.With("extension", displayName)}
 	defer func() {
 		if v := recover(); v != nil {
 			base.log.Error("extension panicked on its configuration", "panic", v, "stack", string(debug.Stack()))
@@ -61,44 +63,44 @@ func New(name, displayName string, e extend.Extension, config []byte, log *slog.
 	}
 	switch {
 	case in.Middleware != nil:
-		m := &middleware{baseFilter: base, coroutinePool: make(coroutinePool, maxIdleCoroutines)}
+		m := &middleware{commonFilterState: base, coroutinePool: make(coroutinePool, maxIdleCoroutines)}
 		runtime.AddCleanup(m, coroutinePool.stopAll, m.coroutinePool)
 		if m.handler = in.Middleware(http.HandlerFunc(m.serveNextHandler)); m.handler == nil {
 			return nil, fmt.Errorf("the middleware of extension %s returned a nil handler", displayName)
 		}
 		return m, nil
 	case in.Hooks.Response != nil:
-		return &responseHookFilter{hookFilter{baseFilter: base, Hooks: in.Hooks}}, nil
+		return &responseHookFilter{headerCallbackFilter{commonFilterState: base, Hooks: in.Hooks}}, nil
 	}
-	return &hookFilter{baseFilter: base, Hooks: in.Hooks}, nil
+	return &headerCallbackFilter{commonFilterState: base, Hooks: in.Hooks}, nil
 }
 
-type baseFilter struct {
-	filter.Named
-	displayName           string
-	log                   *slog.Logger
-	objectProtectedFromGC any // see KeepAliveWithFilter
+type commonFilterState struct {
+	filter.InstanceName
+	displayName        string
+	log                *slog.Logger
+	keepAliveReference any // see KeepAliveWithFilter
 }
 
 // newRequest returns the request x in the form that an extension sees.
-func (p *baseFilter) newRequest(x *filter.Exchange) *extend.Request {
+func (p *commonFilterState) newRequest(x *filter.Exchange) *extend.Request {
 	combined := &struct { // a single allocation
 		extend.Request
-		exchangeView
-	}{exchangeView: exchangeView{headerView{x.Request}, x, p}}
-	combined.Request.Exchange = &combined.exchangeView
+		requestAccessor
+	}{requestAccessor: requestAccessor{headerView{x.Request}, x, p}}
+	combined.Request.Exchange = &combined.requestAccessor
 	return &combined.Request
 }
 
 // A pooledExtendRequest holds an [extend.Request] and the state behind it, for
 // reuse across requests. Reuse is safe because an extension's callback may use
 // the request only until it returns.
-type pooledExtendRequest struct {
+type pooledExtensionRequest struct {
 	extend.Request
-	exchange exchangeView
+	requestAccessor requestAccessor
 }
 
-var extendRequestPool = sync.Pool{New: func() any { return new(pooledExtendRequest) }}
+var extendRequestPool = sync.Pool{New: func() any { return new(pooledExtensionRequest) }}
 
 // A recoveredPanic is the value and the stack trace of an extension's panic.
 type recoveredPanic struct {
@@ -112,13 +114,13 @@ func (m *recoveredPanic) isErrAbortHandler() bool {
 	return m.value == http.ErrAbortHandler //nolint:errorlint // only this exact value
 }
 
-func (p *baseFilter) logPanic(m *recoveredPanic) {
+func (p *commonFilterState) logPanic(m *recoveredPanic) {
 	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))
 }
 
 // panicReply returns the local reply for a request during which the extension
 // has panicked.
-func (p *baseFilter) panicReply() filter.Reply {
+func (p *commonFilterState) panicReply() filter.Reply {
 	return filter.Reply{
 		Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_panicked", Cause: failures.FilterFailed,
 		Reason: "extension " + p.displayName + " panicked",
@@ -127,29 +129,29 @@ func (p *baseFilter) panicReply() filter.Reply {
 
 // hookFilter is the HTTP filter for an extension that is written as request and
 // response callbacks ([extend.Hooks]). The callbacks see only headers.
-type hookFilter struct {
-	baseFilter
+type headerCallbackFilter struct {
+	commonFilterState
 	extend.Hooks
 }
 
 // recoverPanicWithReply recovers from a panic in a hook and ends the request
 // with a 500. It stores the filter's action in *a. It must be deferred.
-func (h *hookFilter) recoverPanicWithReply(x *filter.Exchange, a *filter.Action) {
+func (h *headerCallbackFilter) recoverPanicWithReply(x *filter.Exchange, a *filter.FilterChainAction) {
 	if v := recover(); v != nil {
 		h.logPanic(&recoveredPanic{v, debug.Stack()})
-		*a = x.Reply(h.panicReply())
+		*a = x.SendLocalReply(h.panicReply())
 	}
 }
 
-func (h *hookFilter) Request(x *filter.Exchange) (a filter.Action) {
+func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChainAction) {
 	if h.Hooks.Request == nil {
 		return filter.Continue
 	}
 	defer h.recoverPanicWithReply(x, &a)
-	view := extendRequestPool.Get().(*pooledExtendRequest)
-	view.Request.Exchange, view.exchange = &view.exchange, exchangeView{headerView{x.Request}, x, &h.baseFilter}
+	view := extendRequestPool.Get().(*pooledExtensionRequest)
+	view.Request.Exchange, view.requestAccessor = &view.requestAccessor, requestAccessor{headerView{x.Request}, x, &h.commonFilterState}
 	r := h.Hooks.Request(&view.Request)
-	view.exchange = exchangeView{}
+	view.requestAccessor = requestAccessor{}
 	extendRequestPool.Put(view)
 	if r == nil {
 		return filter.Continue
@@ -170,14 +172,14 @@ func (h *hookFilter) Request(x *filter.Exchange) (a filter.Action) {
 		out.GRPCStatus = telemetry.GRPC(uint32(codes.ResourceExhausted))
 	}
 	out.Headers = flattenHeaders(r.Header)
-	return x.Reply(out)
+	return x.SendLocalReply(out)
 }
 
 // responseHookFilter is a hookFilter that also has a response hook.
-type responseHookFilter struct{ hookFilter }
+type responseHookFilter struct{ headerCallbackFilter }
 
 func (h *responseHookFilter) Response(x *filter.Exchange) {
-	defer h.recoverPanicWithReply(x, new(filter.Action))
+	defer h.recoverPanicWithReply(x, new(filter.FilterChainAction))
 	r := &extend.Response{Message: headerView{x.Response}, Status: x.Response.Status}
 	h.Hooks.Response(h.newRequest(x), r)
 	if r.Status != x.Response.Status && r.Status >= http.StatusOK && r.Status <= 599 {
@@ -195,7 +197,7 @@ func (m headerView) Header(name string) string {
 
 func (m headerView) SetHeader(name, value string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
-		m.head.Fields.SetByName(name, value)
+		m.head.Fields.SetByLowercaseName(name, value)
 	}
 }
 
@@ -213,35 +215,35 @@ func (m headerView) DelHeader(name string) {
 
 // exchangeView gives an extension access to a request. It backs
 // [extend.Request].
-type exchangeView struct {
+type requestAccessor struct {
 	headerView
-	x               *filter.Exchange
-	extensionFilter *baseFilter
+	exchange     *filter.Exchange
+	owningFilter *commonFilterState
 }
 
 // Unwrap returns the [filter.Exchange] behind an extension's request. It is
 // intended for built-in extensions.
-func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*exchangeView).x }
+func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*requestAccessor).exchange }
 
-func (e *exchangeView) Method() string       { return e.head.Method }
-func (e *exchangeView) Path() string         { return e.head.Path }
-func (e *exchangeView) Host() string         { return e.head.Authority }
-func (e *exchangeView) SetPath(path string)  { callout.SetPseudoHeader(e.head, ":path", path) }
-func (e *exchangeView) SetHost(host string)  { callout.SetPseudoHeader(e.head, ":authority", host) }
-func (e *exchangeView) Reroute()             { e.x.ClearRoute() }
-func (e *exchangeView) Logger() *slog.Logger { return e.extensionFilter.log }
+func (e *requestAccessor) Method() string       { return e.head.Method }
+func (e *requestAccessor) Path() string         { return e.head.Path }
+func (e *requestAccessor) Host() string         { return e.head.Authority }
+func (e *requestAccessor) SetPath(path string)  { callout.SetPseudoHeader(e.head, ":path", path) }
+func (e *requestAccessor) SetHost(host string)  { callout.SetPseudoHeader(e.head, ":authority", host) }
+func (e *requestAccessor) Reroute()             { e.exchange.ClearRoute() }
+func (e *requestAccessor) Logger() *slog.Logger { return e.owningFilter.log }
 
-func (e *exchangeView) Route() string {
-	r, _ := e.x.Route()
+func (e *requestAccessor) Route() string {
+	r, _ := e.exchange.Route()
 	if to, ok := r.(*route.Route); ok && to != nil {
 		return to.Name
 	}
 	return ""
 }
 
-func (e *exchangeView) Client() extend.Workload {
-	w := extend.Workload{Identity: e.x.Record.PeerPrincipal, Address: e.x.Record.DownstreamRemote.Addr().String()}
-	if p := e.x.Conn.Peer; p != nil {
+func (e *requestAccessor) Client() extend.Workload {
+	w := extend.Workload{Identity: e.exchange.Record.PeerPrincipal, Address: e.exchange.Record.DownstreamRemote.Addr().String()}
+	if p := e.exchange.Conn.ClientWorkload; p != nil {
 		w.Namespace, w.Name, w.Pod, w.App, w.Version = p.Namespace, p.Workload, p.Name, p.App, p.Version
 	}
 	return w

@@ -37,7 +37,7 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	added := others[:0] // keys of h, in the middleware's letter case
 	if matched < len(h) {
 		for key := range h {
-			name := n.lower(key)
+			name := n.lowercaseName(key)
 			if !slices.ContainsFunc(f.All(), func(l header.Field) bool { return l.Name == name }) ||
 				key != n.canonical(name) {
 				added = append(added, key)
@@ -50,7 +50,7 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 		appendHeaders(f, name, h[n.canonical(name)])
 	}
 	for _, key := range added {
-		appendHeaders(f, n.lower(key), h[key])
+		appendHeaders(f, n.lowercaseName(key), h[key])
 	}
 }
 
@@ -62,7 +62,7 @@ func findDuplicateHeaders(f *header.Fields, i int) (hasEarlier, last bool) {
 	l := f.At(i)
 	last = true
 	for k := range f.All() {
-		if o := f.At(k); o.ID == l.ID && k != i && o.Name == l.Name {
+		if o := f.At(k); o.WellKnownID == l.WellKnownID && k != i && o.Name == l.Name {
 			if k < i {
 				return true, false
 			}
@@ -95,25 +95,27 @@ func appendHeaders(f *header.Fields, name string, values []string) {
 // A headerNameCache converts header names between the canonical form of
 // [http.Header] and lower case. It caches the results, because a conversion
 // allocates unless net/http knows the name.
-type headerNameCache struct{ canonicalNames, lowerNames stringCache }
+type headerNameCache struct{ canonicalNames, lowerNames stringConversionCache }
 
 func (n *headerNameCache) canonical(name string) string {
-	return n.canonicalNames.get(name, http.CanonicalHeaderKey)
+	return n.canonicalNames.getOrConvert(name, http.CanonicalHeaderKey)
 }
-func (n *headerNameCache) lower(name string) string { return n.lowerNames.get(name, strings.ToLower) }
+func (n *headerNameCache) lowercaseName(name string) string {
+	return n.lowerNames.getOrConvert(name, strings.ToLower)
+}
 
 // A stringCache caches the results of a string conversion. It is safe for
 // concurrent use, because the map is replaced and never modified.
-type stringCache struct {
-	entries atomic.Pointer[map[string]string]
+type stringConversionCache struct {
+	resultsByInput atomic.Pointer[map[string]string]
 }
 
 // maxCachedHeaderNames limits the size of a stringCache, because clients can
 // choose header names.
 const maxCachedHeaderNames = 256
 
-func (t *stringCache) get(name string, convert func(string) string) string {
-	known := t.entries.Load()
+func (t *stringConversionCache) getOrConvert(name string, convert func(string) string) string {
+	known := t.resultsByInput.Load()
 	if known != nil {
 		if c, ok := (*known)[name]; ok {
 			return c
@@ -127,6 +129,6 @@ func (t *stringCache) get(name string, convert func(string) string) string {
 	if known != nil {
 		maps.Copy(more, *known)
 	}
-	t.entries.CompareAndSwap(known, &more) // after a lost race, a later call caches it
+	t.resultsByInput.CompareAndSwap(known, &more) // after a lost race, a later call caches it
 	return more[name]
 }

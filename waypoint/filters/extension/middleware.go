@@ -32,7 +32,7 @@ import (
 // without waiting for it, as [http.TimeoutHandler] does. The proxy then stops
 // waiting for the upstream.
 type middleware struct {
-	baseFilter
+	commonFilterState
 	handler   http.Handler
 	nameCache headerNameCache
 	coroutinePool
@@ -42,21 +42,21 @@ type middleware struct {
 // middleware. Do not rename this type or its run method without updating
 // isOnMiddlewareCoroutine, which looks for these names in stack traces.
 type call struct {
-	m             *middleware
-	x             *filter.Exchange
-	ctx           requestContext
-	extendRequest extend.Request // returned by extend.Of
-	exchangeView  exchangeView
+	middleware      *middleware
+	exchange        *filter.Exchange
+	ctx             requestContext
+	extendRequest   extend.Request // returned by extend.Of
+	requestAccessor requestAccessor
 
-	request            *http.Request // as passed to the middleware
-	parsedURL          url.URL
-	originalURLParts   [3]string  // the initial Path, RawPath and RawQuery
-	headerValueStorage [12]string // backs request.Header if it is small
-	body               *requestBody
+	request                  *http.Request // as passed to the middleware
+	parsedURL                url.URL
+	originalPathAndQuery     [3]string  // the initial Path, RawPath and RawQuery
+	preallocatedHeaderValues [12]string // backs request.Header if it is small
+	body                     *requestBody
 	// memoryReservation reserves the bodies that the middleware holds. If a
 	// reservation fails, outOfMemory is set and the request fails regardless of
 	// the middleware's behavior.
-	memoryReservation *filter.Reservation
+	memoryReservation *filter.MemoryReservation
 	outOfMemory       atomic.Bool
 	// maxLocalReplyBodyBytes is the maximum size of a body that the middleware
 	// produces by itself, in bytes.
@@ -69,35 +69,35 @@ type call struct {
 
 	// mu guards the following fields against goroutines that the middleware has
 	// started.
-	mu           sync.Mutex
-	stateChanged sync.Cond // signals changes of running and returned
-	yield        func(paused bool) bool
+	mu             sync.Mutex
+	stateChanged   sync.Cond // signals changes of running and returned
+	yieldCoroutine func(paused bool) bool
 
 	middlewareRunning  bool // the request is waiting for the middleware
 	middlewareReturned bool // the middleware has returned
 	requestEnded       bool
 	recoveredPanic     *recoveredPanic
 
-	requestPassedToNext      *http.Request     // nil until next is called
-	forwardResponseUnchanged bool              // the response is forwarded unchanged
-	response                 *upstreamResponse // for next to write; nil until it arrives
+	requestPassedToNext        *http.Request     // nil until next is called
+	responseBypassesMiddleware bool              // the response is forwarded unchanged
+	response                   *upstreamResponse // for next to write; nil until it arrives
 	responseState
 
-	interruptMu       sync.Mutex // held while interrupting the request
-	interruptDisabled bool       // the exchange may have been reused
+	interruptMu          sync.Mutex // held while interrupting the request
+	requestAbortDisabled bool       // the exchange may have been reused
 }
 
 // Request implements [filter.HTTP].
-func (m *middleware) Request(x *filter.Exchange) filter.Action {
-	c := &call{m: m, x: x, exchangeView: exchangeView{headerView{x.Request}, x, &m.baseFilter}}
-	c.extendRequest.Exchange, c.ctx.call, c.stateChanged.L = &c.exchangeView, c, &c.mu
+func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
+	c := &call{middleware: m, exchange: x, requestAccessor: requestAccessor{headerView{x.Request}, x, &m.commonFilterState}}
+	c.extendRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
 	if err := c.buildRequest(); err != nil {
-		return x.Reply(filter.Reply{
+		return x.SendLocalReply(filter.Reply{
 			Status: http.StatusBadRequest, ResponseCodeDetails: "bad_path", Cause: failures.BadRequest,
 			Reason: err.Error(),
 		})
 	}
-	x.SetPerFilterValue(m, c)
+	x.SetFilterPrivateData(m, c)
 	x.OnEnd(c.runMiddlewareToCompletion)
 	c.memoryReservation, c.maxLocalReplyBodyBytes = x.NewReservation(), max(x.BodyLimit(), maxMiddlewareReplyBodyBytes)
 	if !x.OnAbort(c.ctx.cancel) {
@@ -108,17 +108,17 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	x.OnAbort(nil)
 	if c.outOfMemory.Load() {
 		c.responseHandled = true
-		return x.Reply(c.m.outOfMemoryReply())
+		return x.SendLocalReply(c.middleware.outOfMemoryReply())
 	}
 	if calledNext {
 		if reply := c.applyRequestChanges(); reply != nil {
 			c.responseHandled = true
-			return x.Reply(*reply)
+			return x.SendLocalReply(*reply)
 		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if calledNext && !c.respondedBeforeUpstream {
+	if calledNext && !c.isLocalReply {
 		return filter.Continue
 	}
 	c.responseHandled = true
@@ -126,7 +126,7 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 		c.recoveredPanic == nil && c.ctx.Err() != nil {
 		return filter.Abandon
 	}
-	return x.Reply(c.localReply())
+	return x.SendLocalReply(c.localReply())
 }
 
 // reserveMemory reserves n more bytes for the request. It returns false if this
@@ -145,7 +145,7 @@ func (m *middleware) outOfMemoryReply() filter.Reply {
 // run runs the middleware for this request on a coroutine, and recovers from
 // its panics. yield pauses the coroutine.
 func (c *call) run(yield func(paused bool) bool) {
-	c.yield, c.middlewareRunning = yield, true
+	c.yieldCoroutine, c.middlewareRunning = yield, true
 	defer func() {
 		v := recover()
 		c.mu.Lock()
@@ -163,7 +163,7 @@ func (c *call) run(yield func(paused bool) bool) {
 		}
 		c.middlewareRunning = false
 	}()
-	c.m.handler.ServeHTTP((*responseWriter)(c), c.request)
+	c.middleware.handler.ServeHTTP((*responseWriter)(c), c.request)
 }
 
 // serveNextHandler is the "next" handler that a net/http middleware wraps. It
@@ -176,7 +176,7 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 		if v == nil {
 			return
 		}
-		if isOnMiddlewareCoroutine() {
+		if isCalledFromMiddlewareCoroutine() {
 			// The middleware may recover from this panic. Otherwise call.run
 			// does.
 			panic(v)
@@ -227,26 +227,26 @@ func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamRespon
 	if c.middlewareReturned {
 		return nil, false
 	}
-	c.requestPassedToNext, c.forwardResponseUnchanged, c.respondedBeforeUpstream = r, direct, c.status != 0
-	c.pause(nil)
-	if c.respondedBeforeUpstream || c.middlewareReturned {
-		return nil, c.respondedBeforeUpstream
+	c.requestPassedToNext, c.responseBypassesMiddleware, c.isLocalReply = r, direct, c.status != 0
+	c.yieldToProxy(nil)
+	if c.isLocalReply || c.middlewareReturned {
+		return nil, c.isLocalReply
 	}
-	return c.response, c.forwardResponseUnchanged && c.headersSent
+	return c.response, c.responseBypassesMiddleware && c.headersSent
 }
 
 // interruptUpstreamWait makes the request stop waiting for the upstream.
 func (c *call) interruptUpstreamWait() {
 	c.interruptMu.Lock()
 	defer c.interruptMu.Unlock()
-	if !c.interruptDisabled {
-		c.x.Interrupt()
+	if !c.requestAbortDisabled {
+		c.exchange.AbortRequest()
 	}
 }
 
 // Response implements [filter.Responder].
 func (m *middleware) Response(x *filter.Exchange) {
-	c, ok := x.PerFilterValue(m).(*call)
+	c, ok := x.FilterPrivateData(m).(*call)
 	if !ok || c.responseHandled {
 		return
 	}
@@ -266,7 +266,7 @@ func (m *middleware) Response(x *filter.Exchange) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	x.Reply(c.localReply())
+	x.SendLocalReply(c.localReply())
 }
 
 // deliverResponse stores the upstream response for the net/http middleware,
@@ -276,12 +276,12 @@ func (m *middleware) Response(x *filter.Exchange) {
 func (c *call) deliverResponse() (passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch h := c.x.Response; {
-	case c.respondedBeforeUpstream || c.middlewareReturned:
-	case c.forwardResponseUnchanged || h.Status == http.StatusSwitchingProtocols:
-		c.forwardResponseUnchanged, c.headersSent = true, true
+	switch h := c.exchange.Response; {
+	case c.isLocalReply || c.middlewareReturned:
+	case c.responseBypassesMiddleware || h.Status == http.StatusSwitchingProtocols:
+		c.responseBypassesMiddleware, c.headersSent = true, true
 	default:
-		c.response = c.m.newUpstreamResponse(h, c.x.TakeBody())
+		c.response = c.middleware.convertUpstreamResponse(h, c.exchange.TakeBody())
 	}
 	return c.headersSent
 }
@@ -289,14 +289,14 @@ func (c *call) deliverResponse() (passes bool) {
 // runMiddlewareToCompletion lets the middleware run to completion. It is called
 // when the request has ended.
 func (c *call) runMiddlewareToCompletion() {
-	c.x.SetPerFilterValue(c.m, nil)
+	c.exchange.SetFilterPrivateData(c.middleware, nil)
 	c.interruptMu.Lock()
-	c.interruptDisabled = true
+	c.requestAbortDisabled = true
 	c.interruptMu.Unlock()
 
 	c.mu.Lock()
 	c.requestEnded = true
-	passed := c.forwardResponseUnchanged && c.headersSent
+	passed := c.responseBypassesMiddleware && c.headersSent
 	c.mu.Unlock()
 	if !passed { // the middleware may be waiting for this
 		c.ctx.cancel()
@@ -304,6 +304,6 @@ func (c *call) runMiddlewareToCompletion() {
 	c.resume()
 	c.ctx.cancel()
 	if c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler() {
-		c.m.logPanic(c.recoveredPanic)
+		c.middleware.logPanic(c.recoveredPanic)
 	}
 }

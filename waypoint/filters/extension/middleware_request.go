@@ -19,25 +19,25 @@ import (
 // buildRequest builds the [http.Request] that is passed to the middleware. It
 // returns an error if the path is invalid.
 func (c *call) buildRequest() error {
-	h := c.x.Request
+	h := c.exchange.Request
 	if err := c.parseURL(h.Path); err != nil {
 		return err
 	}
 	q := (&http.Request{
 		Method: h.Method, URL: &c.parsedURL, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Body: http.NoBody,
-		RequestURI: h.Path, Host: h.Authority, RemoteAddr: c.x.Conn.RemoteAddrString,
+		RequestURI: h.Path, Host: h.Authority, RemoteAddr: c.exchange.Conn.RemoteAddrString,
 		Header: make(http.Header, h.Fields.Len()),
-	}).WithContext(withSpan(&c.ctx, c.x.Record))
+	}).WithContext(withSpan(&c.ctx, c.exchange.Record))
 	if q.RemoteAddr == "" {
-		q.RemoteAddr = c.x.Record.DownstreamRemote.String()
+		q.RemoteAddr = c.exchange.Record.DownstreamRemote.String()
 	}
-	values := c.headerValueStorage[:0]
-	if n := h.Fields.Len(); n > len(c.headerValueStorage) {
+	values := c.preallocatedHeaderValues[:0]
+	if n := h.Fields.Len(); n > len(c.preallocatedHeaderValues) {
 		values = make([]string, 0, n)
 	}
 	for i := range h.Fields.All() {
 		l := h.Fields.At(i)
-		name := c.m.nameCache.canonical(l.Name)
+		name := c.middleware.nameCache.canonical(l.Name)
 		if before := q.Header[name]; before != nil {
 			q.Header[name] = append(before, l.Value)
 			continue
@@ -48,7 +48,7 @@ func (c *call) buildRequest() error {
 	if h.Upgrade != "" {
 		q.Header.Set("Connection", "Upgrade")
 		q.Header.Set("Upgrade", h.Upgrade)
-	} else if c.x.HasBody() {
+	} else if c.exchange.HasBody() {
 		c.body = &requestBody{call: c}
 		q.Body, q.ContentLength = c.body, -1
 		if n, err := strconv.ParseInt(h.Fields.Value(header.ContentLength), 10, 64); err == nil {
@@ -72,7 +72,7 @@ func (c *call) parseURL(path string) error {
 		}
 		c.parsedURL = *to
 	}
-	c.originalURLParts = [3]string{c.parsedURL.Path, c.parsedURL.RawPath, c.parsedURL.RawQuery}
+	c.originalPathAndQuery = [3]string{c.parsedURL.Path, c.parsedURL.RawPath, c.parsedURL.RawQuery}
 	return nil
 }
 
@@ -95,29 +95,29 @@ func isQueryByte(c byte) bool { return c > ' ' && c < 0x7f }
 // hasURLChanged reports whether the given URL has a different path or query
 // than the request originally had, which means that the middleware has changed
 // it.
-func (c *call) hasURLChanged(to *url.URL) bool {
-	return c.originalURLParts != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
+func (c *call) middlewareChangedURL(to *url.URL) bool {
+	return c.originalPathAndQuery != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
 		to.Scheme != "" && to != &c.parsedURL
 }
 
 // applyRequestChanges applies the middleware's changes to the proxied request.
 // It returns a local reply if the request cannot be sent.
 func (c *call) applyRequestChanges() (reply *filter.Reply) {
-	defer c.m.recoverPanic(&reply) // reading the body runs middleware code
-	h, q := c.x.Request, c.requestPassedToNext
+	defer c.middleware.recoverPanic(&reply) // reading the body runs middleware code
+	h, q := c.exchange.Request, c.requestPassedToNext
 	callout.SetPseudoHeader(h, ":method", q.Method)
 	callout.SetPseudoHeader(h, ":authority", q.Host)
-	if c.hasURLChanged(q.URL) {
+	if c.middlewareChangedURL(q.URL) {
 		callout.SetPseudoHeader(h, ":path", q.URL.RequestURI())
 	}
-	c.m.nameCache.syncHeaders(&h.Fields, q.Header)
+	c.middleware.nameCache.syncHeaders(&h.Fields, q.Header)
 	switch b := q.Body; {
 	case c.body != nil && b == io.ReadCloser(c.body) && c.body.forwardUnchanged():
 		// None of the body has been read.
 	case b == nil || b == http.NoBody:
 		if c.body != nil {
 			c.body.forwardUnchanged()
-			c.x.SetBody(nil)
+			c.exchange.SetBody(nil)
 			h.Fields.Del(header.ContentLength)
 		}
 	default:
@@ -130,7 +130,7 @@ func (c *call) applyRequestChanges() (reply *filter.Reply) {
 			return c.setBody(b)
 		}
 		c.body.requestSentUpstream.Store(true)
-		c.x.SetBodySource(&forwardedBody{ReadCloser: b, call: c, clientBody: c.body.detach()})
+		c.exchange.SetBodySource(&forwardedBody{ReadCloser: b, middlewareCall: c, clientBody: c.body.takeFromProxiedRequest()})
 	}
 	return nil
 }
@@ -144,21 +144,21 @@ func (c *call) setBody(r io.Reader) *filter.Reply {
 		return &filter.Reply{
 			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_aborted",
 			Cause:  failures.FilterFailed,
-			Reason: "failed to read the request body from extension " + c.m.displayName + ": " + err.Error(),
+			Reason: "failed to read the request body from extension " + c.middleware.displayName + ": " + err.Error(),
 		}
 	case len(all) > c.maxLocalReplyBodyBytes:
-		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes, "extension "+c.m.displayName))
+		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes, "extension "+c.middleware.displayName))
 	case !c.reserveMemory(cap(all)):
-		return new(c.m.outOfMemoryReply())
+		return new(c.middleware.outOfMemoryReply())
 	}
-	c.x.SetBody(all)
-	c.x.Request.Fields.Set(header.ContentLength, strconv.Itoa(len(all)))
+	c.exchange.SetBody(all)
+	c.exchange.Request.Fields.Set(header.ContentLength, strconv.Itoa(len(all)))
 	return nil
 }
 
 // recoverPanic must be deferred. It logs a panic of the extension and stores
 // the local reply for it in reply.
-func (p *baseFilter) recoverPanic(reply **filter.Reply) {
+func (p *commonFilterState) recoverPanic(reply **filter.Reply) {
 	if v := recover(); v != nil {
 		p.logPanic(&recoveredPanic{v, debug.Stack()})
 		*reply = new(p.panicReply())
@@ -181,12 +181,12 @@ type requestBody struct {
 // read it, and returns a reader for it. It returns nil if the body is already
 // being forwarded unchanged, or if the middleware has returned without calling
 // the next handler.
-func (b *requestBody) detach() filter.BodySource {
+func (b *requestBody) takeFromProxiedRequest() filter.BodySource {
 	c := b.call
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if b.source == nil && !b.forwardedUnchanged && (!c.middlewareReturned || c.requestPassedToNext != nil) {
-		b.source = c.x.TakeBody()
+		b.source = c.exchange.TakeBody()
 	}
 	return b.source
 }
@@ -201,7 +201,7 @@ func (b *requestBody) forwardUnchanged() bool {
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
-	from := b.detach()
+	from := b.takeFromProxiedRequest()
 	if from == nil {
 		return 0, http.ErrBodyReadAfterClose
 	}
@@ -221,8 +221,8 @@ func (b *requestBody) Close() error { return nil }
 // handler, as a [filter.BodySource].
 type forwardedBody struct {
 	io.ReadCloser
-	call       *call
-	clientBody filter.BodySource // the client's body
+	middlewareCall *call
+	clientBody     filter.BodySource // the client's body
 }
 
 // Read implements [filter.BodySource]. If the middleware's reader rejects the
@@ -235,17 +235,17 @@ func (g *forwardedBody) Read(p []byte) (int, error) {
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
 		return n, new(callout.PayloadTooLargeReply("the request body exceeds a limit set by an extension"))
 	}
-	c := g.call
+	c := g.middlewareCall
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.respondedBeforeUpstream {
+	if c.isLocalReply {
 		return 0, new(c.localReply())
 	}
 	return n, err
 }
 
 func (g *forwardedBody) readWithPanicRecovery(p []byte) (n int, panicked *filter.Reply, err error) {
-	defer g.call.m.recoverPanic(&panicked)
+	defer g.middlewareCall.middleware.recoverPanic(&panicked)
 	n, err = g.ReadCloser.Read(p)
 	return n, nil, err
 }

@@ -27,7 +27,7 @@ type upstreamResponse struct {
 	body   filter.BodySource // nil if there is no body
 }
 
-func (m *middleware) newUpstreamResponse(h *message.Head, body filter.BodySource) *upstreamResponse {
+func (m *middleware) convertUpstreamResponse(h *message.Head, body filter.BodySource) *upstreamResponse {
 	a := &upstreamResponse{status: h.Status, header: make(http.Header, h.Fields.Len()), body: body}
 	for name, value := range h.Fields.Lines {
 		if !callout.IsFramingHeader(name) || name == "content-length" {
@@ -83,7 +83,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 	}
 	if t := a.body.Trailer(); t != nil {
 		for name, value := range t.Lines {
-			w.Header().Add(http.TrailerPrefix+c.m.nameCache.canonical(name), value)
+			w.Header().Add(http.TrailerPrefix+c.middleware.nameCache.canonical(name), value)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func (c *call) isResponseNotStarted() bool {
 // next handler on another goroutine and sends its own response when its
 // deadline expires. After that deadline, abortResponse does nothing.
 func (c *call) abortResponse(ctx context.Context) {
-	if ctx.Err() == nil || isOnMiddlewareCoroutine() {
+	if ctx.Err() == nil || isCalledFromMiddlewareCoroutine() {
 		c.mu.Lock()
 		c.upstreamBodyTruncated = true
 		c.mu.Unlock()
@@ -123,11 +123,11 @@ type responseState struct {
 	// respondedBeforeUpstream is true if the middleware started a response
 	// before the upstream response arrived. Such a response is buffered in
 	// localReplyBody and sent as a local reply.
-	respondedBeforeUpstream bool
-	localReplyBody          []byte
-	bodyTooLarge            bool   // localReplyBody exceeded its limit
-	pendingChunk            []byte // the body chunk being forwarded
-	upstreamBodyTruncated   bool   // the upstream response was cut short
+	isLocalReply          bool
+	localReplyBody        []byte
+	bodyTooLarge          bool   // localReplyBody exceeded its limit
+	pendingChunk          []byte // the body chunk being forwarded
+	upstreamBodyTruncated bool   // the upstream response was cut short
 }
 
 // maxMiddlewareReplyBodyBytes limits the body size of a response that a
@@ -143,9 +143,9 @@ var errBodyTooLarge = errors.New("an extension's response body must not exceed 1
 func (c *call) localReply() filter.Reply {
 	switch {
 	case c.outOfMemory.Load():
-		return c.m.outOfMemoryReply()
+		return c.middleware.outOfMemoryReply()
 	case c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler():
-		return c.m.panicReply()
+		return c.middleware.panicReply()
 	case c.recoveredPanic != nil || c.upstreamBodyTruncated:
 		return filter.Reply{
 			Status: http.StatusBadGateway, ResponseCodeDetails: "extension_aborted", Cause: failures.CutOff,
@@ -154,13 +154,13 @@ func (c *call) localReply() filter.Reply {
 		return filter.Reply{
 			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_answer_too_long",
 			Cause:  failures.FilterFailed,
-			Reason: c.m.displayName + ": " + errBodyTooLarge.Error(),
+			Reason: c.middleware.displayName + ": " + errBodyTooLarge.Error(),
 		}
 	}
 	r := filter.Reply{
-		Status: c.status, Body: string(c.localReplyBody), ResponseCodeDetails: c.m.displayName,
+		Status: c.status, Body: string(c.localReplyBody), ResponseCodeDetails: c.middleware.displayName,
 		Cause:  failures.ConfiguredAnswer,
-		Reason: "extension " + c.m.displayName + " sent the response",
+		Reason: "extension " + c.middleware.displayName + " sent the response",
 	}
 	if r.Status < http.StatusOK {
 		r.Status = http.StatusOK
@@ -184,19 +184,19 @@ func flattenHeaders(h http.Header) (out []string) {
 // middleware has written, and the response body with the bytes that it writes
 // next. It returns false if the middleware has not produced a usable response.
 func (c *call) applyResponseChanges(h *message.Head) bool {
-	if c.isTruncated() || c.outOfMemory.Load() {
+	if c.isUpstreamBodyTruncated() || c.outOfMemory.Load() {
 		return false
 	}
 	h.Status = c.status
 	length := c.header.Get("Content-Length")
-	c.m.nameCache.syncHeaders(&h.Fields, c.header)
+	c.middleware.nameCache.syncHeaders(&h.Fields, c.header)
 	h.Fields.Del(header.ContentLength)
 	if _, err := strconv.ParseUint(length, 10, 63); err == nil {
 		h.Fields.Set(header.ContentLength, length)
 	}
 	body := &middlewareResponseBody{call: c}
-	if c.x.HasBody() {
-		c.x.SetBodySource(body)
+	if c.exchange.HasBody() {
+		c.exchange.SetBodySource(body)
 		return true
 	}
 	// The upstream response had no body.
@@ -211,12 +211,12 @@ func (c *call) applyResponseChanges(h *message.Head) bool {
 		return false
 	}
 	if len(all) > 0 {
-		c.x.SetBody(all)
+		c.exchange.SetBody(all)
 	}
 	return err == nil
 }
 
-func (c *call) isTruncated() bool {
+func (c *call) isUpstreamBodyTruncated() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.upstreamBodyTruncated
@@ -253,9 +253,9 @@ func (c *call) beginResponse(status int) {
 	case c.requestPassedToNext == nil:
 	case c.middlewareRunning && c.response != nil && !c.requestEnded:
 		c.headersSent = true
-		c.pause(nil)
+		c.yieldToProxy(nil)
 	default:
-		c.respondedBeforeUpstream = true
+		c.isLocalReply = true
 	}
 }
 
@@ -264,7 +264,7 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch c.beginResponse(http.StatusOK); {
-	case c.forwardResponseUnchanged && c.headersSent: // the upstream response passed through
+	case c.responseBypassesMiddleware && c.headersSent: // the upstream response passed through
 	case c.requestEnded || c.middlewareReturned:
 		return 0, errRequestEnded
 	case !c.headersSent:
@@ -276,7 +276,7 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 		}
 		c.localReplyBody = append(c.localReplyBody, p...)
 	case len(p) > 0:
-		c.pause(p)
+		c.yieldToProxy(p)
 	}
 	return len(p), nil
 }
@@ -318,7 +318,7 @@ func (b *middlewareResponseBody) Read(p []byte) (int, error) {
 // the middleware failed or the upstream response was truncated.
 func (b *middlewareResponseBody) finish() error {
 	c := b.call
-	if c.recoveredPanic != nil || c.isTruncated() || c.outOfMemory.Load() {
+	if c.recoveredPanic != nil || c.isUpstreamBodyTruncated() || c.outOfMemory.Load() {
 		return errors.New("extension's response ended prematurely")
 	}
 	if b.trailer != nil {

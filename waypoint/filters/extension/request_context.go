@@ -13,7 +13,7 @@ import (
 // struct and allocates its channel lazily, because most middlewares use only
 // the context's values.
 type requestContext struct {
-	call *call
+	middlewareCall *call
 
 	mu       sync.Mutex
 	done     chan struct{} // nil until Done is called
@@ -55,9 +55,9 @@ type callContextKey struct{}
 func (c *requestContext) Value(key any) any {
 	switch key {
 	case callContextKey{}:
-		return c.call
+		return c.middlewareCall
 	case extend.ContextKey{}:
-		return &c.call.extendRequest
+		return &c.middlewareCall.extendRequest
 	}
 	return nil
 }

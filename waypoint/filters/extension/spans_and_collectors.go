@@ -31,7 +31,7 @@ func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
 	parent := trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{
 		TraceID: traceID, SpanID: spanID, TraceFlags: trace.TraceFlags(0).WithSampled(r.Sampled),
 	}))
-	return trace.ContextWithSpan(ctx, proxySpan{trace.SpanFromContext(parent)})
+	return trace.ContextWithSpan(ctx, nonRecordingParentSpan{trace.SpanFromContext(parent)})
 }
 
 // A proxySpan represents the waypoint's tracing span in the context that a
@@ -39,9 +39,9 @@ func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
 // provider. That matters because libraries such as otelhttp create child spans
 // with the parent span's provider, and the provider of a plain non-recording
 // span would discard them.
-type proxySpan struct{ trace.Span }
+type nonRecordingParentSpan struct{ trace.Span }
 
-func (proxySpan) TracerProvider() trace.TracerProvider { return otel.GetTracerProvider() }
+func (nonRecordingParentSpan) TracerProvider() trace.TracerProvider { return otel.GetTracerProvider() }
 
 // RegisterCollectors registers the Prometheus collectors of an extension.
 func RegisterCollectors(r prometheus.Registerer, e extend.Extension) error {

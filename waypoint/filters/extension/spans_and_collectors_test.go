@@ -33,9 +33,9 @@ func TestMiddlewareGetsSpanFromContext(t *testing.T) {
 		x := filtertest.New("GET", "/")
 		x.Record.TraceID, x.Record.SpanID, x.Record.Sampled = traceID, "b7ad6b7169203331", true
 		if f.Request(x) != filter.Continue {
-			t.Fatal(x.TakeReply())
+			t.Fatal(x.TakePendingLocalReply())
 		}
-		filtertest.CallbacksOf(x).EndRequest()
+		filtertest.FakeCallbacksOf(x).EndRequest()
 		got := span.SpanContext()
 		if got.TraceID().String() != want || got.SpanID().String() != x.Record.SpanID || !got.IsSampled() {
 			t.Errorf("got span context %v, want trace %s", got, want)

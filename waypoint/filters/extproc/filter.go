@@ -66,38 +66,38 @@ const (
 )
 
 // HTTP returns the compiler for the ext_proc HTTP filter.
-func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	if o.RouteOptions.Format.CEL == nil { // an environment without node attributes
 		o.RouteOptions.Format.CEL = cel.NewEnv(nil)
 	}
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *extprocv3.ExternalProcessor) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // routeOverridableSettings holds the configuration that a route can override.
-type routeOverridableSettings struct {
-	grpcService *rpc.Service // nil if httpService is set
-	mode        processingMode
-	failOpen    bool
+type processorSettings struct {
+	grpcService    *rpc.GRPCService // nil if httpService is set
+	processingMode processingMode
+	failOpen       bool
 
 	// forwardedMetadataNamespaces and receivedMetadataNamespaces are the
 	// dynamic metadata namespaces that the processor receives and that it may
 	// write.
 	forwardedMetadataNamespaces, receivedMetadataNamespaces []string
-	attributesByDirection                                   [2]attributeSet // by direction
+	requestAndResponseAttributes                            [2]celAttributePrograms // by direction
 	// nil for a gRPC processor.
 	httpService *rpc.HTTPService
 }
 
 type httpFilter struct {
-	*deps.Deps
-	routeOverridableSettings
-	filter.Named
-	filter.NoteList
+	*deps.FilterDependencies
+	processorSettings
+	filter.InstanceName
+	filter.ConfigWarningList
 
 	messageTimeout, maxMessageTimeout time.Duration // message_timeout, max_message_timeout
 	deferredCloseTimeout              time.Duration // deferred_close_timeout
@@ -116,9 +116,9 @@ type httpFilter struct {
 	incCounter func(counter string)
 }
 
-func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Deps) (*httpFilter, error) {
+func compile(base string, name filter.InstanceName, c *extprocv3.ExternalProcessor, o *deps.FilterDependencies) (*httpFilter, error) {
 	f := &httpFilter{
-		Deps: o, Named: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
+		FilterDependencies: o, InstanceName: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus:              http.StatusInternalServerError,
 		sendBodyWithoutWaiting:   c.GetSendBodyWithoutWaitingForHeaderResponse(),
 		observabilityMode:        c.GetObservabilityMode(),
@@ -128,7 +128,7 @@ func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *
 		routeCacheAction:         c.GetRouteCacheAction(),
 		messageTimeout:           xdsvalue.DurationOr(c.GetMessageTimeout(), defaultMessageTimeout),
 		deferredCloseTimeout:     xdsvalue.DurationOr(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
-		routeOverridableSettings: routeOverridableSettings{
+		processorSettings: processorSettings{
 			failOpen:                    c.GetFailureModeAllow(),
 			forwardedMetadataNamespaces: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
 			receivedMetadataNamespaces:  c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
@@ -150,7 +150,7 @@ func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *
 	if err := f.compileService(c); err != nil {
 		return nil, err
 	}
-	return f, f.compileRulesAndStats(base, c)
+	return f, f.initHeaderRulesAndCounters(base, c)
 }
 
 func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) {
@@ -167,14 +167,14 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 	if err != nil {
 		return err
 	}
-	if f.mode, err = newProcessingMode(c.GetProcessingMode()); err != nil {
+	if f.processingMode, err = newProcessingMode(c.GetProcessingMode()); err != nil {
 		return fmt.Errorf("processing_mode.%w", err)
 	}
-	if f.httpService != nil && !f.mode.sendsOnlyHeaders() {
+	if f.httpService != nil && !f.processingMode.sendsOnlyHeaders() {
 		return errors.New(
 			"http_service: only headers can be sent over HTTP, but processing_mode includes bodies or trailers")
 	}
-	if f.observabilityMode && (f.mode[dirRequest].isDuplex() || f.mode[dirResponse].isDuplex()) {
+	if f.observabilityMode && (f.processingMode[dirRequest].isDuplex() || f.processingMode[dirResponse].isDuplex()) {
 		return errors.New("observability_mode: cannot be combined with FULL_DUPLEX_STREAMED")
 	}
 	for _, m := range c.GetAllowedOverrideModes() {
@@ -187,7 +187,7 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 	return nil
 }
 
-func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProcessor) (err error) {
+func (f *httpFilter) initHeaderRulesAndCounters(base string, c *extprocv3.ExternalProcessor) (err error) {
 	if f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(),
 		// Without mutation_rules, Envoy's default restrictions apply.
 		&rulesv3.HeaderMutationRules{})); err != nil {
@@ -200,7 +200,7 @@ func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProc
 	if f.disallowedHeaders, err = route.CompileNameMatcher(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.attributesByDirection, f.NoteList, err = compileAttributes(f.RouteOptions.Format.CEL, c.GetRequestAttributes(),
+	if f.requestAndResponseAttributes, f.ConfigWarningList, err = compileAttributes(f.RouteOptions.Format.CEL, c.GetRequestAttributes(),
 		c.GetResponseAttributes()); err != nil {
 		return err
 	}
@@ -219,20 +219,20 @@ type routeConfig struct {
 	initialMetadata []string
 	// compiledOverrides holds the overrides that need compiling: the mode, the
 	// service and the attributes.
-	compiledOverrides routeOverridableSettings
+	overriddenSettings processorSettings
 }
 
-func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error) {
+func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.FilterDependencies) (_ any, err error) {
 	r := &routeConfig{overrides: c.GetOverrides(), disabled: c.GetDisabled()}
 	if r.overrides.GetProcessingRequestModifier() != nil {
 		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would " +
 			"receive different input")
 	}
-	if r.compiledOverrides.mode, err = newProcessingMode(r.overrides.GetProcessingMode()); err != nil {
+	if r.overriddenSettings.processingMode, err = newProcessingMode(r.overrides.GetProcessingMode()); err != nil {
 		return nil, fmt.Errorf("overrides.processing_mode.%w", err)
 	}
 	if s := r.overrides.GetGrpcService(); s != nil {
-		if r.compiledOverrides.grpcService, err = rpc.NewService(s); err != nil {
+		if r.overriddenSettings.grpcService, err = rpc.NewService(s); err != nil {
 			return nil, fmt.Errorf("overrides.grpc_service.%w", err)
 		}
 	}
@@ -240,7 +240,7 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error)
 		// HTTP/2 header names are lower case.
 		r.initialMetadata = append(r.initialMetadata, strings.ToLower(h.GetKey()), callout.HeaderValue(h))
 	}
-	r.compiledOverrides.attributesByDirection, _, err = compileAttributes(o.RouteOptions.Format.CEL,
+	r.overriddenSettings.requestAndResponseAttributes, _, err = compileAttributes(o.RouteOptions.Format.CEL,
 		r.overrides.GetRequestAttributes(),
 		r.overrides.GetResponseAttributes())
 	return r, err
@@ -248,15 +248,15 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error)
 
 // settingsFor returns the settings for the request x, with its per-route
 // overrides applied. It returns nil if the route disables the filter.
-func (f *httpFilter) settingsFor(x *filter.Exchange) *routeOverridableSettings {
-	nearest, ok := x.PerRoute(f.Name()).(*routeConfig)
+func (f *httpFilter) settingsFor(x *filter.Exchange) *processorSettings {
+	nearest, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig)
 	switch {
 	case !ok:
-		return &f.routeOverridableSettings
+		return &f.processorSettings
 	case nearest.disabled:
 		return nil
 	}
-	s := f.routeOverridableSettings
+	s := f.processorSettings
 	var initial [][]string
 	// As in Envoy, a route overrides only the virtual host's settings that it
 	// specifies.
@@ -264,25 +264,25 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *routeOverridableSettings {
 		switch r, ok := c.(*routeConfig); {
 		case !ok:
 		case r.disabled:
-			s, initial = f.routeOverridableSettings, nil
+			s, initial = f.processorSettings, nil
 		default:
-			r.applyTo(&s)
+			r.overrideFilterSettings(&s)
 			initial = append(initial, r.initialMetadata)
 		}
 	}
 	for _, metadata := range initial {
 		if len(metadata) > 0 && s.grpcService != nil {
-			s.grpcService = s.grpcService.WithMetadata(metadata)
+			s.grpcService = s.grpcService.WithInitialMetadata(metadata)
 		}
 	}
 	return &s
 }
 
-func (r *routeConfig) applyTo(s *routeOverridableSettings) {
+func (r *routeConfig) overrideFilterSettings(s *processorSettings) {
 	if r.overrides.GetProcessingMode() != nil {
-		s.mode = r.compiledOverrides.mode
+		s.processingMode = r.overriddenSettings.processingMode
 	}
-	s.grpcService = cmp.Or(r.compiledOverrides.grpcService, s.grpcService)
+	s.grpcService = cmp.Or(r.overriddenSettings.grpcService, s.grpcService)
 	s.failOpen = xdsvalue.ValueOr(r.overrides.GetFailureModeAllow(), s.failOpen)
 	if n := r.overrides.GetMetadataOptions().GetForwardingNamespaces(); n != nil {
 		s.forwardedMetadataNamespaces = n.GetUntyped()
@@ -290,38 +290,38 @@ func (r *routeConfig) applyTo(s *routeOverridableSettings) {
 	if n := r.overrides.GetMetadataOptions().GetReceivingNamespaces(); n != nil {
 		s.receivedMetadataNamespaces = n.GetUntyped()
 	}
-	for k, a := range r.compiledOverrides.attributesByDirection {
+	for k, a := range r.overriddenSettings.requestAndResponseAttributes {
 		if len(a) > 0 {
-			s.attributesByDirection[k] = a
+			s.requestAndResponseAttributes[k] = a
 		}
 	}
 }
 
 // Request implements [filter.HTTP]. It sends the request to the processor and
 // applies the processor's response.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := f.settingsFor(x)
-	if s == nil || s.mode.sendsNothing() {
+	if s == nil || s.processingMode.sendsNothingToProcessor() {
 		return filter.Continue
 	}
 	c := f.startSession(s, x)
 	action := c.processMessage(dirRequest, x.Request)
 	if action == filter.Continue && !c.isStopped() {
-		f.OutageTracker.RecordCall("the external processor", c.clusterName(), false, nil)
+		f.ExternalServiceOutages.RecordCall("the external processor", c.clusterName(), false, nil)
 	}
 	return action
 }
 
-func (f *httpFilter) startSession(s *routeOverridableSettings, x *filter.Exchange) *processorSession {
+func (f *httpFilter) startSession(s *processorSettings, x *filter.Exchange) *processorSession {
 	c := newProcessorSession(f, s, x)
-	x.SetPerFilterValue(f, c)
+	x.SetFilterPrivateData(f, c)
 	x.OnEnd(c.close)
 	return c
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
-	if s := f.settingsFor(x); s != nil && !s.mode[dirResponse].sendsNothing() {
+	if s := f.settingsFor(x); s != nil && !s.processingMode[dirResponse].sendsNothingToProcessor() {
 		f.startSession(s, x)
 		f.Response(x)
 	}
@@ -330,7 +330,7 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 // Response implements [filter.Responder]. It sends the response to the
 // processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.PerFilterValue(f).(*processorSession); ok && !c.isStopped() {
+	if c, ok := x.FilterPrivateData(f).(*processorSession); ok && !c.isStopped() {
 		c.processMessage(dirResponse, x.Response)
 	}
 }

@@ -76,7 +76,7 @@ func (p *fakeProcessor) Process(s servicev3.ExternalProcessor_ProcessServer) err
 
 // startFilter starts the processor and returns a filter that calls it. config
 // holds additional JSON fields for the filter.
-func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTP {
+func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTPFilter {
 	t.Helper()
 	p.streamEnded = make(chan struct{}, 10)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -104,7 +104,7 @@ func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTP {
 			},
 		},
 	}}})
-	return MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: m}), "processor",
+	return MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), Clusters: m}), "processor",
 		ParseJSON(t, &extprocv3.ExternalProcessor{},
 			`{"grpc_service":{"envoy_grpc":{"cluster_name":"processor"}},"message_timeout":"20s"`+config+`}`))
 }
@@ -172,16 +172,16 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 			p := &fakeProcessor{responseScript: c.responses}
 			f := p.startFilter(t, c.config)
 			x := New("POST", "/")
-			CallbacksOf(x).Body = []byte("hello")
+			FakeCallbacksOf(x).Body = []byte("hello")
 			status := 0
 			if f.Request(x) == filter.Stop {
-				status = x.TakeReply().Status
+				status = x.TakePendingLocalReply().Status
 			}
 			body := ""
 			if status == 0 {
 				body = forwardedBody(x)
 			}
-			CallbacksOf(x).EndRequest()
+			FakeCallbacksOf(x).EndRequest()
 			if status != c.status || !strings.HasPrefix(body, c.body) || c.body == "" && body != "" {
 				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body,
 					p.receivedMessages)
@@ -194,7 +194,7 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 // forwardedBody returns the body that the filter forwards, or the error from
 // reading it.
 func forwardedBody(x *filter.Exchange) string {
-	l := CallbacksOf(x)
+	l := FakeCallbacksOf(x)
 	if l.BodySource == nil {
 		return string(l.Body)
 	}
@@ -212,11 +212,11 @@ func TestClientDisconnectCancelsStream(t *testing.T) {
 	p := &fakeProcessor{responseScript: []string{"hang"}, hangStarted: make(chan struct{})}
 	f := p.startFilter(t, "")
 	x := New("GET", "/")
-	CallbacksOf(x).ClientAbortSignal = p.hangStarted
+	FakeCallbacksOf(x).ClientAbortSignal = p.hangStarted
 	if f.Request(x) != filter.Abandon {
 		t.Error("the request goes on")
 	}
-	CallbacksOf(x).EndRequest()
+	FakeCallbacksOf(x).EndRequest()
 	<-p.streamEnded
 }
 
@@ -227,8 +227,8 @@ func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	f := (&fakeProcessor{}).startFilter(t, `,"observability_mode":true,"deferred_close_timeout":"3600s"`)
 	x := New("GET", "/")
 	f.Request(x)
-	c := x.PerFilterValue(f).(*processorSession)
-	CallbacksOf(x).EndRequest()
+	c := x.FilterPrivateData(f).(*processorSession)
+	FakeCallbacksOf(x).EndRequest()
 	select {
 	case <-c.ctx.Done():
 	case <-time.After(time.Minute):
@@ -245,7 +245,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"http_service":{"http_service":{"http_uri":{"uri":"a","cluster":"a","timeout":"1s"}}},"processing_mode":{"response_body_mode":"BUFFERED"}}`: "only headers can be sent",
 		`{"grpc_service":{"envoy_grpc":{"cluster_name":"a"}},"disable_clear_route_cache":true,"route_cache_action":"CLEAR"}`:                          "route_cache_action",
 	} {
-		_, err := HTTP(deps.Deps{Stats: metrics.NewStats()}).New("a",
+		_, err := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}).New("a",
 			ParseJSON(t, &extprocv3.ExternalProcessor{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want a word about %s", config, err, want)
@@ -259,15 +259,15 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 	p := &fakeProcessor{}
 	clusters := p.startFilter(t, "").(*httpFilter).Clusters
-	f := MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: clusters}), "processor",
+	f := MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), Clusters: clusters}), "processor",
 		ParseJSON(t, &extprocv3.ExternalProcessor{},
 			`{"grpc_service":{"google_grpc":{"target_uri":"`+p.address+
 				`","stat_prefix":"a"}},"observability_mode":true}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
-		t.Fatalf("the request does not go on: %+v", x.TakeReply())
+		t.Fatalf("the request does not go on: %+v", x.TakePendingLocalReply())
 	}
-	CallbacksOf(x).EndRequest()
+	FakeCallbacksOf(x).EndRequest()
 	select {
 	case <-p.streamEnded:
 	case <-time.After(time.Minute):
@@ -280,18 +280,18 @@ func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 // server would reject the stream.
 func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	f := (&fakeProcessor{responseScript: []string{`{"request_headers":{}}`}}).startFilter(t, "")
-	config, err := HTTP(deps.Deps{}).NewPerRouteConfig(ParseJSON(t, &extprocv3.ExtProcPerRoute{},
+	config, err := NewHTTPFilterCompiler(deps.FilterDependencies{}).NewPerRouteConfig(ParseJSON(t, &extprocv3.ExtProcPerRoute{},
 		`{"overrides":{"grpc_initial_metadata":[{"key":"X-Tenant","value":"a"}]}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := New("GET", "/")
-	SetPerRoute(x, config)
-	defer CallbacksOf(x).EndRequest()
-	if got := f.(*httpFilter).settingsFor(x).grpcService.Metadata; len(got) != 2 {
+	SetPerRouteConfig(x, config)
+	defer FakeCallbacksOf(x).EndRequest()
+	if got := f.(*httpFilter).settingsFor(x).grpcService.InitialMetadataPairs; len(got) != 2 {
 		t.Fatalf("the service gets metadata %q", got)
 	}
 	if f.Request(x) != filter.Continue {
-		t.Errorf("the request does not go on: %+v", x.TakeReply())
+		t.Errorf("the request does not go on: %+v", x.TakePendingLocalReply())
 	}
 }

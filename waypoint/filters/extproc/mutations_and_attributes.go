@@ -85,7 +85,7 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 // remove the named header. It returns an error if the rules treat a forbidden
 // mutation as an error.
 func (f *httpFilter) canMutateHeader(name string, remove bool) (bool, error) {
-	ok, err := f.mutationRules.Allow(name, remove)
+	ok, err := f.mutationRules.AllowsHeaderChange(name, remove)
 	if !ok {
 		f.incCounter("rejected_header_mutations")
 	}
@@ -123,7 +123,7 @@ func sanitizeResponseCodeDetails(s string) string {
 
 // An attributeSet holds the compiled CEL expressions, keyed by their source,
 // whose values are sent to the processor with a message.
-type attributeSet map[string]*cel.Program
+type celAttributePrograms map[string]*cel.Program
 
 // attributeNamespace is the key under which the processor receives the
 // attributes, regardless of the filter's name.
@@ -131,9 +131,9 @@ const attributeNamespace = "envoy.filters.http.ext_proc"
 
 // compileAttributes compiles the lists of request attributes and response
 // attributes. It returns a note for each unsupported attribute.
-func compileAttributes(env *cel.Env, lists ...[]string) (both [2]attributeSet, notes []string, err error) {
+func compileAttributes(env *cel.Env, lists ...[]string) (both [2]celAttributePrograms, notes []string, err error) {
 	for s, list := range lists {
-		both[s] = attributeSet{}
+		both[s] = celAttributePrograms{}
 		for _, text := range list {
 			if both[s][text], err = env.Compile(text); err != nil {
 				return both, nil, err
@@ -149,7 +149,7 @@ func compileAttributes(env *cel.Env, lists ...[]string) (both [2]attributeSet, n
 // evaluate returns the values of the attributes for the telemetry record r. The
 // argument response holds the response headers, which are not in the record
 // yet. It is nil if there is no response.
-func (a attributeSet) evaluate(r *telemetry.Record, response *message.Head) map[string]*structpb.Struct {
+func (a celAttributePrograms) evaluateForRequest(r *telemetry.Record, response *message.Head) map[string]*structpb.Struct {
 	if len(a) == 0 {
 		return nil
 	}

@@ -23,7 +23,7 @@ const maxObservabilityQueueLen = 64
 // sendInObservabilityMode sends the request or response with the headers h to
 // an external processor in observability_mode. The request or response
 // continues without waiting for the processor.
-func (c *processorSession) sendInObservabilityMode(s direction, h *message.Head) filter.Action {
+func (c *processorSession) sendInObservabilityMode(s requestOrResponse, h *message.Head) filter.FilterChainAction {
 	if err := c.observabilityStreamError(); err != nil && err != io.EOF && !c.failOpen {
 		if action := c.actionForError(err, false); action != filter.Continue {
 			return action
@@ -33,12 +33,12 @@ func (c *processorSession) sendInObservabilityMode(s direction, h *message.Head)
 		c.observabilityModeQueue = make(chan observabilityModeMessage, maxObservabilityQueueLen)
 		go c.sendObservedMessages()
 	}
-	p, hasBody := c.mode[s], c.x.HasBody()
+	p, hasBody := c.mode[s], c.exchange.HasBody()
 	if p.sendHeaders {
-		c.enqueueObservedMessage(c.headersRequest(s, h, !hasBody))
+		c.enqueueInObservabilityMode(c.headersRequest(s, h, !hasBody))
 	}
 	if hasBody && (p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.sendTrailers) {
-		c.x.AddBodyFilter(&bodyObserver{session: c, direction: s, directionProcessingMode: p})
+		c.exchange.AddBodyFilter(&bodyObserver{session: c, direction: s, directionProcessingMode: p})
 	}
 	return filter.Continue
 }
@@ -80,11 +80,11 @@ func (c *processorSession) observabilityStreamError() error {
 
 // enqueueObservedMessage queues q for the observing processor. If the queue is
 // full or memory is short, it drops q and all later messages of the request.
-func (c *processorSession) enqueueObservedMessage(q *procRequest) {
+func (c *processorSession) enqueueInObservabilityMode(q *procRequest) {
 	if c.observabilityQueueOverflowed.Load() {
 		return
 	}
-	if size := int64(proto.Size(q)); c.parentFilter.MemoryBudget.Hold(size) {
+	if size := int64(proto.Size(q)); c.parentFilter.MemoryBudget.TryReserve(size) {
 		select {
 		case c.observabilityModeQueue <- observabilityModeMessage{q, size}:
 			return
@@ -100,7 +100,7 @@ func (c *processorSession) enqueueObservedMessage(q *procRequest) {
 // observing processor.
 type bodyObserver struct {
 	session   *processorSession
-	direction direction
+	direction requestOrResponse
 	directionProcessingMode
 }
 
@@ -108,10 +108,10 @@ type bodyObserver struct {
 func (o *bodyObserver) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	last := trailers != nil && trailers.Len() == 0
 	if o.bodyMode == extprocv3.ProcessingMode_STREAMED && (len(p) > 0 || last) {
-		o.session.enqueueObservedMessage(o.session.bodyRequest(o.direction, bytes.Clone(p), last))
+		o.session.enqueueInObservabilityMode(o.session.newBodyProcessingRequest(o.direction, bytes.Clone(p), last))
 	}
 	if trailers != nil && !last && o.sendTrailers {
-		o.session.enqueueObservedMessage(o.session.trailersRequest(o.direction, trailers))
+		o.session.enqueueInObservabilityMode(o.session.trailersRequest(o.direction, trailers))
 	}
 	return p, nil
 }

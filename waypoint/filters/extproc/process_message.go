@@ -20,12 +20,12 @@ import (
 
 // processMessage sends the message with the headers h to the processor, as the
 // processing mode requires, and applies the processor's responses.
-func (c *processorSession) processMessage(s direction, h *message.Head) filter.Action {
+func (c *processorSession) processMessage(s requestOrResponse, h *message.Head) filter.FilterChainAction {
 	c.captureMetadataAndAttributes(s)
 	if c.parentFilter.observabilityMode {
 		return c.sendInObservabilityMode(s, h)
 	}
-	hasBody := c.x.HasBody()
+	hasBody := c.exchange.HasBody()
 	if p := c.mode[s]; h.Upgrade != "" && !p.isStreamed() {
 		hasBody = false // an upgraded stream cannot be buffered
 	}
@@ -42,7 +42,7 @@ func (c *processorSession) processMessage(s direction, h *message.Head) filter.A
 		if err == nil {
 			replaced, err = c.applyHeadersResponse(s, h, a, early)
 		}
-		if action := c.actionForError(err, early != nil && early.wouldLoseDataOnProcessorFailure()); action != filter.Continue ||
+		if action := c.actionForError(err, early != nil && early.sentDataWithoutKeepingCopy()); action != filter.Continue ||
 			replaced {
 			return action
 		}
@@ -59,9 +59,9 @@ func (c *processorSession) processMessage(s direction, h *message.Head) filter.A
 	}
 	switch {
 	case early != nil:
-		c.x.SetBodySource(early)
+		c.exchange.SetBodySource(early)
 	case p.isStreamed(), p.bodyMode == extprocv3.ProcessingMode_NONE && p.sendTrailers:
-		c.x.SetBodySource(c.newStreamedBody(s))
+		c.exchange.SetBodySource(c.newStreamedBody(s))
 	case p.bodyMode != extprocv3.ProcessingMode_NONE:
 		return c.processBufferedBody(s, h)
 	}
@@ -73,13 +73,13 @@ func (c *processorSession) processMessage(s direction, h *message.Head) filter.A
 // sent part of the body to the processor without keeping a copy, so that the
 // request cannot continue without the processor. actionForError must run on the
 // request's goroutine.
-func (c *processorSession) actionForError(err error, bodyLost bool) filter.Action {
+func (c *processorSession) actionForError(err error, bodyLost bool) filter.FilterChainAction {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
 	}
 	if err != nil {
 		if r := c.replyForError(err, bodyLost); r != nil {
-			return c.x.Reply(*r)
+			return c.exchange.SendLocalReply(*r)
 		}
 	}
 	return filter.Continue
@@ -88,14 +88,14 @@ func (c *processorSession) actionForError(err error, bodyLost bool) filter.Actio
 // captureMetadataAndAttributes saves the metadata and the attributes that are
 // sent with the message in direction s. They are captured in advance because
 // body goroutines cannot access the exchange.
-func (c *processorSession) captureMetadataAndAttributes(s direction) {
+func (c *processorSession) captureMetadataAndAttributes(s requestOrResponse) {
 	c.metadataContext[s] = callout.SelectMetadata(c.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
-		if m := c.x.Metadata.Struct(name); m != nil {
+		if m := c.exchange.Metadata.NamespaceAsStruct(name); m != nil {
 			return m
 		}
-		return c.x.Conn.Metadata.Struct(name)
+		return c.exchange.Conn.Metadata.NamespaceAsStruct(name)
 	})
-	c.attributeValues[s] = c.attributesByDirection[s].evaluate(c.x.Record, c.x.Response)
+	c.unsentCELAttributes[s] = c.requestAndResponseAttributes[s].evaluateForRequest(c.exchange.Record, c.exchange.Response)
 }
 
 // newRequest returns a new ext_proc ProcessingRequest about the HTTP request or
@@ -103,19 +103,19 @@ func (c *processorSession) captureMetadataAndAttributes(s direction) {
 // newRequest also records that the processor is being sent a part of that HTTP
 // message. Only the first ProcessingRequest of each direction has the
 // attributes.
-func (c *processorSession) newRequest(s direction) *procRequest {
+func (c *processorSession) newRequest(s requestOrResponse) *procRequest {
 	q := &procRequest{
-		MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s],
+		MetadataContext: c.metadataContext[s], Attributes: c.unsentCELAttributes[s],
 		ObservabilityMode: c.parentFilter.observabilityMode,
 	}
-	c.attributeValues[s] = nil
+	c.unsentCELAttributes[s] = nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.anythingSentByDirection[s] = true
+	c.hasSentToProcessor[s] = true
 	return q
 }
 
-func (c *processorSession) headersRequest(s direction, h *message.Head, end bool) *procRequest {
+func (c *processorSession) headersRequest(s requestOrResponse, h *message.Head, end bool) *procRequest {
 	q, part := c.newRequest(s),
 		&servicev3.HttpHeaders{Headers: c.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
 	if s == dirRequest {
@@ -126,7 +126,7 @@ func (c *processorSession) headersRequest(s direction, h *message.Head, end bool
 	return q
 }
 
-func (c *processorSession) bodyRequest(s direction, b []byte, end bool) *procRequest {
+func (c *processorSession) newBodyProcessingRequest(s requestOrResponse, b []byte, end bool) *procRequest {
 	q, part := c.newRequest(s), &servicev3.HttpBody{Body: b, EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestBody{RequestBody: part}
@@ -136,7 +136,7 @@ func (c *processorSession) bodyRequest(s direction, b []byte, end bool) *procReq
 	return q
 }
 
-func (c *processorSession) trailersRequest(s direction, t *header.Fields) *procRequest {
+func (c *processorSession) trailersRequest(s requestOrResponse, t *header.Fields) *procRequest {
 	q, part := c.newRequest(s),
 		&servicev3.HttpTrailers{Trailers: c.parentFilter.headerMap(callout.HeaderView{Fields: t})}
 	if s == dirRequest {
@@ -153,7 +153,7 @@ func (c *processorSession) trailersRequest(s direction, t *header.Fields) *procR
 // request_headers and response_headers. It returns the field for the direction
 // s. If that field is not set, it returns a spuriousMessageError that mentions
 // partName.
-func expectResponse[T any](c *processorSession, s direction, partName string, parts ...*T) (*T, error) {
+func expectResponse[T any](c *processorSession, s requestOrResponse, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
 	}
@@ -164,7 +164,7 @@ func expectResponse[T any](c *processorSession, s direction, partName string, pa
 // messageTimeout returns how long the external processor may take to respond
 // about the HTTP request or response, as selected by s. It returns 0, which
 // means no timeout, in FULL_DUPLEX_STREAMED mode.
-func (c *processorSession) messageTimeout(s direction) time.Duration {
+func (c *processorSession) messageTimeout(s requestOrResponse) time.Duration {
 	if c.mode[s].isDuplex() {
 		return 0
 	}
@@ -175,11 +175,11 @@ func (c *processorSession) messageTimeout(s direction) time.Duration {
 // response. If q carries headers, the callback startBody is not nil, and
 // roundTrip calls it after sending q and before waiting. roundTrip must be
 // called on the request's goroutine.
-func (c *processorSession) roundTrip(s direction, q *procRequest, startBody func()) (*procResponse, error) {
-	if !c.x.OnAbort(c.cancelOnDownstreamAbort) {
+func (c *processorSession) roundTrip(s requestOrResponse, q *procRequest, startBody func()) (*procResponse, error) {
+	if !c.exchange.OnAbort(c.cancelOnDownstreamAbort) {
 		return nil, callout.ErrAborted
 	}
-	defer c.x.OnAbort(nil)
+	defer c.exchange.OnAbort(nil)
 	w, err := c.sendWithTimeout(s, q)
 	if err != nil {
 		return nil, err
@@ -207,11 +207,11 @@ func (c *processorSession) roundTrip(s direction, q *procRequest, startBody func
 // allows it, and reports whether it did.
 func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
 	if m == nil || !c.parentFilter.allowModeOverride || c.parentFilter.sendBodyWithoutWaiting ||
-		c.parentFilter.mode[dirRequest].isDuplex() ||
-		c.parentFilter.mode[dirResponse].isDuplex() {
+		c.parentFilter.processingMode[dirRequest].isDuplex() ||
+		c.parentFilter.processingMode[dirResponse].isDuplex() {
 		return false
 	}
-	to := c.routeOverridableSettings.mode.withOverride(m)
+	to := c.processorSettings.processingMode.withOverride(m)
 	if !c.parentFilter.allowsMode(to) {
 		return false
 	}
@@ -225,13 +225,13 @@ func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
 // processor replaced the whole HTTP message, in which case its body and
 // trailers are not sent to the processor.
 func (c *processorSession) applyHeadersResponse(
-	s direction, h *message.Head, a *procResponse, early *streamedBody,
+	s requestOrResponse, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {
 	r, err := expectResponse(c, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
 	if err != nil {
 		return false, err
 	}
-	c.applyMetadata(a)
+	c.storeReturnedDynamicMetadata(a)
 	m := r.GetResponse()
 	replaced = m.GetStatus() == servicev3.CommonResponse_CONTINUE_AND_REPLACE
 	if early == nil {
@@ -267,21 +267,21 @@ func (c *processorSession) applyHeadersResponse(
 	switch {
 	case early != nil:
 		if changed {
-			early.replace(body)
+			early.replaceWholeBody(body)
 		}
-		c.x.SetBodySource(early)
+		c.exchange.SetBodySource(early)
 	case changed:
-		c.x.SetBody(body)
+		c.exchange.SetBody(body)
 	}
 	return true, nil
 }
 
 // applyMetadata stores the dynamic metadata from the processor's response, for
 // the namespaces that the processor may write.
-func (c *processorSession) applyMetadata(a *procResponse) {
+func (c *processorSession) storeReturnedDynamicMetadata(a *procResponse) {
 	for _, name := range c.receivedMetadataNamespaces {
 		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
-			c.x.Metadata.Merge(name, s)
+			c.exchange.Metadata.Merge(name, s)
 		}
 	}
 }
@@ -290,7 +290,7 @@ func (c *processorSession) applyMetadata(a *procResponse) {
 // routed again. It does so only if the external processor has changed the
 // request headers, and either the processor's response or route_cache_action
 // calls for it.
-func (c *processorSession) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
+func (c *processorSession) maybeClearRoute(s requestOrResponse, m *servicev3.CommonResponse) {
 	switch wanted := m.GetClearRouteCache(); {
 	case s != dirRequest:
 	case m.GetHeaderMutation() == nil:
@@ -299,7 +299,7 @@ func (c *processorSession) maybeClearRoute(s direction, m *servicev3.CommonRespo
 		}
 	case c.parentFilter.routeCacheAction == extprocv3.ExternalProcessor_CLEAR,
 		c.parentFilter.routeCacheAction == extprocv3.ExternalProcessor_DEFAULT && wanted:
-		c.x.ClearRoute()
+		c.exchange.ClearRoute()
 	case wanted:
 		c.parentFilter.incCounter("clear_route_cache_disabled")
 	}
@@ -308,22 +308,22 @@ func (c *processorSession) maybeClearRoute(s direction, m *servicev3.CommonRespo
 // processBufferedBody buffers the body, sends it to the processor in one
 // message and applies the response. In BUFFERED_PARTIAL mode, it sends only as
 // much as fits in the buffer.
-func (c *processorSession) processBufferedBody(s direction, h *message.Head) filter.Action {
+func (c *processorSession) processBufferedBody(s requestOrResponse, h *message.Head) filter.FilterChainAction {
 	partial := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED_PARTIAL
-	bufferLimit := c.x.BodyLimit()
+	bufferLimit := c.exchange.BodyLimit()
 	limit := bufferLimit
 	if !partial {
 		limit++ // one more byte detects an oversized body
 	}
-	body, complete, err := c.x.ReadBody(limit)
+	body, complete, err := c.exchange.ReadBody(limit)
 	switch {
 	case err != nil:
-		return callout.HandleReadError(c.x, err)
+		return callout.HandleReadError(c.exchange, err)
 	case len(body) > bufferLimit:
-		return c.x.Reply(callout.BodyTooLargeReply(s == dirResponse, bufferLimit, "the external processor"))
+		return c.exchange.SendLocalReply(callout.BodyTooLargeReply(s == dirResponse, bufferLimit, "the external processor"))
 	}
-	trailers := c.x.Trailer()
-	a, err := c.roundTrip(s, c.bodyRequest(s, body, complete && trailers == nil), nil)
+	trailers := c.exchange.Trailer()
+	a, err := c.roundTrip(s, c.newBodyProcessingRequest(s, body, complete && trailers == nil), nil)
 	if err == nil {
 		err = c.applyBodyResponse(s, h, a, len(body), partial)
 	}
@@ -338,12 +338,12 @@ func (c *processorSession) processBufferedBody(s direction, h *message.Head) fil
 // applyBodyResponse applies the processor's response to a buffered body.
 // sentBytes is the number of bytes that were sent to the processor. If partial
 // is true, they may be only a prefix of the body.
-func (c *processorSession) applyBodyResponse(s direction, h *message.Head, a *procResponse, sentBytes int, partial bool) error {
+func (c *processorSession) applyBodyResponse(s requestOrResponse, h *message.Head, a *procResponse, sentBytes int, partial bool) error {
 	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
 	if err != nil {
 		return err
 	}
-	c.applyMetadata(a)
+	c.storeReturnedDynamicMetadata(a)
 	m := r.GetResponse()
 	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
 		AllowContentLengthChange: !partial},
@@ -366,14 +366,14 @@ func (c *processorSession) applyBodyResponse(s direction, h *message.Head, a *pr
 	case !changed:
 	case partial:
 		h.Fields.Del(header.ContentLength)
-		c.x.AddBodyFilter(&bodyPrefixReplacer{bytesToSkip: sentBytes, replacement: body})
+		c.exchange.AddBodyFilter(&replaceLeadingBytesFilter{bytesToSkip: sentBytes, replacement: body})
 	default:
-		c.x.SetBody(body)
+		c.exchange.SetBody(body)
 	}
 	return nil
 }
 
-func (c *processorSession) applyTrailersResponse(s direction, t *header.Fields, a *procResponse) error {
+func (c *processorSession) applyTrailersResponse(s requestOrResponse, t *header.Fields, a *procResponse) error {
 	r, err := expectResponse(c, s, "trailers", a.GetRequestTrailers(), a.GetResponseTrailers())
 	if err != nil {
 		return err
@@ -383,13 +383,13 @@ func (c *processorSession) applyTrailersResponse(s direction, t *header.Fields, 
 
 // A bodyPrefixReplacer is a body filter that replaces the first bytes of a
 // body.
-type bodyPrefixReplacer struct {
+type replaceLeadingBytesFilter struct {
 	bytesToSkip int
 	replacement []byte
 }
 
 // Data implements [filter.BodyFilter].
-func (f *bodyPrefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
+func (f *replaceLeadingBytesFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	n := min(f.bytesToSkip, len(p))
 	f.bytesToSkip -= n
 	if f.bytesToSkip > 0 || f.replacement == nil {

@@ -7,10 +7,10 @@ import (
 )
 
 // A direction selects the request or the response.
-type direction uint8
+type requestOrResponse uint8
 
 const (
-	dirRequest direction = iota
+	dirRequest requestOrResponse = iota
 	dirResponse
 )
 
@@ -37,17 +37,17 @@ func (p directionProcessingMode) isStreamed() bool {
 }
 
 // sendsNothing reports whether no part of the message is sent to the processor.
-func (p directionProcessingMode) sendsNothing() bool {
+func (p directionProcessingMode) sendsNothingToProcessor() bool {
 	return !p.sendHeaders && !p.sendTrailers && p.bodyMode == extprocv3.ProcessingMode_NONE
 }
 
-func (m processingMode) sendsNothing() bool {
-	return m[dirRequest].sendsNothing() && m[dirResponse].sendsNothing()
+func (m processingMode) sendsNothingToProcessor() bool {
+	return m[dirRequest].sendsNothingToProcessor() && m[dirResponse].sendsNothingToProcessor()
 }
 
 func (m processingMode) sendsOnlyHeaders() bool {
 	for _, p := range m {
-		if p.sendHeaders = false; !p.sendsNothing() {
+		if p.sendHeaders = false; !p.sendsNothingToProcessor() {
 			return false
 		}
 	}

@@ -40,9 +40,9 @@ type (
 // response body.
 type processorSession struct {
 	parentFilter *httpFilter
-	*routeOverridableSettings
+	*processorSettings
 	// x and mode may be used only on the request's goroutine.
-	x *filter.Exchange
+	exchange *filter.Exchange
 	// mode is the configured mode, unless the processor has overridden it.
 	mode   processingMode
 	ctx    context.Context //nolint:containedctx // lives as long as the request
@@ -54,16 +54,16 @@ type processorSession struct {
 	// metadataContext and attributeValues are sent to the processor with the
 	// messages of each direction. attributeValues is cleared once it has been
 	// sent.
-	metadataContext [2]*corev3.Metadata
-	attributeValues [2]map[string]*structpb.Struct
+	metadataContext     [2]*corev3.Metadata
+	unsentCELAttributes [2]map[string]*structpb.Struct
 
 	sendMu sync.Mutex // held while sending
 	stream *rpc.Stream
 	// firstRequestForRetry is the first request of the stream. It is kept until
 	// a second one is sent, so that it can be resent if the processor never saw
 	// the stream.
-	firstRequestForRetry *procRequest
-	sendClosed           bool // nothing more may be sent
+	firstMessageKeptForRetry *procRequest
+	sendClosed               bool // nothing more may be sent
 	// closeTimer limits how long the processor may take to close its side of
 	// the stream. It is nil until the proxy has closed its own side.
 	closeTimer *time.Timer
@@ -71,7 +71,7 @@ type processorSession struct {
 	// responseMemory reserves the processor's responses: the response that is
 	// being received, the queued responses, and bodies that replace the
 	// original bodies.
-	responseMemory  *filter.Reservation
+	responseMemory  *filter.MemoryReservation
 	maxMessageBytes int // size limit for a processor response
 
 	// observabilityDrainTimer cancels the stream of an observing processor that
@@ -85,10 +85,10 @@ type processorSession struct {
 	stateChanged                sync.Cond
 	queuedResponses             [2][]*procResponse // received but not yet consumed
 	queuedResponseBytes         int                // memory used by responses
-	responseWaiters             [2]*responseWaiter
-	anythingSentByDirection     [2]bool // the processor has been sent a part
+	processorReplyWaiters       [2]*processorReplyWaiter
+	hasSentToProcessor          [2]bool // the processor has been sent a part
 	bodyReaderClosedByDirection [2]bool // the message's reader has been closed
-	dropResponsesByDirection    [2]bool // responses about the message are dropped
+	ignoreProcessorReplies      [2]bool // responses about the message are dropped
 	immediateResponse           *servicev3.ImmediateResponse
 	err                         error // why the stream ended; io.EOF if cleanly
 	processingStopped           bool  // further responses are ignored
@@ -96,11 +96,11 @@ type processorSession struct {
 
 // A responseWaiter is a pending wait for a response from the processor. The
 // processor may extend its timeout once.
-type responseWaiter struct {
-	timer               *time.Timer
-	timeoutExtended     bool
-	requestStillSending bool // the request is still being sent
-	timedOut            bool
+type processorReplyWaiter struct {
+	timer           *time.Timer
+	timeoutExtended bool
+	sendInProgress  bool // the request is still being sent
+	timedOut        bool
 }
 
 // maxQueuedResponseBytes limits the size of the processor's responses that are
@@ -113,10 +113,10 @@ const maxQueuedResponseBytes = 1 << 20
 // any body that it was sent.
 const defaultMaxMessageBytes = 4 << 20
 
-func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *processorSession {
-	c := &processorSession{parentFilter: f, routeOverridableSettings: s, x: x, mode: s.mode,
+func newProcessorSession(f *httpFilter, s *processorSettings, x *filter.Exchange) *processorSession {
+	c := &processorSession{parentFilter: f, processorSettings: s, exchange: x, mode: s.processingMode,
 		protocolConfig: &servicev3.ProtocolConfiguration{
-			RequestBodyMode: s.mode[dirRequest].bodyMode, ResponseBodyMode: s.mode[dirResponse].bodyMode,
+			RequestBodyMode: s.processingMode[dirRequest].bodyMode, ResponseBodyMode: s.processingMode[dirResponse].bodyMode,
 			SendBodyWithoutWaitingForHeaderResponse: f.sendBodyWithoutWaiting,
 		}}
 	c.responseMemory, c.maxMessageBytes = x.NewReservation(),
@@ -203,7 +203,7 @@ func (c *processorSession) send(q *procRequest) error {
 	}
 	c.parentFilter.incCounter("stream_msgs_sent")
 	if c.stream != nil {
-		c.firstRequestForRetry = nil
+		c.firstMessageKeptForRetry = nil
 		return c.stream.Send(q)
 	}
 	c.parentFilter.incCounter("streams_started")
@@ -211,7 +211,7 @@ func (c *processorSession) send(q *procRequest) error {
 		q.ProtocolConfig = c.protocolConfig
 	}
 	stream, err := c.openStream(q)
-	if rpc.IsUnprocessed(err) {
+	if rpc.IsUnprocessedCallError(err) {
 		stream, err = c.openStream(q)
 	}
 	if err != nil {
@@ -219,7 +219,7 @@ func (c *processorSession) send(q *procRequest) error {
 		c.recordStreamEnd(err)
 		return err
 	}
-	c.stream, c.firstRequestForRetry = stream, q
+	c.stream, c.firstMessageKeptForRetry = stream, q
 	go c.receiveLoop(stream)
 	return nil
 }
@@ -234,7 +234,7 @@ func (c *processorSession) openStream(q *procRequest) (*rpc.Stream, error) {
 // ends.
 func (c *processorSession) receiveLoop(s *rpc.Stream) {
 	receiving := 0
-	limit := rpc.BodyLimit{MaxBytes: c.maxMessageBytes, ReserveMemory: func(n int) bool {
+	limit := rpc.ResponseBodyLimit{MaxBytes: c.maxMessageBytes, ReserveMemory: func(n int) bool {
 		if !c.responseMemory.Grow(2 * n) { // Decoding makes a copy.
 			return false
 		}
@@ -258,8 +258,8 @@ func (c *processorSession) receiveLoop(s *rpc.Stream) {
 		c.sendMu.Lock()
 		s.Close()
 		// The processor was closing the connection.
-		if q := c.firstRequestForRetry; q != nil && rpc.IsUnprocessed(err) && !c.sendClosed {
-			c.firstRequestForRetry = nil
+		if q := c.firstMessageKeptForRetry; q != nil && rpc.IsUnprocessedCallError(err) && !c.sendClosed {
+			c.firstMessageKeptForRetry = nil
 			if s, err = c.openStream(q); err == nil {
 				c.stream = s
 				c.sendMu.Unlock()
@@ -327,10 +327,10 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 		s = dirResponse
 	}
 	// The waiter will reject it as spurious.
-	if !c.anythingSentByDirection[s] || a.GetResponse() == nil && c.responseWaiters[s] == nil {
+	if !c.hasSentToProcessor[s] || a.GetResponse() == nil && c.processorReplyWaiters[s] == nil {
 		s = 1 - s
 	}
-	if c.dropResponsesByDirection[s] {
+	if c.ignoreProcessorReplies[s] {
 		return
 	}
 	size := estimateQueuedResponseBytes(a)
@@ -344,8 +344,8 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 	c.stateChanged.Broadcast()
 	// Do not block if the other direction is waiting, because it needs
 	// responses from the same stream.
-	for c.queuedResponseBytes > maxQueuedResponseBytes && c.responseWaiters[1-s] == nil && !c.processingStopped &&
-		!c.dropResponsesByDirection[s] {
+	for c.queuedResponseBytes > maxQueuedResponseBytes && c.processorReplyWaiters[1-s] == nil && !c.processingStopped &&
+		!c.ignoreProcessorReplies[s] {
 		c.stateChanged.Wait()
 	}
 }
@@ -353,7 +353,7 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 // extendTimeout handles override_message_timeout by resetting the timeout of a
 // pending wait to d.
 func (c *processorSession) extendTimeout(d time.Duration) {
-	for _, w := range c.responseWaiters {
+	for _, w := range c.processorReplyWaiters {
 		if w != nil && w.timer != nil && !w.timeoutExtended && d >= time.Millisecond &&
 			d <= c.parentFilter.maxMessageTimeout {
 			w.timeoutExtended = true
@@ -377,18 +377,18 @@ func (immediateResponseError) Error() string { return "external processor sent a
 
 // nextResponse waits for the processor's next response about the message in
 // direction s. A limit of 0 means no timeout.
-func (c *processorSession) nextResponse(s direction, limit time.Duration) (*procResponse, error) {
+func (c *processorSession) nextResponse(s requestOrResponse, limit time.Duration) (*procResponse, error) {
 	return c.awaitResponse(s, c.startResponseWait(s, limit, false))
 }
 
 // sendWithTimeout sends q and returns the waiter for its response. The timeout
 // includes the time for sending, which blocks if the processor stops reading.
-func (c *processorSession) sendWithTimeout(s direction, q *procRequest) (*responseWaiter, error) {
+func (c *processorSession) sendWithTimeout(s requestOrResponse, q *procRequest) (*processorReplyWaiter, error) {
 	w := c.startResponseWait(s, c.messageTimeout(s), true)
 	err := c.send(q)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if w.requestStillSending = false; err == nil || w.timedOut || c.immediateResponse != nil {
+	if w.sendInProgress = false; err == nil || w.timedOut || c.immediateResponse != nil {
 		return w, nil
 	}
 	c.endResponseWait(s, w)
@@ -398,21 +398,21 @@ func (c *processorSession) sendWithTimeout(s direction, q *procRequest) (*respon
 
 // startResponseWait starts the timeout for a response from the processor and
 // returns its waiter. The caller must call awaitResponse.
-func (c *processorSession) startResponseWait(s direction, limit time.Duration, sending bool) *responseWaiter {
+func (c *processorSession) startResponseWait(s requestOrResponse, limit time.Duration, sending bool) *processorReplyWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w := &responseWaiter{requestStillSending: sending}
+	w := &processorReplyWaiter{sendInProgress: sending}
 	if limit > 0 {
 		w.timer = time.AfterFunc(limit, func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if w.timedOut = true; w.requestStillSending {
+			if w.timedOut = true; w.sendInProgress {
 				c.cancel(errMessageTimeout)
 			}
 			c.stateChanged.Broadcast()
 		})
 	}
-	c.responseWaiters[s] = w
+	c.processorReplyWaiters[s] = w
 	c.stateChanged.Broadcast() // enqueueResponse may have to continue
 	return w
 }
@@ -420,16 +420,16 @@ func (c *processorSession) startResponseWait(s direction, limit time.Duration, s
 // endResponseWait stops waiting for a response from the external processor, and
 // releases the waiter w that startResponseWait returned. The caller must hold
 // c.mu.
-func (c *processorSession) endResponseWait(s direction, w *responseWaiter) {
+func (c *processorSession) endResponseWait(s requestOrResponse, w *processorReplyWaiter) {
 	if w.timer != nil {
 		w.timer.Stop()
 	}
-	c.responseWaiters[s] = nil
+	c.processorReplyWaiters[s] = nil
 }
 
 // awaitResponse blocks until the processor's response for the waiter w arrives,
 // and returns the response. After an error, the session cannot be used further.
-func (c *processorSession) awaitResponse(s direction, w *responseWaiter) (*procResponse, error) {
+func (c *processorSession) awaitResponse(s requestOrResponse, w *processorReplyWaiter) (*procResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.endResponseWait(s, w)
@@ -514,7 +514,7 @@ func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply
 	}
 	open := c.failOpen && !bodyLost && !isInvalid
 	if !errors.Is(err, errRequestEnded) && !errors.Is(err, callout.ErrAborted) {
-		c.parentFilter.OutageTracker.RecordCall("the external processor", c.clusterName(), !open, err)
+		c.parentFilter.ExternalServiceOutages.RecordCall("the external processor", c.clusterName(), !open, err)
 	}
 	if open {
 		c.parentFilter.incCounter("failure_mode_allowed")

@@ -23,31 +23,31 @@ import (
 // trailers are sent.
 type streamedBody struct {
 	session   *processorSession
-	direction direction
+	direction requestOrResponse
 	directionProcessingMode
 	source            filter.BodySource
-	memoryReservation *filter.Reservation // reserves chunks
-	sendingChunk      atomic.Bool         // sendLoop is sending a chunk
+	memoryReservation *filter.MemoryReservation // reserves chunks
+	sendingChunk      atomic.Bool               // sendLoop is sending a chunk
 
 	// The following fields are guarded by session.mu.
-	queuedChunks        []bodyChunk // read but not yet forwarded
-	queuedBytes         int         // total size of chunks
-	copyBytes           int         // reserved for the copies of the last chunk
-	sentDataNotRetained bool        // only the processor has part of the body
-	sourceEnded         bool        // source has returned io.EOF
-	sourceTrailers      *header.Fields
-	sourceErr           error
-	closed              bool
+	queuedChunks             []bodyChunk // read but not yet forwarded
+	queuedBytes              int         // total size of chunks
+	copyBytes                int         // reserved for the copies of the last chunk
+	onlyProcessorHasSentData bool        // only the processor has part of the body
+	sourceEnded              bool        // source has returned io.EOF
+	sourceTrailers           *header.Fields
+	sourceErr                error
+	closed                   bool
 	// processorBypassed is written before the first Read, so the reader needs
 	// no lock.
 	processorBypassed bool
 
 	// The following fields belong to the goroutine that calls Read.
-	sendLoopStarted     bool
-	unreadBytes         []byte
-	done                bool
-	trailer             *header.Fields
-	replacedByProcessor bool // the processor replaced the whole message
+	sendLoopStarted   bool
+	unreadBytes       []byte
+	done              bool
+	trailer           *header.Fields
+	wholeBodyReplaced bool // the processor replaced the whole message
 }
 
 type bodyChunk struct {
@@ -70,15 +70,15 @@ const copiesPerChunk = 3
 
 // newStreamedBody detaches the body of the current message, which must have
 // one, and starts streaming it to the processor.
-func (c *processorSession) newStreamedBody(s direction) *streamedBody {
+func (c *processorSession) newStreamedBody(s requestOrResponse) *streamedBody {
 	f := &streamedBody{
-		session: c, direction: s, directionProcessingMode: c.mode[s], source: c.x.TakeBody(),
-		memoryReservation: c.x.NewReservation(),
+		session: c, direction: s, directionProcessingMode: c.mode[s], source: c.exchange.TakeBody(),
+		memoryReservation: c.exchange.NewReservation(),
 	}
-	c.x.OnEnd(f.Close) // a local reply may replace the message
+	c.exchange.OnEnd(f.Close) // a local reply may replace the message
 	// The data of an upgraded connection cannot be read before the upstream has
 	// accepted the upgrade, so the first Read starts sendLoop in that case.
-	if s == dirResponse || c.x.Request.Upgrade == "" {
+	if s == dirResponse || c.exchange.Request.Upgrade == "" {
 		f.start()
 	}
 	return f
@@ -96,7 +96,7 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.processorBypassed, c.dropResponsesByDirection[f.direction] = true, true
+	f.processorBypassed, c.ignoreProcessorReplies[f.direction] = true, true
 	for _, a := range c.queuedResponses[f.direction] {
 		c.queuedResponseBytes -= estimateQueuedResponseBytes(a)
 		c.responseMemory.Grow(-estimateQueuedResponseBytes(a))
@@ -110,22 +110,22 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 		}
 	})
 	c.stateChanged.Broadcast()
-	return f.sentDataNotRetained
+	return f.onlyProcessorHasSentData
 }
 
 // wouldLoseDataOnProcessorFailure reports whether the proxy has sent part of
 // the body to the external processor without keeping a copy. That part would be
 // lost if the processor stopped responding.
-func (f *streamedBody) wouldLoseDataOnProcessorFailure() bool {
+func (f *streamedBody) sentDataWithoutKeepingCopy() bool {
 	f.session.mu.Lock()
 	defer f.session.mu.Unlock()
-	return f.sentDataNotRetained
+	return f.onlyProcessorHasSentData
 }
 
 // replace discards the original body and makes b the whole body that is
 // forwarded.
-func (f *streamedBody) replace(b []byte) {
-	f.unreadBytes, f.done, f.replacedByProcessor = b, true, true
+func (f *streamedBody) replaceWholeBody(b []byte) {
+	f.unreadBytes, f.done, f.wholeBodyReplaced = b, true, true
 }
 
 // sendLoop reads the original body and sends each chunk to the processor as it
@@ -183,7 +183,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	last := err == io.EOF && tail == nil
 	sends := processing && (len(b) > 0 || last)
 	if f.isDuplex() && processing {
-		f.sentDataNotRetained = f.sentDataNotRetained || sends
+		f.onlyProcessorHasSentData = f.onlyProcessorHasSentData || sends
 	} else if len(b) > 0 || sends {
 		f.queuedChunks = append(f.queuedChunks,
 			bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
@@ -201,7 +201,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	c.stateChanged.Broadcast()
 	c.mu.Unlock()
 	if sends {
-		_ = c.send(c.bodyRequest(f.direction, bytes.Clone(b), last)) // the waiter reports the error
+		_ = c.send(c.newBodyProcessingRequest(f.direction, bytes.Clone(b), last)) // the waiter reports the error
 	}
 	if tail != nil && f.sendTrailers && !stopped {
 		_ = c.send(c.trailersRequest(f.direction, tail)) // the waiter reports the error
@@ -230,7 +230,7 @@ func (f *streamedBody) Read(p []byte) (int, error) {
 // nextChunk waits for the next part of the processed body and stores it in
 // f.unreadBytes.
 func (f *streamedBody) nextChunk() error {
-	if f.isDuplex() && !f.processorBypassed && (f.wouldLoseDataOnProcessorFailure() || !f.session.isStopped()) {
+	if f.isDuplex() && !f.processorBypassed && (f.sentDataWithoutKeepingCopy() || !f.session.isStopped()) {
 		return f.nextDuplexChunk()
 	}
 	c := f.session
@@ -346,7 +346,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 	}
 	if f.done {
 		f.session.mu.Lock()
-		f.sentDataNotRetained = false
+		f.onlyProcessorHasSentData = false
 		f.session.mu.Unlock()
 	}
 	return nil
@@ -356,7 +356,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 // with err during a streamed body. It returns the local reply that aborts the
 // body, or nil if the rest of the body is forwarded without the processor.
 func (f *streamedBody) handleError(err error) error {
-	if r := f.session.replyForError(err, f.wouldLoseDataOnProcessorFailure()); r != nil {
+	if r := f.session.replyForError(err, f.sentDataWithoutKeepingCopy()); r != nil {
 		return r
 	}
 	return nil
@@ -376,7 +376,7 @@ func (f *streamedBody) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f.closed = true
-	if w := c.responseWaiters[f.direction]; w != nil { // only the reader can be waiting now
+	if w := c.processorReplyWaiters[f.direction]; w != nil { // only the reader can be waiting now
 		c.bodyReaderClosedByDirection[f.direction] = true
 	}
 	c.stateChanged.Broadcast()

@@ -49,16 +49,18 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its metrics in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return newCompiler(stats, rand.Uint64N) }
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+	return newCompiler(stats, rand.Uint64N)
+}
 
-func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	out := filter.NewCompiler(func(name filter.Named, c *faultv3.HTTPFault) (filter.HTTP, error) {
+func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.InstanceName, c *faultv3.HTTPFault) (filter.HTTPFilter, error) {
 		s, err := compile(c)
 		if err != nil {
 			return nil, err
 		}
 		return &httpFilter{
-			Named: name, faultSettings: s, randN: randN,
+			InstanceName: name, faultSettings: s, randN: randN,
 			injectedDelayCount: stats.Counter("http.fault.delays_injected"),
 			injectedAbortCount: stats.Counter("http.fault.aborts_injected"),
 			faultOverflows:     stats.Counter("http.fault.faults_overflow"),
@@ -70,7 +72,7 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compi
 
 // faultSettings is a compiled HTTPFault message.
 type faultSettings struct {
-	filter.NoteList
+	filter.ConfigWarningList
 	delay *delayFault // nil if no delay is configured
 	abort *abortFault
 	// downstreamNodes, if not empty, restricts faults to requests whose
@@ -83,7 +85,7 @@ type faultSettings struct {
 type delayFault struct {
 	fixedDelay       time.Duration
 	headerControlled bool
-	fraction         callout.Fraction
+	fraction         callout.RequestFraction
 }
 
 type abortFault struct {
@@ -91,7 +93,7 @@ type abortFault struct {
 	grpcStatus       telemetry.GRPCStatus
 	headerControlled bool
 	body             string
-	fraction         callout.Fraction
+	fraction         callout.RequestFraction
 }
 
 func compile(c *faultv3.HTTPFault) (*faultSettings, error) {
@@ -108,14 +110,14 @@ func compile(c *faultv3.HTTPFault) (*faultSettings, error) {
 	if d := c.GetDelay(); d != nil {
 		s.delay = &delayFault{
 			fixedDelay: d.GetFixedDelay().AsDuration(), headerControlled: d.GetHeaderDelay() != nil,
-			fraction: callout.NewFraction(d.GetPercentage()),
+			fraction: callout.RequestFractionFromProto(d.GetPercentage()),
 		}
 	}
 	if a := c.GetAbort(); a != nil {
 		s.abort = newAbortFault(a)
 	}
 	if c.GetResponseRateLimit() != nil {
-		s.NoteList = append(s.NoteList, "response_rate_limit: not supported; responses are not throttled")
+		s.ConfigWarningList = append(s.ConfigWarningList, "response_rate_limit: not supported; responses are not throttled")
 	}
 	for _, key := range []struct{ field, value string }{
 		{"delay_percent_runtime", c.GetDelayPercentRuntime()}, {"abort_percent_runtime", c.GetAbortPercentRuntime()},
@@ -125,7 +127,7 @@ func compile(c *faultv3.HTTPFault) (*faultSettings, error) {
 		{"max_active_faults_runtime", c.GetMaxActiveFaultsRuntime()},
 	} {
 		if key.value != "" {
-			s.NoteList = append(s.NoteList, key.field+": Envoy runtime keys are not supported")
+			s.ConfigWarningList = append(s.ConfigWarningList, key.field+": Envoy runtime keys are not supported")
 		}
 	}
 	return s, nil
@@ -136,7 +138,7 @@ func compile(c *faultv3.HTTPFault) (*faultSettings, error) {
 func newAbortFault(c *faultv3.FaultAbort) *abortFault {
 	a := &abortFault{
 		status: int(c.GetHttpStatus()), headerControlled: c.GetHeaderAbort() != nil,
-		body: cmp.Or(c.GetResponseBody(), "fault filter abort"), fraction: callout.NewFraction(c.GetPercentage()),
+		body: cmp.Or(c.GetResponseBody(), "fault filter abort"), fraction: callout.RequestFractionFromProto(c.GetPercentage()),
 	}
 	// 0 is a valid gRPC status.
 	if kind, ok := c.GetErrorType().(*faultv3.FaultAbort_GrpcStatus); ok {
@@ -148,7 +150,7 @@ func newAbortFault(c *faultv3.FaultAbort) *abortFault {
 // shouldInject randomly decides whether to inject a fault, with probability s.
 // If the argument header is not empty, it names a request header with which the
 // client can lower the probability.
-func shouldInject(s callout.Fraction, x *filter.Exchange, header string, randN func(uint64) uint64) bool {
+func shouldInject(s callout.RequestFraction, x *filter.Exchange, header string, randN func(uint64) uint64) bool {
 	if header != "" {
 		if v, ok := parseUintHeader(x, header, 32); ok {
 			s.Numerator = min(s.Numerator, v)
@@ -218,7 +220,7 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	*faultSettings
 	randN func(n uint64) uint64
 	// Unfinished requests with a fault.
@@ -228,8 +230,8 @@ type httpFilter struct {
 }
 
 // Request injects the configured delay and then the configured abort.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.PerRouteConfigOr(x, f.Name(), f.faultSettings)
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	s := filter.PerRouteConfigOrDefault(x, f.Name(), f.faultSettings)
 	if s.delay == nil && s.abort == nil {
 		return filter.Continue
 	}
@@ -245,7 +247,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	if d := s.delay.delayFor(x, f.randN); d > 0 {
 		f.recordFault(x, s, telemetry.FlagDelayInjected, f.injectedDelayCount)
-		if !x.Wait(d) {
+		if !x.SleepUnlessAborted(d) {
 			return filter.Continue // the request was aborted while waiting
 		}
 	}
@@ -254,7 +256,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	f.recordFault(x, s, telemetry.FlagFaultInjected, f.injectedAbortCount)
-	return x.Reply(r)
+	return x.SendLocalReply(r)
 }
 
 // recordFault records an injected fault in the counters, response flags and
@@ -265,8 +267,8 @@ func (f *httpFilter) recordFault(x *filter.Exchange, s *faultSettings, flag tele
 	if s.metadata != nil {
 		x.Metadata.Merge(f.Name(), s.metadata)
 	}
-	if x.PerFilterValue(f) == nil {
-		x.SetPerFilterValue(f, true)
+	if x.FilterPrivateData(f) == nil {
+		x.SetFilterPrivateData(f, true)
 		f.activeFaults.Add(1)
 		f.activeFaultsGauge.Add(1)
 	}
@@ -274,8 +276,8 @@ func (f *httpFilter) recordFault(x *filter.Exchange, s *faultSettings, flag tele
 
 // Finish removes the request from the count of active faults.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if x.PerFilterValue(f) != nil {
-		x.SetPerFilterValue(f, nil)
+	if x.FilterPrivateData(f) != nil {
+		x.SetFilterPrivateData(f, nil)
 		f.activeFaults.Add(-1)
 		f.activeFaultsGauge.Add(-1)
 	}

@@ -18,7 +18,7 @@ import (
 // randomValues in order.
 type faultFixture struct {
 	faultFilter        *httpFilter
-	compiler           filter.Compiler[filter.HTTP]
+	compiler           filter.ConfigCompiler[filter.HTTPFilter]
 	stats              *metrics.Stats
 	randomValues       []uint64
 	totalDelay         time.Duration
@@ -39,17 +39,17 @@ func newFixture(t *testing.T) *faultFixture {
 	return r
 }
 
-func (r *faultFixture) sendRequest(t *testing.T, config string, headers ...string) (*filter.Exchange, filter.Action) {
+func (r *faultFixture) sendRequest(t *testing.T, config string, headers ...string) (*filter.Exchange, filter.FilterChainAction) {
 	t.Helper()
 	route, err := r.compiler.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := New("GET", "/", headers...)
-	SetPerRoute(x, route)
-	CallbacksOf(x).ClientAborted = r.clientDisconnected
+	SetPerRouteConfig(x, route)
+	FakeCallbacksOf(x).ClientAborted = r.clientDisconnected
 	a := r.faultFilter.Request(x)
-	r.totalDelay = CallbacksOf(x).TotalWait
+	r.totalDelay = FakeCallbacksOf(x).TotalWait
 	return x, a
 }
 
@@ -78,7 +78,7 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 	if a != filter.Stop {
 		t.Fatal("not aborted")
 	}
-	got := x.TakeReply()
+	got := x.TakePendingLocalReply()
 	if got.Status != 418 || got.Body != "fault filter abort" || got.ResponseCodeDetails != "fault_filter_abort" ||
 		got.ResponseFlag != telemetry.FlagFaultInjected {
 		t.Errorf("%+v", got)
@@ -94,7 +94,7 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 
 func TestGRPCAbort(t *testing.T) {
 	x, a := newFixture(t).sendRequest(t, `{"abort":{"grpc_status":14,"response_body":"mine",`+hundredPercentJSON+`}}`)
-	got := x.TakeReply()
+	got := x.TakePendingLocalReply()
 	if code, ok := got.GRPCStatus.Code(); a != filter.Stop || !ok || code != 14 || got.Status != 200 ||
 		got.Body != "mine" {
 		t.Errorf("%v %+v", a, got)
@@ -163,12 +163,12 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	r.randomValues = []uint64{10}
 	x, a := r.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
-	if got := x.TakeReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond || got.Status != 429 {
+	if got := x.TakePendingLocalReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond || got.Status != 429 {
 		t.Errorf("%v after %v: %+v", a, r.totalDelay, got)
 	}
 	r.randomValues = []uint64{10}
 	x, _ = r.sendRequest(t, config, "x-envoy-fault-abort-grpc-request: 3", "x-envoy-fault-abort-request: 429")
-	if code, _ := x.TakeReply().GRPCStatus.Code(); code != 3 {
+	if code, _ := x.TakePendingLocalReply().GRPCStatus.Code(); code != 3 {
 		t.Errorf("grpc-status %d", code)
 	}
 	// A header can lower the percentage but cannot raise it.
@@ -206,7 +206,7 @@ func TestFaultAppliesOnlyToListedDownstreamNodes(t *testing.T) {
 }
 
 func TestUnsupportedConfigIsRejected(t *testing.T) {
-	c := HTTP(metrics.NewStats())
+	c := NewHTTPFilterCompiler(metrics.NewStats())
 	for config, want := range map[string]string{
 		`{"headers":[{"name":"x","present_match":true}]}`: "headers",
 		`{"upstream_cluster":"x"}`:                        "upstream_cluster",

@@ -22,7 +22,7 @@ func (p fieldPath) last() protoreflect.FieldDescriptor { return p[len(p)-1] }
 
 // mutableMessage returns the message at the end of the path in m. It creates
 // any missing messages along the path.
-func (p fieldPath) mutableMessage(m protoreflect.Message) protoreflect.Message {
+func (p fieldPath) getOrCreateNestedMessage(m protoreflect.Message) protoreflect.Message {
 	for _, f := range p {
 		m = m.Mutable(f).Message()
 	}
@@ -147,10 +147,10 @@ func (c *transcodedCall) applyURLFieldBindings(m protoreflect.Message) error {
 	strict := c.options.GetRequestValidationOptions().GetRejectBindingBodyFieldCollisions()
 	inBody := make([]bool, len(c.urlFieldBindings))
 	for i, b := range c.urlFieldBindings {
-		inBody[i] = b.field[:len(b.field)-1].mutableMessage(m).Has(b.field.last())
+		inBody[i] = b.field[:len(b.field)-1].getOrCreateNestedMessage(m).Has(b.field.last())
 	}
 	for i, b := range c.urlFieldBindings {
-		parent, f := b.field[:len(b.field)-1].mutableMessage(m), b.field.last()
+		parent, f := b.field[:len(b.field)-1].getOrCreateNestedMessage(m), b.field.last()
 		v, err := c.parseFieldValue(parent, f, b.value)
 		switch {
 		case err != nil:

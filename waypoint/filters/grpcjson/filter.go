@@ -53,10 +53,10 @@ import (
 const defaultMaxMessageBytes = 4 << 20
 
 // HTTP returns the compiler for the gRPC-JSON transcoder filter.
-func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.NewCompiler(func(name filter.Named, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTP, error) {
+func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.InstanceName, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTPFilter, error) {
 		t, err := compile(c)
-		return &httpFilter{Named: name, transcoder: t}, err
+		return &httpFilter{InstanceName: name, transcoder: t}, err
 	})
 	return filter.WithPerRouteConfig(out, compile)
 }
@@ -90,7 +90,7 @@ func compile(c *transcoderv3.GrpcJsonTranscoder) (*transcoder, error) {
 }
 
 // Notes lists the unsupported settings that the transcoder ignores.
-func (t *transcoder) Notes() []string {
+func (t *transcoder) ConfigWarnings() []string {
 	if t.options.GetCaptureUnknownQueryParameters() {
 		return []string{"capture_unknown_query_parameters: not supported; unknown parameters are ignored"}
 	}
@@ -99,7 +99,7 @@ func (t *transcoder) Notes() []string {
 
 type httpFilter struct {
 	*transcoder
-	filter.Named
+	filter.InstanceName
 }
 
 // A transcodedCall is an HTTP request that has matched a gRPC method and is
@@ -114,8 +114,8 @@ type transcodedCall struct {
 	maxRequestBytes, maxResponseBytes int
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	t := filter.PerRouteConfigOr(x, f.Name(), f.transcoder)
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	t := filter.PerRouteConfigOrDefault(x, f.Name(), f.transcoder)
 	if len(t.options.GetServices()) == 0 || x.Request.Path == "" || x.Request.Upgrade != "" ||
 		message.IsGRPC(x.Request.Fields.Value(header.ContentType)) {
 		return filter.Continue
@@ -123,7 +123,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	c, rejection := t.matchRequest(x.Request)
 	switch {
 	case rejection != nil:
-		return x.Reply(*rejection)
+		return x.SendLocalReply(*rejection)
 	case c == nil:
 		return filter.Continue
 	}
@@ -133,12 +133,12 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	c.maxRequestBytes = cmp.Or(int(t.options.GetMaxRequestBodySize().GetValue()), limit)
 	c.maxResponseBytes = cmp.Or(int(t.options.GetMaxResponseBodySize().GetValue()), limit)
-	x.SetPerFilterValue(f, c)
+	x.SetFilterPrivateData(f, c)
 	return c.transcodeRequest(x)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.PerFilterValue(f).(*transcodedCall); ok {
+	if c, ok := x.FilterPrivateData(f).(*transcodedCall); ok {
 		c.transcodeResponse(x)
 	}
 }

@@ -71,19 +71,19 @@ func testServiceDescriptors(t testing.TB) []byte {
 
 // newTestServiceFilter returns a filter for the service a.Shop. options holds
 // additional JSON fields for its configuration.
-func newTestServiceFilter(t testing.TB, options string) filter.HTTP {
+func newTestServiceFilter(t testing.TB, options string) filter.HTTPFilter {
 	t.Helper()
 	c := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")
 	c.Services, c.DescriptorSet = []string{"a.Shop"},
 		&transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: testServiceDescriptors(t)}
-	return MustCompile(t, HTTP(), "a", c)
+	return MustCompile(t, NewHTTPFilterCompiler(), "a", c)
 }
 
 // filteredBody returns the body of the current message after the filter has
 // processed it. If the filter streams the body, it is passed one byte at a
 // time.
 func filteredBody(x *filter.Exchange) (string, error) {
-	l := CallbacksOf(x)
+	l := FakeCallbacksOf(x)
 	if len(l.BodyFilters) == 0 {
 		return string(l.Body), nil
 	}
@@ -97,8 +97,8 @@ func filteredBody(x *filter.Exchange) (string, error) {
 // simulateResponse passes a gRPC response through the filter and returns a
 // description of the result. fields holds alternating names and values. They
 // are trailers, or headers if body is nil.
-func simulateResponse(f filter.HTTP, x *filter.Exchange, body []byte, fields ...string) string {
-	l := CallbacksOf(x)
+func simulateResponse(f filter.HTTPFilter, x *filter.Exchange, body []byte, fields ...string) string {
+	l := FakeCallbacksOf(x)
 	x.Response, l.Body, l.Trailers = &message.Head{Status: 200}, body, &header.Fields{}
 	x.Response.Fields.Append("content-type", "application/grpc")
 	into := l.Trailers
@@ -108,9 +108,9 @@ func simulateResponse(f filter.HTTP, x *filter.Exchange, body []byte, fields ...
 	for i := 0; i < len(fields); i += 2 {
 		into.Append(fields[i], fields[i+1])
 	}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseHeaderFilter).Response(x)
 	if x.HasReply() {
-		return fmt.Sprint(x.TakeReply().Status)
+		return fmt.Sprint(x.TakePendingLocalReply().Status)
 	}
 	text, err := filteredBody(x)
 	if err != nil {
@@ -122,14 +122,14 @@ func simulateResponse(f filter.HTTP, x *filter.Exchange, body []byte, fields ...
 // callEchoService sends a request in the form "METHOD PATH BODY" through the
 // filter to a simulated service that echoes it, and returns a description of
 // the result.
-func callEchoService(f filter.HTTP, request string) string {
+func callEchoService(f filter.HTTPFilter, request string) string {
 	words := append(strings.SplitN(request, " ", 3), "", "")
 	x := New(words[0], words[1], "content-type: text/csv")
 	if words[2] != "" {
-		CallbacksOf(x).Body = []byte(words[2])
+		FakeCallbacksOf(x).Body = []byte(words[2])
 	}
 	if f.Request(x) == filter.Stop {
-		return fmt.Sprint(x.TakeReply().Status)
+		return fmt.Sprint(x.TakePendingLocalReply().Status)
 	}
 	if x.Request.Fields.Value(header.ContentType) != "application/grpc" {
 		return "passes"
@@ -277,7 +277,7 @@ func TestConfigProblemsAreReported(t *testing.T) {
 			DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good[1:]},
 		},
 	} {
-		if _, err := HTTP().New("a", c); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := NewHTTPFilterCompiler().New("a", c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want a word about %s", err, want)
 		}
 	}

@@ -28,7 +28,7 @@ import (
 // concatenating protobuf encodings merges the messages.
 type jsonToProtoConverter struct {
 	codec
-	memoryReservation *filter.Reservation
+	memoryReservation *filter.MemoryReservation
 	protoOutput       []byte
 	reservedBytes     int // bytes reserved for out
 	nestingDepth      int
@@ -41,7 +41,7 @@ var errNestingTooDeep = errors.New("message is nested too deeply")
 // URL's path or query also sets are decoded into m, so that the caller can
 // merge them. All other fields are returned in protobuf encoding.
 func (c *transcodedCall) encodeLargeBody(
-	body []byte, m proto.Message, bind bool, memory *filter.Reservation,
+	body []byte, m proto.Message, bind bool, memory *filter.MemoryReservation,
 ) ([]byte, error) {
 	switch body = bytes.TrimSpace(body); {
 	case len(body) == 0:

@@ -116,7 +116,9 @@ func (g jsonGenerator) randomTree(depth int) string {
 	return "{ " + strings.Join(members[:g.IntN(len(members)+1)], ", ") + " }"
 }
 
-func unlimitedReservation() *filter.Reservation { return filter.NewReservation((*h2.Budget)(nil)) }
+func unlimitedReservation() *filter.MemoryReservation {
+	return filter.NewMemoryReservation((*h2.MemoryBudget)(nil))
+}
 
 // TestIncrementalConversionMatchesSingleStep verifies that converting a message
 // in parts gives the same result as converting it in one step.
@@ -181,7 +183,9 @@ func TestInvalidLargeBodyIsRejected(t *testing.T) {
 func TestLargeMessageMemoryUseIsBounded(t *testing.T) {
 	c := newTranscodedTestCall(t, "", "", defaultLargeMessageBytes)
 	body := []byte(`{"children":[` + strings.Repeat(`{"id":1},`, 50_000) + `{"id":1}]}`)
-	memory := func(size int) *filter.Reservation { return filter.NewReservation(h2.NewBudget(int64(2 * size))) }
+	memory := func(size int) *filter.MemoryReservation {
+		return filter.NewMemoryReservation(h2.NewBudget(int64(2 * size)))
+	}
 	frame, err := c.appendMessage(nil, body, "", true, memory(5*len(body)))
 	if err != nil {
 		t.Fatal(err)

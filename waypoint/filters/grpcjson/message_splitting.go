@@ -115,7 +115,7 @@ const (
 // withReservedMemory grows the memory reservation by cost bytes, calls f, and
 // then releases those bytes. It returns [filter.ErrNoMemory] if the bytes are
 // not available.
-func withReservedMemory(memory *filter.Reservation, cost int, f func() error) error {
+func withReservedMemory(memory *filter.MemoryReservation, cost int, f func() error) error {
 	if !memory.Grow(cost) {
 		return filter.ErrNoMemory
 	}

@@ -18,7 +18,7 @@ import (
 // a repeated field, at a time, and joins the results.
 type protoToJSONConverter struct {
 	codec
-	memoryReservation *filter.Reservation
+	memoryReservation *filter.MemoryReservation
 	jsonOutput        []byte
 	reservedBytes     int // bytes reserved for out
 	nestingDepth      int
@@ -28,13 +28,13 @@ var errMalformedProtobuf = errors.New("invalid protobuf encoding")
 
 // decodeLargeMessage converts a large protobuf response message to JSON, one
 // part at a time. The argument wire holds the encoded message.
-func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.Reservation) (text []byte, err error) {
+func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.MemoryReservation) (text []byte, err error) {
 	p := &protoToJSONConverter{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
 	p.marshalOptions.AllowPartial = true
 	d := c.method.Output()
 	for _, f := range c.responseBodyField {
-		if wire, err = p.mergedFieldContent(wire, f.Number()); err != nil {
+		if wire, err = p.concatFieldOccurrences(wire, f.Number()); err != nil {
 			return nil, err
 		}
 		d = f.Message()
@@ -78,7 +78,7 @@ func (p *protoToJSONConverter) writeSeparator() {
 // mergedFieldContent returns the content of the singular message field with the
 // given number in wire. If the field occurs several times, the contents are
 // concatenated.
-func (p *protoToJSONConverter) mergedFieldContent(wire []byte, number protowire.Number) (content []byte, _ error) {
+func (p *protoToJSONConverter) concatFieldOccurrences(wire []byte, number protowire.Number) (content []byte, _ error) {
 	for f := range wireFields(wire) {
 		switch {
 		case f.number != number:
@@ -232,7 +232,7 @@ func (p *protoToJSONConverter) writeSingularField(f protoreflect.FieldDescriptor
 		}
 	}
 	if f.Kind() == protoreflect.MessageKind && last.wireType == protowire.BytesType {
-		content, err := p.mergedFieldContent(wire, f.Number())
+		content, err := p.concatFieldOccurrences(wire, f.Number())
 		if err != nil {
 			return err
 		}

@@ -11,22 +11,22 @@ import (
 // A requestStream is a body filter that converts the body of a client-streaming
 // call while it streams. It produces one gRPC message for each element of a
 // JSON array, or for each chunk of a google.api.HttpBody.
-type requestStream struct {
+type streamingRequestTranscoder struct {
 	*transcodedCall
 	contentType       string
-	memoryReservation *filter.Reservation
+	memoryReservation *filter.MemoryReservation
 
 	partialArrayElement      []byte // the part received so far
 	bracketDepth             int    // open brackets, including the array's
 	inString, afterBackslash bool
-	arrayClosed              bool
+	jsonArrayEnded           bool
 	messageCount             int
 }
 
 var errBodyNotJSONArray = errors.New("a streaming call requires a JSON array of messages")
 
 // Data implements [filter.BodyFilter].
-func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
+func (l *streamingRequestTranscoder) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
 	if l.requestIsHTTPBody {
 		if len(p) > 0 {
 			out, err = l.appendFrame(nil, p)
@@ -47,7 +47,7 @@ func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err
 	return out, nil
 }
 
-func (l *requestStream) appendFrame(out, body []byte) ([]byte, error) {
+func (l *streamingRequestTranscoder) appendFrame(out, body []byte) ([]byte, error) {
 	l.messageCount++
 	return l.appendMessage(out, body, l.contentType, l.messageCount == 1, l.memoryReservation)
 }
@@ -56,14 +56,14 @@ func (l *requestStream) appendFrame(out, body []byte) ([]byte, error) {
 // array. It returns one gRPC frame for each array element that is now complete.
 // The scan only finds the element boundaries; an element's JSON is validated
 // when it is converted.
-func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
+func (l *streamingRequestTranscoder) scanArrayElements(p []byte) (out []byte, err error) {
 	for _, c := range p {
 		switch {
 		case l.inString:
 			l.inString, l.afterBackslash = l.afterBackslash || c != '"', !l.afterBackslash && c == '\\'
 		case l.bracketDepth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
 			continue
-		case l.bracketDepth == 0 && (l.arrayClosed || c != '['):
+		case l.bracketDepth == 0 && (l.jsonArrayEnded || c != '['):
 			return nil, errBodyNotJSONArray
 		case l.bracketDepth == 0:
 			l.bracketDepth++
@@ -73,7 +73,7 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 				return nil, err
 			}
 			if c == ']' {
-				l.bracketDepth, l.arrayClosed = 0, true
+				l.bracketDepth, l.jsonArrayEnded = 0, true
 			}
 			continue
 		case c == '"':
@@ -99,7 +99,7 @@ func (l *requestStream) scanArrayElements(p []byte) (out []byte, err error) {
 
 // flushArrayElement appends the gRPC frame for the buffered array element to
 // out, if there is such an element.
-func (l *requestStream) flushArrayElement(out []byte) ([]byte, error) {
+func (l *streamingRequestTranscoder) flushArrayElement(out []byte) ([]byte, error) {
 	text := bytes.TrimSpace(l.partialArrayElement)
 	if l.partialArrayElement = nil; len(text) == 0 {
 		return out, nil

@@ -52,7 +52,7 @@ type responseStream struct {
 	*transcodedCall
 	partialFrame      []byte
 	wroteMessage      bool
-	memoryReservation *filter.Reservation
+	memoryReservation *filter.MemoryReservation
 }
 
 // Data implements [filter.BodyFilter].

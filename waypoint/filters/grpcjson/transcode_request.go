@@ -70,12 +70,12 @@ func requestTooLargeReply() *filter.Reply {
 }
 
 // transcodeRequest converts the request x to a gRPC request.
-func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
+func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.FilterChainAction {
 	h := x.Request
 	// A streamed body outlives the headers.
 	contentType := strings.Clone(h.Fields.Value(header.ContentType))
 	if c.method.IsStreamingClient() && x.HasBody() {
-		x.AddBodyFilter(&requestStream{
+		x.AddBodyFilter(&streamingRequestTranscoder{
 			transcodedCall: c, contentType: contentType, memoryReservation: x.NewReservation(),
 		})
 	} else {
@@ -85,21 +85,21 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 		case err != nil:
 			return filter.Abandon
 		case !complete || len(body) > c.maxRequestBytes:
-			return x.Reply(*requestTooLargeReply())
+			return x.SendLocalReply(*requestTooLargeReply())
 		}
 		memory := x.NewReservation()
 		frame, err := c.appendMessage(nil, body, contentType, true, memory)
 		if err != nil {
-			return x.Reply(*encodeErrorReply(err))
+			return x.SendLocalReply(*encodeErrorReply(err))
 		}
 		memory.Resize(cap(frame))
 		x.SetBody(frame)
 	}
 	h.Fields.Del(header.ContentLength)
 	h.Fields.Set(header.ContentType, "application/grpc")
-	h.Fields.SetByName("te", "trailers")
+	h.Fields.SetByLowercaseName("te", "trailers")
 	h.Fields.Set(header.XEnvoyOriginalPath, h.Path)
-	h.Fields.SetByName("x-envoy-original-method", h.Method)
+	h.Fields.SetByLowercaseName("x-envoy-original-method", h.Method)
 	h.Method, h.Path = http.MethodPost, c.grpcPath
 	if !c.options.GetMatchIncomingRequestRoute() {
 		x.ClearRoute()
@@ -115,7 +115,7 @@ const frameHeaderLen = 5
 // first is true for the first message of a call, which also gets the fields
 // from the path and the query.
 func (c *transcodedCall) appendMessage(
-	out, body []byte, contentType string, first bool, memory *filter.Reservation,
+	out, body []byte, contentType string, first bool, memory *filter.MemoryReservation,
 ) ([]byte, error) {
 	m := dynamicpb.NewMessage(c.method.Input())
 	// large holds the encoded fields of a large body that are not in m.
@@ -126,7 +126,7 @@ func (c *transcodedCall) appendMessage(
 	switch {
 	case len(body) == 0:
 	case c.requestIsHTTPBody:
-		raw := c.requestBodyField.mutableMessage(m)
+		raw := c.requestBodyField.getOrCreateNestedMessage(m)
 		fields := raw.Descriptor().Fields()
 		raw.Set(fields.ByName(httpBodyDataField), protoreflect.ValueOfBytes(body))
 		if first {

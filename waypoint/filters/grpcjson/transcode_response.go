@@ -68,7 +68,7 @@ func (c *transcodedCall) transcodeUnaryResponse(x *filter.Exchange) {
 		callout.HandleReadError(x, err)
 		return
 	case !complete || len(body) > c.maxResponseBytes:
-		x.Reply(responseTooLargeReply())
+		x.SendLocalReply(responseTooLargeReply())
 		return
 	}
 	trailers := x.Trailer()
@@ -86,7 +86,7 @@ func (c *transcodedCall) transcodeUnaryResponse(x *filter.Exchange) {
 		contentType := ""
 		memory := x.NewReservation()
 		if text, contentType, err = c.decodeFrame(body, memory); err != nil {
-			x.Reply(decodeErrorReply(err))
+			x.SendLocalReply(decodeErrorReply(err))
 			return
 		}
 		memory.Resize(cap(text))
@@ -143,7 +143,7 @@ func frameLength(b []byte) int {
 
 // decodeFrame converts the gRPC message in the first frame of b, and returns
 // the bytes and the content type for the client.
-func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text []byte, contentType string, _ error) {
+func (c *transcodedCall) decodeFrame(b []byte, memory *filter.MemoryReservation) (text []byte, contentType string, _ error) {
 	switch {
 	case len(b) < frameLength(b):
 		return nil, "", errMessageTruncated
@@ -162,7 +162,7 @@ func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text
 	if err := proto.Unmarshal(wire, whole); err != nil {
 		return nil, "", err
 	}
-	m := c.responseBodyField.mutableMessage(whole)
+	m := c.responseBodyField.getOrCreateNestedMessage(whole)
 	if c.responseIsHTTPBody {
 		fields := m.Descriptor().Fields()
 		return m.Get(fields.ByName(httpBodyDataField)).Bytes(), m.Get(fields.ByName(httpBodyContentTypeField)).String(), nil

@@ -18,12 +18,12 @@ func TestCountingMessagesDoesNotAllocate(t *testing.T) {
 	b := grpcFrames(10)
 	if n := testing.AllocsPerRun(1000, func() {
 		f.Request(x)
-		callbacks := CallbacksOf(x)
+		callbacks := FakeCallbacksOf(x)
 		if _, err := callbacks.BodyFilters[0].Data(b, nil); err != nil {
 			t.Error(err)
 		}
 		callbacks.BodyFilters = callbacks.BodyFilters[:0]
-		f.(filter.Finisher).Finish(x)
+		f.(filter.RequestEndObserver).Finish(x)
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}

@@ -10,10 +10,10 @@ import (
 // TestPooledCallStateIsReset verifies that a recycled callState starts from
 // zero, even if the previous call ended in the middle of a message.
 func TestPooledCallStateIsReset(t *testing.T) {
-	f := &httpFilter{Named: "stats"}
+	f := &httpFilter{InstanceName: "stats"}
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
-	c := x.PerFilterValue(f).(*callState)
+	c := x.FilterPrivateData(f).(*callState)
 	pass := func(chunk string) {
 		if _, err := RunBodyFilters(x, nil, chunk); err != nil {
 			t.Error(err)
@@ -25,18 +25,18 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	f.Response(x)
 	pass("\x00\x00\x00")
 	f.Finish(x)
-	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.PerFilterValue(f) != nil {
+	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.FilterPrivateData(f) != nil {
 		t.Errorf("%d messages; left in the exchange: %v, %v", x.Record.RequestMessages, x.GRPCMessages,
-			x.PerFilterValue(f))
+			x.FilterPrivateData(f))
 	}
-	c.messageCounts.ReuseGeneration.Store(0) // changes with each reuse, by design
+	c.messageCounts.PoolReuseCount.Store(0) // changes with each reuse, by design
 	for _, direction := range []*frameCounter{&c.requestFrames, &c.responseFrames} {
 		// With prefixLen 0, stale bytes are unused.
-		if dirty := UnclearedFields(direction, "startedFrames", "framePrefix"); len(dirty) > 0 {
+		if dirty := FieldsNotResetForReuse(direction, "startedFrames", "framePrefix"); len(dirty) > 0 {
 			t.Errorf("the next request finds %v", dirty)
 		}
 	}
-	if dirty := UnclearedFields(&c.messageCounts); len(dirty) > 0 {
+	if dirty := FieldsNotResetForReuse(&c.messageCounts); len(dirty) > 0 {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }

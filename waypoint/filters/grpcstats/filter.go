@@ -33,9 +33,9 @@ import (
 
 // HTTP returns the compiler that builds the grpc_stats HTTP filter from its xDS
 // configuration.
-func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.NewCompiler(func(name filter.Named, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
-		f := &httpFilter{Named: name}
+func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *grpcstatsv3.FilterConfig) (filter.HTTPFilter, error) {
+		f := &httpFilter{InstanceName: name}
 		for _, field := range []struct {
 			name  string
 			isSet bool
@@ -46,20 +46,20 @@ func HTTP() filter.Compiler[filter.HTTP] {
 			{"replace_dots_in_grpc_service_name", c.GetReplaceDotsInGrpcServiceName()},
 		} {
 			if field.isSet {
-				f.NoteList = append(f.NoteList, field.name+": per-method gRPC counters are not supported")
+				f.ConfigWarningList = append(f.ConfigWarningList, field.name+": per-method gRPC counters are not supported")
 			}
 		}
 		if !c.GetEmitFilterState() {
 			// The counts would be unused.
-			return &filter.Noop{Named: name, NoteList: f.NoteList}, nil
+			return &filter.Noop{InstanceName: name, ConfigWarningList: f.ConfigWarningList}, nil
 		}
 		return f, nil
 	})
 }
 
 type httpFilter struct {
-	filter.Named
-	filter.NoteList
+	filter.InstanceName
+	filter.ConfigWarningList
 }
 
 // A callState holds the message counts and parser state of one gRPC call. Each
@@ -77,11 +77,11 @@ var callStatePool = sync.Pool{New: func() any {
 }}
 
 // Request starts counting messages if the request is a gRPC call.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if x.Record.GRPC {
 		c := callStatePool.Get().(*callState)
 		x.GRPCMessages = &c.messageCounts
-		x.SetPerFilterValue(f, c)
+		x.SetFilterPrivateData(f, c)
 		x.AddBodyFilter(&c.requestFrames)
 	}
 	return filter.Continue
@@ -90,7 +90,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response starts counting response messages if the response has a gRPC content
 // type. Other responses, such as an intermediary's error page, are not counted.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.PerFilterValue(f).(*callState); ok &&
+	if c, ok := x.FilterPrivateData(f).(*callState); ok &&
 		strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
 		x.AddBodyFilter(&c.responseFrames)
 	}
@@ -99,15 +99,15 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish writes the final message counts to the request's telemetry record and
 // recycles the call's state.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	c, ok := x.PerFilterValue(f).(*callState)
+	c, ok := x.FilterPrivateData(f).(*callState)
 	if !ok {
 		return
 	}
 	x.Record.RequestMessages, x.Record.ResponseMessages = c.messageCounts.Requests.Load(),
 		c.messageCounts.Responses.Load()
-	x.SetPerFilterValue(f, nil)
+	x.SetFilterPrivateData(f, nil)
 	x.GRPCMessages = nil
-	c.messageCounts.ReuseGeneration.Add(1)
+	c.messageCounts.PoolReuseCount.Add(1)
 	c.messageCounts.Requests.Store(0)
 	c.messageCounts.Responses.Store(0)
 	c.requestFrames.reset()

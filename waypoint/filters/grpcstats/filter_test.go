@@ -16,9 +16,9 @@ import (
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
 )
 
-func compileFilter(t *testing.T, config string) filter.HTTP {
+func compileFilter(t *testing.T, config string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, grpcstats.HTTP(), "envoy.filters.http.grpc_stats",
+	return MustCompile(t, grpcstats.NewHTTPFilterCompiler(), "envoy.filters.http.grpc_stats",
 		ParseJSON(t, &grpcstatsv3.FilterConfig{}, config))
 }
 
@@ -49,11 +49,11 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 		if q, r := x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load(); q != 5 || r != 2 {
 			t.Errorf("in pieces of %d: %d requests, %d responses so far", chunkSize, q, r)
 		}
-		f.(filter.Finisher).Finish(x)
+		f.(filter.RequestEndObserver).Finish(x)
 		if q, r := x.Record.RequestMessages, x.Record.ResponseMessages; q != 5 || r != 2 {
 			t.Errorf("in pieces of %d: %d requests, %d responses", chunkSize, q, r)
 		}
-		if x.GRPCMessages != nil || x.PerFilterValue(f) != nil {
+		if x.GRPCMessages != nil || x.FilterPrivateData(f) != nil {
 			t.Error("Finish leaves something behind")
 		}
 	}
@@ -61,14 +61,14 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 
 // addedBodyFilters returns the body filters that f has added for the request x,
 // and those that it adds for the response.
-func addedBodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []filter.BodyFilter) {
-	callbacks := CallbacksOf(x)
+func addedBodyFilters(f filter.HTTPFilter, x *filter.Exchange) (request, response []filter.BodyFilter) {
+	callbacks := FakeCallbacksOf(x)
 	request, callbacks.BodyFilters = callbacks.BodyFilters, nil
 	if x.Response == nil {
 		x.Response = &message.Head{}
 		x.Response.Fields.Set(header.ContentType, "application/grpc")
 	}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseHeaderFilter).Response(x)
 	response, callbacks.BodyFilters = callbacks.BodyFilters, nil
 	return request, response
 }
@@ -91,7 +91,7 @@ func TestTruncatedMessageIsCounted(t *testing.T) {
 	f.Request(x)
 	request, _ := addedBodyFilters(f, x)
 	checkBodyPassesUnchanged(t, request, grpcFrames(3, 10)[:9], 100)
-	f.(filter.Finisher).Finish(x)
+	f.(filter.RequestEndObserver).Finish(x)
 	if x.Record.RequestMessages != 2 {
 		t.Errorf("%d messages", x.Record.RequestMessages)
 	}
@@ -108,7 +108,7 @@ func TestNonGRPCResponseIsNotCounted(t *testing.T) {
 		x.Response.Fields.Set(header.ContentType, contentType)
 		_, response := addedBodyFilters(f, x)
 		checkBodyPassesUnchanged(t, response, grpcFrames(3), 100)
-		f.(filter.Finisher).Finish(x)
+		f.(filter.RequestEndObserver).Finish(x)
 		if x.Record.ResponseMessages != want {
 			t.Errorf("%s: %d messages, want %d", contentType, x.Record.ResponseMessages, want)
 		}
@@ -122,14 +122,14 @@ func TestCountingRequiresGRPCAndFilterState(t *testing.T) {
 	if request, response := addedBodyFilters(f, x); len(request)+len(response) > 0 {
 		t.Error("the body of what is not gRPC is looked at")
 	}
-	f.(filter.Finisher).Finish(x)
+	f.(filter.RequestEndObserver).Finish(x)
 	if x.Record.RequestMessages != 0 {
 		t.Errorf("%d messages of what is not gRPC", x.Record.RequestMessages)
 	}
 	f = compileFilter(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")
-	if f.Request(x); len(CallbacksOf(x).BodyFilters) > 0 || len(IgnoredSettingWarnings(f)) != 1 {
-		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(CallbacksOf(x).BodyFilters),
+	if f.Request(x); len(FakeCallbacksOf(x).BodyFilters) > 0 || len(IgnoredSettingWarnings(f)) != 1 {
+		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(FakeCallbacksOf(x).BodyFilters),
 			IgnoredSettingWarnings(f))
 	}
 }

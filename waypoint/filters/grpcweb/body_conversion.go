@@ -57,7 +57,7 @@ type responseEncoder struct {
 	frameHeader           [5]byte // flags and length of the current frame
 	frameHeaderLen        int     // bytes received of prefix
 	remainingMessageBytes uint32  // unread bytes of the current message
-	unencodedBytes        []byte  // up to two bytes not yet encoded
+	pendingBase64Input    []byte  // up to two bytes not yet encoded
 }
 
 // Data converts the chunk p to gRPC-Web. At the end of the body, it appends the
@@ -108,12 +108,12 @@ func (e *responseEncoder) encodeFrames(p []byte) {
 			e.remainingMessageBytes -= uint32(len(part)) // at most e.remainingMessageBytes
 		}
 		p = p[len(part):]
-		e.unencodedBytes = append(e.unencodedBytes, part...)
-		n := len(e.unencodedBytes) / 3 * 3
+		e.pendingBase64Input = append(e.pendingBase64Input, part...)
+		n := len(e.pendingBase64Input) / 3 * 3
 		if e.frameHeaderLen == len(e.frameHeader) && e.remainingMessageBytes == 0 {
-			n, e.frameHeaderLen = len(e.unencodedBytes), 0
+			n, e.frameHeaderLen = len(e.pendingBase64Input), 0
 		}
-		e.encodedBuf = base64.StdEncoding.AppendEncode(e.encodedBuf, e.unencodedBytes[:n])
-		e.unencodedBytes = append(e.unencodedBytes[:0], e.unencodedBytes[n:]...)
+		e.encodedBuf = base64.StdEncoding.AppendEncode(e.encodedBuf, e.pendingBase64Input[:n])
+		e.pendingBase64Input = append(e.pendingBase64Input[:0], e.pendingBase64Input[n:]...)
 	}
 }

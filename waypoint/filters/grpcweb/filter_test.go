@@ -14,14 +14,14 @@ import (
 	grpcwebv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_web/v3"
 )
 
-const firstFrame, emptyFrame = "\x00\x00\x00\x00\x03one", "\x00\x00\x00\x00\x00"
+const grpcFrameContainingOne, emptyFrame = "\x00\x00\x00\x00\x03one", "\x00\x00\x00\x00\x00"
 
 func encodeBase64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 
-func startCall(t *testing.T, contentType string) (filter.HTTP, *filter.Exchange) {
-	f := MustCompile(t, HTTP(), "web", &grpcwebv3.GrpcWeb{})
+func startCall(t *testing.T, contentType string) (filter.HTTPFilter, *filter.Exchange) {
+	f := MustCompile(t, NewHTTPFilterCompiler(), "web", &grpcwebv3.GrpcWeb{})
 	x := New("POST", "/s/m", "content-type: "+contentType, "accept: "+contentType, "content-length: 8")
-	CallbacksOf(x).Body = []byte("some")
+	FakeCallbacksOf(x).Body = []byte("some")
 	if f.Request(x) != filter.Continue {
 		t.Error("the request ends")
 	}
@@ -30,29 +30,29 @@ func startCall(t *testing.T, contentType string) (filter.HTTP, *filter.Exchange)
 
 // runResponseFilter passes response headers with the given status and content
 // type through f and returns the resulting headers.
-func runResponseFilter(f filter.HTTP, x *filter.Exchange, status int, contentType string) *header.Fields {
+func runResponseFilter(f filter.HTTPFilter, x *filter.Exchange, status int, contentType string) *header.Fields {
 	x.Response = &message.Head{Status: status}
 	x.Response.Fields.Append("content-type", contentType)
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseHeaderFilter).Response(x)
 	return &x.Response.Fields
 }
 
 func TestTranslatesRequestAndResponse(t *testing.T) {
 	trailer := "\x80\x00\x00\x00\x22grpc-status:0\r\ngrpc-message:fine\r\n"
 	for contentType, body := range map[string]struct{ sent, want string }{
-		"application/grpc-web+proto": {firstFrame + emptyFrame, firstFrame + emptyFrame + trailer},
+		"application/grpc-web+proto": {grpcFrameContainingOne + emptyFrame, grpcFrameContainingOne + emptyFrame + trailer},
 		"application/grpc-web-text": {
-			encodeBase64(firstFrame) + encodeBase64(emptyFrame),
-			encodeBase64(firstFrame) + encodeBase64(emptyFrame) + encodeBase64(trailer),
+			encodeBase64(grpcFrameContainingOne) + encodeBase64(emptyFrame),
+			encodeBase64(grpcFrameContainingOne) + encodeBase64(emptyFrame) + encodeBase64(trailer),
 		},
 		"application/grpc-web-text+proto": {
-			encodeBase64(firstFrame + emptyFrame),
-			encodeBase64(firstFrame) + encodeBase64(emptyFrame) + encodeBase64(trailer),
+			encodeBase64(grpcFrameContainingOne + emptyFrame),
+			encodeBase64(grpcFrameContainingOne) + encodeBase64(emptyFrame) + encodeBase64(trailer),
 		},
 	} {
 		for _, n := range []int{1, 3, 7, 100} {
 			f, x := startCall(t, contentType)
-			if got, _ := RunBodyFilters(x, nil, splitChunks(body.sent, n)...); got != firstFrame+emptyFrame {
+			if got, _ := RunBodyFilters(x, nil, splitChunks(body.sent, n)...); got != grpcFrameContainingOne+emptyFrame {
 				t.Errorf("%s in pieces of %d: the endpoint gets %q", contentType, n, got)
 			}
 			for name, want := range map[string]string{
@@ -67,7 +67,7 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 			trailers := &header.Fields{}
 			trailers.Append("grpc-status", "0")
 			trailers.Append("grpc-message", "fine")
-			got, err := RunBodyFilters(x, trailers, splitChunks(firstFrame+emptyFrame, n)...)
+			got, err := RunBodyFilters(x, trailers, splitChunks(grpcFrameContainingOne+emptyFrame, n)...)
 			if got != body.want || err != nil || trailers.Len() > 0 {
 				t.Errorf("%s in pieces of %d: the client gets\n%q, want\n%q (%v)", contentType, n, got, body.want, err)
 			}
@@ -75,7 +75,7 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 				"text") != strings.Contains(contentType, "text") || !strings.HasSuffix(got, "+proto") {
 				t.Errorf("%s: the answer is %s", contentType, got)
 			}
-			x.ResetPerFilterValues()
+			x.ClearFilterPrivateData()
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 // body.
 func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	f, x := startCall(t, "application/grpc-web")
-	CallbacksOf(x).BodyFilters, CallbacksOf(x).Body = nil, []byte("100 % überlastet")
+	FakeCallbacksOf(x).BodyFilters, FakeCallbacksOf(x).Body = nil, []byte("100 % überlastet")
 	h := runResponseFilter(f, x, 503, "text/plain")
 	for name, want := range map[string]string{
 		"grpc-status": "14", "grpc-message": "100 %25 %C3%BCberlastet", "content-length": "0",
@@ -119,7 +119,7 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	if got, err := RunBodyFilters(x, nil, "100 % überlastet"); got != "" || err != nil {
 		t.Errorf("the body is %q (%v)", got, err)
 	}
-	CallbacksOf(x).Body = nil
+	FakeCallbacksOf(x).Body = nil
 	if h = runResponseFilter(f, x, 200, "application/grpc"); h.Len() != 1 {
 		t.Errorf("%v", h.All())
 	}
@@ -130,9 +130,9 @@ func TestOtherContentTypesPassUnchanged(t *testing.T) {
 		f, x := startCall(t, contentType)
 		h := runResponseFilter(f, x, 200, "text/plain")
 		if got, _ := x.Request.Get("content-type"); got != contentType || h.Len() != 1 ||
-			len(CallbacksOf(x).BodyFilters) > 0 {
+			len(FakeCallbacksOf(x).BodyFilters) > 0 {
 			t.Errorf("%s becomes %s, the answer %v", contentType, got, h.All())
 		}
-		x.ResetPerFilterValues()
+		x.ClearFilterPrivateData()
 	}
 }

@@ -49,15 +49,15 @@ import (
 
 // HTTP returns the filter's compiler. The options o apply to the format strings
 // in header values.
-func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	o.OmitEmpty = true // as in Envoy
 	// An unknown format operator must be an error, because failing closed is
 	// better than silently sending an empty identity.
 	o.Report = nil
-	out := filter.NewCompiler(func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
+	out := filter.NewCompiler(func(name filter.InstanceName, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
 		compiled, err := compileMutations(c.GetMutations(), o)
 		return &httpFilter{
-			Named: name, filterLevelMutations: compiled, mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
+			InstanceName: name, filterLevelMutations: compiled, mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
 		}, err
 	})
 	return filter.WithPerRouteConfig(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) {
@@ -84,11 +84,11 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutationLists
 		}
 	}
 	compileEntry := func(c *rulesv3.HeaderMutation) (mutation, error) { return compileMutation(c, o) }
-	request, err := xdsvalue.CompileEach("mutations.request_mutations[%d].%w", m.GetRequestMutations(), compileEntry)
+	request, err := xdsvalue.ConvertRepeatedField("mutations.request_mutations[%d].%w", m.GetRequestMutations(), compileEntry)
 	if err != nil {
 		return nil, err
 	}
-	response, err := xdsvalue.CompileEach("mutations.response_mutations[%d].%w", m.GetResponseMutations(), compileEntry)
+	response, err := xdsvalue.ConvertRepeatedField("mutations.response_mutations[%d].%w", m.GetResponseMutations(), compileEntry)
 	return &mutationLists{request, response}, err
 }
 
@@ -97,7 +97,7 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutationLists
 // nil Value.
 type mutation struct {
 	route.HeaderAdd
-	removeNameMatcher *route.NameMatcher // if set, replaces Name
+	headersToRemoveMatcher *route.NameMatcher // if set, replaces Name
 }
 
 func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
@@ -129,7 +129,7 @@ func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, err
 	names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{
 		Patterns: []*matcherv3.StringMatcher{c.GetRemoveOnMatch().GetKeyMatcher()},
 	})
-	return mutation{removeNameMatcher: &names}, wrapHeaderError("remove_on_match", "key_matcher", err)
+	return mutation{headersToRemoveMatcher: &names}, wrapHeaderError("remove_on_match", "key_matcher", err)
 }
 
 func wrapHeaderError(field, name string, err error) error {
@@ -158,9 +158,9 @@ func checkHeaderMutable(name string) error {
 func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 	for i := range steps {
 		m := &steps[i]
-		if m.removeNameMatcher != nil {
+		if m.headersToRemoveMatcher != nil {
 			h.DelFunc(func(f *header.Field) bool {
-				return m.removeNameMatcher.Match(f.Name) && !callout.IsFramingHeader(f.Name)
+				return m.headersToRemoveMatcher.Match(f.Name) && !callout.IsFramingHeader(f.Name)
 			})
 			continue
 		}
@@ -173,7 +173,7 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 			h.DelByName(m.Name)
 		case !ok || !m.AppliesTo(h):
 		case m.Overwrites():
-			h.SetByName(m.Name, v)
+			h.SetByLowercaseName(m.Name, v)
 		default:
 			h.Append(m.Name, v)
 		}
@@ -181,7 +181,7 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	filterLevelMutations     *mutationLists
 	mostSpecificMutationsWin bool // most_specific_header_mutations_wins
 }
@@ -199,12 +199,12 @@ func (f *httpFilter) routeMutations(x *filter.Exchange) []any {
 }
 
 // Request applies the request mutations of the filter and of the route.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	levels := f.routeMutations(x) // route before the headers change
 	if levels != nil {
 		// The response uses the same levels, even if a later filter reroutes
 		// the request.
-		x.SetPerFilterValue(f, levels)
+		x.SetFilterPrivateData(f, levels)
 	}
 	applyMutations(f.filterLevelMutations.request, &x.Request.Fields, x.Record)
 	for _, l := range levels {
@@ -217,7 +217,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 // Response applies the response mutations of the filter and of the route.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	levels, _ := x.PerFilterValue(f).([]any)
+	levels, _ := x.FilterPrivateData(f).([]any)
 	f.mutateResponse(x, levels)
 }
 

@@ -16,9 +16,9 @@ import (
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
 )
 
-func compileFilter(t *testing.T, mutations string) filter.HTTP {
+func compileFilter(t *testing.T, mutations string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, headermutation.HTTP(format.Options{}), "m",
+	return MustCompile(t, headermutation.NewHTTPFilterCompiler(format.Options{}), "m",
 		ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
 }
 
@@ -82,7 +82,7 @@ func TestAppendActionAddsOrOverwritesHeader(t *testing.T) {
 				x.Response.Fields.Append("x-a", v)
 			}
 		}
-		f.(filter.Responder).Response(x)
+		f.(filter.ResponseHeaderFilter).Response(x)
 		var values []string
 		for i := 0; ; i++ {
 			v, ok := x.Response.Fields.NthValue("x-a", i)
@@ -110,7 +110,7 @@ func TestMutationsRunInOrder(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 	x.Response = &message.Head{}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseHeaderFilter).Response(x)
 	if got := headerLines(&x.Response.Fields); got != nil {
 		t.Errorf("the response has %q", got)
 	}
@@ -141,7 +141,7 @@ func TestUnsupportedMutationsAreRejected(t *testing.T) {
 		`{"query_parameter_mutations":[{"remove":"a"}]}`:   "query_parameter_mutations",
 		`{"response_trailers_mutations":[{"remove":"a"}]}`: "response_trailers_mutations",
 	} {
-		_, err := headermutation.HTTP(format.Options{Report: func(string) {}}).New("m",
+		_, err := headermutation.NewHTTPFilterCompiler(format.Options{Report: func(string) {}}).New("m",
 			ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives error %v, want %q in it", mutations, err, want)

@@ -47,10 +47,10 @@ const maxValueLen = 8 << 10
 
 // HTTP returns the compiler that builds the header_to_metadata HTTP filter from
 // its xDS configuration.
-func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.NewCompiler(func(name filter.Named, c *configv3.Config) (filter.HTTP, error) {
+func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.InstanceName, c *configv3.Config) (filter.HTTPFilter, error) {
 		r, err := compileRuleLists(c) // the rules may all be per route
-		return &httpFilter{Named: name, rules: r}, err
+		return &httpFilter{InstanceName: name, rules: r}, err
 	})
 	return filter.WithPerRouteConfig(out, func(c *configv3.Config) (any, error) {
 		if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
@@ -60,7 +60,7 @@ func HTTP() filter.Compiler[filter.HTTP] {
 	})
 }
 
-type requestResponseRules struct{ request, response []rule }
+type requestAndResponseHeaderRules struct{ request, response []rule }
 
 type rule struct {
 	headerName, cookieName         string
@@ -79,13 +79,13 @@ type metadataEntry struct {
 	substitution   string
 }
 
-func compileRuleLists(c *configv3.Config) (*requestResponseRules, error) {
-	request, err := xdsvalue.CompileEach("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
+func compileRuleLists(c *configv3.Config) (*requestAndResponseHeaderRules, error) {
+	request, err := xdsvalue.ConvertRepeatedField("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
 	if err != nil {
 		return nil, err
 	}
-	response, err := xdsvalue.CompileEach("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
-	return &requestResponseRules{request, response}, err
+	response, err := xdsvalue.ConvertRepeatedField("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
+	return &requestAndResponseHeaderRules{request, response}, err
 }
 
 func compileRule(c *configv3.Config_Rule) (rule, error) {
@@ -135,23 +135,23 @@ func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, erro
 }
 
 type httpFilter struct {
-	filter.Named
-	rules *requestResponseRules
+	filter.InstanceName
+	rules *requestAndResponseHeaderRules
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	applyRules(filter.PerRouteConfigOr(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	applyRules(filter.PerRouteConfigOrDefault(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
 	return filter.Continue
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	applyRules(filter.PerRouteConfigOr(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
+	applyRules(filter.PerRouteConfigOrDefault(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 
-func applyRules(all []rule, head *message.Head, metadata *filter.Metadata) {
+func applyRules(all []rule, head *message.Head, metadata *filter.DynamicMetadata) {
 	for i := range all {
 		r := &all[i]
 		value, present := r.lookupHeaderOrCookie(head)
@@ -177,7 +177,7 @@ func (r *rule) lookupHeaderOrCookie(head *message.Head) (string, bool) {
 
 // writeToMetadata converts the header value and stores it in metadata. It skips
 // a value that is empty, too long or not valid for the entry's type.
-func (e *metadataEntry) writeToMetadata(value string, metadata *filter.Metadata) {
+func (e *metadataEntry) writeToMetadata(value string, metadata *filter.DynamicMetadata) {
 	if e.fixedValue != "" {
 		value = e.fixedValue
 	} else if e.rewritePattern != nil {

@@ -88,7 +88,7 @@ func TestRequestHeadersAreCopiedToMetadata(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
+			f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
 				`{"request_rules": [`+c.rule+`], "response_rules": [`+c.rule+`]}`))
 			x := filtertest.New("GET", "/shop/cart", c.headers...)
 			f.Request(x)
@@ -111,7 +111,7 @@ func TestRequestHeadersAreCopiedToMetadata(t *testing.T) {
 }
 
 func TestResponseHeadersAreCopiedToMetadata(t *testing.T) {
-	f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
+	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
 		`{"response_rules": [{"header": "x-cost", "on_header_present": {"key": "k", "type": "NUMBER"}, "remove": true}]}`))
 	x := filtertest.New("GET", "/")
 	f.Request(x)
@@ -131,7 +131,7 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 		`{"header": "a", "on_header_missing": {"key": "k"}}`,
 		`{"header": "a", "on_header_present": {"key": "k", "value": "v", "regex_value_rewrite": {"pattern": {"regex": "a"}, "substitution": ""}}}`,
 	} {
-		if _, err := HTTP().New("h2m",
+		if _, err := NewHTTPFilterCompiler().New("h2m",
 			filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`)); err == nil {
 			t.Errorf("%s is taken", rules)
 		}
@@ -141,17 +141,17 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 // TestRulesOnlyOnRoute verifies that the filter's configuration may have no
 // rules, whereas a per-route configuration must have at least one.
 func TestRulesOnlyOnRoute(t *testing.T) {
-	f := filtertest.MustCompile(t, HTTP(), "h2m", &configv3.Config{})
-	if _, err := HTTP().NewPerRouteConfig(&configv3.Config{}); err == nil {
+	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "h2m", &configv3.Config{})
+	if _, err := NewHTTPFilterCompiler().NewPerRouteConfig(&configv3.Config{}); err == nil {
 		t.Error("a route without rules is taken")
 	}
-	routeConfig, err := HTTP().NewPerRouteConfig(filtertest.ParseJSON(t, &configv3.Config{},
+	routeConfig, err := NewHTTPFilterCompiler().NewPerRouteConfig(filtertest.ParseJSON(t, &configv3.Config{},
 		`{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := filtertest.New("GET", "/", "a: b")
-	filtertest.SetPerRoute(x, routeConfig)
+	filtertest.SetPerRouteConfig(x, routeConfig)
 	f.Request(x)
 	if got := x.Metadata.Get(defaultNamespace, "k").GetStringValue(); got != "b" {
 		t.Errorf("got %q", got)

@@ -27,15 +27,15 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *tagv3.IPTagging) (filter.HTTPFilter, error) {
 			if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
 				return nil, errors.New("ip_tags: must not be empty; reading tags from a file is not supported")
 			}
 			base += "ip_tagging."
 			f := &httpFilter{
-				Named: name, requestType: c.GetRequestType(), tagHeaderName: "x-envoy-ip-tags", appendTags: true,
+				InstanceName: name, requestType: c.GetRequestType(), tagHeaderName: "x-envoy-ip-tags", appendTags: true,
 				untaggedRequests: stats.EnvoyCounter(base + "no_hit"),
 				totalRequests:    stats.EnvoyCounter(base + "total"),
 			}
@@ -72,7 +72,7 @@ type ipTag struct {
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	requestType                     tagv3.IPTagging_RequestType
 	tagHeaderName                   string
 	appendTags                      bool // keep the header's existing value
@@ -80,7 +80,7 @@ type httpFilter struct {
 	untaggedRequests, totalRequests *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	v, _ := x.Request.Get("x-envoy-internal")
 	if f.requestType == tagv3.IPTagging_INTERNAL && v != "true" ||
 		f.requestType == tagv3.IPTagging_EXTERNAL && v == "true" {
@@ -109,9 +109,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case len(found) == 0:
 		fields.DelByName(f.tagHeaderName)
 	case f.appendTags && present:
-		fields.SetByName(f.tagHeaderName, existing+","+strings.Join(found, ","))
+		fields.SetByLowercaseName(f.tagHeaderName, existing+","+strings.Join(found, ","))
 	default:
-		fields.SetByName(f.tagHeaderName, strings.Join(found, ","))
+		fields.SetByLowercaseName(f.tagHeaderName, strings.Join(found, ","))
 	}
 	x.ClearRoute()
 	return filter.Continue

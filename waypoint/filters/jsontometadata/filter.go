@@ -44,9 +44,9 @@ const defaultNamespace = "envoy.filters.http.json_to_metadata"
 
 // HTTP returns the filter's compiler. The filter registers its counters in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.NewCompiler(func(name filter.Named, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
-		f := &httpFilter{Named: name}
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *jsonv3.JsonToMetadata) (filter.HTTPFilter, error) {
+		f := &httpFilter{InstanceName: name}
 		var err error
 		if f.requestRules, err = compileRuleSet(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
 			return nil, fmt.Errorf("request_rules.%w", err)
@@ -121,11 +121,11 @@ func compileRuleSet(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, b
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	requestRules, responseRules *ruleSet
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if f.requestRules == nil {
 		return filter.Continue
 	}
@@ -145,13 +145,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // applyToBody evaluates the rules against the body of the message with headers
 // h. It returns an error only if the body cannot be read.
 func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
-	w := metadataBatch{target: &x.Metadata}
+	w := pendingMetadataWrites{dynamicMetadata: &x.Metadata}
 	defer w.commit()
 	t := h.Fields.Value(header.ContentType)
 	if t == "" && !s.allowEmptyContentType ||
 		t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
 		s.contentTypeMismatches.Inc()
-		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
+		w.addValueFromEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
 		return nil
 	}
 	var body []byte
@@ -166,10 +166,10 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 	switch {
 	case len(body) == 0:
 		s.noBodyCount.Inc()
-		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryIfMissing })
+		w.addValueFromEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryIfMissing })
 	case !complete || protojson.Unmarshal(body, root) != nil:
 		s.invalidJSONCount.Inc()
-		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
+		w.addValueFromEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
 	default:
 		s.successCount.Inc()
 		for i := range s.rules {
@@ -182,9 +182,9 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 // A metadataBatch collects the metadata writes for one message and applies them
 // together. Deferring the writes lets preserve_existing_metadata_value see only
 // the values that existed before the filter ran.
-type metadataBatch struct {
-	target        *filter.Metadata
-	pendingWrites []metadataWrite
+type pendingMetadataWrites struct {
+	dynamicMetadata *filter.DynamicMetadata
+	pendingWrites   []metadataWrite
 }
 
 type metadataWrite struct {
@@ -192,13 +192,13 @@ type metadataWrite struct {
 	value          *structpb.Value
 }
 
-func (w *metadataBatch) commit() {
+func (w *pendingMetadataWrites) commit() {
 	for _, v := range w.pendingWrites {
-		w.target.Set(v.namespace, v.key, v.value)
+		w.dynamicMetadata.Set(v.namespace, v.key, v.value)
 	}
 }
 
-func (w *metadataBatch) queueWriteForEachRule(
+func (w *pendingMetadataWrites) addValueFromEachRule(
 	rules []rule, selectEntry func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair,
 ) {
 	for i := range rules {
@@ -210,7 +210,7 @@ func (w *metadataBatch) queueWriteForEachRule(
 // resulting write. The property must be a string, number or boolean. As in
 // Envoy, if on_present has a fixed value, only the property's parent object has
 // to exist.
-func (w *metadataBatch) applyRule(r *rule, in *structpb.Value) {
+func (w *pendingMetadataWrites) applyRule(r *rule, in *structpb.Value) {
 	last := len(r.jsonPath) - 1
 	if isScalar(in) {
 		w.queueWrite(r.entryIfMissing, nil)
@@ -241,12 +241,12 @@ func isScalar(v *structpb.Value) bool {
 // queueWrite queues a write to the metadata key that the rule entry e names. It
 // writes the fixed value of e if there is one, and otherwise jsonValue
 // converted to the type that e specifies. e may be nil.
-func (w *metadataBatch) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, jsonValue *structpb.Value) {
+func (w *pendingMetadataWrites) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, jsonValue *structpb.Value) {
 	if e == nil {
 		return
 	}
 	in := cmp.Or(e.GetMetadataNamespace(), defaultNamespace)
-	if e.GetPreserveExistingMetadataValue() && w.target.Get(in, e.GetKey()) != nil {
+	if e.GetPreserveExistingMetadataValue() && w.dynamicMetadata.Get(in, e.GetKey()) != nil {
 		return
 	}
 	if v := e.GetValue(); v != nil {

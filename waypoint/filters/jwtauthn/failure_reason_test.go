@@ -40,7 +40,7 @@ func TestFailureReasonExplainsRejectedToken(t *testing.T) {
 		// A different token, whose provider has keys.
 		{statusExpired, me, unfetched, `Jwt is expired since 2020-09-13 12:26:41 UTC; issuer "me"`},
 	} {
-		cause, got := (&requestVerification{
+		cause, got := (&jwtVerificationState{
 			lastTokenClaims: tt.about, jwksFailureReason: tt.unfetched,
 		}).failureReason(tt.status)
 		if cause == failures.TokenKeysMissing {
@@ -69,7 +69,7 @@ func TestPlaceholderKeyIsReported(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("it passes")
 	}
-	if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing ||
+	if r := x.TakePendingLocalReply(); r.Cause != failures.TokenKeysMissing ||
 		r.Reason != `istiod could not fetch the JWKS from https://keys.example; issuer "me"` {
 		t.Errorf("%v, %s", r.Cause, r.Reason)
 	}

@@ -62,10 +62,10 @@ const metadataNamespace = "envoy.filters.http.jwt_authn"
 
 // HTTP returns the compiler for the JWT authentication filter. All filters that
 // it creates share fetched keys and the cache of verified tokens.
-func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
-	m := &keyAndTokenCaches{clusters: o.Clusters, outages: o.OutageTracker}
+func NewHTTPFilterCompiler(o deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
+	m := &sharedJWKSAndTokenCaches{clusters: o.Clusters, outages: o.ExternalServiceOutages}
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTP, error) {
+		func(base string, name filter.InstanceName, c *jwtv3.JwtAuthentication) (filter.HTTPFilter, error) {
 			return compileFilter(base, name, c, o.Stats, m)
 		})
 	return filter.WithPerRouteConfig(out, func(c *jwtv3.PerRouteConfig) (any, error) {
@@ -77,20 +77,20 @@ func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
 }
 
 type httpFilter struct {
-	filter.Named
-	filter.NoteList
-	keyAndTokenCaches *keyAndTokenCaches
+	filter.InstanceName
+	filter.ConfigWarningList
+	keyAndTokenCaches *sharedJWKSAndTokenCaches
 	counters          *filterCounters
 
-	providers              map[string]*provider
-	onlyConfiguredProvider *provider      // nil unless there is exactly one provider
-	tokenLocations         tokenLocations // token locations of all providers
-	tokenDerivedHeaders    []string       // headers that are set from tokens
+	providers           map[string]*provider
+	soleJWTProvider     *provider      // nil unless there is exactly one provider
+	tokenLocations      tokenLocations // token locations of all providers
+	tokenDerivedHeaders []string       // headers that are set from tokens
 
-	rules                     []requirementRule
-	requirementsByName        map[string]*requirement // requirement_map
-	requirementNamesForErrors string                  // sorted and comma-separated, for errors
-	requirementsByFilterState map[string]*requirement // filter_state_rules
+	rules                          []requirementRule
+	requirementsByName             map[string]*jwtRequirement // requirement_map
+	commaSeparatedRequirementNames string                     // sorted and comma-separated, for errors
+	requirementsByFilterState      map[string]*jwtRequirement // filter_state_rules
 	// Selects an entry of requirementsByFilterState.
 	filterStateKey       string
 	bypassCORSPreflight  bool
@@ -100,7 +100,7 @@ type httpFilter struct {
 // A requirementRule is a compiled RequirementRule.
 type requirementRule struct {
 	match       *route.Match
-	requirement *requirement
+	requirement *jwtRequirement
 }
 
 // A routeRequirementName is a compiled PerRouteConfig. It is the name of a
@@ -108,21 +108,21 @@ type requirementRule struct {
 type routeRequirementName string
 
 func compileFilter(
-	base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *keyAndTokenCaches,
-) (filter.HTTP, error) {
+	base string, name filter.InstanceName, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *sharedJWKSAndTokenCaches,
+) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		Named: name, keyAndTokenCaches: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
+		InstanceName: name, keyAndTokenCaches: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
 		providers:          map[string]*provider{},
-		requirementsByName: map[string]*requirement{}, requirementsByFilterState: map[string]*requirement{},
-		filterStateKey:            c.GetFilterStateRules().GetName(),
-		requirementNamesForErrors: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
-		bypassCORSPreflight:       c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
+		requirementsByName: map[string]*jwtRequirement{}, requirementsByFilterState: map[string]*jwtRequirement{},
+		filterStateKey:                 c.GetFilterStateRules().GetName(),
+		commaSeparatedRequirementNames: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
+		bypassCORSPreflight:            c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
 	}
 	if err := f.compileProviders(c.GetProviders()); err != nil {
 		return nil, err
 	}
 	for to, from := range map[string]struct {
-		into map[string]*requirement
+		into map[string]*jwtRequirement
 		all  map[string]*jwtv3.JwtRequirement
 	}{
 		"requirement_map":             {f.requirementsByName, c.GetRequirementMap()},
@@ -152,13 +152,13 @@ func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
 			return fmt.Errorf("providers[%q].%w", name, err)
 		}
 		for _, n := range notes {
-			f.NoteList = append(f.NoteList, fmt.Sprintf("providers[%q].%s", name, n))
+			f.ConfigWarningList = append(f.ConfigWarningList, fmt.Sprintf("providers[%q].%s", name, n))
 		}
 		f.providers[name] = p
 		f.tokenDerivedHeaders = append(f.tokenDerivedHeaders, p.claimForwarding.headerNames...)
 		configs = append(configs, all[name])
 		if len(all) == 1 {
-			f.onlyConfiguredProvider = p
+			f.soleJWTProvider = p
 		}
 	}
 	f.tokenLocations = newTokenLocations(configs...)
@@ -173,7 +173,7 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 		return fmt.Errorf("%s.match.%w", field, err)
 	}
 	for _, n := range notes {
-		f.NoteList = append(f.NoteList, field+".match."+n)
+		f.ConfigWarningList = append(f.ConfigWarningList, field+".match."+n)
 	}
 	requires := f.requirementsByName[c.GetRequirementName()]
 	if requires == nil {
@@ -191,7 +191,7 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 }
 
 // A requestVerification holds the state of the JWT verification of one request.
-type requestVerification struct {
+type jwtVerificationState struct {
 	exchange      *filter.Exchange
 	filter        *httpFilter
 	now           time.Time
@@ -210,7 +210,7 @@ type requestVerification struct {
 
 // Request verifies the tokens that the request is required to have, and sends a
 // local reply if the requirement is not met.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	f.removeTokenDerivedHeaders(x)
 	if f.bypassCORSPreflight && isPreflight(x.Request) { // browsers send no token in a preflight
 		f.counters.preflightBypassed.Inc()
@@ -226,7 +226,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		if f.stripFailureResponse {
 			reply.Body = ""
 		}
-		return x.Reply(reply)
+		return x.SendLocalReply(reply)
 	}
 	if r == nil {
 		f.counters.allowed.Inc()
@@ -234,7 +234,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	// Use the request's start time, so that checking the request again later
 	// gives the same result.
-	c := &requestVerification{exchange: x, filter: f, now: x.Record.Start}
+	c := &jwtVerificationState{exchange: x, filter: f, now: x.Record.Start}
 	// Saved before tokens are removed from it.
 	path := x.Request.Path
 	switch s := r.evaluate(c); {
@@ -244,11 +244,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		f.counters.denied.Inc()
 		reply := f.rejectionReply(x.Request, path, s)
 		reply.Cause, reply.Reason = c.failureReason(s)
-		return x.Reply(reply)
+		return x.SendLocalReply(reply)
 	}
 	f.counters.allowed.Inc()
 	if c.invalidClaimHeaderName != "" {
-		return x.Reply(invalidClaimHeaderReply(c.invalidClaimHeaderName))
+		return x.SendLocalReply(invalidClaimHeaderReply(c.invalidClaimHeaderName))
 	}
 	return filter.Continue
 }
@@ -257,8 +257,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // none. It checks the route's configuration, then the rules in order, and then
 // the filter state. It returns an error if the route names an unknown
 // requirement.
-func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
-	if name, ok := x.PerRoute(f.Name()).(routeRequirementName); ok {
+func (f *httpFilter) findRequirement(x *filter.Exchange) (*jwtRequirement, error) {
+	if name, ok := x.PerRouteFilterConfig(f.Name()).(routeRequirementName); ok {
 		if name == "" {
 			return nil, nil
 		}
@@ -266,7 +266,7 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 		if r == nil {
 			//nolint:staticcheck // same message as Envoy
 			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name,
-				f.requirementNamesForErrors)
+				f.commaSeparatedRequirementNames)
 		}
 		return r, nil
 	}

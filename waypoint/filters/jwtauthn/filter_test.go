@@ -51,7 +51,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 			t.Errorf("the endpoint sees %s: %q, want %q", name, got, want)
 		}
 	}
-	if CallbacksOf(x).ClearRouteCalls != 1 {
+	if FakeCallbacksOf(x).ClearRouteCalls != 1 {
 		t.Error("routes don't see the claims")
 	}
 
@@ -59,7 +59,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("an expired token passes")
 	}
-	r := x.TakeReply()
+	r := x.TakePendingLocalReply()
 	if got := fmt.Sprint(r.Status, r.Body, r.ResponseCodeDetails,
 		r.Headers); got != `401Jwt is expiredjwt_authn_access_denied{Jwt_is_expired}`+
 		`[www-authenticate Bearer realm="http://shop.example/a?b", error="invalid_token"]` {
@@ -216,7 +216,7 @@ func TestTokenIsFoundInHeaderQueryOrCookie(t *testing.T) {
 		"401 Found multiple Jwt tokens"
 	const form = "401 Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections"
 	for _, c := range []struct {
-		f             filter.HTTP
+		f             filter.HTTPFilter
 		path, headers string
 		want          string
 	}{
@@ -279,7 +279,7 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 		{"match":{"prefix":"/missing"},"requires":{"allow_missing":{}}},{"match":{"prefix":"/failed"},"requires":{"allow_missing_or_failed":{}}},
 		{"match":{"prefix":"/aud"},"requires":{"provider_and_audiences":{"provider_name":"p","audiences":["x"]}}}]`
 	q := `{"issuer":"other","from_headers":[{"name":"x-q"}],"failed_status_in_metadata":"failed","local_jwks":{"inline_string":` + string(keys) + `}}`
-	f := MustCompile(t, w.Compiler, "jwt",
+	f := MustCompile(t, w.ConfigCompiler, "jwt",
 		ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+w.providerJSON(t, "")+`,"q":`+q+`}`+config+`}`))
 	p, other := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)), "x-q: "+w.sign(t, "ES256", `{"iss":"other"}`)
 	for _, c := range []struct{ path, headers, want string }{
@@ -323,7 +323,7 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 		}
 		for _, path := range []string{"/any", "/else"} { // the route overrides the rules
 			x := New("GET", path)
-			SetPerRoute(x, perRoute)
+			SetPerRouteConfig(x, perRoute)
 			if got := runFilter(f, x); got != want {
 				t.Errorf("%s: %s: %q, want %q", config, path, got, want)
 			}

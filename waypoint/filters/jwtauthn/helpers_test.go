@@ -98,14 +98,14 @@ func (i testIssuer) jwksJSON(t testing.TB, algs ...string) string {
 // A jwtFilterFixture compiles filters that share fetched keys and the token
 // cache.
 type jwtFilterFixture struct {
-	filter.Compiler[filter.HTTP]
+	filter.ConfigCompiler[filter.HTTPFilter]
 	testIssuer
 	stats *metrics.Stats
 }
 
 func newJWTFilterFixture(clusters *cluster.Manager) *jwtFilterFixture {
 	s := metrics.NewStats()
-	return &jwtFilterFixture{HTTP(deps.Deps{Stats: s, Clusters: clusters}), sharedTestIssuer(), s}
+	return &jwtFilterFixture{NewHTTPFilterCompiler(deps.FilterDependencies{Stats: s, Clusters: clusters}), sharedTestIssuer(), s}
 }
 
 // providerJSON returns the JSON of a provider for the issuer "me", with an
@@ -124,22 +124,22 @@ func (w *jwtFilterFixture) providerJSON(t testing.TB, fields string) string {
 // the argument provider. The argument fields holds additional JSON fields of
 // the filter. If they include no rules, every request needs a token from that
 // provider.
-func (w *jwtFilterFixture) buildFilter(t testing.TB, provider, fields string) filter.HTTP {
+func (w *jwtFilterFixture) buildFilter(t testing.TB, provider, fields string) filter.HTTPFilter {
 	t.Helper()
 	if !strings.Contains(fields, `"rules"`) {
 		fields += `,"rules":[{"match":{"prefix":"/"},"requires":{"provider_name":"p"}}]`
 	}
-	return MustCompile(t, w.Compiler, "jwt",
+	return MustCompile(t, w.ConfigCompiler, "jwt",
 		ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+provider+`}`+fields+`}`))
 }
 
 // runFilter runs f on x. It returns "" if the request passes, and otherwise the
 // status and body of the local reply.
-func runFilter(f filter.HTTP, x *filter.Exchange) string {
+func runFilter(f filter.HTTPFilter, x *filter.Exchange) string {
 	if f.Request(x) == filter.Continue {
 		return ""
 	}
-	r := x.TakeReply()
+	r := x.TakePendingLocalReply()
 	return fmt.Sprint(r.Status, " ", r.Body)
 }
 

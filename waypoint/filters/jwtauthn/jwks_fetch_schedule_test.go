@@ -53,7 +53,7 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation
 		}
 		s.clusters = cluster.NewManager(cluster.Options{Dialer: s})
 		defer s.clusters.Close()
-		s.Compiler = HTTP(deps.Deps{Stats: s.stats, Clusters: s.clusters, OutageTracker: &s.outages})
+		s.ConfigCompiler = NewHTTPFilterCompiler(deps.FilterDependencies{Stats: s.stats, Clusters: s.clusters, ExternalServiceOutages: &s.outages})
 		s.authHeader = bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`))
 		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))
 		s.configureJWKSCluster("keys")
@@ -129,7 +129,7 @@ func (s *jwksFetchSimulation) checkFetchTimes(t *testing.T, want string) {
 	}
 }
 
-func checkFilterOutcome(t *testing.T, f filter.HTTP, header, want string) {
+func checkFilterOutcome(t *testing.T, f filter.HTTPFilter, header, want string) {
 	t.Helper()
 	if got := runFilter(f, New("GET", "/", header)); got != want {
 		t.Errorf("%q, want %q", got, want)
@@ -201,11 +201,11 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 			s.setResponse(status, "sorry")
 			x := New("GET", "/", s.authHeader)
 			f.Request(x)
-			if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing ||
+			if r := x.TakePendingLocalReply(); r.Cause != failures.TokenKeysMissing ||
 				r.Reason != `the waypoint could not fetch the JWKS from http://keys.example/keys?a=1; issuer "me"` {
 				t.Errorf("%v: %s", r.Cause, r.Reason)
 			}
-			if p := s.outages.Problems(); len(p) != 1 || p[0].ServingState != problems.ServesNone ||
+			if p := s.outages.Problems(); len(p) != 1 || p[0].TrafficImpact != problems.ServesNone ||
 				!strings.Contains(p[0].Error, want) {
 				t.Errorf("problems %+v, want %q", p, want)
 			}
@@ -367,7 +367,7 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 				token := s.sign(t, "HS384", `{"iss":"me"}`)
 				x := New("GET", "/?access_token="+token, bearerHeader(token))
 				leaves := make(chan struct{})
-				CallbacksOf(x).ClientAbortSignal = leaves
+				FakeCallbacksOf(x).ClientAbortSignal = leaves
 				time.AfterFunc(time.Second, func() { close(leaves) })
 				if a := f.Request(x); a != filter.Abandon {
 					t.Errorf("%s: %v", requires, a)

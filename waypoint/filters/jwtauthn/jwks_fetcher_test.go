@@ -85,8 +85,8 @@ func remoteProviderJSON(fields string) string {
 }
 
 // fetcherOfSoleProvider returns the JWKS fetcher of the filter's only provider.
-func fetcherOfSoleProvider(f filter.HTTP) *jwksFetcher {
-	return f.(*httpFilter).onlyConfiguredProvider.jwksFetcher
+func fetcherOfSoleProvider(f filter.HTTPFilter) *jwksFetcher {
+	return f.(*httpFilter).soleJWTProvider.jwksFetcher
 }
 
 // TestConcurrentRequestsShareFetch verifies that concurrent requests wait for a
@@ -224,8 +224,8 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	}
 	f = w.buildFilter(t, remoteProviderJSON(`,"cache_duration":"60s"`), "")
 	x := New("GET", "/", token)
-	CallbacksOf(x).ClientAbortSignal = make(chan struct{})
-	close(CallbacksOf(x).ClientAbortSignal)
+	FakeCallbacksOf(x).ClientAbortSignal = make(chan struct{})
+	close(FakeCallbacksOf(x).ClientAbortSignal)
 	if a := f.Request(x); a != filter.Abandon {
 		t.Errorf("a client that left: %v", a)
 	}

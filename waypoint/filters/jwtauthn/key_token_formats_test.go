@@ -194,7 +194,7 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 			mine, "", "",
 		},
 	} {
-		f := MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
+		f := MustCompile(t, w.ConfigCompiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
 			`{"providers":{"p":`+w.providerJSON(t, "")+`,`+c.providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+
 				c.requires+`}]}`))
 		x := New("GET", "/", bearerHeader(c.token))
@@ -236,7 +236,7 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 				"header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
 				t.Errorf("the token's header: %q", got)
 			}
-			if n := CallbacksOf(x).ClearRouteCalls; n != cleared {
+			if n := FakeCallbacksOf(x).ClearRouteCalls; n != cleared {
 				t.Errorf("%s: the route is chosen anew %d times", fields, n)
 			}
 			if p := x.Metadata.Get(metadataNamespace, "payload"); p != nil &&
@@ -274,7 +274,7 @@ func TestWWWAuthenticateChallenge(t *testing.T) {
 		if f.Request(x) != filter.Stop {
 			t.Fatal(c.path, "passes")
 		}
-		if got := x.TakeReply().Headers; fmt.Sprint(got) != fmt.Sprint([]string{"www-authenticate", c.want}) {
+		if got := x.TakePendingLocalReply().Headers; fmt.Sprint(got) != fmt.Sprint([]string{"www-authenticate", c.want}) {
 			t.Errorf("%q, want %q", got, c.want)
 		}
 	}
@@ -288,7 +288,7 @@ func TestWWWAuthenticateChallenge(t *testing.T) {
 		t.Fatal(err)
 	}
 	x = New("GET", "/")
-	SetPerRoute(x, route)
+	SetPerRouteConfig(x, route)
 	if got := runFilter(silent, x); got != "403 " {
 		t.Errorf("%q", got)
 	}

@@ -72,7 +72,7 @@ func normalizeAudience(s string) string {
 	return strings.TrimSuffix(s, "/")
 }
 
-func newProvider(c *jwtv3.JwtProvider, m *keyAndTokenCaches) (p *provider, notes []string, err error) {
+func newProvider(c *jwtv3.JwtProvider, m *sharedJWKSAndTokenCaches) (p *provider, notes []string, err error) {
 	p = &provider{
 		id: m.lastProviderID.Add(1), issuer: c.GetIssuer(), audiences: newAudienceList(c.GetAudiences()),
 		clockSkewSeconds:  cmp.Or(uint64(c.GetClockSkewSeconds()), defaultClockSkewSeconds),
@@ -120,7 +120,7 @@ func newProvider(c *jwtv3.JwtProvider, m *keyAndTokenCaches) (p *provider, notes
 type verifiedToken struct {
 	registeredClaims
 	rawToken               string
-	verifiedWithKeys       *keySet // keys that verified the signature
+	verifyingJWKS          *keySet // keys that verified the signature
 	claimHeaderPairs       []string
 	invalidClaimHeaderName string          // header with an illegal value, if any
 	payloadMetadata        *structpb.Value // nil without payload_in_metadata
@@ -133,7 +133,7 @@ type verifiedToken struct {
 // provider's audiences. The returned token is nil unless the status is
 // statusValid.
 func (p *provider) verifyToken(
-	c *requestVerification, f *extractedToken, audiences audienceList,
+	c *jwtVerificationState, f *extractedToken, audiences audienceList,
 ) (*verifiedToken, verifyStatus) {
 	a := c.filter.keyAndTokenCaches.tokenCache.get(p.id, f.rawToken)
 	c.filter.counters.recordCacheLookup(a != nil)
@@ -156,7 +156,7 @@ func (p *provider) verifyToken(
 	if s != statusValid {
 		return nil, s
 	}
-	if a != nil && a.verifiedWithKeys == set {
+	if a != nil && a.verifyingJWKS == set {
 		return a, statusValid
 	}
 	if t == nil { // cached, but the keys have changed
@@ -184,7 +184,7 @@ func (p *provider) verifyToken(
 // the provider's settings. It runs on every use of a token, even a cached one.
 // If audiences is non-nil, it replaces the provider's audiences.
 func (p *provider) validateClaims(
-	c *requestVerification, f *extractedToken, t *registeredClaims, audiences audienceList,
+	c *jwtVerificationState, f *extractedToken, t *registeredClaims, audiences audienceList,
 ) verifyStatus {
 	if !f.allowsIssuer(t.issuer) {
 		return statusUnknownIssuer
@@ -211,7 +211,7 @@ func (p *provider) validateClaims(
 	return statusValid
 }
 
-func (p *provider) currentKeys(c *requestVerification) (*keySet, verifyStatus) {
+func (p *provider) currentKeys(c *jwtVerificationState) (*keySet, verifyStatus) {
 	if p.jwksFetcher == nil {
 		if p.localKeys == nil {
 			return nil, statusNoValidKeys
@@ -229,7 +229,7 @@ func (p *provider) currentKeys(c *requestVerification) (*keySet, verifyStatus) {
 // refetchKeys returns a JWKS that is newer than the given one, and fetches it
 // if the limits on refetching permit. It returns statusUnknownKey if no newer
 // JWKS is available.
-func (p *provider) refetchKeys(c *requestVerification, set *keySet) (*keySet, verifyStatus) {
+func (p *provider) refetchKeys(c *jwtVerificationState, set *keySet) (*keySet, verifyStatus) {
 	newer, err := p.jwksFetcher.refetchKeys(c.exchange, set, c.now, c.filter.counters)
 	if err == nil && newer == nil {
 		return nil, statusUnknownKey
@@ -239,7 +239,7 @@ func (p *provider) refetchKeys(c *requestVerification, set *keySet) (*keySet, ve
 
 // recordFetchResult converts the error of a JWKS fetch to a status. It also
 // records in c whether the client disconnected during the fetch.
-func (c *requestVerification) recordFetchResult(err error) verifyStatus {
+func (c *jwtVerificationState) recordFetchResult(err error) verifyStatus {
 	if err == nil {
 		return statusValid
 	}
@@ -251,7 +251,7 @@ func (c *requestVerification) recordFetchResult(err error) verifyStatus {
 // estimates their size for the cache. The argument set holds the keys that
 // verified the token.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
-	a := &verifiedToken{registeredClaims: t.registeredClaims, rawToken: t.rawToken, verifiedWithKeys: set}
+	a := &verifiedToken{registeredClaims: t.registeredClaims, rawToken: t.rawToken, verifyingJWKS: set}
 	a.claimHeaderPairs, a.invalidClaimHeaderName = p.claimForwarding.buildHeaders(t)
 	a.sizeBytes = tokenOverheadBytes + len(t.rawToken)
 	for _, h := range a.claimHeaderPairs {
@@ -271,7 +271,7 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 // addClaimsToRequest adds the headers and metadata of a verified token to the
 // request. Unless the provider forwards tokens, it also removes the token from
 // its location f.
-func (p *provider) addClaimsToRequest(c *requestVerification, f *extractedToken, a *verifiedToken) {
+func (p *provider) addClaimsToRequest(c *jwtVerificationState, f *extractedToken, a *verifiedToken) {
 	h := c.exchange.Request
 	c.invalidClaimHeaderName = cmp.Or(c.invalidClaimHeaderName, a.invalidClaimHeaderName)
 	for i := 0; i < len(a.claimHeaderPairs); i += 2 {

@@ -44,9 +44,9 @@ func (w *jwtFilterFixture) hmacProviderJSON(t *testing.T, issuer, fields string)
 // buildFilterWithRequirement returns a filter that applies one JWT requirement
 // to all requests. The arguments providers and requires hold the JSON of the
 // providers and of the requirement.
-func (w *jwtFilterFixture) buildFilterWithRequirement(t *testing.T, providers, requires string) filter.HTTP {
+func (w *jwtFilterFixture) buildFilterWithRequirement(t *testing.T, providers, requires string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
+	return MustCompile(t, w.ConfigCompiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
 		`{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
 }
 
@@ -75,7 +75,7 @@ func TestEachRequestIsCountedOnce(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			SetPerRoute(x, route)
+			SetPerRouteConfig(x, route)
 		}
 		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`),
 			x); (got == "") != strings.HasPrefix(c.want, "allowed") {
@@ -96,8 +96,8 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 		x := New("GET", "/", name+": 1")
 		got := runFilter(f, x)
 		if _, there := x.Request.Get(name); got != "" || there == forged ||
-			(CallbacksOf(x).ClearRouteCalls == 1) != forged {
-			t.Errorf("%s: %q, there %t, route chosen anew %d times", name, got, there, CallbacksOf(x).ClearRouteCalls)
+			(FakeCallbacksOf(x).ClearRouteCalls == 1) != forged {
+			t.Errorf("%s: %q, there %t, route chosen anew %d times", name, got, there, FakeCallbacksOf(x).ClearRouteCalls)
 		}
 	}
 }
@@ -234,7 +234,7 @@ func TestFailedStatusInMetadata(t *testing.T) {
 		}
 		w.buildFilterWithRequirement(t, c.providers, c.requires).Request(x)
 		got := ""
-		if x.Metadata.Struct(metadataNamespace) != nil {
+		if x.Metadata.NamespaceAsStruct(metadataNamespace) != nil {
 			got = fmt.Sprint(x.Metadata.Get(metadataNamespace, "failed", "code").GetNumberValue(), " ",
 				x.Metadata.Get(metadataNamespace, "failed", "message").GetStringValue())
 		}

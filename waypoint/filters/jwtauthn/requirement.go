@@ -28,30 +28,30 @@ const (
 )
 
 // A requirement is a compiled JwtRequirement.
-type requirement struct {
+type jwtRequirement struct {
 	kind      requirementKind
 	provider  *provider
 	audiences audienceList // overrides the provider's audiences
-	children  []requirement
+	children  []jwtRequirement
 	// allowMissing applies to requireAny. allowFailed applies to requireAny and
 	// to requireValidIfPresent, which always allows a missing token.
 	allowMissing, allowFailed bool
 }
 
 // compileRequirement compiles c and resolves the provider names in it.
-func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement, err error) {
+func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r jwtRequirement, err error) {
 	switch t := c.GetRequiresType().(type) {
 	case nil:
-		return requirement{}, nil
+		return jwtRequirement{}, nil
 	case *jwtv3.JwtRequirement_ProviderName:
 		return f.compileProviderRequirement(t.ProviderName, nil)
 	case *jwtv3.JwtRequirement_ProviderAndAudiences:
 		return f.compileProviderRequirement(t.ProviderAndAudiences.GetProviderName(),
 			t.ProviderAndAudiences.GetAudiences())
 	case *jwtv3.JwtRequirement_AllowMissing:
-		return requirement{kind: requireValidIfPresent}, nil
+		return jwtRequirement{kind: requireValidIfPresent}, nil
 	case *jwtv3.JwtRequirement_AllowMissingOrFailed:
-		return requirement{kind: requireValidIfPresent, allowFailed: true}, nil
+		return jwtRequirement{kind: requireValidIfPresent, allowFailed: true}, nil
 	case *jwtv3.JwtRequirement_RequiresAll:
 		r.kind = requireAll
 		r.children, err = f.compileRequirements(t.RequiresAll.GetRequirements())
@@ -65,23 +65,23 @@ func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement,
 	return r, fmt.Errorf("unsupported requirement type %T", c.GetRequiresType())
 }
 
-func (f *httpFilter) compileProviderRequirement(name string, only []string) (requirement, error) {
+func (f *httpFilter) compileProviderRequirement(name string, only []string) (jwtRequirement, error) {
 	p := f.providers[name]
 	if p == nil {
-		return requirement{}, fmt.Errorf("provider %q is not configured", name)
+		return jwtRequirement{}, fmt.Errorf("provider %q is not configured", name)
 	}
-	return requirement{kind: requireOneProvider, provider: p, audiences: newAudienceList(only)}, nil
+	return jwtRequirement{kind: requireOneProvider, provider: p, audiences: newAudienceList(only)}, nil
 }
 
-func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]requirement, error) {
-	return xdsvalue.CompileEach("requirements[%d]: %w", list, f.compileRequirement)
+func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]jwtRequirement, error) {
+	return xdsvalue.ConvertRepeatedField("requirements[%d]: %w", list, f.compileRequirement)
 }
 
 // compileRequiresAny compiles the list of requirements in a requires_any. An
 // allow_missing or allow_missing_or_failed entry in the list becomes a flag on
 // the result instead of a child requirement. These flags decide the outcome if
 // the token is missing or all child requirements reject it.
-func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r requirement, err error) {
+func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r jwtRequirement, err error) {
 	r.kind = requireAny
 	var real []*jwtv3.JwtRequirement
 	for _, c := range list {
@@ -103,7 +103,7 @@ func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r require
 
 // evaluate returns statusValid if the request of c meets the requirement.
 // Otherwise it returns the failure status that Envoy would report.
-func (r *requirement) evaluate(c *requestVerification) verifyStatus {
+func (r *jwtRequirement) evaluate(c *jwtVerificationState) verifyStatus {
 	switch r.kind {
 	case requireOneProvider:
 		return r.evaluateProvider(c)
@@ -125,7 +125,7 @@ func (r *requirement) evaluate(c *requestVerification) verifyStatus {
 // succeeds. If all children fail, it returns the most specific status. An
 // invalid token takes precedence over an unknown issuer, which takes precedence
 // over a missing token.
-func (r *requirement) evaluateRequiresAny(c *requestVerification) verifyStatus {
+func (r *jwtRequirement) evaluateRequiresAny(c *jwtVerificationState) verifyStatus {
 	worst := statusTokenMissing
 	for i := range r.children {
 		s := r.children[i].evaluate(c)
@@ -149,13 +149,13 @@ const typicalMaxTokensPerRequest = 4
 // evaluateProvider requires a valid token from r.provider. All tokens in the
 // provider's locations must be valid, because the upstream might otherwise use
 // an invalid one.
-func (r *requirement) evaluateProvider(c *requestVerification) verifyStatus {
+func (r *jwtRequirement) evaluateProvider(c *jwtVerificationState) verifyStatus {
 	p := r.provider
 	p.removeTokenDerivedHeaders(c.exchange.Request)
 	var list [typicalMaxTokensPerRequest]extractedToken
 	tokens := p.tokenLocations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
-		return c.recordFailure(c.filter.onlyConfiguredProvider, statusTokenMissing)
+		return c.recordFailure(c.filter.soleJWTProvider, statusTokenMissing)
 	}
 	for i := range slices.Backward(tokens) {
 		a, s := p.verifyToken(c, &tokens[i], r.audiences)
@@ -169,7 +169,7 @@ func (r *requirement) evaluateProvider(c *requestVerification) verifyStatus {
 
 // verifyPresentTokens verifies the tokens that the request has in any
 // provider's locations. It succeeds if there are no tokens.
-func (r *requirement) verifyPresentTokens(c *requestVerification) verifyStatus {
+func (r *jwtRequirement) verifyPresentTokens(c *jwtVerificationState) verifyStatus {
 	var list [typicalMaxTokensPerRequest]extractedToken
 	tokens := c.filter.tokenLocations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
@@ -208,7 +208,7 @@ func (r *requirement) verifyPresentTokens(c *requestVerification) verifyStatus {
 func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 	t, s := parseToken(text)
 	if s != statusValid {
-		return f.onlyConfiguredProvider, s
+		return f.soleJWTProvider, s
 	}
 	var other *provider
 	for _, name := range slices.Sorted(maps.Keys(f.providers)) {
@@ -220,14 +220,14 @@ func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 		}
 	}
 	if other == nil {
-		return f.onlyConfiguredProvider, statusUnknownIssuer
+		return f.soleJWTProvider, statusUnknownIssuer
 	}
 	return other, statusValid
 }
 
 // recordFailure writes s to the dynamic metadata if p sets
 // failed_status_in_metadata, and returns s. p may be nil.
-func (c *requestVerification) recordFailure(p *provider, s verifyStatus) verifyStatus {
+func (c *jwtVerificationState) recordFailure(p *provider, s verifyStatus) verifyStatus {
 	if p != nil && p.failedStatusMetadataKey != "" {
 		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusMetadataKey,
 			structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{

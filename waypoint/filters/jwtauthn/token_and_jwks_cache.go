@@ -13,7 +13,7 @@ import (
 
 // keyAndTokenCaches holds the state that all JWT filters share and that
 // outlives a configuration: fetched keys and verified tokens.
-type keyAndTokenCaches struct {
+type sharedJWKSAndTokenCaches struct {
 	clusters   *cluster.Manager
 	outages    *callout.OutageTracker
 	tokenCache tokenCache
@@ -21,12 +21,12 @@ type keyAndTokenCaches struct {
 	// unique ID.
 	lastProviderID atomic.Uint64
 
-	jwksFetchers filter.WeakCache[jwksSource, jwksFetcher]
+	jwksFetchers filter.WeakValueCache[jwksSource, jwksFetcher]
 }
 
 // fetcherFor returns the shared JWKS fetcher for s, creating it if necessary.
 // With async_fetch, a new fetcher starts fetching immediately.
-func (m *keyAndTokenCaches) fetcherFor(s jwksSource) *jwksFetcher {
+func (m *sharedJWKSAndTokenCaches) fetcherFor(s jwksSource) *jwksFetcher {
 	r, _ := m.jwksFetchers.GetOrCreate(s, func() (*jwksFetcher, error) {
 		r := &jwksFetcher{jwksSource: s, clusters: m.clusters, outages: m.outages}
 		if s.asyncFetch {

@@ -23,14 +23,14 @@ const (
 // A tokenLocation is a header, query parameter or cookie in which a request may
 // carry a token.
 type tokenLocation struct {
-	kind                    locationKind
-	name, headerValuePrefix string // prefix applies only to headers
-	issuers                 []string
-	allowsAnyIssuer         bool
+	kind                       locationKind
+	name, headerValuePrefix    string // prefix applies only to headers
+	issuers                    []string
+	acceptsTokensFromAnyIssuer bool
 }
 
 func (l *tokenLocation) allowsIssuer(issuer string) bool {
-	return l.allowsAnyIssuer || slices.Contains(l.issuers, issuer)
+	return l.acceptsTokensFromAnyIssuer || slices.Contains(l.issuers, issuer)
 }
 
 // tokenLocations is a list of token locations in the order in which Envoy
@@ -62,7 +62,7 @@ func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 				all = append(all, tokenLocation{kind: k, name: name, headerValuePrefix: prefix})
 			}
 			all[i].issuers = append(all[i].issuers, p.GetIssuer())
-			all[i].allowsAnyIssuer = all[i].allowsAnyIssuer || p.GetIssuer() == ""
+			all[i].acceptsTokensFromAnyIssuer = all[i].acceptsTokensFromAnyIssuer || p.GetIssuer() == ""
 		}
 		for _, h := range p.GetFromHeaders() {
 			add(locationHeader, strings.ToLower(h.GetName()), h.GetValuePrefix())

@@ -49,7 +49,7 @@ func TestJSONDepth(t *testing.T) {
 
 // modifiedJWKS returns a JWKS with the key for alg, after setting the given
 // members on the key. A nil value removes the member.
-func modifiedJWKS(t *testing.T, alg string, members map[string]any) []byte {
+func jwksWithKeyFieldOverrides(t *testing.T, alg string, members map[string]any) []byte {
 	t.Helper()
 	var set map[string][]map[string]any
 	if err := json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, alg)), &set); err != nil {
@@ -85,7 +85,7 @@ func TestKeyMatchingByKidAndAlg(t *testing.T) {
 		{"ES384", map[string]any{"crv": nil}, statusValid},
 		{"ES384", map[string]any{"alg": nil}, statusValid},
 	} {
-		set, err := parseJWKS(modifiedJWKS(t, c.alg, c.members))
+		set, err := parseJWKS(jwksWithKeyFieldOverrides(t, c.alg, c.members))
 		if err != nil {
 			t.Fatalf("%s %v: %v", c.alg, c.members, err)
 		}
@@ -135,7 +135,7 @@ func TestUnusableKeyErrors(t *testing.T) {
 		{"RS256", map[string]any{"e": "AA"}, "bad e value"},
 		{"HS256", map[string]any{"k": "="}, "keys[0]: "},
 	} {
-		if _, err := parseJWKS(modifiedJWKS(t, c.alg, c.members)); err == nil ||
+		if _, err := parseJWKS(jwksWithKeyFieldOverrides(t, c.alg, c.members)); err == nil ||
 			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s %v: %v, want %s", c.alg, c.members, err, c.want)
 		}
@@ -156,12 +156,12 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 	} {
 		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", fields), "").(*httpFilter)
 		checkFilterOutcome(t, f, bearerHeader(token), "")
-		kept := f.keyAndTokenCaches.tokenCache.get(f.onlyConfiguredProvider.id, token)
+		kept := f.keyAndTokenCaches.tokenCache.get(f.soleJWTProvider.id, token)
 		if want := 512 + len(token) + more; kept == nil || kept.sizeBytes != want {
 			t.Fatalf("%s: %+v, want the size %d", fields, kept, want)
 		}
 		checkFilterOutcome(t, f, bearerHeader(token), "")
-		if f.keyAndTokenCaches.tokenCache.get(f.onlyConfiguredProvider.id, token) != kept {
+		if f.keyAndTokenCaches.tokenCache.get(f.soleJWTProvider.id, token) != kept {
 			t.Errorf("%s: it was verified again", fields)
 		}
 	}
@@ -170,7 +170,7 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 // TestTokenCacheRotatesWhenHalfFull verifies that each of the token cache's two
 // maps, current and previous, holds 4 MiB. It also verifies that a token that
 // is verified again replaces its earlier entry.
-func TestTokenCacheRotatesWhenHalfFull(t *testing.T) {
+func TestTokenCacheStartsNewMapAtHalfItsSizeLimit(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {
 		a := &verifiedToken{rawToken: fmt.Sprint(n), sizeBytes: 1 << 20}
@@ -210,7 +210,7 @@ func TestRejectionReasonIncludesClaims(t *testing.T) {
 	} {
 		x := New("GET", "/", bearerHeader(token))
 		f.Request(x)
-		if got := x.TakeReply().Reason; got != want {
+		if got := x.TakePendingLocalReply().Reason; got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}

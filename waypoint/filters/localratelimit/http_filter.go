@@ -57,27 +57,27 @@ import (
 
 // HTTP returns the compiler of the HTTP filter. A recompiled filter keeps the
 // buckets of its previous version if their configuration is unchanged.
-func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(o deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newCompiler(o, monotonicNow, rand.Uint64N)
 }
 
 // sharedFilterDeps holds the dependencies and the limiter cache that all
 // filters from one compiler share.
-type sharedFilterDeps struct {
-	deps.Deps
-	limiterCache *limiterCache
-	now          func() time.Duration
-	randN        func(n uint64) uint64
+type filterFactory struct {
+	deps.FilterDependencies
+	limitersByConfig *limiterCache
+	now              func() time.Duration
+	randN            func(n uint64) uint64
 }
 
-func newCompiler(o deps.Deps, now func() time.Duration, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	s := &sharedFilterDeps{Deps: o, limiterCache: &limiterCache{}, now: now, randN: randN}
-	out := filter.NewCompiler(func(name filter.Named, config *localv3.LocalRateLimit) (filter.HTTP, error) {
+func newCompiler(o deps.FilterDependencies, now func() time.Duration, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
+	s := &filterFactory{FilterDependencies: o, limitersByConfig: &limiterCache{}, now: now, randN: randN}
+	out := filter.NewCompiler(func(name filter.InstanceName, config *localv3.LocalRateLimit) (filter.HTTPFilter, error) {
 		c, err := s.compileSettings(string(name), config)
-		return &httpFilter{Named: name, sharedFilterDeps: s, rateLimitSettings: c}, err
+		return &httpFilter{InstanceName: name, filterFactory: s, rateLimitSettings: c}, err
 	})
 	out.NewPerRouteConfigAtLocation = func(location string, config proto.Message) (any, error) {
-		c, err := filter.ConfigAs[*localv3.LocalRateLimit](config)
+		c, err := filter.CastAndValidateConfig[*localv3.LocalRateLimit](config)
 		if err != nil {
 			return nil, err
 		}
@@ -95,11 +95,11 @@ func newCompiler(o deps.Deps, now func() time.Duration, randN func(n uint64) uin
 
 // rateLimitSettings is a compiled LocalRateLimit message.
 type rateLimitSettings struct {
-	filter.NoteList
+	filter.ConfigWarningList
 	limitConfig *limitConfig
-	limiters    *limiterSet
+	limiters    *limitersByFilterChain
 
-	enabledFraction, enforcedFraction callout.Fraction // 0% by default, as in Envoy
+	enabledFraction, enforcedFraction callout.RequestFraction // 0% by default, as in Envoy
 	perConnection                     bool
 
 	rateLimits           []route.RateLimit // if empty, the route's rate_limits apply
@@ -117,7 +117,7 @@ type rateLimitSettings struct {
 	enabledCount, okCount, limitedCount, enforcedCount, shadowLimitedCount *metrics.Counter
 }
 
-func (s *sharedFilterDeps) compileSettings(location string, c *localv3.LocalRateLimit) (*rateLimitSettings, error) {
+func (s *filterFactory) compileSettings(location string, c *localv3.LocalRateLimit) (*rateLimitSettings, error) {
 	if c.GetLocalClusterRateLimit() != nil {
 		return nil, errors.New(
 			"local_cluster_rate_limit: not supported; each waypoint replica has its own token bucket")
@@ -126,8 +126,8 @@ func (s *sharedFilterDeps) compileSettings(location string, c *localv3.LocalRate
 		return s.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
 	}
 	out := &rateLimitSettings{
-		enabledFraction:  callout.RuntimeFraction(c.GetFilterEnabled(), callout.Fraction{}),
-		enforcedFraction: callout.RuntimeFraction(c.GetFilterEnforced(), callout.Fraction{}),
+		enabledFraction:  callout.RuntimeFraction(c.GetFilterEnabled(), callout.RequestFraction{}),
+		enforcedFraction: callout.RuntimeFraction(c.GetFilterEnforced(), callout.RequestFraction{}),
 		perConnection:    c.GetLocalRateLimitPerDownstreamConnection(),
 		rateLimitStage:   c.GetStage(), rejectionStatus: http.StatusTooManyRequests,
 		sendXRateLimitHeaders: c.GetEnableXRatelimitHeaders() ==
@@ -156,7 +156,7 @@ func (s *sharedFilterDeps) compileSettings(location string, c *localv3.LocalRate
 	if err = out.compileLimitsAndHeaders(c, s.RouteOptions); err != nil {
 		return nil, err
 	}
-	out.limiters, err = s.limitersFor(location, c)
+	out.limiters, err = s.getOrCreateLimitersForConfig(location, c)
 	return out, err
 }
 
@@ -182,7 +182,7 @@ func (s *rateLimitSettings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o
 	s.headersWhenNotEnforced, notes[2], err = route.CompileHeaders("request_headers",
 		c.GetRequestHeadersToAddWhenNotEnforced(), o)
 	for _, n := range notes {
-		s.NoteList = append(s.NoteList, n...)
+		s.ConfigWarningList = append(s.ConfigWarningList, n...)
 	}
 	return err
 }
@@ -206,7 +206,7 @@ func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 // limitersFor returns the limiters for the configuration c at the given
 // location. Only the bucket-related fields of c are part of the cache key, so
 // other fields can change without resetting the buckets.
-func (s *sharedFilterDeps) limitersFor(location string, c *localv3.LocalRateLimit) (*limiterSet, error) {
+func (s *filterFactory) getOrCreateLimitersForConfig(location string, c *localv3.LocalRateLimit) (*limitersByFilterChain, error) {
 	bucketFields := &localv3.LocalRateLimit{
 		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(),
 		MaxDynamicDescriptors:           c.GetMaxDynamicDescriptors(),
@@ -216,19 +216,19 @@ func (s *sharedFilterDeps) limitersFor(location string, c *localv3.LocalRateLimi
 	if err != nil {
 		return nil, err
 	}
-	return s.limiterCache.getOrCreateSet(location + "\x00" + string(b)), nil
+	return s.limitersByConfig.getOrCreateSet(location + "\x00" + string(b)), nil
 }
 
 type httpFilter struct {
-	*sharedFilterDeps
-	filter.Named
+	*filterFactory
+	filter.InstanceName
 	*rateLimitSettings
 }
 
 // Request takes a token for the request. If none is available and the limit is
 // enforced, it sends a local reply.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.PerRouteConfigOr(x, f.Name(), f.rateLimitSettings)
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	s := filter.PerRouteConfigOrDefault(x, f.Name(), f.rateLimitSettings)
 	if !s.enabledFraction.SampleWithRand(f.randN) {
 		return filter.Continue
 	}
@@ -239,10 +239,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		w.connID = x.Conn.ID
 	}
 	v := s.limiters.limiterFor(w, s.limitConfig, now).takeTokens(s.requestDescriptors(x), now)
-	if v.bucket != nil &&
-		(v.limitHeaderMode == route.LimitHeadersOn ||
-			v.limitHeaderMode == route.LimitHeadersDefault && s.sendXRateLimitHeaders) {
-		x.SetPerFilterValue(f, v.bucket)
+	if v.bucketToReportInHeaders != nil &&
+		(v.xRateLimitHeaderMode == route.LimitHeadersOn ||
+			v.xRateLimitHeaderMode == route.LimitHeadersDefault && s.sendXRateLimitHeaders) {
+		x.SetFilterPrivateData(f, v.bucketToReportInHeaders)
 	}
 	if !v.limited && !v.limitedInShadowMode {
 		s.okCount.Inc()
@@ -258,11 +258,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	s.enforcedCount.Inc()
-	return x.Reply(filter.Reply{
+	return x.SendLocalReply(filter.Reply{
 		Status: s.rejectionStatus, GRPCStatus: s.grpcStatus, Body: "local_rate_limited",
 		ResponseCodeDetails: "local_rate_limited",
 		ResponseFlag:        telemetry.FlagRateLimited,
-		Headers:             s.rejectionHeaders(x, v.bucket, now), Cause: failures.RateLimited,
+		Headers:             s.rejectionHeaders(x, v.bucketToReportInHeaders, now), Cause: failures.RateLimited,
 	})
 }
 
@@ -308,7 +308,7 @@ func (s *rateLimitSettings) rejectionHeaders(x *filter.Exchange, b *bucket, now 
 
 // Response adds the x-ratelimit-* headers if they are enabled for the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	b, ok := x.PerFilterValue(f).(*bucket)
+	b, ok := x.FilterPrivateData(f).(*bucket)
 	if !ok {
 		return
 	}

@@ -35,7 +35,7 @@ const (
 // scripted random numbers.
 type rateLimitFixture struct {
 	t            testing.TB
-	compiler     filter.Compiler[filter.HTTP]
+	compiler     filter.ConfigCompiler[filter.HTTPFilter]
 	stats        *metrics.Stats
 	now          time.Duration
 	randomValues []uint64
@@ -43,7 +43,7 @@ type rateLimitFixture struct {
 
 func newFixture(t testing.TB) *rateLimitFixture {
 	w := &rateLimitFixture{t: t, stats: metrics.NewStats()}
-	w.compiler = newCompiler(deps.Deps{Stats: w.stats}, func() time.Duration { return w.now }, func(uint64) uint64 {
+	w.compiler = newCompiler(deps.FilterDependencies{Stats: w.stats}, func() time.Duration { return w.now }, func(uint64) uint64 {
 		d := w.randomValues[0]
 		w.randomValues = w.randomValues[1:]
 		return d
@@ -81,14 +81,14 @@ func sendRequest(f *httpFilter, x *filter.Exchange) string {
 	status := 200
 	x.Response = &message.Head{}
 	if f.Request(x) == filter.Stop {
-		r := x.TakeReply()
+		r := x.TakePendingLocalReply()
 		status = r.Status
 		for i := 0; i < len(r.Headers); i += 2 {
 			x.Response.Fields.Append(r.Headers[i], r.Headers[i+1])
 		}
 	}
 	f.Response(x)
-	x.ResetPerFilterValues()
+	x.ClearFilterPrivateData()
 	out := fmt.Sprint(status)
 	for name, value := range x.Response.Fields.Lines {
 		out += " " + name + "=" + value
@@ -140,7 +140,7 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("not limited")
 	}
-	r := x.TakeReply()
+	r := x.TakePendingLocalReply()
 	if r.Body != "local_rate_limited" || r.ResponseCodeDetails != "local_rate_limited" ||
 		r.ResponseFlag != telemetry.FlagRateLimited {
 		t.Errorf("%+v", r)
@@ -183,7 +183,7 @@ func TestLimitedRequestGetsConfiguredReply(t *testing.T) {
 	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 503 x-local-rate-limit=GET")
 	x := defaultRequest()
 	f.Request(x)
-	if code, ok := x.TakeReply().GRPCStatus.Code(); !ok || code != 8 {
+	if code, ok := x.TakePendingLocalReply().GRPCStatus.Code(); !ok || code != 8 {
 		t.Errorf("gRPC status %d", code)
 	}
 	w.expectEqual(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforcedJSON+`,"status":{"code":302}`),
@@ -230,7 +230,7 @@ func TestRoutesHaveSeparateBuckets(t *testing.T) {
 	other := w.buildRouteConfig("virtual_hosts[0].routes[1]", twoTokenBucket+`,`+alwaysEnforcedJSON)
 	off := w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket)
 	at := func(config any) func() *filter.Exchange {
-		return func() *filter.Exchange { x := defaultRequest(); SetPerRoute(x, config); return x }
+		return func() *filter.Exchange { x := defaultRequest(); SetPerRouteConfig(x, config); return x }
 	}
 	w.expectEqual(sendRequests(3, f, at(one)), "200 200 429")
 	w.expectEqual(sendRequests(3, f, at(other)), "200 200 429")
@@ -249,7 +249,7 @@ func TestBucketsSurviveConfigUpdate(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
 	r := w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
-	onRoute := func() *filter.Exchange { x := defaultRequest(); SetPerRoute(x, r); return x }
+	onRoute := func() *filter.Exchange { x := defaultRequest(); SetPerRouteConfig(x, r); return x }
 	w.expectEqual(sendRequests(2, f, defaultRequest)+" "+sendRequests(2, f, onRoute), "200 200 200 200")
 	f2 := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON + `,"status":{"code":503}`)
 	r = w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
@@ -260,7 +260,7 @@ func TestBucketsSurviveConfigUpdate(t *testing.T) {
 	runtime.KeepAlive(f) // the old config stays active during a push
 
 	// The buckets of a configuration are released when it is no longer in use.
-	m := w.buildFilter(twoTokenBucket).limiterCache
+	m := w.buildFilter(twoTokenBucket).limitersByConfig
 	testutil.WaitFor(t, "the buckets to be released", func() bool { runtime.GC(); return m.Len() == 0 })
 }
 
@@ -314,7 +314,7 @@ func TestDescriptorsSelectTokenBuckets(t *testing.T) {
 				for i := 0; i < len(headers); i += 2 {
 					x.Request.Fields.Append(headers[i], headers[i+1])
 				}
-				CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster = routes.VirtualHosts[0].Routes[0], "c"
+				FakeCallbacksOf(x).MatchedRoute, FakeCallbacksOf(x).Cluster = routes.VirtualHosts[0].Routes[0], "c"
 				return x
 			}
 		}
@@ -324,9 +324,9 @@ func TestDescriptorsSelectTokenBuckets(t *testing.T) {
 				x := with(headers...)()
 				got := "200"
 				if f.Request(x) == filter.Stop {
-					got = fmt.Sprint(x.TakeReply().Status)
+					got = fmt.Sprint(x.TakePendingLocalReply().Status)
 				}
-				x.ResetPerFilterValues()
+				x.ClearFilterPrivateData()
 				if got != status {
 					t.Errorf("%s: %q: %s, want %s", kind, headers, got, status)
 				}
@@ -352,7 +352,7 @@ func TestWildcardBucketsAreEvictedLRU(t *testing.T) {
 	got := ""
 	for _, user := range strings.Fields("joe joe jim joe ann jim joe") {
 		x := newRequest("a", "x-user: "+user)
-		got += user + map[filter.Action]string{filter.Continue: " passes, ", filter.Stop: " does not, "}[f.Request(x)]
+		got += user + map[filter.FilterChainAction]string{filter.Continue: " passes, ", filter.Stop: " does not, "}[f.Request(x)]
 	}
 	w.expectEqual(got, "joe passes, joe does not, jim passes, joe does not, ann passes, jim passes, joe passes, ")
 }
@@ -400,13 +400,13 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 }
 
 func TestRateLimitCheckDoesNotAllocate(t *testing.T) {
-	f := MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats()}), filterName, ParseJSON(t, &localv3.LocalRateLimit{},
+	f := MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}), filterName, ParseJSON(t, &localv3.LocalRateLimit{},
 		`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforcedJSON+`,`+
 			descriptorsConfig+`}`))
 	x := defaultRequest()
 	if n := testing.AllocsPerRun(100, func() {
 		f.Request(x)
-		x.ResetPerFilterValues()
+		x.ClearFilterPrivateData()
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}

@@ -88,13 +88,13 @@ type limiter struct {
 	*limitConfig
 	defaultBucket *bucket
 
-	mu              sync.Mutex
-	exactBuckets    map[int]*bucket    // keyed by index into limits
-	wildcardBuckets map[int]*bucketLRU // keyed by index into limits
+	mu                      sync.Mutex
+	nonWildcardTokenBuckets map[int]*bucket    // keyed by index into limits
+	wildcardBuckets         map[int]*bucketLRU // keyed by index into limits
 	// memoryBytes is the limiter's estimated memory use. It is included in
 	// parentSetMemoryBytes as long as the limiter is in its [limiterSet].
-	memoryBytes          int
-	parentSetMemoryBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
+	memoryBytes            int
+	sharedMemoryUsageBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
 }
 
 // These constants estimate the memory use of a limiter's parts in bytes,
@@ -106,7 +106,7 @@ const (
 )
 
 func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter {
-	l := &limiter{limitConfig: p, parentSetMemoryBytes: total}
+	l := &limiter{limitConfig: p, sharedMemoryUsageBytes: total}
 	if p.defaultBucketConfig != nil {
 		l.defaultBucket = newBucket(*p.defaultBucketConfig, now)
 	}
@@ -117,9 +117,9 @@ func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter
 // trackMemory adds n bytes to the limiter's memory estimate. The caller must
 // hold l.mu, unless l is still being constructed.
 func (l *limiter) trackMemory(n int) {
-	if l.parentSetMemoryBytes != nil {
+	if l.sharedMemoryUsageBytes != nil {
 		l.memoryBytes += n
-		l.parentSetMemoryBytes.Add(int64(n))
+		l.sharedMemoryUsageBytes.Add(int64(n))
 	}
 }
 
@@ -130,22 +130,22 @@ func (l *limiter) untrackMemory() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.trackMemory(-l.memoryBytes)
-	l.parentSetMemoryBytes = nil
+	l.sharedMemoryUsageBytes = nil
 }
 
 // exactBucket returns the token bucket of the descriptor limit with index i,
 // and creates the bucket on first use. That limit must not have a wildcard
 // value.
-func (l *limiter) exactBucket(i int, now time.Duration) *bucket {
+func (l *limiter) getOrCreateNonWildcardBucket(i int, now time.Duration) *bucket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.exactBuckets[i]
+	b := l.nonWildcardTokenBuckets[i]
 	if b == nil {
-		if l.exactBuckets == nil {
-			l.exactBuckets = map[int]*bucket{}
+		if l.nonWildcardTokenBuckets == nil {
+			l.nonWildcardTokenBuckets = map[int]*bucket{}
 		}
 		b = newBucket(l.descriptorLimits[i].bucketConfig, now)
-		l.exactBuckets[i] = b
+		l.nonWildcardTokenBuckets[i] = b
 		l.trackMemory(bucketOverheadBytes)
 	}
 	return b
@@ -201,7 +201,7 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, b := range l.exactBuckets {
+	for _, b := range l.nonWildcardTokenBuckets {
 		if !b.isIdleSince(cutoff) {
 			return false
 		}
@@ -217,28 +217,28 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 }
 
 // A limitDecision is the result of checking a request against a limiter.
-type limitDecision struct {
+type rateLimitDecision struct {
 	limited             bool
 	limitedInShadowMode bool // only a shadow-mode limit was exceeded
 	// bucket is the bucket that limited the request, or else the bucket to
 	// describe in the x-ratelimit-* headers. It may be nil.
-	bucket          *bucket
-	limitHeaderMode route.LimitHeaderMode
+	bucketToReportInHeaders *bucket
+	xRateLimitHeaderMode    route.LimitHeaderMode
 }
 
 // A matchedBucket is a bucket from which a request must take tokens.
 type matchedBucket struct {
 	*bucket
-	shadowMode      bool
-	tokenCost       float64
-	limitHeaderMode route.LimitHeaderMode
+	shadowMode           bool
+	tokensToConsume      float64
+	xRateLimitHeaderMode route.LimitHeaderMode
 }
 
 // takeTokens charges a request with the given descriptors. It takes tokens from
 // each matching descriptor's bucket, in order of increasing fill rate, and then
 // from the default bucket. The first empty bucket limits the request. As in
 // Envoy, the tokens taken before that are not returned.
-func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) limitDecision {
+func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) rateLimitDecision {
 	var matches []matchedBucket
 	for i := range descriptors {
 		if m, ok := l.matchDescriptor(&descriptors[i], now); ok {
@@ -246,18 +246,18 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 		}
 	}
 	if len(matches) == 0 {
-		return l.takeDefaultToken(limitDecision{}, now)
+		return l.takeDefaultToken(rateLimitDecision{}, now)
 	}
 	slices.SortStableFunc(matches, func(a, b matchedBucket) int {
 		return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond)
 	})
-	priorDecision := limitDecision{bucket: matches[0].bucket, limitHeaderMode: matches[0].limitHeaderMode}
+	priorDecision := rateLimitDecision{bucketToReportInHeaders: matches[0].bucket, xRateLimitHeaderMode: matches[0].xRateLimitHeaderMode}
 	for _, m := range matches {
-		if m.tryTakeTokens(m.tokenCost, now) {
+		if m.tryTakeTokens(m.tokensToConsume, now) {
 			continue
 		}
 		if !m.shadowMode {
-			return limitDecision{limited: true, bucket: m.bucket, limitHeaderMode: m.limitHeaderMode}
+			return rateLimitDecision{limited: true, bucketToReportInHeaders: m.bucket, xRateLimitHeaderMode: m.xRateLimitHeaderMode}
 		}
 		priorDecision.limitedInShadowMode = true
 	}
@@ -271,31 +271,31 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 // bucket. If the bucket is empty, it returns a decision that limits the
 // request. Otherwise it returns priorDecision, and sets that decision's bucket
 // to the default bucket if it was nil.
-func (l *limiter) takeDefaultToken(priorDecision limitDecision, now time.Duration) limitDecision {
+func (l *limiter) takeDefaultToken(priorDecision rateLimitDecision, now time.Duration) rateLimitDecision {
 	if l.defaultBucket == nil {
 		return priorDecision
 	}
 	if l.defaultBucket.maxTokens == 0 { // no token will ever be available
-		return limitDecision{limited: true}
+		return rateLimitDecision{limited: true}
 	}
 	if !l.defaultBucket.tryTakeTokens(1, now) {
-		return limitDecision{limited: true, bucket: l.defaultBucket}
+		return rateLimitDecision{limited: true, bucketToReportInHeaders: l.defaultBucket}
 	}
-	if priorDecision.bucket == nil {
-		priorDecision.bucket = l.defaultBucket
+	if priorDecision.bucketToReportInHeaders == nil {
+		priorDecision.bucketToReportInHeaders = l.defaultBucket
 	}
 	return priorDecision
 }
 
 func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (matchedBucket, bool) {
-	m := matchedBucket{tokenCost: 1, limitHeaderMode: d.HeaderMode}
+	m := matchedBucket{tokensToConsume: 1, xRateLimitHeaderMode: d.HeaderMode}
 	if d.HasHits {
-		m.tokenCost = float64(d.Hits)
+		m.tokensToConsume = float64(d.Hits)
 	}
 	var keyBuf [128]byte
 	key := appendDescriptorKey(keyBuf[:0], d.Entries)
 	if i, ok := l.limitIndexByKey[string(key)]; ok && !l.descriptorLimits[i].hasWildcard {
-		m.bucket, m.shadowMode = l.exactBucket(i, now), l.descriptorLimits[i].shadowMode
+		m.bucket, m.shadowMode = l.getOrCreateNonWildcardBucket(i, now), l.descriptorLimits[i].shadowMode
 		return m, true
 	}
 	for _, i := range l.wildcardLimitIndexes {

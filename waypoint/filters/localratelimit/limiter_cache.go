@@ -14,12 +14,12 @@ import (
 // configure the buckets. A recompiled configuration with the same key reuses
 // the existing limiters.
 type limiterCache struct {
-	filter.WeakCache[string, limiterSet]
+	filter.WeakValueCache[string, limitersByFilterChain]
 }
 
-func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
-	p, _ := m.GetOrCreate(key, func() (*limiterSet, error) {
-		return &limiterSet{limitersByKey: map[limiterKey]*limiter{}}, nil
+func (m *limiterCache) getOrCreateSet(key string) *limitersByFilterChain {
+	p, _ := m.GetOrCreate(key, func() (*limitersByFilterChain, error) {
+		return &limitersByFilterChain{limitersByKey: map[limiterKey]*limiter{}}, nil
 	})
 	return p
 }
@@ -29,15 +29,15 @@ func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
 // separately, because each filter chain has its own filter instance. This proxy
 // shares one filter instance among identical chains, so it needs a limiter per
 // chain for the same behavior.
-type limiterSet struct {
-	mu                       sync.RWMutex
-	limitersByKey            map[limiterKey]*limiter
-	limiterCountForNextSweep int // size that triggers the next sweep
+type limitersByFilterChain struct {
+	mu                    sync.RWMutex
+	limitersByKey         map[limiterKey]*limiter
+	cleanupAtLimiterCount int // size that triggers the next sweep
 
-	connLimiterBytes atomic.Int64 // memory used by per-connection limiters
+	perConnLimiterMemoryBytes atomic.Int64 // memory used by per-connection limiters
 	// evictionThresholdBytes is the value of connLimiterBytes above which
 	// limiters are evicted. Zero means maxConnLimiterBytes.
-	evictionThresholdBytes atomic.Int64
+	maxBytesBeforeEviction atomic.Int64
 }
 
 // A limiterKey identifies the filter chain, and optionally the connection,
@@ -62,7 +62,7 @@ const (
 	maxConnLimiterBytes = 16 << 20
 )
 
-func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Duration) *limiter {
+func (p *limitersByFilterChain) limiterFor(w limiterKey, config *limitConfig, now time.Duration) *limiter {
 	p.mu.RLock()
 	l := p.limitersByKey[w]
 	p.mu.RUnlock()
@@ -71,7 +71,7 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.limitersByKey) >= max(p.limiterCountForNextSweep, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
+	if len(p.limitersByKey) >= max(p.cleanupAtLimiterCount, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
 		p.removeIdleLimiters(now, w)
 	}
 	if l = p.limitersByKey[w]; l != nil {
@@ -79,7 +79,7 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 	}
 	var total *atomic.Int64
 	if w.connID != 0 {
-		total = &p.connLimiterBytes
+		total = &p.perConnLimiterMemoryBytes
 	}
 	l = newLimiter(config, now, total)
 	p.limitersByKey[w] = l
@@ -90,7 +90,7 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 // remaining limiters use too much memory, it also evicts some per-connection
 // limiters. The argument keep identifies a limiter that must not be evicted.
 // The caller must hold p.mu.
-func (p *limiterSet) removeIdleLimiters(now time.Duration, keep limiterKey) {
+func (p *limitersByFilterChain) removeIdleLimiters(now time.Duration, keep limiterKey) {
 	drop := func(w limiterKey, l *limiter) {
 		delete(p.limitersByKey, w)
 		l.untrackMemory()
@@ -105,17 +105,17 @@ func (p *limiterSet) removeIdleLimiters(now time.Duration, keep limiterKey) {
 			if w.connID != 0 && w != keep {
 				drop(w, l)
 			}
-			if p.connLimiterBytes.Load() <= maxConnLimiterBytes/4*3 {
+			if p.perConnLimiterMemoryBytes.Load() <= maxConnLimiterBytes/4*3 {
 				break
 			}
 		}
 	}
-	p.limiterCountForNextSweep = 2 * len(p.limitersByKey)
+	p.cleanupAtLimiterCount = 2 * len(p.limitersByKey)
 	// A single connection can exceed maxConnLimiterBytes. Raising the limit
 	// avoids a sweep on each of its requests.
-	p.evictionThresholdBytes.Store(max(maxConnLimiterBytes, p.connLimiterBytes.Load()/4*5))
+	p.maxBytesBeforeEviction.Store(max(maxConnLimiterBytes, p.perConnLimiterMemoryBytes.Load()/4*5))
 }
 
-func (p *limiterSet) exceedsMemoryLimit() bool {
-	return p.connLimiterBytes.Load() > max(p.evictionThresholdBytes.Load(), maxConnLimiterBytes)
+func (p *limitersByFilterChain) exceedsMemoryLimit() bool {
+	return p.perConnLimiterMemoryBytes.Load() > max(p.maxBytesBeforeEviction.Load(), maxConnLimiterBytes)
 }

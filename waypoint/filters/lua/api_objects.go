@@ -38,8 +38,8 @@ const (
 
 // methods returns the Lua methods of the class, including __pairs if it has
 // one.
-func (c objectClass) methods() vm.Library {
-	return [objectClassCount]func() vm.Library{
+func (c objectClass) methods() vm.NativeFuncsByName {
+	return [objectClassCount]func() vm.NativeFuncsByName{
 		streamHandleClass: streamHandleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
 		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
 		connectionInfoClass: connectionInfoMethods, sslClass: sslMethods, dynamicMetadataClass: dynamicMetadataMethods,
@@ -57,7 +57,7 @@ const (
 
 // metatableFor returns the metatable of class c, which it creates on first use.
 // As in Envoy, every object has the logging methods.
-func (s *scriptState) metatableFor(c objectClass) *vm.Table {
+func (s *luaStateWithScript) metatableFor(c objectClass) *vm.Table {
 	if s.classMetatables[c] != nil {
 		return s.classMetatables[c]
 	}
@@ -84,13 +84,13 @@ func (s *scriptState) metatableFor(c objectClass) *vm.Table {
 // object, and pushes it onto the Lua stack. The object wraps the Go value data.
 // pushObject returns 1, the number of values pushed. As long as the object
 // exists, it may keep c from being garbage collected.
-func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
-	return t.Return(t.NewUserdata(data, c.luaState.metatableFor(of), scriptCallSize).Value())
+func (c *scriptInvocation) pushObject(t *vm.Thread, of objectClass, data any) int {
+	return t.Return(t.NewUserdata(data, c.luaState.metatableFor(of), scriptInvocationSizeBytes).AsLuaValue())
 }
 
 // runningScriptCall returns the script call that the Lua thread t is running.
 // Lua API objects exist only within script calls.
-func runningScriptCall(t *vm.Thread) *scriptCall { return t.HostData().(*scriptCall) }
+func runningScriptCall(t *vm.Thread) *scriptInvocation { return t.HostData().(*scriptInvocation) }
 
 // selfUserdata returns the data of the Lua object whose method is being called.
 // It raises an error if the data is not a T.
@@ -108,16 +108,16 @@ func selfUserdata[T any](t *vm.Thread) T {
 // argument of the current Lua method call. That argument is the stream handle
 // or another API object for the same request. It raises a Lua error if the
 // object belongs to an invocation that is not the running one.
-func scriptCallFromSelfArg(t *vm.Thread) *scriptCall {
-	return selfUserdata[*scriptCall](t).checkRunsOnThread(t)
+func invocationFromLuaReceiver(t *vm.Thread) *scriptInvocation {
+	return selfUserdata[*scriptInvocation](t).requireRunningOnLuaThread(t)
 }
 
 // newObjectGetter returns the implementation of a Lua getter such as
 // connection:ssl(). The getter returns an API object of the given class, which
 // belongs to the same script invocation as the getter's receiver.
-func newObjectGetter(of objectClass) vm.NativeFunc {
+func newLuaGetterForClass(of objectClass) vm.NativeFunc {
 	return func(t *vm.Thread) int {
-		c := scriptCallFromSelfArg(t)
+		c := invocationFromLuaReceiver(t)
 		return c.pushObject(t, of, c)
 	}
 }
@@ -137,51 +137,51 @@ func returnOptionalString(t *vm.Thread, text string, ok bool) int {
 // unsupported methods of Envoy's Lua API that have no result.
 func noopMethod(*vm.Thread) int { return 0 }
 
-func streamHandleMethods() vm.Library {
+func streamHandleMethods() vm.NativeFuncsByName {
 	// configured returns a Lua method whose result is an object that wraps a
 	// part of the configuration.
-	configured := func(of objectClass, part func(*scriptCall) *structpb.Struct) vm.NativeFunc {
+	configured := func(of objectClass, part func(*scriptInvocation) *structpb.Struct) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			c := scriptCallFromSelfArg(t)
+			c := invocationFromLuaReceiver(t)
 			return c.pushObject(t, of, part(c))
 		}
 	}
-	return vm.Library{
+	return vm.NativeFuncsByName{
 		"headers": func(t *vm.Thread) int {
-			c := scriptCallFromSelfArg(t)
+			c := invocationFromLuaReceiver(t)
 			if c.headersObject.Metatable == nil {
 				c.headerView.call = c
 				c.headersObject = vm.Userdata{
-					Data: &c.headerView, Metatable: c.luaState.metatableFor(headersClass), DataBytes: scriptCallSize,
+					Data: &c.headerView, Metatable: c.luaState.metatableFor(headersClass), DataBytes: scriptInvocationSizeBytes,
 				}
 			}
-			return t.Return(c.headersObject.Value())
+			return t.Return(c.headersObject.AsLuaValue())
 		},
 		"requestHeaders": func(t *vm.Thread) int {
-			c := scriptCallFromSelfArg(t)
+			c := invocationFromLuaReceiver(t)
 			return c.pushObject(t, headersClass, &headerView{call: c, isRequest: c.isResponse})
 		},
 		"body": readWholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
 		"respond": respondWithLocalReply, "httpCall": httpCall,
 
-		"metadata":    configured(metadataClass, (*scriptCall).routeMetadata),
-		"route":       configured(routeClass, (*scriptCall).routeMetadata),
-		"virtualHost": configured(routeClass, (*scriptCall).virtualHostMetadata),
+		"metadata":    configured(metadataClass, (*scriptInvocation).routeMetadata),
+		"route":       configured(routeClass, (*scriptInvocation).routeMetadata),
+		"virtualHost": configured(routeClass, (*scriptInvocation).virtualHostMetadata),
 		"filterContext": configured(metadataClass,
-			func(c *scriptCall) *structpb.Struct { return c.filterContext }),
-		"streamInfo":           newObjectGetter(streamInfoClass),
-		"connection":           newObjectGetter(connectionClass),
-		"connectionStreamInfo": newObjectGetter(connectionInfoClass),
+			func(c *scriptInvocation) *structpb.Struct { return c.filterContext }),
+		"streamInfo":           newLuaGetterForClass(streamInfoClass),
+		"connection":           newLuaGetterForClass(connectionClass),
+		"connectionStreamInfo": newLuaGetterForClass(connectionInfoClass),
 		"stats": func(t *vm.Thread) int {
-			c := scriptCallFromSelfArg(t)
-			return c.pushObject(t, statsClass, c.filter.stats)
+			c := invocationFromLuaReceiver(t)
+			return c.pushObject(t, statsClass, c.luaFilter.stats)
 		},
 		"clearRouteCache": func(t *vm.Thread) int {
 			t.ChargeExecutionSteps(500) // for matching the routes again
-			scriptCallFromSelfArg(t).exchange.ClearRoute()
+			invocationFromLuaReceiver(t).exchange.ClearRoute()
 			return 0
 		},
-		"timestamp": func(t *vm.Thread) int { return t.Return(vm.Number(float64(currentTimestamp(t)))) },
+		"timestamp": func(t *vm.Thread) int { return t.Return(vm.NumberValue(float64(currentTimestamp(t)))) },
 		"timestampString": func(t *vm.Thread) int {
 			return t.Return(t.String(strconv.FormatInt(currentTimestamp(t), 10)))
 		},
@@ -191,31 +191,31 @@ func streamHandleMethods() vm.Library {
 	}
 }
 
-func (c *scriptCall) route() *route.Route {
+func (c *scriptInvocation) route() *route.Route {
 	r, _ := c.exchange.Route()
 	matched, _ := r.(*route.Route)
 	return matched
 }
 
-func (c *scriptCall) routeMetadata() *structpb.Struct {
+func (c *scriptInvocation) routeMetadata() *structpb.Struct {
 	if r := c.route(); r != nil {
-		return c.filter.luaFilterMetadata(r.Metadata)
+		return c.luaFilter.luaFilterMetadata(r.Metadata)
 	}
 	return nil
 }
 
-func (c *scriptCall) virtualHostMetadata() *structpb.Struct {
+func (c *scriptInvocation) virtualHostMetadata() *structpb.Struct {
 	if r := c.route(); r != nil && r.VirtualHost != nil {
-		return c.filter.luaFilterMetadata(r.VirtualHost.Metadata)
+		return c.luaFilter.luaFilterMetadata(r.VirtualHost.Metadata)
 	}
 	return nil
 }
 
 // resolutionMicrosecond is the value of EnvoyTimestampResolution.MICROSECOND.
-const resolutionMicrosecond = 1
+const timestampResolutionMicrosecond = 1
 
 func currentTimestamp(t *vm.Thread) int64 {
-	if t.OptInt(2, 0) == resolutionMicrosecond {
+	if t.OptInt(2, 0) == timestampResolutionMicrosecond {
 		return time.Now().UnixMicro()
 	}
 	return time.Now().UnixMilli()

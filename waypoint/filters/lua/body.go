@@ -8,7 +8,7 @@ import (
 
 // A bodyBuffer is a script's view of a whole body or of one chunk.
 type bodyBuffer struct {
-	call             *scriptCall
+	call             *scriptInvocation
 	bytes            []byte // owned by the exchange unless changed
 	changedByScript  bool
 	alreadyForwarded bool // the chunk has been forwarded
@@ -16,16 +16,16 @@ type bodyBuffer struct {
 
 // readWholeBody implements handle:body(alwaysWrap).
 func readWholeBody(t *vm.Thread) int {
-	c := scriptCallFromSelfArg(t)
+	c := invocationFromLuaReceiver(t)
 	c.checkHeadersUnsent(t, "call body()")
 	if c.body == nil {
 		var bytes []byte
-		var action filter.Action
-		t.RunUnlocked(func() { bytes, action = callout.ReadWholeBody(c.exchange, "a Lua script") })
+		var action filter.FilterChainAction
+		t.RunWithStateUnlocked(func() { bytes, action = callout.ReadWholeBody(c.exchange, "a Lua script") })
 		if action != filter.Continue {
 			c.abortWith(action)
 		}
-		t.IncreaseStepLimit(executionStepsPerBodyByte * len(bytes))
+		t.RaiseInstructionLimit(executionStepsPerBodyByte * len(bytes))
 		c.body = &bodyBuffer{call: c, bytes: bytes}
 	}
 	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {
@@ -34,28 +34,28 @@ func readWholeBody(t *vm.Thread) int {
 	return c.pushObject(t, bufferClass, c.body)
 }
 
-func bodyBufferFromSelfArg(t *vm.Thread) *bodyBuffer {
+func bodyBufferFromLuaReceiver(t *vm.Thread) *bodyBuffer {
 	b := selfUserdata[*bodyBuffer](t)
-	if b.call.checkRunsOnThread(t); b.alreadyForwarded {
+	if b.call.requireRunningOnLuaThread(t); b.alreadyForwarded {
 		t.Errorf("object used outside of proper scope")
 	}
 	return b
 }
 
-func bufferMethods() vm.Library {
-	return vm.Library{
-		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(bodyBufferFromSelfArg(t).bytes))) },
+func bufferMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{
+		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(bodyBufferFromLuaReceiver(t).bytes))) },
 		"getBytes": func(t *vm.Thread) int {
-			b, from, n := bodyBufferFromSelfArg(t), t.CheckInt(2), t.CheckInt(3)
+			b, from, n := bodyBufferFromLuaReceiver(t), t.CheckInt(2), t.CheckInt(3)
 			if from < 0 || n < 0 || from+n > len(b.bytes) {
 				t.Errorf("index/length must be >= 0 and (index + length) must be <= buffer size")
 			}
 			return t.Return(t.Bytes(b.bytes[from : from+n]))
 		},
 		"setBytes": func(t *vm.Thread) int {
-			b, text := bodyBufferFromSelfArg(t), t.CheckString(2)
+			b, text := bodyBufferFromLuaReceiver(t), t.CheckString(2)
 			t.ChargeStepsForBytes(len(text))
-			b.call.chargeMemory(t, len(text)-b.replacedContentBytes())
+			b.call.chargeMemory(t, len(text)-b.sizeIfReplacedByScript())
 			b.bytes, b.changedByScript = []byte(text), true
 			return t.Return(vm.Int(len(text)))
 		},
@@ -64,7 +64,7 @@ func bufferMethods() vm.Library {
 
 // replacedContentBytes returns the size of the buffer if the script has
 // replaced its contents, and 0 otherwise.
-func (b *bodyBuffer) replacedContentBytes() int {
+func (b *bodyBuffer) sizeIfReplacedByScript() int {
 	if b.changedByScript {
 		return len(b.bytes)
 	}

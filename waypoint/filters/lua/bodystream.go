@@ -12,28 +12,28 @@ import (
 // yields.
 type bodyStream struct {
 	// mu prevents close from running while Data has unlocked the Lua state.
-	mu          sync.Mutex
-	call        *scriptCall
-	awaitedPart awaitedBodyPart
-	bodyEnded   bool           // no further chunk follows
-	trailers    *header.Fields // set together with ended
+	mu             sync.Mutex
+	call           *scriptInvocation
+	scriptWaitsFor scriptWaitReason
+	bodyEnded      bool           // no further chunk follows
+	trailers       *header.Fields // set together with ended
 	// replacedChunkBytes is the size of the last chunk if the script replaced
 	// it.
 	replacedChunkBytes int
 	err                error // the script's error, if it failed
 }
 
-type awaitedBodyPart uint8
+type scriptWaitReason uint8
 
 const (
-	awaitsNothing awaitedBodyPart = iota // the script is running or done
+	awaitsNothing scriptWaitReason = iota // the script is running or done
 	awaitsChunk
 	awaitsTrailers
 )
 
 // startBodyStream arranges for the suspended script to receive the request or
 // response body chunk by chunk as it arrives.
-func (c *scriptCall) startBodyStream() {
+func (c *scriptInvocation) startBodyStream() {
 	if c.luaState.script.mayChangeBodies {
 		c.head.Fields.Del(header.ContentLength)
 	}
@@ -51,15 +51,15 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 		return nil, errRequestEnded
 	}
 	s.bodyEnded, s.trailers = trailers != nil, trailers
-	if s.awaitedPart == awaitsNothing || s.awaitedPart == awaitsTrailers && !s.bodyEnded {
+	if s.scriptWaitsFor == awaitsNothing || s.scriptWaitsFor == awaitsTrailers && !s.bodyEnded {
 		return p, nil
 	}
 	c.luaState.Lock()
 	defer c.luaState.Unlock()
 	chunk := &bodyBuffer{call: c, bytes: p}
 	_, s.err = c.resume(c.luaState.script.stepLimit+executionStepsPerBodyByte*len(p), func(t *vm.Thread) {
-		awaited := s.awaitedPart
-		s.awaitedPart = awaitsNothing
+		awaited := s.scriptWaitsFor
+		s.scriptWaitsFor = awaitsNothing
 		c.chargeMemory(t, -s.replacedChunkBytes)
 		if awaited == awaitsChunk {
 			c.pushObject(t, bufferClass, chunk)
@@ -67,10 +67,10 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 			c.pushTrailers(t, trailers)
 		}
 	})
-	p, s.replacedChunkBytes = chunk.bytes, chunk.replacedContentBytes()
+	p, s.replacedChunkBytes = chunk.bytes, chunk.sizeIfReplacedByScript()
 	chunk.bytes, chunk.alreadyForwarded = nil, true
 	if s.err != nil {
-		if reply := c.filter.handleError(s.err); reply != nil {
+		if reply := c.luaFilter.handleError(s.err); reply != nil {
 			return nil, reply
 		}
 	}
@@ -92,9 +92,9 @@ func (s *bodyStream) close() {
 
 // trailersIfBodyEnded reports whether the whole body has been read, and returns
 // the trailers if so.
-func (c *scriptCall) trailersIfBodyEnded() (trailers *header.Fields, ended bool) {
+func (c *scriptInvocation) trailersIfBodyEnded() (trailers *header.Fields, ended bool) {
 	switch {
-	case c.pendingMetadata != nil:
+	case c.deferredMetadataWrites != nil:
 		return c.bodyStream.trailers, c.bodyStream.bodyEnded
 	case c.body != nil:
 		return c.exchange.Trailer(), true
@@ -104,7 +104,7 @@ func (c *scriptCall) trailersIfBodyEnded() (trailers *header.Fields, ended bool)
 
 // awaitBodyPart suspends the script until [bodyStream.Data] resumes it with a
 // chunk or the trailers, as selected by kind.
-func (c *scriptCall) awaitBodyPart(t *vm.Thread, kind awaitedBodyPart) int {
+func (c *scriptInvocation) awaitBodyPart(t *vm.Thread, kind scriptWaitReason) int {
 	if !t.IsRootThread() {
 		abortScriptf("a coroutine cannot wait for body chunks or trailers")
 	}
@@ -112,25 +112,25 @@ func (c *scriptCall) awaitBodyPart(t *vm.Thread, kind awaitedBodyPart) int {
 	if c.bodyStream == nil {
 		c.bodyStream = &bodyStream{call: c}
 	}
-	c.bodyStream.awaitedPart = kind
+	c.bodyStream.scriptWaitsFor = kind
 	return n
 }
 
 // bodyChunks implements handle:bodyChunks().
 func bodyChunks(t *vm.Thread) int {
-	c := scriptCallFromSelfArg(t)
+	c := invocationFromLuaReceiver(t)
 	c.checkHeadersUnsent(t, "call bodyChunks()")
 	return t.Return(t.NewFunction(func(t *vm.Thread) int {
-		if _, ended := c.checkRunsOnThread(t).trailersIfBodyEnded(); ended {
+		if _, ended := c.requireRunningOnLuaThread(t).trailersIfBodyEnded(); ended {
 			return t.Return(vm.Value{})
 		}
 		return c.awaitBodyPart(t, awaitsChunk)
-	}, c.streamHandleObject.Value()))
+	}, c.streamHandleObject.AsLuaValue()))
 }
 
 // awaitTrailers implements handle:trailers().
 func awaitTrailers(t *vm.Thread) int {
-	c := scriptCallFromSelfArg(t)
+	c := invocationFromLuaReceiver(t)
 	if trailers, ended := c.trailersIfBodyEnded(); ended {
 		return c.pushTrailers(t, trailers)
 	}
@@ -138,7 +138,7 @@ func awaitTrailers(t *vm.Thread) int {
 }
 
 // pushTrailers pushes a Lua object for the trailers, or nil if there are none.
-func (c *scriptCall) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
+func (c *scriptInvocation) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
 	if trailers == nil || trailers.Len() == 0 {
 		return t.Return(vm.Value{})
 	}

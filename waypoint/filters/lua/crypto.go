@@ -39,14 +39,14 @@ func importPublicKey(t *vm.Thread) int {
 			imported.key, imported.sizeBytes = key, len(der)
 		}
 	}
-	return t.Return(t.NewUserdata(imported, scriptCallFromSelfArg(t).luaState.metatableFor(publicKeyClass),
-		256+imported.sizeBytes).Value())
+	return t.Return(t.NewUserdata(imported, invocationFromLuaReceiver(t).luaState.metatableFor(publicKeyClass),
+		256+imported.sizeBytes).AsLuaValue())
 }
 
 // publicKeyMethods returns the methods of an imported public key. The only
 // method is get, whose result is the key argument of verifySignature.
-func publicKeyMethods() vm.Library {
-	return vm.Library{"get": func(t *vm.Thread) int { return t.Return(t.Arg(1)) }}
+func publicKeyMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{"get": func(t *vm.Thread) int { return t.Return(t.Arg(1)) }}
 }
 
 // bytesArgWithLength returns string argument i, truncated to the length given

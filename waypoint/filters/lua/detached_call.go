@@ -28,14 +28,14 @@ func (*bodyStreamCallbacks) OnAbort(func()) bool    { return true }
 
 func (d *bodyStreamCallbacks) InjectTrace(request *message.Head) {
 	for name, value := range d.traceHeaders.Lines {
-		request.Fields.SetByName(name, value)
+		request.Fields.SetByLowercaseName(name, value)
 	}
 }
 
 // detachFromRequest replaces the script invocation's [filter.Exchange] and
 // headers with copies, so that the script can keep running outside the
 // request's goroutine.
-func (c *scriptCall) detachFromRequest() {
+func (c *scriptInvocation) detachFromRequest() {
 	x, d, traced := c.exchange, &bodyStreamCallbacks{}, &message.Head{}
 	d.route, d.cluster = x.Route()
 	x.InjectTrace(traced)
@@ -52,10 +52,10 @@ func (c *scriptCall) detachFromRequest() {
 	head := &message.Head{}
 	head.CopyFrom(c.head)
 
-	c.pendingMetadata, _ = x.PerFilterValue(c.filter).(*pendingMetadataWrites)
-	if c.pendingMetadata == nil {
-		c.pendingMetadata = &pendingMetadataWrites{changes: map[metadataOrFilterStateKey]func(*filter.Exchange){}}
-		x.SetPerFilterValue(c.filter, c.pendingMetadata)
+	c.deferredMetadataWrites, _ = x.FilterPrivateData(c.luaFilter).(*deferredMetadataWrites)
+	if c.deferredMetadataWrites == nil {
+		c.deferredMetadataWrites = &deferredMetadataWrites{changes: map[metadataOrFilterStateKey]func(*filter.Exchange){}}
+		x.SetFilterPrivateData(c.luaFilter, c.deferredMetadataWrites)
 	}
 	c.exchange, c.head = clone, head
 }
@@ -63,14 +63,14 @@ func (c *scriptCall) detachFromRequest() {
 // A metadataOrFilterStateKey identifies an entry of the dynamic metadata or of
 // the filter state.
 type metadataOrFilterStateKey struct {
-	isFilterState  bool
-	namespace, key string
+	refersToFilterState bool
+	namespace, key      string
 }
 
 // pendingMetadataWrites holds the metadata and filter state that a script has
 // written while the body was streaming. The changes are applied to the request
 // when the response arrives and when the request ends.
-type pendingMetadataWrites struct {
+type deferredMetadataWrites struct {
 	mu      sync.Mutex
 	changes map[metadataOrFilterStateKey]func(*filter.Exchange)
 }
@@ -79,19 +79,19 @@ type pendingMetadataWrites struct {
 // filter state by calling the function apply. It counts size bytes against the
 // script's memory limit. While a body streams, the script runs on a copy of the
 // request, so the write is also queued to be repeated on the original request.
-func (c *scriptCall) setMetadataOrFilterState(
+func (c *scriptInvocation) setMetadataOrFilterState(
 	t *vm.Thread, key metadataOrFilterStateKey, size int, apply func(*filter.Exchange),
 ) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
-	t.ChargeExecutionSteps(50 + len(c.metadataEntryBytes) + size/32)
-	c.chargeMemory(t, size-c.metadataEntryBytes[key])
-	if c.metadataEntryBytes == nil {
-		c.metadataEntryBytes = map[metadataOrFilterStateKey]int{}
+	t.ChargeExecutionSteps(50 + len(c.addedBytesByMetadataKey) + size/32)
+	c.chargeMemory(t, size-c.addedBytesByMetadataKey[key])
+	if c.addedBytesByMetadataKey == nil {
+		c.addedBytesByMetadataKey = map[metadataOrFilterStateKey]int{}
 	}
-	c.metadataEntryBytes[key] = size
+	c.addedBytesByMetadataKey[key] = size
 	apply(c.exchange)
-	if p := c.pendingMetadata; p != nil {
+	if p := c.deferredMetadataWrites; p != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.changes[key] = apply
@@ -102,7 +102,7 @@ func (c *scriptCall) setMetadataOrFilterState(
 // script has written while the body was streaming. It must be called on the
 // request's goroutine.
 func (f *httpFilter) applyPendingMetadata(x *filter.Exchange) {
-	p, ok := x.PerFilterValue(f).(*pendingMetadataWrites)
+	p, ok := x.FilterPrivateData(f).(*deferredMetadataWrites)
 	if !ok {
 		return
 	}

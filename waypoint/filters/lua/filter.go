@@ -43,13 +43,13 @@ import (
 )
 
 // HTTP returns the compiler for the Lua HTTP filter.
-func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
-	scripts := &scriptCache{deps: o}
+	scripts := &scriptCache{filterDeps: o}
 	stats := newScriptStats(o.Stats)
-	out := filter.NewCompiler(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
+	out := filter.NewCompiler(func(name filter.InstanceName, c *luav3.Lua) (filter.HTTPFilter, error) {
 		f := &httpFilter{
-			Named: name, deps: o, stats: stats, namedScripts: map[string]*loadedScript{},
+			InstanceName: name, deps: o, stats: stats, namedScripts: map[string]*loadedScript{},
 			filterContext: c.GetFilterContext(), clearRouteCache: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
@@ -72,7 +72,7 @@ type routeConfig struct {
 }
 
 // Notes lists the unsupported features that the route's script uses.
-func (r *routeConfig) Notes() []string {
+func (r *routeConfig) ConfigWarnings() []string {
 	if r.script == nil {
 		return nil
 	}
@@ -84,8 +84,8 @@ func (r *routeConfig) Notes() []string {
 // extensions with the same source have different filter names, and therefore
 // separate globals.
 type scriptCache struct {
-	deps    *deps.Deps
-	scripts filter.WeakCache[scriptKey, loadedScript]
+	filterDeps *deps.FilterDependencies
+	scripts    filter.WeakValueCache[scriptKey, loadedScript]
 }
 
 // A scriptKey identifies a loaded Lua script in a [scriptCache] by filter name
@@ -104,13 +104,13 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, err
 	}
 	source := string(text)
 	return c.scripts.GetOrCreate(scriptKey{name, source}, func() (*loadedScript, error) {
-		return loadScript(source, c.deps)
+		return loadScript(source, c.filterDeps)
 	})
 }
 
 type httpFilter struct {
-	filter.Named
-	deps               *deps.Deps
+	filter.InstanceName
+	deps               *deps.FilterDependencies
 	stats              *scriptStats
 	defaultScript      *loadedScript // nil if only routes have a script
 	namedScripts       map[string]*loadedScript
@@ -142,7 +142,7 @@ func (f *httpFilter) compileScripts(c *luav3.Lua, scripts *scriptCache) (err err
 }
 
 // Notes lists the unsupported features that the filter's scripts use.
-func (f *httpFilter) Notes() (notes []string) {
+func (f *httpFilter) ConfigWarnings() (notes []string) {
 	if f.defaultScript != nil {
 		notes = append(notes, f.defaultScript.unsupportedFeatureWarnings...)
 	}
@@ -156,7 +156,7 @@ func (f *httpFilter) Notes() (notes []string) {
 // filter_context value to pass to it. As in Envoy, no script runs if the route
 // names a script that does not exist.
 func (f *httpFilter) scriptForRequest(x *filter.Exchange) (*loadedScript, *structpb.Struct) {
-	switch r, ok := x.PerRoute(f.Name()).(*routeConfig); {
+	switch r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); {
 	case !ok:
 		return f.defaultScript, f.filterContext
 	case r.disabled:
@@ -168,18 +168,18 @@ func (f *httpFilter) scriptForRequest(x *filter.Exchange) (*loadedScript, *struc
 	}
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	code, context := f.scriptForRequest(x)
 	if code == nil || !code.hasOnRequest {
 		return filter.Continue
 	}
-	return (&scriptCall{filter: f, exchange: x, filterContext: context, head: x.Request}).run(code)
+	return (&scriptInvocation{luaFilter: f, exchange: x, filterContext: context, head: x.Request}).run(code)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.applyPendingMetadata(x)
 	if code, context := f.scriptForRequest(x); code != nil && code.hasOnResponse {
-		(&scriptCall{filter: f, exchange: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
+		(&scriptInvocation{luaFilter: f, exchange: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
 	}
 }
 

@@ -30,10 +30,10 @@ func inlineSource(s string) *corev3.DataSource {
 func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer) {
 	t.Helper()
 	log := &bytes.Buffer{}
-	o := deps.Deps{
+	o := deps.FilterDependencies{
 		Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace})),
 	}
-	return filtertest.MustCompile(t, HTTP(o), canonicalFilterName, config).(*httpFilter), log
+	return filtertest.MustCompile(t, NewHTTPFilterCompiler(o), canonicalFilterName, config).(*httpFilter), log
 }
 
 func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: inlineSource(s)} }
@@ -110,7 +110,7 @@ func TestRequestHandleMethods(t *testing.T) {
 			f, log := buildFilter(t, config)
 			for range 2 { // the second request reuses the state
 				x := filtertest.New("POST", "/shop/cart?id=7", "x-a: 1", "x-a: 2")
-				filtertest.CallbacksOf(x).Body = []byte("hello")
+				filtertest.FakeCallbacksOf(x).Body = []byte("hello")
 				if action := f.Request(x); action != filter.Continue {
 					t.Errorf("action %v", action)
 				}
@@ -127,7 +127,7 @@ func TestRespondSendsLocalReply(t *testing.T) {
 		scriptConfig(`function envoy_on_request(h) h:respond({[":status"] = "403", ["X-Why"] = {"a", "b"}, ["Content-Length"] = "9"}, "no"); h:logErr("never") end`))
 	x := filtertest.New("GET", "/")
 	action := f.Request(x)
-	r := x.TakeReply()
+	r := x.TakePendingLocalReply()
 	if action != filter.Stop || r.Status != 403 || r.Body != "no" ||
 		fmt.Sprint(r.Headers) != "[x-why a x-why b]" || log.Len() > 0 {
 		t.Errorf("action %v, reply %+v, log %s", action, r, log)
@@ -137,7 +137,7 @@ func TestRespondSendsLocalReply(t *testing.T) {
 // TestGlobalsSurviveRespondAndGC verifies that handle:respond stops a Lua
 // script even inside pcall. It also verifies that global variables keep their
 // values after such a stop and after garbage collections.
-func TestGlobalsSurviveRespondAndGC(t *testing.T) {
+func TestLuaGlobalsPersistAfterLocalReplyAndGC(t *testing.T) {
 	f, log := buildFilter(t,
 		scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
 	for i := 1; i <= 3; i++ {
@@ -145,7 +145,7 @@ func TestGlobalsSurviveRespondAndGC(t *testing.T) {
 		if f.Request(x) != filter.Stop || log.Len() > 0 {
 			t.Fatal("the request continued", log)
 		}
-		if got := x.TakeReply().Body; got != strconv.Itoa(i) {
+		if got := x.TakePendingLocalReply().Body; got != strconv.Itoa(i) {
 			t.Errorf("request %d: the counter is %s", i, got)
 		}
 		runtime.GC()
@@ -155,7 +155,7 @@ func TestGlobalsSurviveRespondAndGC(t *testing.T) {
 
 // TestStatusHeaderByIndex verifies that a Lua script can read the :status
 // pseudo-header with getNumValues and getAtIndex.
-func TestStatusHeaderByIndex(t *testing.T) {
+func TestScriptReadsStatusHeaderWithGetAtIndex(t *testing.T) {
 	f, _ := buildFilter(t,
 		scriptConfig(reportValuesLuaSource+
 			`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
@@ -177,7 +177,7 @@ func TestMetadataFromStreamingBody(t *testing.T) {
 			h:streamInfo():dynamicMetadata():set("audit", "body", h:headers():get(":path") .. all)
 		end`))
 	x := filtertest.New("POST", "/")
-	filtertest.CallbacksOf(x).Body = []byte{}
+	filtertest.FakeCallbacksOf(x).Body = []byte{}
 	f.Request(x)
 	if _, err := filtertest.RunBodyFilters(x, nil, "ab", "cd"); err != nil || x.Metadata.Get("audit", "body") != nil {
 		t.Errorf("%v, or the request is changed from its body's goroutine", err)
@@ -199,9 +199,9 @@ func TestScriptModifiesResponse(t *testing.T) {
 	x.Response = &message.Head{Status: 404}
 	x.Response.Fields.Append("server", "a")
 	x.Response.Fields.Append("content-length", "9")
-	filtertest.CallbacksOf(x).Body = []byte("not found")
+	filtertest.FakeCallbacksOf(x).Body = []byte("not found")
 	f.Response(x)
-	body := string(filtertest.CallbacksOf(x).ReplacedBody)
+	body := string(filtertest.FakeCallbacksOf(x).ReplacedBody)
 	length, _ := x.Response.Get("content-length")
 	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" ||
 		length != "4" || log.Len() > 0 {
@@ -226,7 +226,7 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	x.Response = &message.Head{Status: 200}
 	x.Response.Fields.Append("content-length", "6")
-	filtertest.CallbacksOf(x).Body = []byte{}
+	filtertest.FakeCallbacksOf(x).Body = []byte{}
 	f.Response(x)
 	body, err := filtertest.RunBodyFilters(x, nil, "ab", "cd", "ef")
 	if _, length := x.Response.Get("content-length"); length || body != "ABCDEF(6)" || err != nil ||
@@ -265,13 +265,13 @@ func TestRequestContinuesAfterScriptError(t *testing.T) {
 // and that unsupported features are reported.
 func TestCompileRejectsInvalidScripts(t *testing.T) {
 	for _, s := range []string{"function envoy_on_request(h", "error('at once')", "while true do end"} {
-		if _, err := HTTP(deps.Deps{Stats: metrics.NewStats()}).New("lua", scriptConfig(s)); err == nil {
+		if _, err := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}).New("lua", scriptConfig(s)); err == nil {
 			t.Errorf("%q was accepted", s)
 		}
 	}
 	f, _ := buildFilter(t, scriptConfig(
 		"function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
-	if notes := fmt.Sprint(f.Notes()); !strings.Contains(notes, "line 2: io.open is not supported") ||
+	if notes := fmt.Sprint(f.ConfigWarnings()); !strings.Contains(notes, "line 2: io.open is not supported") ||
 		!strings.Contains(notes, "line 3: setUpstreamOverrideHost") {
 		t.Errorf("notes %s", notes)
 	}
@@ -287,13 +287,13 @@ func TestPerRouteScripts(t *testing.T) {
 		`{}`: "filter", `{"disabled": true}`: "", `{"name": "other.lua"}`: "other", `{"name": "none"}`: "",
 		`{"source_code": {"inline_string": "function envoy_on_request(h) h:headers():add('x-by', h:filterContext():get('a')) end"}, "filter_context": {"a": "route"}}`: "route",
 	} {
-		c, err := HTTP(*f.deps).NewPerRouteConfig(filtertest.ParseJSON(t, &luav3.LuaPerRoute{}, route))
+		c, err := NewHTTPFilterCompiler(*f.deps).NewPerRouteConfig(filtertest.ParseJSON(t, &luav3.LuaPerRoute{}, route))
 		if err != nil {
 			t.Errorf("%s: %v", route, err)
 			continue
 		}
 		x := filtertest.New("GET", "/")
-		filtertest.SetPerRoute(x, c)
+		filtertest.SetPerRouteConfig(x, c)
 		f.Request(x)
 		if got, _ := x.Request.Get("x-by"); got != want {
 			t.Errorf("%s: %q, want %q", route, got, want)
@@ -305,15 +305,15 @@ func TestPerRouteScripts(t *testing.T) {
 // is compiled again, but does not share them with another filter that has the
 // same script.
 func TestGlobalsSurviveRecompile(t *testing.T) {
-	c := HTTP(deps.Deps{Stats: metrics.NewStats()})
-	var filters []filter.HTTP
+	c := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()})
+	var filters []filter.HTTPFilter
 	var counts string
 	for _, name := range []string{"a", "a", "b"} {
 		f := filtertest.MustCompile(t, c, name,
 			scriptConfig(`n = 0 function envoy_on_request(h) n = n + 1 h:respond({[":status"] = "200"}, n) end`))
 		x := filtertest.New("GET", "/")
 		f.Request(x)
-		filters, counts = append(filters, f), counts+x.TakeReply().Body
+		filters, counts = append(filters, f), counts+x.TakePendingLocalReply().Body
 	}
 	if shared := filters[0].(*httpFilter).defaultScript == filters[1].(*httpFilter).defaultScript; !shared ||
 		counts != "121" {

@@ -10,7 +10,7 @@ import (
 
 // A headerView is a script's view of headers or trailers.
 type headerView struct {
-	call     *scriptCall
+	call     *scriptInvocation
 	trailers *header.Fields // nil for headers
 	// isRequest is true if envoy_on_response is looking at the request headers.
 	isRequest bool
@@ -23,9 +23,9 @@ const headerOverheadBytes = 96
 // headersFromSelfArg returns the script call and the headers behind the Lua
 // headers object whose method is being called. It charges execution steps for
 // searching the headers.
-func headersFromSelfArg(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 	f := selfUserdata[*headerView](t)
-	c := f.call.checkRunsOnThread(t)
+	c := f.call.requireRunningOnLuaThread(t)
 	h := callout.NewHeaderView(c.head)
 	if f.trailers != nil {
 		h = callout.HeaderView{Fields: f.trailers}
@@ -38,7 +38,7 @@ func headersFromSelfArg(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 
 // mutableHeadersFromSelfArg is like headersFromSelfArg, for methods that modify
 // the headers. It raises an error if the headers have already been forwarded.
-func mutableHeadersFromSelfArg(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+func mutableHeadersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 	c, h := headersFromSelfArg(t)
 	if h.Head != nil {
 		c.checkHeadersUnsent(t, "modify the headers")
@@ -53,8 +53,8 @@ func headerNameArg(t *vm.Thread) string {
 	return strings.ToLower(name)
 }
 
-func headerMethods() vm.Library {
-	return vm.Library{
+func headerMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
 			_, h := headersFromSelfArg(t)
 			v, ok := h.JoinedValues(headerNameArg(t))
@@ -108,7 +108,7 @@ func setHeader(t *vm.Thread, add bool) int {
 		abortScriptf("invalid name or value of header %.100q", name)
 	case outcome == callout.SetHeaderProtected && name != "content-length":
 		// setBytes updates content-length.
-		c.filter.warn("ignoring a connection-level header that a Lua script set", "header", name)
+		c.luaFilter.warn("ignoring a connection-level header that a Lua script set", "header", name)
 	}
 	return 0
 }
@@ -138,8 +138,8 @@ func iterateHeaders(t *vm.Thread) int {
 // use, in bytes.
 func forEachTableHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string)) (size int) {
 	line := func(key, value vm.Value) {
-		name, nameOK := key.AsString()
-		text, valueOK := value.AsString()
+		name, nameOK := key.CoerceToString()
+		text, valueOK := value.CoerceToString()
 		if !nameOK || !valueOK {
 			t.Errorf("invalid header table: names must be strings, and values must be strings or lists of strings")
 		}

@@ -49,9 +49,9 @@ type outboundCall struct {
 // httpCall implements handle:httpCall(cluster, headers, body, timeout,
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
-	c := scriptCallFromSelfArg(t)
+	c := invocationFromLuaReceiver(t)
 	t.ChargeExecutionSteps(5000)
-	o := &outboundCall{clusters: c.filter.deps.Clusters, cluster: t.CheckString(2), script: c.luaState.script}
+	o := &outboundCall{clusters: c.luaFilter.deps.Clusters, cluster: t.CheckString(2), script: c.luaState.script}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
 		t.Errorf("http call cluster invalid. Must be configured")
 	}
@@ -66,11 +66,11 @@ func httpCall(t *vm.Thread) int {
 	o.requestHead.Fields.Set(header.XEnvoyInternal, "true")
 	if o.timeout > 0 {
 		o.requestHead.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
-	} else if o.async || c.pendingMetadata != nil {
+	} else if o.async || c.deferredMetadataWrites != nil {
 		o.timeout = fallbackCallTimeout
 	}
 	if o.async {
-		c.filter.startAsyncHTTPCall(o, size+len(body))
+		c.luaFilter.startAsyncHTTPCall(o, size+len(body))
 		return 0
 	}
 	return o.sendAndWait(t, c)
@@ -124,32 +124,32 @@ func (o *outboundCall) readOptions(t *vm.Thread) {
 }
 
 func (o *outboundCall) reserveMemory(n int) bool {
-	ok := o.script.memory.Reserve(n)
+	ok := o.script.memoryBudget.Reserve(n)
 	if ok {
 		o.reservedBytes += n
 	}
 	return ok
 }
 
-func (o *outboundCall) releaseMemory() { o.script.memory.Release(o.reservedBytes) }
+func (o *outboundCall) releaseMemory() { o.script.memoryBudget.Release(o.reservedBytes) }
 
 // send sends the request and returns the response. The size of the response is
 // limited only by the script's memory limit.
 func (o *outboundCall) send(ctx context.Context) (*message.Head, []byte, error) {
-	limit := rpc.BodyLimit{MaxBytes: math.MaxInt32, ReserveMemory: o.reserveMemory}
+	limit := rpc.ResponseBodyLimit{MaxBytes: math.MaxInt32, ReserveMemory: o.reserveMemory}
 	return rpc.DoHTTPWithLimit(ctx, o.clusters, o.cluster, o.requestHead, o.body, limit)
 }
 
 // sendAndWait sends the request and pushes the response's headers and body on
 // the Lua stack. As in Envoy, a call that fails gets a synthetic 503 or 504
 // response.
-func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
+func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptInvocation) int {
 	defer o.releaseMemory()
 	var head *message.Head
 	var body []byte
 	var err error
 	start := time.Now()
-	t.RunUnlocked(func() {
+	t.RunWithStateUnlocked(func() {
 		err = callout.CallExternalService(c.exchange, o.timeout, func(ctx context.Context) (err error) {
 			head, body, err = o.send(ctx)
 			return err
@@ -159,14 +159,14 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	case errors.Is(err, callout.ErrAborted) && c.isResponse:
 		// The cause may be a timeout. The client must not get a response that
 		// the script has not finished processing.
-		c.abortWith(c.exchange.Reply(filter.Reply{
+		c.abortWith(c.exchange.SendLocalReply(filter.Reply{
 			Status: http.StatusGatewayTimeout, ResponseCodeDetails: "lua_aborted", Cause: failures.NoAnswer,
 			Reason: "the request timed out or was canceled while a Lua script waited for an HTTP call",
 		}))
 	case errors.Is(err, callout.ErrAborted):
 		c.abortWith(filter.Abandon)
 	case errors.Is(err, rpc.ErrNoMemory), errors.Is(err, rpc.ErrResponseTooLarge):
-		vm.Abort(vm.ErrMemoryLimit)
+		vm.AbortScript(vm.ErrMemoryLimit)
 	case errors.Is(err, context.DeadlineExceeded):
 		head, body = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
 	case errors.Is(err, cluster.ErrNoHealthyHost):
@@ -187,8 +187,8 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	}
 	// A detached script gets no extra steps, because nothing else would stop an
 	// endless loop of calls.
-	if c.pendingMetadata == nil {
-		t.IncreaseStepLimit(executionStepsPerBodyByte * len(body))
+	if c.deferredMetadataWrites == nil {
+		t.RaiseInstructionLimit(executionStepsPerBodyByte * len(body))
 	}
 	return 1 + t.Return(t.Bytes(body))
 }
@@ -218,7 +218,7 @@ func (o *outboundCall) pushResponseHeaders(t *vm.Thread, h *message.Head) {
 // the size of the request in bytes.
 func (f *httpFilter) startAsyncHTTPCall(o *outboundCall, size int) {
 	if !o.reserveMemory(asyncCallOverheadBytes + size) {
-		vm.Abort(vm.ErrMemoryLimit)
+		vm.AbortScript(vm.ErrMemoryLimit)
 	}
 	if f.inFlightAsyncCalls.Add(1) > maxAsyncHTTPCalls {
 		f.inFlightAsyncCalls.Add(-1)

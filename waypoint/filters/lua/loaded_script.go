@@ -39,7 +39,7 @@ const (
 // body or an HTTP call does not block other requests on its state.
 type loadedScript struct {
 	source                      string
-	deps                        *deps.Deps
+	filterDeps                  *deps.FilterDependencies
 	hasOnRequest, hasOnResponse bool // the script defines these functions
 	mayChangeBodies             bool // the source mentions setBytes
 	unsupportedFeatureWarnings  []string
@@ -48,7 +48,7 @@ type loadedScript struct {
 	// maxStatBytes. It is guarded by scriptStats.mu.
 	metricsMemoryBytes int
 
-	memory       *memoryAccount
+	memoryBudget *scriptMemoryBudget
 	connHashSeed maphash.Seed
 	luaStates    []lazyLuaState
 }
@@ -57,40 +57,40 @@ type loadedScript struct {
 // it.
 type lazyLuaState struct {
 	loadMu sync.Mutex
-	state  atomic.Pointer[scriptState]
+	state  atomic.Pointer[luaStateWithScript]
 }
 
 // loadScript loads the Lua script in source. It validates the script by running
 // its top-level code once.
-func loadScript(source string, o *deps.Deps) (*loadedScript, error) {
+func loadScript(source string, o *deps.FilterDependencies) (*loadedScript, error) {
 	if len(source) > maxSourceBytes {
 		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
 	}
 	p := &loadedScript{
-		source: source, deps: o, mayChangeBodies: strings.Contains(source, "setBytes"),
-		stepLimit: baseExecutionStepLimit,
-		memory:    &memoryAccount{budget: o.MemoryBudget}, connHashSeed: maphash.MakeSeed(),
+		source: source, filterDeps: o, mayChangeBodies: strings.Contains(source, "setBytes"),
+		stepLimit:    baseExecutionStepLimit,
+		memoryBudget: &scriptMemoryBudget{budget: o.MemoryBudget}, connHashSeed: maphash.MakeSeed(),
 		luaStates: make([]lazyLuaState, min(runtime.GOMAXPROCS(0), maxLuaStates)),
 	}
 	// Whether a script is valid must not depend on the current load.
-	s, err := p.newState(&memoryAccount{budget: o.MemoryBudget, dryRun: true}, p.recordUnsupportedFeature)
+	s, err := p.newState(&scriptMemoryBudget{budget: o.MemoryBudget, dryRun: true}, p.recordUnsupportedFeature)
 	if err != nil {
 		return nil, err
 	}
 	p.hasOnRequest, p.hasOnResponse = !s.onRequest.IsNil(), !s.onResponse.IsNil()
-	runtime.AddCleanup(p, (*memoryAccount).releaseAll, p.memory)
+	runtime.AddCleanup(p, (*scriptMemoryBudget).releaseAll, p.memoryBudget)
 	return p, nil
 }
 
 // lockLuaState locks and returns the Lua state that serves conn.
-func (p *loadedScript) lockLuaState(conn *filter.Conn) (*scriptState, error) {
+func (p *loadedScript) lockLuaState(conn *filter.Conn) (*luaStateWithScript, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
 	slot := &p.luaStates[maphash.Comparable(p.connHashSeed, conn.RemoteAddr)%uint64(len(p.luaStates))]
 	for {
 		s := slot.state.Load()
 		if s == nil {
-			if err := p.initLazyLuaState(slot); err != nil {
+			if err := p.createLuaStateIfMissing(slot); err != nil {
 				return nil, err
 			}
 			continue
@@ -104,13 +104,13 @@ func (p *loadedScript) lockLuaState(conn *filter.Conn) (*scriptState, error) {
 	}
 }
 
-func (p *loadedScript) initLazyLuaState(slot *lazyLuaState) error {
+func (p *loadedScript) createLuaStateIfMissing(slot *lazyLuaState) error {
 	slot.loadMu.Lock()
 	defer slot.loadMu.Unlock()
 	if slot.state.Load() != nil {
 		return nil
 	}
-	s, err := p.newState(p.memory, nil)
+	s, err := p.newState(p.memoryBudget, nil)
 	slot.state.Store(s)
 	return err
 }
@@ -133,7 +133,7 @@ func (p *loadedScript) recordUnsupportedFeature(r vm.UndeclaredReference) {
 	}
 }
 
-const returnsEmptyValueWarning = "it returns an empty value"
+const stubbedAPIMethodWarning = "it returns an empty value"
 
 // unsupportedMethods maps each method of Envoy's Lua API that has no effect in
 // this proxy to a description of the behavior here.
@@ -145,10 +145,10 @@ var unsupportedMethods = map[string]string{
 	"validFromPeerCertificate":      "it returns 0",
 	"expirationPeerCertificate":     "it returns 0",
 
-	"serialNumberPeerCertificate": returnsEmptyValueWarning, "serialNumberPeerCertificateIssuer": returnsEmptyValueWarning,
-	"sha256PeerCertificateDigest": returnsEmptyValueWarning, "sha256PeerCertificateIssuerDigest": returnsEmptyValueWarning,
-	"urlEncodedPemEncodedPeerCertificate":      returnsEmptyValueWarning,
-	"urlEncodedPemEncodedPeerCertificateChain": returnsEmptyValueWarning,
-	"issuerPeerCertificate":                    returnsEmptyValueWarning, "oidsPeerCertificate": returnsEmptyValueWarning,
-	"oidsLocalCertificate": returnsEmptyValueWarning,
+	"serialNumberPeerCertificate": stubbedAPIMethodWarning, "serialNumberPeerCertificateIssuer": stubbedAPIMethodWarning,
+	"sha256PeerCertificateDigest": stubbedAPIMethodWarning, "sha256PeerCertificateIssuerDigest": stubbedAPIMethodWarning,
+	"urlEncodedPemEncodedPeerCertificate":      stubbedAPIMethodWarning,
+	"urlEncodedPemEncodedPeerCertificateChain": stubbedAPIMethodWarning,
+	"issuerPeerCertificate":                    stubbedAPIMethodWarning, "oidsPeerCertificate": stubbedAPIMethodWarning,
+	"oidsLocalCertificate": stubbedAPIMethodWarning,
 }

@@ -13,7 +13,7 @@ func metadataValueToLua(t *vm.Thread, v *structpb.Value) vm.Value {
 	case *structpb.Value_StringValue:
 		return t.String(k.StringValue)
 	case *structpb.Value_NumberValue:
-		return vm.Number(k.NumberValue)
+		return vm.NumberValue(k.NumberValue)
 	case *structpb.Value_BoolValue:
 		return vm.Bool(k.BoolValue)
 	case *structpb.Value_StructValue:
@@ -21,7 +21,7 @@ func metadataValueToLua(t *vm.Thread, v *structpb.Value) vm.Value {
 	case *structpb.Value_ListValue:
 		list := t.NewTable(len(k.ListValue.GetValues()), 0)
 		for i, element := range k.ListValue.GetValues() {
-			t.Set(list, vm.Int(i+1), metadataValueToLua(t, element))
+			t.RawSet(list, vm.Int(i+1), metadataValueToLua(t, element))
 		}
 		return list.Value()
 	}
@@ -97,7 +97,7 @@ func (c *metadataConverter) convertTable(table *vm.Table, depth int) *structpb.V
 }
 
 func (c *metadataConverter) convertString(v vm.Value) string {
-	text, ok := v.AsString()
+	text, ok := v.CoerceToString()
 	if !ok {
 		c.thread.Errorf("unexpected type %s in table key (only string keys are supported)", v.Kind())
 	}

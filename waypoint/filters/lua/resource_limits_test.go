@@ -21,10 +21,10 @@ import (
 // buildWithSmallBudget compiles a filter with the memory budget of a 64 MiB
 // pod, of which filters may hold 8 MiB. It also lowers the step limit, to keep
 // the tests fast.
-func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.Budget) {
+func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.MemoryBudget) {
 	t.Helper()
 	budget := h2.NewBudget(16 << 20)
-	f := filtertest.MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), MemoryBudget: budget}),
+	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), MemoryBudget: budget}),
 		canonicalFilterName,
 		scriptConfig(source)).(*httpFilter)
 	f.defaultScript.stepLimit = 5_000_000
@@ -33,11 +33,11 @@ func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.Budget)
 
 // maxIdleStateBytes is an upper bound on the memory that a Lua state reserves
 // between requests.
-const maxIdleStateBytes = 150 << 10
+const maxIdleLuaStateBytes = 150 << 10
 
 func newPOST(body []byte) *filter.Exchange {
 	x := filtertest.New("POST", "/")
-	filtertest.CallbacksOf(x).Body = body
+	filtertest.FakeCallbacksOf(x).Body = body
 	return x
 }
 
@@ -70,14 +70,14 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 				end
 				envoy_on_request, envoy_on_response = run, run`, source))
 			x := filtertest.New("GET", "/")
-			if action, reply := f.Request(x), x.TakeReply(); action != filter.Stop || reply.Status != status {
+			if action, reply := f.Request(x), x.TakePendingLocalReply(); action != filter.Stop || reply.Status != status {
 				t.Errorf("request: action %v, reply %+v", action, reply)
 			}
 
 			x = filtertest.New("GET", "/")
 			x.Response = &message.Head{Status: 200}
 			f.Response(x)
-			if reply := x.TakeReply(); reply.Status != status {
+			if reply := x.TakePendingLocalReply(); reply.Status != status {
 				t.Errorf("response: reply %+v", reply)
 			}
 
@@ -88,14 +88,14 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
 				t.Errorf("stream: passed %q, error %v", passed, err)
 			}
-			if filtertest.CallbacksOf(x).EndRequest(); budget.HeldBytes() > maxIdleStateBytes {
+			if filtertest.FakeCallbacksOf(x).EndRequest(); budget.HeldBytes() > maxIdleLuaStateBytes {
 				t.Errorf("%d bytes are still reserved", budget.HeldBytes())
 			}
 		})
 	}
 }
 
-func TestHeadersThatFailTheRequest(t *testing.T) {
+func TestScriptSettingInvalidOrHugeHeadersFailsRequest(t *testing.T) {
 	for source, status := range map[string]int{
 		`pcall(function() h:headers():add("a", "b\r\nc: d") end)`:            500,
 		`h:headers():add("a b", "c")`:                                        500,
@@ -104,7 +104,7 @@ func TestHeadersThatFailTheRequest(t *testing.T) {
 	} {
 		f, _ := buildWithSmallBudget(t, "function envoy_on_request(h) "+source+" end")
 		x := filtertest.New("GET", "/")
-		if action, reply := f.Request(x), x.TakeReply(); action != filter.Stop || reply.Status != status {
+		if action, reply := f.Request(x), x.TakePendingLocalReply(); action != filter.Stop || reply.Status != status {
 			t.Errorf("%s: action %v, reply %+v", source, action, reply)
 		}
 	}
@@ -122,18 +122,18 @@ func TestScriptCanScanLargeBody(t *testing.T) {
 		end
 	end`)
 	x := newPOST(append(bytes.Repeat([]byte("a"), 900_000), '!'))
-	if f.Request(x); x.TakeReply().Status != 403 {
+	if f.Request(x); x.TakePendingLocalReply().Status != 403 {
 		t.Error("the guard did not deny the request")
 	}
 }
 
-func TestSparseTablesAreSmall(t *testing.T) {
+func TestSparseLuaTablesFitInSmallMemoryBudget(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local all = {}
 		for i = 1, 40 do local seen = {}; seen[1000000] = true; all[i] = seen end
 	end`)
 	if x := filtertest.New("GET", "/"); f.Request(x) != filter.Continue || f.errors.Value() != 0 {
-		t.Errorf("reply %+v", x.TakeReply())
+		t.Errorf("reply %+v", x.TakePendingLocalReply())
 	}
 }
 
@@ -143,13 +143,13 @@ func TestSparseTablesAreSmall(t *testing.T) {
 func TestReplacedBodyCountsAgainstMemoryBudget(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
 	x := newPOST([]byte("a"))
-	if life := filtertest.CallbacksOf(x); f.Request(x) != filter.Continue || life.ReservedMemoryBytes < 1e6 ||
+	if life := filtertest.FakeCallbacksOf(x); f.Request(x) != filter.Continue || life.ReservedMemoryBytes < 1e6 ||
 		len(life.ReplacedBody) != 1e6 {
 		t.Errorf("%d bytes are reserved for a body of %d", life.ReservedMemoryBytes, len(life.ReplacedBody))
 	}
 	x = newPOST([]byte("a"))
-	filtertest.CallbacksOf(x).MemoryBudgetExhausted = true
-	if f.Request(x); x.TakeReply().Status != 503 {
+	filtertest.FakeCallbacksOf(x).MemoryBudgetExhausted = true
+	if f.Request(x); x.TakePendingLocalReply().Status != 503 {
 		t.Error("the body was accepted without memory")
 	}
 }
@@ -167,7 +167,7 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	for range 100 {
 		x := newPOST([]byte{})
 		f.Request(x)
-		life := filtertest.CallbacksOf(x)
+		life := filtertest.FakeCallbacksOf(x)
 		var err error
 		for i := 0; i < 8 && err == nil; i++ {
 			_, err = life.BodyFilters[0].Data(chunk, nil)
@@ -185,7 +185,7 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	for _, life := range open {
 		life.EndRequest()
 	}
-	if budget.HeldBytes() > maxIdleStateBytes {
+	if budget.HeldBytes() > maxIdleLuaStateBytes {
 		t.Errorf("%d bytes are still reserved", budget.HeldBytes())
 	}
 }
@@ -195,7 +195,7 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 func TestSmallScriptRunsWithExhaustedBudget(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
 	f.Request(filtertest.New("GET", "/"))
-	budget.Hold(budget.MaxReservableBytes() - budget.HeldBytes())
+	budget.TryReserve(budget.MaxReservableBytes() - budget.HeldBytes())
 	for i := range 2000 {
 		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
 			t.Fatalf("request %d failed", i)
@@ -230,7 +230,7 @@ func TestGlobalsSurviveExceededLimit(t *testing.T) {
 	end`)
 	for _, want := range []string{"Internal Server Error", "overload", "3"} {
 		x := filtertest.New("GET", "/")
-		if f.Request(x); x.TakeReply().Body != want {
+		if f.Request(x); x.TakePendingLocalReply().Body != want {
 			t.Errorf("the reply is not %q", want)
 		}
 	}
@@ -249,12 +249,12 @@ func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 
 // blockingCallbacks is a fake [filter.Callbacks] whose ReadBody blocks until
 // the test closes unblockRead.
-type blockingCallbacks struct {
+type blockingReadBodyCallbacks struct {
 	*filtertest.FakeCallbacks
 	readStarted, unblockRead chan struct{}
 }
 
-func (l *blockingCallbacks) ReadBody(limit int) ([]byte, bool, error) {
+func (l *blockingReadBodyCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 	close(l.readStarted)
 	<-l.unblockRead
 	return l.FakeCallbacks.ReadBody(limit)
@@ -274,7 +274,7 @@ func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 		end
 	end`)
 	x := newPOST([]byte("a"))
-	life := &blockingCallbacks{filtertest.CallbacksOf(x), make(chan struct{}), make(chan struct{})}
+	life := &blockingReadBodyCallbacks{filtertest.FakeCallbacksOf(x), make(chan struct{}), make(chan struct{})}
 	x.Callbacks = life
 	var wg sync.WaitGroup
 	wg.Go(func() { f.Request(x) })
@@ -282,7 +282,7 @@ func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 	f.Request(filtertest.New("GET", "/"))
 	close(life.unblockRead)
 	wg.Wait()
-	if got := x.TakeReply().Body; !strings.Contains(got, "outside of proper scope") {
+	if got := x.TakePendingLocalReply().Body; !strings.Contains(got, "outside of proper scope") {
 		t.Errorf("got %q", got)
 	}
 }
@@ -307,7 +307,7 @@ func TestConnectionAlwaysUsesSameLuaState(t *testing.T) {
 				_, err := filtertest.RunBodyFilters(x, nil, "a") // one chunk and the empty last one
 				x.Response = &message.Head{Status: 200}
 				f.Response(x)
-				filtertest.CallbacksOf(x).EndRequest()
+				filtertest.FakeCallbacksOf(x).EndRequest()
 				if got, _ := x.Response.Get("seen"); got != fmt.Sprint(i) || err != nil {
 					t.Errorf("client %d, request %d: the counter is %q (%v)", port, i, got, err)
 					return

@@ -18,29 +18,29 @@ import (
 )
 
 // A scriptCall is one invocation of envoy_on_request or envoy_on_response.
-type scriptCall struct {
-	filter        *httpFilter
+type scriptInvocation struct {
+	luaFilter     *httpFilter
 	exchange      *filter.Exchange
 	head          *message.Head
 	filterContext *structpb.Struct // returned by handle:filterContext()
-	luaState      *scriptState
+	luaState      *luaStateWithScript
 	luaThread     *vm.Thread
 
 	isResponse     bool
 	headersChanged bool
-	abortAction    filter.Action // set together with errRequestEnded
-	body           *bodyBuffer   // nil until the script calls body
+	abortAction    filter.FilterChainAction // set together with errRequestEnded
+	body           *bodyBuffer              // nil until the script calls body
 	// bodyStream is nil until the script waits for chunks or trailers.
 	bodyStream *bodyStream
 	// pendingMetadata is set once the headers have been forwarded. From then
 	// on, x and head are copies.
-	pendingMetadata *pendingMetadataWrites
+	deferredMetadataWrites *deferredMetadataWrites
 
 	// bytesAddedToRequest is the number of bytes that the script has added to
 	// the request. metadataEntryBytes holds the part of that total for each
 	// metadata or filter state key.
-	bytesAddedToRequest int
-	metadataEntryBytes  map[metadataOrFilterStateKey]int
+	bytesAddedToRequest     int
+	addedBytesByMetadataKey map[metadataOrFilterStateKey]int
 
 	// Nearly every script uses these two objects, so they share the call's
 	// allocation.
@@ -48,30 +48,30 @@ type scriptCall struct {
 	headerView                        headerView
 }
 
-const scriptCallSize = int(unsafe.Sizeof(scriptCall{}))
+const scriptInvocationSizeBytes = int(unsafe.Sizeof(scriptInvocation{}))
 
 // errRequestEnded aborts a script whose request has ended, because it has a
 // local reply or the client has disconnected.
 var errRequestEnded = errors.New("the request has ended")
 
 // abortWith aborts the script and makes the filter return the action a.
-func (c *scriptCall) abortWith(a filter.Action) {
+func (c *scriptInvocation) abortWith(a filter.FilterChainAction) {
 	c.abortAction = a
-	vm.Abort(errRequestEnded)
+	vm.AbortScript(errRequestEnded)
 }
 
 // abortScriptf aborts the script and fails the request. It is used when the
 // script does something that Envoy permits and this proxy does not.
-func abortScriptf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) }
+func abortScriptf(format string, args ...any) { vm.AbortScript(fmt.Errorf(format, args...)) }
 
 // run runs the script until it returns or waits for a part of the body, and
 // returns the filter's action.
-func (c *scriptCall) run(p *loadedScript) filter.Action {
+func (c *scriptInvocation) run(p *loadedScript) filter.FilterChainAction {
 	x := c.exchange
-	c.filter.executions.Inc()
+	c.luaFilter.executions.Inc()
 	s, err := p.lockLuaState(x.Conn)
 	if err != nil {
-		return x.Reply(c.filter.failureReply(err))
+		return x.SendLocalReply(c.luaFilter.failureReply(err))
 	}
 	c.luaState, c.luaThread = s, s.startLuaThread(c)
 	waiting, err := c.resume(p.stepLimit, c.pushHandlerFunction)
@@ -93,30 +93,30 @@ func (c *scriptCall) run(p *loadedScript) filter.Action {
 // with the error err. If the script's global variables have grown too large,
 // the Lua state is reset. That does not fail the request, because its script
 // has already run.
-func (c *scriptCall) closeLuaThread(err error) {
+func (c *scriptInvocation) closeLuaThread(err error) {
 	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
-		c.filter.errors.Inc()
-		c.filter.deps.Log.Warn("resetting the global variables of a Lua script", "filter", c.filter.Name(), "err", err)
+		c.luaFilter.errors.Inc()
+		c.luaFilter.deps.Log.Warn("resetting the global variables of a Lua script", "filter", c.luaFilter.Name(), "err", err)
 	}
 }
 
-func (c *scriptCall) pushHandlerFunction(t *vm.Thread) {
+func (c *scriptInvocation) pushHandlerFunction(t *vm.Thread) {
 	handler := c.luaState.onRequest
 	if c.isResponse {
 		handler = c.luaState.onResponse
 	}
-	t.ChargeRootThreadMemory(scriptCallSize)
+	t.CountGoMemoryAgainstLimit(scriptInvocationSizeBytes)
 	c.streamHandleObject = vm.Userdata{
-		Data: c, Metatable: c.luaState.metatableFor(streamHandleClass), DataBytes: scriptCallSize,
+		Data: c, Metatable: c.luaState.metatableFor(streamHandleClass), DataBytes: scriptInvocationSizeBytes,
 	}
-	t.Return(handler, c.streamHandleObject.Value())
+	t.Return(handler, c.streamHandleObject.AsLuaValue())
 }
 
 // resume continues the script and reports whether it is now waiting for the
 // body.
-func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
+func (c *scriptInvocation) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
 	yielded, err := c.luaThread.Resume(steps, push)
-	if yielded && (c.bodyStream == nil || c.bodyStream.awaitedPart == awaitsNothing) {
+	if yielded && (c.bodyStream == nil || c.bodyStream.scriptWaitsFor == awaitsNothing) {
 		return false, errUnexpectedYield
 	}
 	return yielded, err
@@ -125,21 +125,21 @@ func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err
 // maxBytesWithoutReservation is the number of bytes that a script may add to a
 // request without reserving memory from the budget. The proxy already reserves
 // a fixed amount for every request, which covers these bytes.
-const maxBytesWithoutReservation = 4 << 10
+const unmeteredScriptBytesPerRequest = 4 << 10
 
 // applyScriptResult applies the script's changes or its error err to the
 // request, and returns the filter's action. waiting is true if the script is
 // suspended until more of the body arrives.
-func (c *scriptCall) applyScriptResult(err error, waiting bool) filter.Action {
+func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.FilterChainAction {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
-		if reply := c.filter.handleError(err); reply != nil {
-			return c.exchange.Reply(*reply)
+		if reply := c.luaFilter.handleError(err); reply != nil {
+			return c.exchange.SendLocalReply(*reply)
 		}
 	}
 	// While the script waits, its task accounts for this memory.
-	if c.bytesAddedToRequest > maxBytesWithoutReservation && !waiting && !c.exchange.HoldMemory(c.bytesAddedToRequest) {
-		return c.exchange.Reply(c.filter.failureReply(vm.ErrMemoryLimit))
+	if c.bytesAddedToRequest > unmeteredScriptBytesPerRequest && !waiting && !c.exchange.TryReserveMemory(c.bytesAddedToRequest) {
+		return c.exchange.SendLocalReply(c.luaFilter.failureReply(vm.ErrMemoryLimit))
 	}
 	if ended {
 		return c.abortAction
@@ -148,7 +148,7 @@ func (c *scriptCall) applyScriptResult(err error, waiting bool) filter.Action {
 		c.exchange.SetBody(b.bytes)
 		c.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
 	}
-	if c.headersChanged && !c.isResponse && c.filter.clearRouteCache {
+	if c.headersChanged && !c.isResponse && c.luaFilter.clearRouteCache {
 		c.exchange.ClearRoute()
 	}
 	return filter.Continue
@@ -157,17 +157,17 @@ func (c *scriptCall) applyScriptResult(err error, waiting bool) filter.Action {
 // clearRequestRefs drops the call's references to the request. This is needed
 // because a script can keep the call alive by storing one of its objects in a
 // global variable.
-func (c *scriptCall) clearRequestRefs() {
+func (c *scriptInvocation) clearRequestRefs() {
 	if c.body != nil {
 		c.body.bytes = nil
 	}
-	c.filter, c.exchange, c.head, c.filterContext, c.luaThread = nil, nil, nil, nil, nil
-	c.bodyStream, c.pendingMetadata, c.metadataEntryBytes = nil, nil, nil
+	c.luaFilter, c.exchange, c.head, c.filterContext, c.luaThread = nil, nil, nil, nil, nil
+	c.bodyStream, c.deferredMetadataWrites, c.addedBytesByMetadataKey = nil, nil, nil
 }
 
 // chargeMemory accounts for n bytes that the script adds to the request.
-func (c *scriptCall) chargeMemory(t *vm.Thread, n int) {
-	t.ChargeRootThreadMemory(n)
+func (c *scriptInvocation) chargeMemory(t *vm.Thread, n int) {
+	t.CountGoMemoryAgainstLimit(n)
 	c.bytesAddedToRequest += n
 }
 
@@ -201,7 +201,7 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 // thread t is running. Otherwise it raises the same Lua error as Envoy. This
 // stops a script from using an API object outside the invocation that created
 // the object.
-func (c *scriptCall) checkRunsOnThread(t *vm.Thread) *scriptCall {
+func (c *scriptInvocation) requireRunningOnLuaThread(t *vm.Thread) *scriptInvocation {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")
 	}
@@ -211,15 +211,15 @@ func (c *scriptCall) checkRunsOnThread(t *vm.Thread) *scriptCall {
 // checkHeadersUnsent raises a Lua error if the headers have already been
 // forwarded. The argument action names the attempted operation in the error
 // message.
-func (c *scriptCall) checkHeadersUnsent(t *vm.Thread, action string) {
-	if c.pendingMetadata != nil {
+func (c *scriptInvocation) checkHeadersUnsent(t *vm.Thread, action string) {
+	if c.deferredMetadataWrites != nil {
 		t.Errorf("cannot %s after the headers have been forwarded", action)
 	}
 }
 
 // respondWithLocalReply implements handle:respond(headers, body).
 func respondWithLocalReply(t *vm.Thread) int {
-	c := scriptCallFromSelfArg(t)
+	c := invocationFromLuaReceiver(t)
 	c.checkHeadersUnsent(t, "call respond()")
 	if c.isResponse {
 		t.Errorf("respond not currently supported in the response path")
@@ -239,6 +239,6 @@ func respondWithLocalReply(t *vm.Thread) int {
 		t.Errorf(":status must be between 200-599")
 	}
 	c.chargeMemory(t, size)
-	c.abortWith(c.exchange.Reply(r))
+	c.abortWith(c.exchange.SendLocalReply(r))
 	return 0
 }

@@ -52,7 +52,7 @@ func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 	case known && isGauge != gauge:
 		abortScriptf("statistic %.100q already exists with another type", name)
 	case !known && p.metricsMemoryBytes+len(name)+statOverheadBytes > maxStatBytes:
-		vm.Abort(errTooManyStats)
+		vm.AbortScript(errTooManyStats)
 	case !known:
 		s.isGaugeByName[strings.Clone(name)] = gauge
 		p.metricsMemoryBytes += len(name) + statOverheadBytes
@@ -65,12 +65,12 @@ func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 type histogram struct{ sum, count *metrics.Counter }
 
 // statsMethods returns the methods of handle:stats().
-func statsMethods() vm.Library {
+func statsMethods() vm.NativeFuncsByName {
 	counter := func(t *vm.Thread, suffix string) *metrics.Counter {
 		s := selfUserdata[*scriptStats](t)
 		return s.registry.Counter(s.register(t, t.CheckString(2)+suffix, false))
 	}
-	return vm.Library{
+	return vm.NativeFuncsByName{
 		"counter": func(t *vm.Thread) int { return runningScriptCall(t).pushObject(t, counterClass, counter(t, "")) },
 		"gauge": func(t *vm.Thread) int {
 			s := selfUserdata[*scriptStats](t)
@@ -99,29 +99,29 @@ func metricDeltaArg(t *vm.Thread) int64 {
 	return n
 }
 
-func counterMethods() vm.Library {
+func counterMethods() vm.NativeFuncsByName {
 	of := selfUserdata[*metrics.Counter]
-	return vm.Library{
+	return vm.NativeFuncsByName{
 		"inc":   func(t *vm.Thread) int { of(t).Inc(); return 0 },
 		"add":   func(t *vm.Thread) int { of(t).Add(uint64(metricDeltaArg(t))); return 0 },
-		"value": func(t *vm.Thread) int { return t.Return(vm.Number(float64(of(t).Value()))) },
+		"value": func(t *vm.Thread) int { return t.Return(vm.NumberValue(float64(of(t).Value()))) },
 	}
 }
 
-func gaugeMethods() vm.Library {
+func gaugeMethods() vm.NativeFuncsByName {
 	of := selfUserdata[*metrics.Gauge]
-	return vm.Library{
+	return vm.NativeFuncsByName{
 		"inc":   func(t *vm.Thread) int { of(t).Add(1); return 0 },
 		"dec":   func(t *vm.Thread) int { of(t).Add(-1); return 0 },
 		"add":   func(t *vm.Thread) int { of(t).Add(metricDeltaArg(t)); return 0 },
 		"sub":   func(t *vm.Thread) int { of(t).Add(-metricDeltaArg(t)); return 0 },
 		"set":   func(t *vm.Thread) int { of(t).Set(uint64(metricDeltaArg(t))); return 0 },
-		"value": func(t *vm.Thread) int { return t.Return(vm.Number(float64(of(t).Value()))) },
+		"value": func(t *vm.Thread) int { return t.Return(vm.NumberValue(float64(of(t).Value()))) },
 	}
 }
 
-func histogramMethods() vm.Library {
-	return vm.Library{"recordValue": func(t *vm.Thread) int {
+func histogramMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{"recordValue": func(t *vm.Thread) int {
 		h := selfUserdata[histogram](t)
 		h.sum.Add(uint64(metricDeltaArg(t)))
 		h.count.Inc()

@@ -11,7 +11,7 @@ import (
 
 // A scriptState is a Lua state that has loaded a script. The lock of the
 // embedded [vm.State] guards all fields.
-type scriptState struct {
+type luaStateWithScript struct {
 	*vm.State
 	script                *loadedScript
 	onRequest, onResponse vm.Value
@@ -21,12 +21,12 @@ type scriptState struct {
 }
 
 // newState creates a Lua state and runs the script's top-level code in it.
-func (p *loadedScript) newState(memory *memoryAccount, observe func(vm.UndeclaredReference)) (*scriptState, error) {
-	s := &scriptState{State: vm.New(memory), script: p}
+func (p *loadedScript) newState(memory *scriptMemoryBudget, observe func(vm.UndeclaredReference)) (*luaStateWithScript, error) {
+	s := &luaStateWithScript{State: vm.New(memory), script: p}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
 	resolutions := s.NewTable(0, 2)
 	s.SetField(resolutions, "MILLISECOND", vm.Int(0))
-	s.SetField(resolutions, "MICROSECOND", vm.Int(resolutionMicrosecond))
+	s.SetField(resolutions, "MICROSECOND", vm.Int(timestampResolutionMicrosecond))
 	s.SetField(s.Globals(), "EnvoyTimestampResolution", resolutions.Value())
 
 	task := s.startLuaThread(nil)
@@ -35,7 +35,7 @@ func (p *loadedScript) newState(memory *memoryAccount, observe func(vm.Undeclare
 		err = errUnexpectedYield
 	}
 	// As in Envoy, assigning to these globals later has no effect.
-	s.onRequest, s.onResponse = s.pinGlobalFunction("envoy_on_request"), s.pinGlobalFunction("envoy_on_response")
+	s.onRequest, s.onResponse = s.lookUpAndRetainGlobalFunc("envoy_on_request"), s.lookUpAndRetainGlobalFunc("envoy_on_response")
 	if retained := s.closeLuaThread(task, err); err == nil {
 		err = retained
 	}
@@ -50,7 +50,7 @@ var errUnexpectedYield = errors.New("script performed an unexpected yield")
 
 // pinGlobalFunction returns the global function with the given name and keeps
 // it reachable. It returns Lua's nil if there is no such function.
-func (s *scriptState) pinGlobalFunction(name string) vm.Value {
+func (s *luaStateWithScript) lookUpAndRetainGlobalFunc(name string) vm.Value {
 	v := s.Globals().Field(name)
 	if v.Kind() != vm.KindFunction {
 		return vm.Value{}
@@ -59,7 +59,7 @@ func (s *scriptState) pinGlobalFunction(name string) vm.Value {
 	return v
 }
 
-func (s *scriptState) startLuaThread(c *scriptCall) *vm.Thread {
+func (s *luaStateWithScript) startLuaThread(c *scriptInvocation) *vm.Thread {
 	s.openThreadCount++
 	return s.NewRootThread(c)
 }
@@ -68,10 +68,10 @@ func (s *scriptState) startLuaThread(c *scriptCall) *vm.Thread {
 // with the error err. If the script's global variables now exceed their memory
 // limit, it returns an error and prevents further invocations on this Lua
 // state.
-func (s *scriptState) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
+func (s *luaStateWithScript) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseRootThread(task)
 	p := s.script
-	if limit := p.memory.maxGlobalsBytes(len(p.luaStates)); !s.rejectsNewCalls && s.GlobalsExceedBytes(limit) {
+	if limit := p.memoryBudget.maxGlobalsBytes(len(p.luaStates)); !s.rejectsNewCalls && s.GlobalsExceedBytes(limit) {
 		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
 	}
 	// Other limits leave the globals in place. Otherwise a client could reset a
@@ -87,16 +87,16 @@ func (s *scriptState) closeLuaThread(task *vm.Thread, err error) (tooLarge error
 }
 
 // log writes a message of the script to the proxy's log.
-func (s *scriptState) log(t *vm.Thread, level slog.Level, text string) {
-	log := s.script.deps.Log
+func (s *luaStateWithScript) log(t *vm.Thread, level slog.Level, text string) {
+	log := s.script.filterDeps.Log
 	if !log.Enabled(context.Background(), level) {
 		return
 	}
 	t.ChargeExecutionSteps(1000 + len(text))
 	t.ChargeTemporaryMemory(3 * len(text)) // for formatting
 	name := canonicalFilterName
-	if c := t.HostData().(*scriptCall); c != nil {
-		name = c.filter.Name()
+	if c := t.HostData().(*scriptInvocation); c != nil {
+		name = c.luaFilter.Name()
 	}
 	log.Log(context.Background(), level, "script log: "+text, "filter", name)
 }

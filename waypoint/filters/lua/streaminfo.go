@@ -10,9 +10,9 @@ import (
 )
 
 // metadataMethods returns the Lua methods of a read-only metadata object.
-func metadataMethods() vm.Library {
+func metadataMethods() vm.NativeFuncsByName {
 	of := selfUserdata[*structpb.Struct]
-	return vm.Library{
+	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
 			return t.Return(metadataValueToLua(t, of(t).GetFields()[t.CheckString(2)]))
 		},
@@ -20,8 +20,8 @@ func metadataMethods() vm.Library {
 	}
 }
 
-func routeMethods() vm.Library {
-	return vm.Library{
+func routeMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{
 		"metadata": func(t *vm.Thread) int {
 			return runningScriptCall(t).pushObject(t, metadataClass, selfUserdata[*structpb.Struct](t))
 		},
@@ -33,13 +33,13 @@ func pushStructIterator(t *vm.Thread, s *structpb.Struct) int {
 	return t.Return(t.NewFunction(vm.NextTableEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
 }
 
-func dynamicMetadataMethods() vm.Library {
-	return vm.Library{
+func dynamicMetadataMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
-			return t.Return(structToLua(t, scriptCallFromSelfArg(t).exchange.Metadata.Struct(t.CheckString(2))))
+			return t.Return(structToLua(t, invocationFromLuaReceiver(t).exchange.Metadata.NamespaceAsStruct(t.CheckString(2))))
 		},
 		"set": func(t *vm.Thread) int {
-			c, namespace, key := scriptCallFromSelfArg(t), t.CheckString(2), t.CheckString(3)
+			c, namespace, key := invocationFromLuaReceiver(t), t.CheckString(2), t.CheckString(3)
 			converter := metadataConverter{thread: t}
 			v := converter.convert(t.Arg(4), 0)
 			c.setMetadataOrFilterState(t, metadataOrFilterStateKey{namespace: namespace, key: key},
@@ -49,13 +49,13 @@ func dynamicMetadataMethods() vm.Library {
 			return 0
 		},
 		"__pairs": func(t *vm.Thread) int {
-			return pushStructIterator(t, metadataToStruct(&scriptCallFromSelfArg(t).exchange.Metadata))
+			return pushStructIterator(t, metadataToStruct(&invocationFromLuaReceiver(t).exchange.Metadata))
 		},
 	}
 }
 
 // metadataToStruct returns a struct that has one field for each namespace of m.
-func metadataToStruct(m *filter.Metadata) *structpb.Struct {
+func metadataToStruct(m *filter.DynamicMetadata) *structpb.Struct {
 	all := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	m.Namespaces(func(name string, s *structpb.Struct) bool {
 		all.Fields[name] = structpb.NewStructValue(s)
@@ -64,14 +64,14 @@ func metadataToStruct(m *filter.Metadata) *structpb.Struct {
 	return all
 }
 
-func streamInfoMethods() vm.Library {
+func streamInfoMethods() vm.NativeFuncsByName {
 	text := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			t.ChargeExecutionSteps(20)
-			return t.Return(t.String(of(scriptCallFromSelfArg(t).exchange)))
+			return t.Return(t.String(of(invocationFromLuaReceiver(t).exchange)))
 		}
 	}
-	return vm.Library{
+	return vm.NativeFuncsByName{
 		"protocol":           text(func(x *filter.Exchange) string { return string(x.Record.Protocol) }),
 		"virtualClusterName": text(func(*filter.Exchange) string { return "" }),
 		"routeName": text(func(x *filter.Exchange) string {
@@ -86,28 +86,28 @@ func streamInfoMethods() vm.Library {
 
 		"downstreamDirectLocalAddress":  text(func(x *filter.Exchange) string { return x.Conn.LocalAddr.String() }),
 		"requestedServerName":           text(func(x *filter.Exchange) string { return x.Record.RequestedServerName }),
-		"dynamicMetadata":               newObjectGetter(dynamicMetadataClass),
-		"downstreamSslConnection":       newObjectGetter(sslClass),
-		"filterState":                   newObjectGetter(filterStateClass),
+		"dynamicMetadata":               newLuaGetterForClass(dynamicMetadataClass),
+		"downstreamSslConnection":       newLuaGetterForClass(sslClass),
+		"filterState":                   newLuaGetterForClass(filterStateClass),
 		"dynamicTypedMetadata":          noopMethod,
 		"drainConnectionUponCompletion": noopMethod,
 	}
 }
 
-func filterStateMethods() vm.Library {
-	return vm.Library{
+func filterStateMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
-			c := scriptCallFromSelfArg(t)
-			t.ChargeExecutionSteps(len(c.metadataEntryBytes))
+			c := invocationFromLuaReceiver(t)
+			t.ChargeExecutionSteps(len(c.addedBytesByMetadataKey))
 			v, ok := c.exchange.FilterState(t.CheckString(2))
 			return returnOptionalString(t, v, ok)
 		},
 		"set": func(t *vm.Thread) int {
-			c, key, factory, value := scriptCallFromSelfArg(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
+			c, key, factory, value := invocationFromLuaReceiver(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
 			if factory != "envoy.string" && factory != "istio.hashable_string" {
 				t.Errorf("'%.100s' does not have an object factory", factory)
 			}
-			c.setMetadataOrFilterState(t, metadataOrFilterStateKey{isFilterState: true, key: key}, len(value),
+			c.setMetadataOrFilterState(t, metadataOrFilterStateKey{refersToFilterState: true, key: key}, len(value),
 				func(x *filter.Exchange) {
 					x.State.Set(key, value, filter.NotSharedWithUpstream)
 				})
@@ -116,14 +116,14 @@ func filterStateMethods() vm.Library {
 	}
 }
 
-func connectionMethods() vm.Library {
-	return vm.Library{"ssl": newObjectGetter(sslClass), "streamInfo": newObjectGetter(streamInfoClass)}
+func connectionMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{"ssl": newLuaGetterForClass(sslClass), "streamInfo": newLuaGetterForClass(streamInfoClass)}
 }
 
-func connectionInfoMethods() vm.Library {
-	return vm.Library{
+func connectionInfoMethods() vm.NativeFuncsByName {
+	return vm.NativeFuncsByName{
 		"dynamicMetadata": func(t *vm.Thread) int {
-			c := scriptCallFromSelfArg(t)
+			c := invocationFromLuaReceiver(t)
 			return c.pushObject(t, metadataClass, metadataToStruct(&c.exchange.Conn.Metadata))
 		},
 		"dynamicTypedMetadata": noopMethod,
@@ -133,11 +133,11 @@ func connectionInfoMethods() vm.Library {
 // sslMethods returns the Lua methods that describe the TLS session of the HBONE
 // tunnel. A mesh certificate has a SPIFFE identity, but no subject and no DNS
 // names.
-func sslMethods() vm.Library {
+func sslMethods() vm.NativeFuncsByName {
 	list := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			names := t.NewTable(1, 0)
-			if name := of(scriptCallFromSelfArg(t).exchange); name != "" {
+			if name := of(invocationFromLuaReceiver(t).exchange); name != "" {
 				t.Append(names, t.String(name))
 			}
 			return t.Return(names.Value())
@@ -147,9 +147,9 @@ func sslMethods() vm.Library {
 	empty, emptyList := text(""), list(func(*filter.Exchange) string { return "" })
 	zero := func(t *vm.Thread) int { return t.Return(vm.Int(0)) }
 	authenticated := func(t *vm.Thread) int {
-		return t.Return(vm.Bool(scriptCallFromSelfArg(t).exchange.Record.PeerPrincipal != ""))
+		return t.Return(vm.Bool(invocationFromLuaReceiver(t).exchange.Record.PeerPrincipal != ""))
 	}
-	return vm.Library{
+	return vm.NativeFuncsByName{
 		"uriSanPeerCertificate":        list(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),
 		"uriSanLocalCertificate":       list(func(x *filter.Exchange) string { return x.Record.LocalPrincipal }),
 		"parsedSubjectPeerCertificate": func(t *vm.Thread) int { return t.Return(vm.Value{}) },

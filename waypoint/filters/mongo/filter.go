@@ -20,15 +20,15 @@ import (
 
 // Network returns the compiler that builds the mongo_proxy network filter from
 // its xDS configuration.
-func Network() filter.Compiler[filter.Network] {
-	return filter.NewCompiler(func(name filter.Named, c *mongov3.MongoProxy) (filter.Network, error) {
-		f := &filter.Noop{Named: name, NoteList: []string{"stat_prefix: MongoDB commands are not counted"}}
+func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *mongov3.MongoProxy) (filter.NetworkFilter, error) {
+		f := &filter.Noop{InstanceName: name, ConfigWarningList: []string{"stat_prefix: MongoDB commands are not counted"}}
 		for field, isSet := range map[string]bool{
 			"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,
 			"commands": len(c.GetCommands()) > 0, "emit_dynamic_metadata": c.GetEmitDynamicMetadata(),
 		} {
 			if isSet {
-				f.NoteList = append(f.NoteList, field+": not supported")
+				f.ConfigWarningList = append(f.ConfigWarningList, field+": not supported")
 			}
 		}
 		return f, nil

@@ -10,7 +10,7 @@ import (
 )
 
 func TestAllowsConnectionAndReportsIgnoredFields(t *testing.T) {
-	f := MustCompile(t, mongo.Network(), "envoy.filters.network.mongo_proxy",
+	f := MustCompile(t, mongo.NewNetworkFilterCompiler(), "envoy.filters.network.mongo_proxy",
 		ParseJSON(t, &mongov3.MongoProxy{}, `{"stat_prefix":"x","emit_dynamic_metadata":true}`))
 	if d := f.Connect(New("GET", "/").Conn); d != nil {
 		t.Errorf("%+v", d)

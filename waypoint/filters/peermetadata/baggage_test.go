@@ -24,7 +24,7 @@ const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"bagg
 // identifies clients that workload discovery does not know, with the same
 // result as in Istio's proxy.
 func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
-	f := MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
+	f := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
 	if len(IgnoredSettingWarnings(f)) != 0 {
 		t.Errorf("notes %q", IgnoredSettingWarnings(f))
 	}
@@ -32,7 +32,7 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 		x := New("CONNECT", "", headers...)
 		x.Conn.RemoteAddr = netip.MustParseAddrPort(remote)
 		f.Request(x)
-		if x.Conn.Peer != x.Record.Source {
+		if x.Conn.ClientWorkload != x.Record.Source {
 			t.Error("the tunnel does not know its client")
 		}
 		return x.Record.Source
@@ -87,19 +87,19 @@ func TestProxySendsItsBaggageHeader(t *testing.T) {
 		t.Errorf("baggage\n%s\nwant\n%s", o.LocalBaggageHeader, want)
 	}
 	x := New("GET", "/", "baggage: userId=alice")
-	MustCompile(t, peermetadata.HTTP(o), "n",
+	MustCompile(t, peermetadata.NewHTTPFilterCompiler(o), "n",
 		ParseJSON(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
 	if v, _ := x.Request.Get("baggage"); v != want {
 		t.Errorf("the request says %q", v)
 	}
 	x.Response = &message.Head{Status: 200}
-	MustCompile(t, peermetadata.HTTP(o), "n",
-		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder).Response(x)
+	MustCompile(t, peermetadata.NewHTTPFilterCompiler(o), "n",
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseHeaderFilter).Response(x)
 	if v, _ := x.Response.Get("baggage"); v != want {
 		t.Errorf("the answer says %q", v)
 	}
-	if _, ok := MustCompile(t, peermetadata.HTTP(testOptions), "n",
-		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder); ok {
+	if _, ok := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n",
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseHeaderFilter); ok {
 		t.Error("a proxy that knows nothing of itself answers with empty baggage")
 	}
 }

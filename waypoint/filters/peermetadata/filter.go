@@ -62,21 +62,21 @@ type Options struct {
 }
 
 // HTTP returns the compiler of the HTTP filter.
-func HTTP(o Options) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	cache := &baggageCache{}
-	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.HTTP, error) {
-		f := &httpFilter{Named: name, options: o, baggageCache: cache}
+	return filter.NewCompiler(func(name filter.InstanceName, c *structpb.Struct) (filter.HTTPFilter, error) {
+		f := &httpFilter{InstanceName: name, options: o, baggageCache: cache}
 		r := configReader{fields: c.GetFields()}
-		f.discoveryMethods = r.readPeerMethods("downstream_discovery", peerMethodWorkloadDiscovery, peerMethodBaggage)
-		r.readPeerMethods("upstream_discovery", peerMethodWorkloadDiscovery, "upstream_filter_state")
-		f.propagateDownstream = len(r.readPeerMethods("downstream_propagation", peerMethodBaggage)) > 0 &&
+		f.discoveryMethods = r.readPeerExchangeMethods("downstream_discovery", peerMethodWorkloadDiscovery, peerMethodBaggage)
+		r.readPeerExchangeMethods("upstream_discovery", peerMethodWorkloadDiscovery, "upstream_filter_state")
+		f.propagateDownstream = len(r.readPeerExchangeMethods("downstream_propagation", peerMethodBaggage)) > 0 &&
 			o.LocalBaggageHeader != ""
-		f.propagateUpstream = len(r.readPeerMethods("upstream_propagation", peerMethodBaggage)) > 0 &&
+		f.propagateUpstream = len(r.readPeerExchangeMethods("upstream_propagation", peerMethodBaggage)) > 0 &&
 			o.LocalBaggageHeader != ""
-		f.sharePeerWithUpstream = r.consumeField("shared_with_upstream").GetBoolValue()
-		f.NoteList = r.collectWarnings()
+		f.sharePeerWithUpstream = r.getFieldAndMarkUsed("shared_with_upstream").GetBoolValue()
+		f.ConfigWarningList = r.collectWarnings()
 		if f.propagateDownstream {
-			return responseBaggageFilter{f}, nil
+			return addBaggageToResponseFilter{f}, nil
 		}
 		return f, nil
 	})
@@ -84,12 +84,12 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 
 // MetadataExchange returns the compiler of the network filter
 // istio.metadata_exchange.
-func MetadataExchange(o Options) filter.Compiler[filter.Network] {
-	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.Network, error) {
+func NewMetadataExchangeCompiler(o Options) filter.ConfigCompiler[filter.NetworkFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *structpb.Struct) (filter.NetworkFilter, error) {
 		r := configReader{fields: c.GetFields()}
-		r.consumeField("protocol")
-		enabled := r.consumeField("enable_discovery").GetBoolValue()
-		return &networkFilter{Named: name, options: o, discoveryEnabled: enabled, NoteList: r.collectWarnings()}, nil
+		r.getFieldAndMarkUsed("protocol")
+		enabled := r.getFieldAndMarkUsed("enable_discovery").GetBoolValue()
+		return &networkFilter{InstanceName: name, options: o, discoveryEnabled: enabled, ConfigWarningList: r.collectWarnings()}, nil
 	})
 }
 
@@ -108,7 +108,7 @@ type configReader struct {
 	warnings       []string
 }
 
-func (r *configReader) consumeField(name string) *structpb.Value {
+func (r *configReader) getFieldAndMarkUsed(name string) *structpb.Value {
 	camel := camelCase(name)
 	r.consumedFields = append(r.consumedFields, name, camel)
 	if v := r.fields[name]; v != nil {
@@ -121,8 +121,8 @@ func (r *configReader) consumeField(name string) *structpb.Value {
 // the methods of peer discovery or propagation that it lists, in order. A
 // method that is not in supportedMethods is skipped and reported as unsupported
 // configuration.
-func (r *configReader) readPeerMethods(name string, supportedMethods ...string) (list []string) {
-	for i, method := range r.consumeField(name).GetListValue().GetValues() {
+func (r *configReader) readPeerExchangeMethods(name string, supportedMethods ...string) (list []string) {
+	for i, method := range r.getFieldAndMarkUsed(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
 			if j := slices.IndexFunc(supportedMethods, func(k string) bool { return kind == k || kind == camelCase(k) }); j >= 0 {
 				list = append(list, supportedMethods[j])
@@ -155,8 +155,8 @@ func camelCase(name string) string {
 }
 
 type httpFilter struct {
-	filter.Named
-	filter.NoteList
+	filter.InstanceName
+	filter.ConfigWarningList
 	options                                Options
 	baggageCache                           *baggageCache
 	discoveryMethods                       []string
@@ -166,12 +166,12 @@ type httpFilter struct {
 
 // Request identifies the client's workload and, if configured, adds this
 // proxy's baggage header to the request.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if len(f.discoveryMethods) > 0 {
 		x.Record.Source = f.findPeer(x)
 		// A CONNECT does not share its Conn.
 		if f.sharePeerWithUpstream && x.Request.Method == http.MethodConnect {
-			x.Conn.Peer = x.Record.Source
+			x.Conn.ClientWorkload = x.Record.Source
 		}
 	}
 	if f.propagateUpstream {
@@ -205,24 +205,24 @@ func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 
 // A responseBaggageFilter is an httpFilter that also advertises this proxy's
 // workload in responses.
-type responseBaggageFilter struct{ *httpFilter }
+type addBaggageToResponseFilter struct{ *httpFilter }
 
 // Response sets the baggage header that describes this proxy.
-func (f responseBaggageFilter) Response(x *filter.Exchange) {
+func (f addBaggageToResponseFilter) Response(x *filter.Exchange) {
 	x.Response.Fields.Set(header.Baggage, f.options.LocalBaggageHeader)
 }
 
 type networkFilter struct {
-	filter.Named
-	filter.NoteList
+	filter.InstanceName
+	filter.ConfigWarningList
 	options          Options
 	discoveryEnabled bool
 }
 
 // Connect identifies the client's workload. It never denies the connection.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.discoveryEnabled && c.Peer == nil {
-		c.Peer = f.options.LookupPeer(c.RemoteAddr.Addr().Unmap())
+	if f.discoveryEnabled && c.ClientWorkload == nil {
+		c.ClientWorkload = f.options.LookupPeer(c.RemoteAddr.Addr().Unmap())
 	}
 	return nil
 }

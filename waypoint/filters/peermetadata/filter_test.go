@@ -55,7 +55,7 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := MustCompile(t, peermetadata.HTTP(testOptions), "waypoint_downstream_peer_metadata",
+			f := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "waypoint_downstream_peer_metadata",
 				ParseJSON(t, &structpb.Struct{}, c.config))
 			x := New("GET", "/", c.headers...)
 			x.Conn.RemoteAddr = netip.MustParseAddrPort(c.remote)
@@ -63,7 +63,7 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 			if x.Record.Source != c.want {
 				t.Errorf("source %+v, want %+v", x.Record.Source, c.want)
 			}
-			if x.Conn.Peer != nil {
+			if x.Conn.ClientWorkload != nil {
 				t.Error("a request wrote to the connection of others")
 			}
 			if !reflect.DeepEqual(IgnoredSettingWarnings(f), c.notes) {
@@ -75,29 +75,29 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 
 // TestConnectSharesPeerWithTunnel verifies that the client found for a CONNECT
 // request is passed to the tunnel only if shared_with_upstream is set.
-func TestConnectSharesPeerWithTunnel(t *testing.T) {
+func TestTunnelInheritsClientMetadataOnlyIfSharedWithUpstream(t *testing.T) {
 	for config, want := range map[string]*telemetry.Peer{
 		downstreamConfig: webWorkloadPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil,
 	} {
 		x := New("CONNECT", "")
-		MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, config)).Request(x)
-		if x.Conn.Peer != want || x.Record.Source != webWorkloadPeer {
-			t.Errorf("%s: the tunnel's client is %+v, the record's %+v", config, x.Conn.Peer, x.Record.Source)
+		MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, config)).Request(x)
+		if x.Conn.ClientWorkload != want || x.Record.Source != webWorkloadPeer {
+			t.Errorf("%s: the tunnel's client is %+v, the record's %+v", config, x.Conn.ClientWorkload, x.Record.Source)
 		}
 	}
 }
 
 func TestMetadataExchangeFilterLooksUpPeer(t *testing.T) {
-	f := MustCompile(t, peermetadata.MetadataExchange(testOptions), "istio.metadata_exchange",
+	f := MustCompile(t, peermetadata.NewMetadataExchangeCompiler(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"enable_discovery":true,"protocol":"istio-peer-exchange"}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || c.Peer != webWorkloadPeer || len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("peer %+v, notes %q", c.Peer, IgnoredSettingWarnings(f))
+	if f.Connect(c) != nil || c.ClientWorkload != webWorkloadPeer || len(IgnoredSettingWarnings(f)) != 0 {
+		t.Errorf("peer %+v, notes %q", c.ClientWorkload, IgnoredSettingWarnings(f))
 	}
-	f = MustCompile(t, peermetadata.MetadataExchange(testOptions), "istio.metadata_exchange",
+	f = MustCompile(t, peermetadata.NewMetadataExchangeCompiler(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"additional_labels":["a"]}`))
 	c = New("GET", "/").Conn
-	if f.Connect(c) != nil || c.Peer != nil || len(IgnoredSettingWarnings(f)) != 1 {
-		t.Errorf("without enable_discovery: peer %+v, notes %q", c.Peer, IgnoredSettingWarnings(f))
+	if f.Connect(c) != nil || c.ClientWorkload != nil || len(IgnoredSettingWarnings(f)) != 1 {
+		t.Errorf("without enable_discovery: peer %+v, notes %q", c.ClientWorkload, IgnoredSettingWarnings(f))
 	}
 }

@@ -54,9 +54,9 @@ import (
 
 // HTTP returns the compiler that builds the global rate limit HTTP filter from
 // its xDS configuration.
-func HTTP(deps deps.Deps) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(deps deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := deps.WithDefaults()
-	out := filter.NewCompiler(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) {
+	out := filter.NewCompiler(func(name filter.InstanceName, c *limitv3.RateLimit) (filter.HTTPFilter, error) {
 		return compileFilter(name, c, o)
 	})
 	return filter.WithPerRouteConfig(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
@@ -66,12 +66,12 @@ func HTTP(deps deps.Deps) filter.Compiler[filter.HTTP] {
 // service.
 const defaultTimeout = 20 * time.Millisecond
 
-func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP, error) {
+func compileFilter(name filter.InstanceName, c *limitv3.RateLimit, o *deps.FilterDependencies) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		Deps: o, Named: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(), requestType: c.GetRequestType(),
+		FilterDependencies: o, InstanceName: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(), requestType: c.GetRequestType(),
 		timeout:                    xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
-		enabledFraction:            callout.RuntimeFraction(c.GetFilterEnabled(), callout.FractionOfAllRequests),
-		enforcedFraction:           callout.RuntimeFraction(c.GetFilterEnforced(), callout.FractionOfAllRequests),
+		enabledFraction:            callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
+		enforcedFraction:           callout.RuntimeFraction(c.GetFilterEnforced(), callout.HundredPercent),
 		overLimitStatus:            http.StatusTooManyRequests,
 		errorStatus:                cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		sendXRateLimitHeaders:      c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03,
@@ -81,7 +81,7 @@ func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filte
 		statPrefix:                 c.GetStatPrefix(),
 	}
 	if c.GetFailureModeDeny() {
-		f.failureModeDeny = callout.FractionOfAllRequests
+		f.failureModeDeny = callout.HundredPercent
 	}
 	f.failureModeDeny = callout.RuntimeFraction(c.GetFailureModeDenyPercent(), f.failureModeDeny)
 	if code := c.GetRateLimitedStatus().GetCode(); code >= http.StatusBadRequest {
@@ -100,25 +100,25 @@ func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filte
 	if f.service, err = rpc.NewService(c.GetRateLimitService().GetGrpcService()); err != nil {
 		return nil, fmt.Errorf("rate_limit_service.grpc_service.%w", err)
 	}
-	if f.rateLimits, f.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.RouteOptions); err != nil {
+	if f.rateLimits, f.ConfigWarningList, err = route.CompileRateLimits(c.GetRateLimits(), o.RouteOptions); err != nil {
 		return nil, err
 	}
 	var notes []string
 	f.responseHeaders, notes, err = route.CompileHeaders("response_headers",
 		c.GetResponseHeadersToAdd(), o.RouteOptions)
-	f.NoteList = append(f.NoteList, notes...)
+	f.ConfigWarningList = append(f.ConfigWarningList, notes...)
 	return f, err
 }
 
 // A routeConfig is a compiled RateLimitPerRoute.
 type routeConfig struct {
-	filter.NoteList
+	filter.ConfigWarningList
 	domain               string // if empty, the filter's domain applies
 	rateLimits           []route.RateLimit
 	virtualHostLimitMode route.HostLimitMode
 }
 
-func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.Deps) (any, error) {
+func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.FilterDependencies) (any, error) {
 	r := &routeConfig{domain: c.GetDomain()}
 	switch c.GetVhRateLimits() {
 	case limitv3.RateLimitPerRoute_INCLUDE:
@@ -127,15 +127,15 @@ func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.Deps) (any, error) {
 		r.virtualHostLimitMode = route.HostLimitsIgnore
 	}
 	var err error
-	r.rateLimits, r.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.RouteOptions)
+	r.rateLimits, r.ConfigWarningList, err = route.CompileRateLimits(c.GetRateLimits(), o.RouteOptions)
 	return r, err
 }
 
 type httpFilter struct {
-	*deps.Deps
-	filter.Named
-	filter.NoteList
-	service *rpc.Service
+	*deps.FilterDependencies
+	filter.InstanceName
+	filter.ConfigWarningList
+	service *rpc.GRPCService
 	timeout time.Duration // 0 for no timeout
 
 	domain         string
@@ -143,7 +143,7 @@ type httpFilter struct {
 	requestType    string
 	rateLimits     []route.RateLimit // if empty, the route's rate_limits apply
 
-	enabledFraction, enforcedFraction, failureModeDeny callout.Fraction
+	enabledFraction, enforcedFraction, failureModeDeny callout.RequestFraction
 
 	overLimitStatus, errorStatus int
 	grpcStatus                   telemetry.GRPCStatus
@@ -158,32 +158,32 @@ type httpFilter struct {
 // A requestState holds the data that the filter keeps for a request until it
 // finishes.
 type requestState struct {
-	responseHeaders     []string // alternating response header names and values
-	hasStreamDoneLimits bool     // some limits have apply_on_stream_done
+	responseHeaders              []string // alternating response header names and values
+	hasLimitsAppliedAtRequestEnd bool     // some limits have apply_on_stream_done
 }
 
 // Request calls the rate limit service and applies its decision to the request.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if !f.enabledFraction.Sample() || !f.matchesRequestType(x) {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+	if !f.enabledFraction.SelectsRandomly() || !f.matchesRequestType(x) {
 		return filter.Continue
 	}
 	q := f.buildQuery(x, false)
-	if q.hasSkippedLimits {
-		x.SetPerFilterValue(f, &requestState{hasStreamDoneLimits: true})
+	if q.skippedLimitsOfOtherPhase {
+		x.SetFilterPrivateData(f, &requestState{hasLimitsAppliedAtRequestEnd: true})
 	}
 	if len(q.descriptors) == 0 {
 		return filter.Continue
 	}
 	a, err := f.callService(x, q.toProto(x))
 	if errors.Is(err, callout.ErrAborted) {
-		x.SetPerFilterValue(f, nil)
+		x.SetFilterPrivateData(f, nil)
 		return filter.Abandon
 	}
 	f.recordCallResult(err)
 	if err != nil {
 		f.incCounter("error", q.upstreamCluster)
-		if f.failureModeDeny.Sample() {
-			return x.Reply(filter.Reply{Status: f.errorStatus, ResponseCodeDetails: "rate_limiter_error",
+		if f.failureModeDeny.SelectsRandomly() {
+			return x.SendLocalReply(filter.Reply{Status: f.errorStatus, ResponseCodeDetails: "rate_limiter_error",
 				ResponseFlag: telemetry.FlagRateLimitServiceError,
 				Cause:        failures.RateLimitService, Reason: err.Error()})
 		}
@@ -197,7 +197,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		f.incCounter("ok", q.upstreamCluster)
 	} else {
 		f.incCounter("over_limit", q.upstreamCluster)
-		if f.enforcedFraction.Sample() {
+		if f.enforcedFraction.SelectsRandomly() {
 			return f.replyOverLimit(x, a, headers)
 		}
 	}
@@ -207,7 +207,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if len(headers) > 0 {
-		x.SetPerFilterValue(f, &requestState{headers, q.hasSkippedLimits})
+		x.SetFilterPrivateData(f, &requestState{headers, q.skippedLimitsOfOtherPhase})
 	}
 	return filter.Continue
 }
@@ -225,12 +225,12 @@ func (f *httpFilter) matchesRequestType(x *filter.Exchange) bool {
 
 func (f *httpFilter) replyOverLimit(
 	x *filter.Exchange, a *servicev3.RateLimitResponse, headers []string,
-) filter.Action {
+) filter.FilterChainAction {
 	headers = append(headers, f.responseHeaders.HeaderPairs(x.Record)...)
 	if f.sendRetryAfter && f.overLimitStatus == http.StatusTooManyRequests {
 		headers = callout.AppendRetryAfter(headers, secondsUntilReset(a))
 	}
-	return x.Reply(filter.Reply{
+	return x.SendLocalReply(filter.Reply{
 		Status: f.overLimitStatus, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()),
 		ResponseCodeDetails: "request_rate_limited",
 		ResponseFlag:        telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
@@ -240,7 +240,7 @@ func (f *httpFilter) replyOverLimit(
 // Response adds the response headers that resulted from the call to the rate
 // limit service.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	k, ok := x.PerFilterValue(f).(*requestState)
+	k, ok := x.FilterPrivateData(f).(*requestState)
 	if !ok {
 		return
 	}
@@ -252,9 +252,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish reports the finished request to the service if any of its limits has
 // apply_on_stream_done.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	k, ok := x.PerFilterValue(f).(*requestState)
-	x.SetPerFilterValue(f, nil)
-	if ok && k.hasStreamDoneLimits {
+	k, ok := x.FilterPrivateData(f).(*requestState)
+	x.SetFilterPrivateData(f, nil)
+	if ok && k.hasLimitsAppliedAtRequestEnd {
 		f.reportStreamDone(x)
 	}
 }

@@ -110,7 +110,7 @@ func (s *fakeService) lastRequest() string {
 type rateLimitFixture struct {
 	t        *testing.T
 	service  *fakeService
-	compiler filter.Compiler[filter.HTTP]
+	compiler filter.ConfigCompiler[filter.HTTPFilter]
 	stats    *metrics.Stats
 }
 
@@ -150,7 +150,7 @@ func newFixture(t *testing.T) *rateLimitFixture {
 		"closed":                     to("closed", testutil.ClosedAddress(t), compiled.UpstreamHTTP2),
 		"shop":                       to("shop", testutil.ClosedAddress(t), compiled.UpstreamHTTP1),
 	}})
-	w.compiler = HTTP(deps.Deps{
+	w.compiler = NewHTTPFilterCompiler(deps.FilterDependencies{
 		Stats: w.stats, Clusters: clusters, RouteOptions: route.Options{NodeCluster: "waypoint.shop"},
 	})
 	return w
@@ -158,7 +158,7 @@ func newFixture(t *testing.T) *rateLimitFixture {
 
 // buildFilter returns a filter that calls the service in the named cluster. Its
 // timeout is long, so that the tests do not depend on timing.
-func (w *rateLimitFixture) buildFilter(cluster, config string) filter.HTTP {
+func (w *rateLimitFixture) buildFilter(cluster, config string) filter.HTTPFilter {
 	w.t.Helper()
 	if config != "" {
 		config = "," + config
@@ -182,7 +182,7 @@ func (w *rateLimitFixture) newRequest(rateLimits string, headers ...string) *fil
 		w.t.Fatal(err, notes)
 	}
 	x := New("GET", "/", headers...)
-	CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
+	FakeCallbacksOf(x).MatchedRoute, FakeCallbacksOf(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
 	return x
 }
 
@@ -190,20 +190,20 @@ const perUserLimits = `[{"actions":[{"request_headers":{"header_name":"x-user","
 
 // runFilter runs the request x through f. It returns the local reply, or nil if
 // the request was allowed, and the headers that were added to the response.
-func runFilter(f filter.HTTP, x *filter.Exchange) (*filter.Reply, string) {
+func runFilter(f filter.HTTPFilter, x *filter.Exchange) (*filter.Reply, string) {
 	var r *filter.Reply
 	if f.Request(x) == filter.Stop {
-		reply := x.TakeReply()
+		reply := x.TakePendingLocalReply()
 		r = &reply
 		return r, strings.Join(r.Headers, " ")
 	}
 	x.Response = &message.Head{}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseHeaderFilter).Response(x)
 	var list []string
 	for name, value := range x.Response.Fields.Lines {
 		list = append(list, name, value)
 	}
-	f.(filter.Finisher).Finish(x)
+	f.(filter.RequestEndObserver).Finish(x)
 	return r, strings.Join(list, " ")
 }
 
@@ -239,7 +239,7 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 	plan, _ := x.Request.Get("x-plan")
 	if _, framed := x.Request.Get("transfer-encoding"); plan != "gold" || framed ||
 		x.Metadata.Get(filterName, "plan").GetStringValue() != "gold" {
-		t.Errorf("x-plan %q, transfer-encoding %v, metadata %v", plan, framed, x.Metadata.Struct(filterName))
+		t.Errorf("x-plan %q, transfer-encoding %v, metadata %v", plan, framed, x.Metadata.NamespaceAsStruct(filterName))
 	}
 	w.expectCounters(map[string]uint64{"ok": 1, "over_limit": 0, "error": 0})
 
@@ -247,7 +247,7 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 		t.Error("the service was asked about a request that no limit describes")
 	}
 	x = w.newRequest(perUserLimits, "x-user: joe")
-	CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster = nil, ""
+	FakeCallbacksOf(x).MatchedRoute, FakeCallbacksOf(x).Cluster = nil, ""
 	if r, _ := runFilter(f, x); r != nil || w.service.requestCount() != 1 {
 		t.Error("the service was asked about a request without a route")
 	}
@@ -346,13 +346,13 @@ func TestClientDisconnectsDuringCall(t *testing.T) {
 	hang := make(chan struct{})
 	w.service.updateWithLock(func(s *fakeService) { s.callBlockedSignal = hang })
 	x := w.newRequest(perUserLimits, "x-user: joe")
-	CallbacksOf(x).ClientAbortSignal = hang
+	FakeCallbacksOf(x).ClientAbortSignal = hang
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`)
 	if r, _ := runFilter(f, x); r != nil {
 		t.Errorf("%+v", r)
 	}
 	w.expectCounters(map[string]uint64{"error": 0})
-	CallbacksOf(x).ClientAborted = true
+	FakeCallbacksOf(x).ClientAborted = true
 	if _, err := f.(*httpFilter).callService(x, &servicev3.RateLimitRequest{}); !errors.Is(err, callout.ErrAborted) {
 		t.Error(err)
 	}
@@ -378,7 +378,7 @@ func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			SetPerRoute(x, r)
+			SetPerRouteConfig(x, r)
 		}
 		_, _ = runFilter(w.buildFilter(serviceCluster, c.filter), x)
 		if got := w.service.lastRequest(); got != c.want {
@@ -400,7 +400,7 @@ func TestStreamDoneLimitsAreReportedAfterRequest(t *testing.T) {
 		t.Fatal("asked too early")
 	}
 	x.Record.BytesSent = 123
-	f.(filter.Finisher).Finish(x)
+	f.(filter.RequestEndObserver).Finish(x)
 	<-w.service.callReceived
 	w.service.mu.Lock()
 	defer w.service.mu.Unlock()

@@ -23,21 +23,21 @@ const hitsAddendKey = "envoy.ratelimit.hits_addend"
 
 // A limitQuery holds the data that is sent to the rate limit service for one
 // request.
-type limitQuery struct {
+type rateLimitServiceRequest struct {
 	domain          string
 	descriptors     []route.Descriptor
 	upstreamCluster string // the request's upstream cluster
 	// hasSkippedLimits is true if some limits were skipped because they apply
 	// in the other phase. The two phases are the start of the request and, with
 	// apply_on_stream_done, its end.
-	hasSkippedLimits bool
+	skippedLimitsOfOtherPhase bool
 }
 
 // buildQuery generates the descriptors to send to the rate limit service for
 // the request x. The boolean argument selects the limits: those with
 // apply_on_stream_done if it is true, and all others if it is false. The query
 // is empty if the request is not forwarded or its cluster does not exist.
-func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q limitQuery) {
+func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q rateLimitServiceRequest) {
 	r, clusterName := x.Route()
 	matched, _ := r.(*route.Route)
 	if matched == nil || matched.Forward == nil || f.Clusters.Get(clusterName) == nil {
@@ -45,7 +45,7 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q limitQuery) {
 	}
 	q.domain, q.upstreamCluster = f.domain, clusterName
 	rateLimits, hosts := f.rateLimits, route.HostLimitsFallback
-	if routeConfig, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
+	if routeConfig, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
 		hosts = routeConfig.virtualHostLimitMode
 		q.domain = cmp.Or(routeConfig.domain, q.domain)
 		if len(routeConfig.rateLimits) > 0 {
@@ -62,14 +62,14 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q limitQuery) {
 	return q
 }
 
-func (q *limitQuery) addDescriptors(limits []route.RateLimit, stage uint32, x *filter.Exchange, done bool) {
+func (q *rateLimitServiceRequest) addDescriptors(limits []route.RateLimit, stage uint32, x *filter.Exchange, done bool) {
 	for i := range limits {
 		l := &limits[i]
 		if l.Stage != stage {
 			continue
 		}
 		if l.OnStreamDone != done {
-			q.hasSkippedLimits = true
+			q.skippedLimitsOfOtherPhase = true
 			continue
 		}
 		q.descriptors = l.AppendDescriptor(q.descriptors, x)
@@ -77,7 +77,7 @@ func (q *limitQuery) addDescriptors(limits []route.RateLimit, stage uint32, x *f
 }
 
 // toProto returns q as a request message for the rate limit service.
-func (q *limitQuery) toProto(x *filter.Exchange) *servicev3.RateLimitRequest {
+func (q *rateLimitServiceRequest) toProto(x *filter.Exchange) *servicev3.RateLimitRequest {
 	m := &servicev3.RateLimitRequest{Domain: q.domain}
 	if v, ok := x.FilterState(hitsAddendKey); ok {
 		if n, err := strconv.ParseUint(v, 10, 32); err == nil {
@@ -154,7 +154,7 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 }
 
 func (f *httpFilter) recordCallResult(err error) {
-	f.OutageTracker.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
+	f.ExternalServiceOutages.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
 }
 
 // headersToAdd returns the headers that the rate limit service's response adds

@@ -30,8 +30,8 @@ type auditLine struct {
 
 // writeAuditLine writes the decision d of the named filter to w as one line of
 // JSON. shadow specifies whether shadow rules made the decision.
-func writeAuditLine(w io.Writer, name string, q *authzQuery, d *authz.Decision, shadow bool) {
-	r := &q.request
+func writeAuditLine(w io.Writer, name string, q *requestAttributes, d *authz.Decision, shadow bool) {
+	r := &q.authzRequest
 	line := auditLine{
 		Timestamp: time.Now().UTC(), FilterName: name, MatchedRule: d.Policy, Authorized: d.Allowed,
 		IsShadowDecision: shadow,

@@ -50,7 +50,7 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		{config: port("DENY", "90"), passes: true, policy: telemetry.NoPolicy},
 		{config: port("DENY", "90"), wanted: telemetry.WantReasons, passes: true, policy: telemetry.NoPolicy},
 	} {
-		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+		f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "n",
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp",`+c.config+`}`))
 		conn := New("GET", "/").Conn
 		conn.NeededLogDetails = c.wanted
@@ -82,7 +82,7 @@ func TestSNIWithTrailingDot(t *testing.T) {
 		{"ALLOW", "shop.example", "shop.example.", false},
 		{"ALLOW", "shop.example.", "shop.example.", false},
 	} {
-		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+		f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "n",
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 				singlePolicyJSON(c.action, "p", `{"requested_server_name":{"exact":"`+c.policy+`"}}`, matchAnyJSON)+
 				`}`))
@@ -97,7 +97,7 @@ func TestSNIWithTrailingDot(t *testing.T) {
 // TestDenialReasonKeepsTrailingDotOfSNI verifies that the reason for allowing a
 // server name with a trailing dot quotes the name as the client sent it.
 func TestDenialReasonKeepsTrailingDotOfSNI(t *testing.T) {
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+	f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
@@ -111,7 +111,7 @@ func TestDenialReasonKeepsTrailingDotOfSNI(t *testing.T) {
 // has no URI SAN is matched by its DNS names or its subject.
 func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 	for name, passes := range map[string]bool{"web.example": true, "CN=web": true, "other.example": false} {
-		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+		f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "n",
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 				singlePolicyJSON("ALLOW", "p", matchAnyJSON,
 					`{"authenticated":{"principal_name":{"exact":"`+name+`"}}}`)+
@@ -129,7 +129,7 @@ func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 // counters.
 func TestNetworkFilterCounters(t *testing.T) {
 	stats, rules := metrics.NewStats(), singlePolicyJSON("ALLOW", "p", matchAnyJSON, matchAnyJSON)
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "n",
+	f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"db","rules":`+rules+`,"shadow_rules":`+rules+`}`))
 	f.Connect(New("GET", "/").Conn)
 	checkCounters(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
@@ -141,7 +141,7 @@ func TestNetworkFilterCounters(t *testing.T) {
 }
 
 func TestNetworkFilterRejectsHTTPConfig(t *testing.T) {
-	_, err := rbac.Network(rbac.Options{Stats: metrics.NewStats()}).New("n", &httpv3.RBAC{})
+	_, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n", &httpv3.RBAC{})
 	if err == nil || !strings.HasPrefix(err.Error(), "expected a network RBAC filter") {
 		t.Errorf("error %v", err)
 	}
@@ -151,7 +151,7 @@ func TestNetworkFilterRejectsHTTPConfig(t *testing.T) {
 // address matches a DENY rule on that address. It must not be mistaken for an
 // address with port 0.
 func TestUnknownDestinationMatchesDeny(t *testing.T) {
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+	f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("DENY", "p", `{"destination_ip":{"address_prefix":"10.0.0.0","prefix_len":8}}`,
 				matchAnyJSON)+`}`))
@@ -175,23 +175,23 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		{"in the mesh", func(*filter.Conn) {}, Principal, Principal, "10.0.0.1"},
 		{
 			"TLS outside of it", func(c *filter.Conn) {
-				c.State, c.TLS, c.PeerURISAN = filter.State{}, true, "spiffe://elsewhere/x"
+				c.FilterState, c.TLS, c.PeerURISAN = filter.FilterStateMap{}, true, "spiffe://elsewhere/x"
 			}, "spiffe://elsewhere/x", "10.0.0.1", "10.0.0.1",
 		},
 		{
-			"a certificate without a URI", func(c *filter.Conn) { c.State, c.TLS = filter.State{}, true }, "",
+			"a certificate without a URI", func(c *filter.Conn) { c.FilterState, c.TLS = filter.FilterStateMap{}, true }, "",
 			"10.0.0.1", "10.0.0.1",
 		},
-		{"nobody known", func(c *filter.Conn) { c.State = filter.State{} }, "", "10.0.0.1", "10.0.0.1"},
+		{"nobody known", func(c *filter.Conn) { c.FilterState = filter.FilterStateMap{} }, "", "10.0.0.1", "10.0.0.1"},
 		{
 			"an address that is not known",
-			func(c *filter.Conn) { c.State, c.RemoteAddr = filter.State{}, netip.AddrPort{} }, "", "", "",
+			func(c *filter.Conn) { c.FilterState, c.RemoteAddr = filter.FilterStateMap{}, netip.AddrPort{} }, "", "", "",
 		},
 	} {
 		var audit, log strings.Builder
 		events := eventlog.New(slog.New(slog.NewJSONHandler(&log, nil)))
 		o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &audit, DenialLogger: rbac.NewDenialLogger(events)}
-		f := MustCompile(t, rbac.Network(o), "n",
+		f := MustCompile(t, rbac.NewNetworkFilterCompiler(o), "n",
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited+`,"shadow_rules":`+audited+`}`))
 		conn := New("GET", "/").Conn
 		c.change(conn)
@@ -240,14 +240,14 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 // covers all RBAC filters of the request.
 func TestStatPrefixAndPolicyTiming(t *testing.T) {
 	stats := metrics.NewStats()
-	f, err := rbac.HTTP(rbac.Options{Stats: stats}).NewWithStatPrefix("inbound", "n",
+	f, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}).NewWithStatPrefix("inbound", "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", "ns[shop]-policy[get]-rule[0]",
 			methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+
 			singlePolicyJSON("DENY", "try", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := f.(filter.PolicyEnforcer).Policies(); !slices.Equal(got, []string{"shop/get", "try"}) {
+	if got := f.(filter.AuthzPolicyNameLister).AuthzPolicyNames(); !slices.Equal(got, []string{"shop/get", "try"}) {
 		t.Errorf("policies %q", got)
 	}
 	x := New("GET", "/")
@@ -309,15 +309,15 @@ func TestPerRouteShadowStatPrefix(t *testing.T) {
 	for prefix, key := range map[string]string{
 		"": "filter_shadow_engine_result", "route_": "route_shadow_engine_result",
 	} {
-		r, err := rbac.HTTP(rbac.Options{}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
+		r, err := rbac.NewHTTPFilterCompiler(rbac.Options{}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 			`{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
 		if err != nil {
 			t.Fatal(err)
 		}
 		x := New("GET", "/")
-		SetPerRoute(x, r)
+		SetPerRouteConfig(x, r)
 		if f.Request(x) != filter.Continue || metadataString(x, key) != "denied" {
-			t.Errorf("prefix %q: metadata %v", prefix, x.Metadata.Struct(httpMetadataNamespace))
+			t.Errorf("prefix %q: metadata %v", prefix, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 		}
 	}
 }

@@ -21,8 +21,8 @@ const extAuthzStatPrefix = "istio_ext_authz_"
 //
 // Call NewCustomPolicyOutcome once for each policy and result, and reuse the
 // returned value.
-func NewCustomPolicyOutcome(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *PolicyOutcome {
-	v := &PolicyOutcome{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
+func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *ReportableDecision {
+	v := &ReportableDecision{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
 	if decisions == nil {
 		return v
 	}
@@ -38,16 +38,16 @@ func NewCustomPolicyOutcome(base telemetry.Verdict, dryRun bool, decisions *metr
 // increments the decision metric, logs a denial, and stores the outcome in the
 // request's telemetry record. A dry-run outcome is not stored there, because
 // that record describes only enforced decisions.
-func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *PolicyOutcome, reason string) {
+func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *ReportableDecision, reason string) {
 	if v.record(&x.Record.Authz, reason); !v.Allowed {
-		q := newRequestQuery(x)
+		q := newHTTPRequestAttributes(x)
 		defer q.release()
 		d.logDenial(q, v, reason, nil)
 	}
 }
 
 // RecordConn is like [DenialLogger.RecordRequest], but for a connection.
-func (d *DenialLogger) RecordConn(c *filter.Conn, v *PolicyOutcome, reason string) {
+func (d *DenialLogger) RecordConn(c *filter.Conn, v *ReportableDecision, reason string) {
 	if v.record(&c.LastAuthzDecision, reason); !v.Allowed {
 		q := newConnQuery(c)
 		defer q.release()
@@ -58,7 +58,7 @@ func (d *DenialLogger) RecordConn(c *filter.Conn, v *PolicyOutcome, reason strin
 // record increments the authorization decision metric for v. Unless v is a dry
 // run, it also stores v and reason in the given [telemetry.Authz], from which
 // logs and metrics read them.
-func (v *PolicyOutcome) record(to *telemetry.Authz, reason string) {
+func (v *ReportableDecision) record(to *telemetry.Authz, reason string) {
 	v.counter.Inc()
 	if !v.dryRun {
 		*to = telemetry.Authz{Verdict: &v.Verdict, Detail: reason}

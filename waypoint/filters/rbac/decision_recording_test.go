@@ -32,7 +32,7 @@ func formatDecisionMetrics(d *metrics.Decisions) string {
 // TestCustomOutcomeIsRecorded verifies that an external service's decision for
 // a CUSTOM policy is counted, and is logged if it is a denial. It is written to
 // the telemetry record unless it is a dry run.
-func TestCustomOutcomeIsRecorded(t *testing.T) {
+func TestExtAuthzDecisionIsCountedAndDenialLogged(t *testing.T) {
 	for _, c := range []struct {
 		allowed, dryRun bool
 		reason          string
@@ -52,7 +52,7 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 			"request": `request="GET /" host=shop.example `, "connection": "",
 		} {
 			l, x := newDenialRecorder(), New("GET", "/")
-			v := rbac.NewCustomPolicyOutcome(telemetry.Verdict{
+			v := rbac.NewExtAuthzDecision(telemetry.Verdict{
 				Policy: "shop/opa", Action: "CUSTOM", Allowed: c.allowed,
 			},
 				c.dryRun, l.DecisionMetrics)
@@ -85,10 +85,10 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 	}
 }
 
-func TestCustomOutcomeWithoutMetric(t *testing.T) {
+func TestExtAuthzDecisionIsRecordedWhenMetricIsNil(t *testing.T) {
 	x := New("GET", "/")
 	rbac.NewDenialLogger(nil).RecordRequest(x,
-		rbac.NewCustomPolicyOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
+		rbac.NewExtAuthzDecision(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
 	if got := formatAuthzLogFields(&x.Record.Authz); got != "shop/opa||CUSTOM|denied|it says no" {
 		t.Error(got)
 	}
@@ -109,7 +109,7 @@ func TestDistinctDenialsGetSeparateLogLines(t *testing.T) {
 	} {
 		l := newDenialRecorder()
 		for _, d := range []denial{first, second} {
-			v := rbac.NewCustomPolicyOutcome(telemetry.Verdict{Policy: "shop/opa", Rule: d.rule, Action: "CUSTOM"},
+			v := rbac.NewExtAuthzDecision(telemetry.Verdict{Policy: "shop/opa", Rule: d.rule, Action: "CUSTOM"},
 				false, l.DecisionMetrics)
 			l.DenialLogger.RecordRequest(New(d.method, d.path), v, d.reason)
 		}
@@ -133,7 +133,7 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 	} {
 		config := `"shadow_rules_stat_prefix":"` + c.prefix + `","shadow_rules":` +
 			singlePolicyJSON("DENY", "p", `{"destination_port":`+c.port+`}`, matchAnyJSON)
-		check := func(l *denialRecorder, f any, m *filter.Metadata, namespace string) {
+		check := func(l *denialRecorder, f any, m *filter.DynamicMetadata, namespace string) {
 			t.Helper()
 			if got := m.Get(namespace, c.prefix+"shadow_engine_result").GetStringValue(); got != c.result {
 				t.Errorf("%s %s: result %q", namespace, config, got)
@@ -144,17 +144,17 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 			if lines := l.flushLines(t); (lines[0] != "") != c.logged {
 				t.Errorf("%s %s: log %q", namespace, config, lines)
 			}
-			if got := f.(filter.PolicyEnforcer).Policies(); !slices.Equal(got, []string{"p"}) {
+			if got := f.(filter.AuthzPolicyNameLister).AuthzPolicyNames(); !slices.Equal(got, []string{"p"}) {
 				t.Errorf("%s %s: policies %q", namespace, config, got)
 			}
 		}
 		l, x := newDenialRecorder(), New("GET", "/")
-		f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{`+config+`}`))
+		f := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{`+config+`}`))
 		f.Request(x)
 		check(l, f, &x.Metadata, httpMetadataNamespace)
 
 		l = newDenialRecorder()
-		network := MustCompile(t, rbac.Network(l.Options), "n",
+		network := MustCompile(t, rbac.NewNetworkFilterCompiler(l.Options), "n",
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",`+config+`}`))
 		network.Connect(x.Conn)
 		check(l, network, &x.Conn.Metadata, "envoy.filters.network.rbac")
@@ -167,7 +167,7 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 // TestRecordedPolicyAcrossFilters verifies that the telemetry record names the
 // policy that allowed a request that passes several filters. LOG rules do not
 // affect the record.
-func TestRecordedPolicyAcrossFilters(t *testing.T) {
+func TestTelemetryNamesAllowingPolicyWithSeveralRBACFilters(t *testing.T) {
 	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON),
 		singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON),
 		singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)
@@ -200,9 +200,9 @@ func TestRecordedPolicyAcrossFilters(t *testing.T) {
 func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	var hours atomic.Int64
 	d := metrics.NewDecisions(func() time.Time { return time.Unix(3600*hours.Add(1), 0) })
-	f := MustCompile(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats(), DecisionMetrics: d}), "n",
+	f := MustCompile(t, rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats(), DecisionMetrics: d}), "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"rules":{}}`))
-	v := rbac.NewCustomPolicyOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
+	v := rbac.NewExtAuthzDecision(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
 	runtime.GC()
 	if got := formatDecisionMetrics(d); got != "none ALLOW denied enforced 0; shop/opa CUSTOM denied enforced 0" {
 		t.Errorf("while they are in use: %q", got)

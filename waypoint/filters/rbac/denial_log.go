@@ -25,10 +25,10 @@ import (
 //
 // All methods are safe for concurrent use.
 type DenialLogger struct {
-	events *eventlog.Log
+	events *eventlog.RateLimitedLog
 
-	mu                     sync.Mutex
-	explanationRateLimiter tokenBucket // limits the clauses evaluated for reasons
+	mu                      sync.Mutex
+	denialReasonCostLimiter tokenBucket // limits the clauses evaluated for reasons
 }
 
 const (
@@ -48,22 +48,24 @@ const (
 
 // NewDenialLogger returns a DenialLogger that writes to events. If events is
 // nil, decisions are still explained but denials are not logged.
-func NewDenialLogger(events *eventlog.Log) *DenialLogger { return &DenialLogger{events: events} }
+func NewDenialLogger(events *eventlog.RateLimitedLog) *DenialLogger {
+	return &DenialLogger{events: events}
+}
 
 // explainDecision returns a sentence that explains why the given policy set
 // allows or denies the request or connection q. Explanations are rate limited
 // to save CPU time, and it returns "" if that limit has been reached.
-func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now time.Time) string {
+func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *requestAttributes, now time.Time) string {
 	d.mu.Lock()
-	clauses := d.explanationRateLimiter.take(now, explainedConditionsPerSecond,
+	clauses := d.denialReasonCostLimiter.take(now, explainedConditionsPerSecond,
 		maxConditionsPerExplanation+explanationBaseTokenCost) - explanationBaseTokenCost
 	d.mu.Unlock()
 	if clauses <= 0 {
 		return ""
 	}
-	w := set.Why(&q.request, clauses)
+	w := set.Why(&q.authzRequest, clauses)
 	d.mu.Lock()
-	d.explanationRateLimiter.refund(clauses - w.Spent)
+	d.denialReasonCostLimiter.refund(clauses - w.Spent)
 	d.mu.Unlock()
 	return reasontext.Explain(w)
 }
@@ -94,13 +96,13 @@ var denialMessages = [2][2]string{
 // v. If the argument reason is empty and a policy set is given, the reason is
 // computed from the policies. That computation is skipped if the denial only
 // adds to the count of an existing log line.
-func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string, set *authz.PolicySet) {
+func (d *DenialLogger) logDenial(q *requestAttributes, v *ReportableDecision, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return
 	}
 	message := denialMessages[boolToIndex(q.exchange != nil)][boolToIndex(v.dryRun)]
 	source, ok := q.FilterState(authz.PeerPrincipal)
-	kind := eventlog.EventKey{Cause: v.Policy, Location: source, Route: message}
+	kind := eventlog.EventGroupKey{Cause: v.Policy, ClusterChainOrClient: source, Route: message}
 	// An external service decided. One CUSTOM policy can have many reasons, so
 	// group by reason too.
 	if v.policyNameValue == nil {
@@ -109,10 +111,10 @@ func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string,
 	if q.exchange == nil {
 		// A connection has no record yet, and its destination selects the
 		// chain.
-		kind.FilterChain = q.request.Destination.String()
+		kind.FilterChainName = q.authzRequest.Destination.String()
 	} else {
-		kind.FilterChain = q.exchange.Record.FilterChain
-		kind.ReasonHash += eventlog.HashReason(q.request.Method + " " + pathWithoutQuery(q.request.Path))
+		kind.FilterChainName = q.exchange.Record.FilterChain
+		kind.ReasonHash += eventlog.HashReason(q.authzRequest.Method + " " + pathWithoutQuery(q.authzRequest.Path))
 	}
 	if v.Rule != "" {
 		kind.Cause += " " + v.Rule
@@ -126,20 +128,20 @@ func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string,
 	}
 	l := &denialEvent{
 		message: message, policy: v.Policy, rule: v.Rule, reason: cmp.Or(reason, v.Reason()),
-		destination: q.request.Destination,
+		destination: q.authzRequest.Destination,
 	}
 	if ok {
 		l.source = truncateAndClone(source)
-	} else if q.request.SourceIP.IsValid() {
-		l.source = q.request.SourceIP.String()
+	} else if q.authzRequest.SourceIP.IsValid() {
+		l.source = q.authzRequest.SourceIP.String()
 	}
 	if q.exchange != nil {
-		l.requestSummary, l.host = truncateAndClone(q.request.Method+" "+pathWithoutQuery(q.request.Path)),
-			truncateAndClone(q.request.Authority)
+		l.requestSummary, l.host = truncateAndClone(q.authzRequest.Method+" "+pathWithoutQuery(q.authzRequest.Path)),
+			truncateAndClone(q.authzRequest.Authority)
 		id, _ := q.exchange.Request.Get("x-request-id")
 		l.requestID = truncateAndClone(id)
 	}
-	example.SetSampleEvent(l)
+	example.SetExampleAndQueueLogLine(l)
 }
 
 // LogLine implements [eventlog.Event].
@@ -191,7 +193,7 @@ func (l *tokenBucket) refund(n int) { l.tokens += float64(n) }
 // startTime returns the start time of the request, which avoids reading the
 // clock. For a connection, or if the start time is unset, it returns the
 // current time.
-func (q *authzQuery) startTime() time.Time {
+func (q *requestAttributes) startTime() time.Time {
 	if q.exchange == nil || q.exchange.Record.Start.IsZero() {
 		return time.Now()
 	}

@@ -25,7 +25,7 @@ import (
 // without timestamps, and the decision metric.
 type denialRecorder struct {
 	rbac.Options
-	events    *eventlog.Log
+	events    *eventlog.RateLimitedLog
 	mu        sync.Mutex
 	logOutput bytes.Buffer
 }
@@ -92,9 +92,9 @@ const (
 // decision.
 func TestDenialsAreReported(t *testing.T) {
 	l := newDenialRecorder()
-	allow := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	allow := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
-	deny := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	deny := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("DENY", denyAdminRule, `{"url_path":{"path":{"prefix":"/admin"}}}`, matchAnyJSON)+
 			`}`))
 	through := func(x *filter.Exchange) *telemetry.Authz {
@@ -151,7 +151,7 @@ func TestDenialsAreReported(t *testing.T) {
 // counted, but is not written to the telemetry record.
 func TestDryRunDenialIsReported(t *testing.T) {
 	l := newDenialRecorder()
-	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	f := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"shadow_rules_stat_prefix":"istio_dry_run_deny_","shadow_rules":`+
 			singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	x := New("GET", "/")
@@ -169,7 +169,7 @@ func TestDryRunDenialIsReported(t *testing.T) {
 func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
 	l := newDenialRecorder()
 	l.Options.Stats = metrics.NewStats()
-	f := MustCompile(t, rbac.HTTP(l.Options), "n",
+	f := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_allow_",`+
 			`"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+
 			`,"shadow_rules":`+
@@ -177,7 +177,7 @@ func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue || metadataString(x, "istio_dry_run_allow_shadow_engine_result") != "denied" {
 		t.Errorf("metadata = %v, want an allowed request with Envoy's shadow result",
-			x.Metadata.Struct(httpMetadataNamespace))
+			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	if lines := strings.Join(l.flushLines(t), "\n"); lines != "" {
 		t.Errorf("logged %q, want nothing", lines)
@@ -190,7 +190,7 @@ func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
 
 func TestDeniedConnectionIsReported(t *testing.T) {
 	l := newDenialRecorder()
-	f := MustCompile(t, rbac.Network(l.Options), "n", ParseJSON(t, &networkv3.RBAC{},
+	f := MustCompile(t, rbac.NewNetworkFilterCompiler(l.Options), "n", ParseJSON(t, &networkv3.RBAC{},
 		`{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("ALLOW", allowGetRule, `{"destination_port":9000}`, matchAnyJSON)+`}`))
 	c := New("GET", "/").Conn
@@ -212,9 +212,9 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 // only one log line, and do not displace the line for another policy.
 func TestDenialFloodIsRateLimited(t *testing.T) {
 	l := newDenialRecorder()
-	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	f := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("POST"), matchAnyJSON)+`}`))
-	other := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	other := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	start, explained := time.Now(), 0
 	const flood = 50_000
@@ -250,7 +250,7 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 
 func BenchmarkDenied(b *testing.B) {
 	o := rbac.Options{Stats: metrics.NewStats(), DenialLogger: rbac.NewDenialLogger(eventlog.New(nil))}
-	f, err := rbac.HTTP(o).New("n", ParseJSON(b, &httpv3.RBAC{},
+	f, err := rbac.NewHTTPFilterCompiler(o).New("n", ParseJSON(b, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	if err != nil {
 		b.Fatal(err)

@@ -42,7 +42,7 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 		explained = `DENY policy p matched: method is "GET"`
 	)
 	at := time.Unix(1, 0)
-	q := newRequestQuery(filtertest.New("GET", "/"))
+	q := newHTTPRequestAttributes(filtertest.New("GET", "/"))
 	defer q.release()
 	for _, c := range []struct {
 		headers int
@@ -56,7 +56,7 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 		{990, explainedConditionsPerSecond, explained},
 		{1000, explainedConditionsPerSecond, named},
 	} {
-		d := &DenialLogger{explanationRateLimiter: tokenBucket{tokens: c.left, lastRefill: at}}
+		d := &DenialLogger{denialReasonCostLimiter: tokenBucket{tokens: c.left, lastRefill: at}}
 		if got := d.explainDecision(newDenyGetPolicySet(t, c.headers), q, at); got != c.want {
 			t.Errorf("%d headers, time for %v clauses: %q, want %q", c.headers, c.left, got, c.want)
 		}
@@ -66,15 +66,15 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 // TestDenialExplanationCostsRateLimitTokens verifies how many tokens explaining
 // a denial takes from the rate limiter for explanations: a fixed base cost,
 // plus one for each policy condition evaluated.
-func TestDenialExplanationCostsRateLimitTokens(t *testing.T) {
+func TestExplainingDenialCostsOneTokenPerCondition(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
-	q := newRequestQuery(filtertest.New("GET", "/"))
+	q := newHTTPRequestAttributes(filtertest.New("GET", "/"))
 	defer q.release()
-	d := &DenialLogger{explanationRateLimiter: tokenBucket{tokens: 5000, lastRefill: at}}
+	d := &DenialLogger{denialReasonCostLimiter: tokenBucket{tokens: 5000, lastRefill: at}}
 	d.explainDecision(set, q, at)
-	if want := 5000 - explanationBaseTokenCost - set.Why(&q.request,
-		maxConditionsPerExplanation).Spent; d.explanationRateLimiter.tokens != float64(want) {
-		t.Errorf("%v clauses are left, want %d", d.explanationRateLimiter.tokens, want)
+	if want := 5000 - explanationBaseTokenCost - set.Why(&q.authzRequest,
+		maxConditionsPerExplanation).Spent; d.denialReasonCostLimiter.tokens != float64(want) {
+		t.Errorf("%v clauses are left, want %d", d.denialReasonCostLimiter.tokens, want)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestDenialUsesRequestStartTime(t *testing.T) {
 		began := time.Unix(1, 0)
 		for start, want := range map[time.Time]time.Time{began: began, {}: time.Now()} {
 			x.Record.Start = start
-			if got := (&authzQuery{exchange: x}).startTime(); !got.Equal(want) {
+			if got := (&requestAttributes{exchange: x}).startTime(); !got.Equal(want) {
 				t.Errorf("began at %v: %v, want %v", start, got, want)
 			}
 		}

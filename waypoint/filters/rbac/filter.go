@@ -110,15 +110,15 @@ func (o Options) withDefaults() Options {
 }
 
 // HTTP returns the compiler for the HTTP RBAC filter.
-func HTTP(o Options) filter.Compiler[filter.HTTP] {
+func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	o = o.withDefaults()
-	out := filter.NewCompilerWithStatPrefix(func(base string, name filter.Named, c *httpv3.RBAC) (filter.HTTP, error) {
+	out := filter.NewCompilerWithStatPrefix(func(base string, name filter.InstanceName, c *httpv3.RBAC) (filter.HTTPFilter, error) {
 		return newHTTPFilter(base, name, c, o)
 	})
 	return filter.WithPerRouteConfig(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRouteConfig(c, o) })
 }
 
-func newHTTPFilter(base string, name filter.Named, c *httpv3.RBAC, o Options) (filter.HTTP, error) {
+func newHTTPFilter(base string, name filter.InstanceName, c *httpv3.RBAC, o Options) (filter.HTTPFilter, error) {
 	compiled, err := rules.FromHTTP(c)
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
 // for reporting every possible decision.
 type policySets struct {
 	*rules.Filter
-	enforcedOutcomes, shadowOutcomes *precomputedOutcomes
+	enforcedOutcomes, shadowOutcomes *policyDecisionTable
 }
 
 func newPolicySets(f *rules.Filter, d *metrics.Decisions) policySets {
@@ -149,20 +149,20 @@ func newPolicySets(f *rules.Filter, d *metrics.Decisions) policySets {
 		// exported.
 		dryRuns = metrics.NewDecisions(time.Now)
 	}
-	return policySets{f, newOutcomeTable(f.Enforced, false, d), newOutcomeTable(f.Shadow, true, dryRuns)}
+	return policySets{f, newPolicyDecisionTable(f.Enforced, false, d), newPolicyDecisionTable(f.Shadow, true, dryRuns)}
 }
 
 // Notes returns the warnings from compiling the RBAC configuration.
-func (p policySets) Notes() []string { return p.Filter.Notes }
+func (p policySets) ConfigWarnings() []string { return p.Filter.Notes }
 
 // Policies implements [filter.PolicyEnforcer]. It returns the names of all
 // policies, including dry-run policies.
-func (p policySets) Policies() (names []string) {
-	for _, set := range []*precomputedOutcomes{p.enforcedOutcomes, p.shadowOutcomes} {
+func (p policySets) AuthzPolicyNames() (names []string) {
+	for _, set := range []*policyDecisionTable{p.enforcedOutcomes, p.shadowOutcomes} {
 		if set == nil {
 			continue
 		}
-		for _, v := range set.outcomesByDecision {
+		for _, v := range set.precomputedDecisions {
 			if v.Policy != telemetry.NoPolicy && !slices.Contains(names, v.Policy) {
 				names = append(names, v.Policy)
 			}
@@ -182,7 +182,7 @@ var decisionMetadataValues = [2]*structpb.Value{
 // d to the dynamic metadata m. Several RBAC filters may write the same keys. If
 // no policy matched, the policy name that an earlier filter wrote is kept, as
 // in Envoy.
-func setDecisionMetadata(m *filter.Metadata, namespace string, keys rules.Keys, d *authz.Decision, v *PolicyOutcome) {
+func setDecisionMetadata(m *filter.DynamicMetadata, namespace string, keys rules.Keys, d *authz.Decision, v *ReportableDecision) {
 	if d.Policy != "" {
 		m.Set(namespace, keys.Policy, v.policyNameValue)
 	}
@@ -198,9 +198,9 @@ func boolToIndex(b bool) int {
 
 // rbacFilterCore is the part that the HTTP and the network RBAC filter share.
 // It counts, logs and audits authorization decisions.
-type rbacFilterCore struct {
+type commonRBACFilter struct {
 	policySets
-	filter.Named
+	filter.InstanceName
 	enforcedCounters, shadowCounters *decisionCounters
 	auditWriter                      io.Writer
 	denialLogger                     *DenialLogger
@@ -209,10 +209,10 @@ type rbacFilterCore struct {
 // newRBACFilterCore returns the state that the HTTP and network RBAC filters
 // have in common, for the compiled rules f. The argument base is the prefix of
 // the filter's counter names.
-func newRBACFilterCore(base string, name filter.Named, f *rules.Filter, o Options) rbacFilterCore {
+func newRBACFilterCore(base string, name filter.InstanceName, f *rules.Filter, o Options) commonRBACFilter {
 	base += "rbac."
-	return rbacFilterCore{
-		Named: name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
+	return commonRBACFilter{
+		InstanceName: name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
 		denialLogger:     o.DenialLogger,
 		enforcedCounters: newDecisionCounters(o.Stats, base, f.RulesStatPrefix, ""),
 		shadowCounters:   newDecisionCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
@@ -224,10 +224,10 @@ func newRBACFilterCore(base string, name filter.Named, f *rules.Filter, o Option
 // denial log and the decision metric also consider the enforced rules. They
 // report a denial only if the request would be denied with both sets of rules
 // enforced.
-func (j *rbacFilterCore) evaluateShadowRules(
-	q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys,
+func (j *commonRBACFilter) evaluateAndRecordShadowRules(
+	q *requestAttributes, p *policySets, m *filter.DynamicMetadata, namespace string, keys rules.Keys,
 ) {
-	d := decideWithAndWithoutSNIDot(p.Shadow, &q.request)
+	d := authorizeCheckingSNITrailingDot(p.Shadow, &q.authzRequest)
 	v := p.shadowOutcomes.lookup(&d)
 	j.shadowCounters.countDecision(&d, p.PerRuleStats)
 	setDecisionMetadata(m, namespace, keys, &d, v)
@@ -245,11 +245,11 @@ func (j *rbacFilterCore) evaluateShadowRules(
 // isAllowedByEnforcedPolicy reports whether an enforced ALLOW policy allows a
 // request that no dry-run ALLOW policy matches. ALLOW policies are additive, so
 // such a request would still be allowed if the dry-run policies were enforced.
-func (p *policySets) isAllowedByEnforcedPolicy(q *authzQuery, shadow *authz.Decision) bool {
+func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *authz.Decision) bool {
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
 	}
-	d := decideWithAndWithoutSNIDot(p.Enforced, &q.request)
+	d := authorizeCheckingSNITrailingDot(p.Enforced, &q.authzRequest)
 	return d.Action == authz.Allow && d.Allowed
 }
 
@@ -258,12 +258,12 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *authzQuery, shadow *authz.Deci
 // telemetry. It always adds an explanation to a denial. For other decisions
 // that matched a policy, it adds one only if telemetry is configured to report
 // reasons.
-func (j *rbacFilterCore) recordDecision(
-	q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz,
+func (j *commonRBACFilter) recordDecision(
+	q *requestAttributes, p *policySets, d *authz.Decision, v *ReportableDecision, record *telemetry.Authz,
 	wanted telemetry.Details,
 ) {
 	j.enforcedCounters.countDecision(d, p.PerRuleStats)
-	if v.shouldReplaceEarlierOutcome(record, d.Action) {
+	if v.overridesEarlierFilterDecision(record, d.Action) {
 		*record = telemetry.Authz{Verdict: &v.Verdict}
 		if !d.Allowed || d.Policy != "" && wanted&telemetry.WantReasons != 0 {
 			record.Detail = j.denialLogger.explainDecision(p.Enforced, q, q.startTime())
@@ -275,7 +275,7 @@ func (j *rbacFilterCore) recordDecision(
 }
 
 // httpFilter is the HTTP RBAC filter.
-type httpFilter struct{ rbacFilterCore }
+type httpFilter struct{ commonRBACFilter }
 
 // A routeConfig is a compiled RBACPerRoute. It replaces the filter's policies
 // for the requests of one route.
@@ -287,7 +287,7 @@ var accessLogHintValues = [2]*structpb.Value{structpb.NewBoolValue(false), struc
 
 // Request evaluates the policies for the request, and sends a 403 local reply
 // if they deny it. It also records the evaluation time if telemetry needs it.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	r := x.Record
 	if r.Wanted&telemetry.WantPolicyTime == 0 {
 		return f.evaluatePolicies(x)
@@ -300,9 +300,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return action
 }
 
-func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.Action {
+func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.FilterChainAction {
 	p, keys, shadowKeys := &f.policySets, f.EnforcedKeys, f.ShadowKeys
-	if r, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
+	if r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
 		p = &r.policySets
 		if p.RulesStatPrefix != "" {
 			keys = p.EnforcedKeys
@@ -314,15 +314,15 @@ func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.Action {
 	if p.Enforced == nil && p.Shadow == nil {
 		return filter.Continue
 	}
-	q := newRequestQuery(x)
+	q := newHTTPRequestAttributes(x)
 	defer q.release()
 	if p.Shadow != nil {
-		f.evaluateShadowRules(q, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
+		f.evaluateAndRecordShadowRules(q, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
 	}
 	if p.Enforced == nil {
 		return filter.Continue
 	}
-	d, v := p.enforcedOutcomes.decideAndCount(q)
+	d, v := p.enforcedOutcomes.evaluateAndUpdateMetric(q)
 	setDecisionMetadata(&x.Metadata, rules.HTTPNamespace, keys, &d, v)
 	f.recordDecision(q, p, &d, v, &x.Record.Authz, x.Record.Wanted)
 	if hint, ok := p.LogHint(d); ok {
@@ -332,7 +332,7 @@ func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.Action {
 	case !d.Allowed:
 		x.Record.Policy = d.Policy
 		f.denialLogger.logDenial(q, v, x.Record.Authz.Detail, nil)
-		return x.Reply(filter.Reply{
+		return x.SendLocalReply(filter.Reply{
 			Status: http.StatusForbidden, Body: "RBAC: access denied", ResponseCodeDetails: d.Details,
 		})
 	case d.Policy != "" && d.Action != authz.Log:

@@ -36,9 +36,9 @@ func methodPermissionJSON(m string) string {
 	return fmt.Sprintf(`{"header":{"name":":method","string_match":{"exact":%q}}}`, m)
 }
 
-func buildHTTPFilter(t testing.TB, stats *metrics.Stats, config string) filter.HTTP {
+func buildHTTPFilter(t testing.TB, stats *metrics.Stats, config string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, rbac.HTTP(rbac.Options{Stats: stats}), "envoy.filters.http.rbac",
+	return MustCompile(t, rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}), "envoy.filters.http.rbac",
 		ParseJSON(t, &httpv3.RBAC{}, config))
 }
 
@@ -71,21 +71,21 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 	}
 	if metadataString(x, "enforced_engine_result") != "allowed" ||
 		metadataString(x, "enforced_effective_policy_id") != x.Record.Policy {
-		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
+		t.Errorf("metadata %v", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 
 	x = New("POST", "/")
 	if f.Request(x) != filter.Stop {
 		t.Fatal("POST was allowed")
 	}
-	r := x.TakeReply()
+	r := x.TakePendingLocalReply()
 	if r.Status != 403 || r.Body != "RBAC: access denied" ||
 		r.ResponseCodeDetails != "rbac_access_denied_matched_policy[none]" || r.ResponseFlag != 0 {
 		t.Errorf("%+v", r)
 	}
 	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" ||
 		x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id") != nil {
-		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(httpMetadataNamespace))
+		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"http.rbac.allowed": 1, "http.rbac.denied": 1, "http.rbac.shadow_allowed": 0, "http.rbac.shadow_denied": 0,
@@ -99,7 +99,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("POST was allowed")
 	}
-	if r := x.TakeReply(); r.ResponseCodeDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
+	if r := x.TakePendingLocalReply(); r.ResponseCodeDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
 		t.Errorf("%+v", r)
 	}
 	if x.Record.Policy != "ns[a]-policy[no post]-rule[0]" {
@@ -179,7 +179,7 @@ func TestShadowRulesReportOnly(t *testing.T) {
 	if metadataString(x, "istio_ext_authz_shadow_engine_result") != "denied" ||
 		metadataString(x,
 			"istio_ext_authz_shadow_effective_policy_id") != "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]" {
-		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
+		t.Errorf("metadata %v", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	if x.Record.Policy != "" {
 		t.Errorf("a shadow policy decided: %q", x.Record.Policy)
@@ -191,7 +191,7 @@ func TestShadowRulesReportOnly(t *testing.T) {
 	g.Request(x)
 	if metadataString(x, "istio_ext_authz_shadow_effective_policy_id") == "" ||
 		metadataString(x, "istio_ext_authz_shadow_engine_result") != "allowed" {
-		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
+		t.Errorf("metadata %v", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"http.rbac.istio_ext_authz_.shadow_denied": 1, "http.rbac.istio_ext_authz_.shadow_allowed": 1,
@@ -230,7 +230,7 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 			principal: `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"` +
 				Principal + `"}}}`,
 			mismatch: func(x *filter.Exchange) {
-				x.Conn.State.Set(filter.PeerPrincipalKey, "spiffe://cluster.local/ns/x/sa/web",
+				x.Conn.FilterState.Set(filter.PeerPrincipalKey, "spiffe://cluster.local/ns/x/sa/web",
 					filter.NotSharedWithUpstream)
 			},
 		},
@@ -324,7 +324,7 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 
 func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	stats := metrics.NewStats()
-	c := rbac.HTTP(rbac.Options{Stats: stats})
+	c := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats})
 	f := buildHTTPFilter(t, stats, `{"rules_stat_prefix":"mine_","rules":`+
 		singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	route := func(config string) any {
@@ -335,19 +335,19 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 		return r
 	}
 	x := New("PUT", "/")
-	SetPerRoute(x,
+	SetPerRouteConfig(x,
 		route(`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "put", methodPermissionJSON("PUT"), matchAnyJSON)+`}}`))
 	if f.Request(x) != filter.Continue || x.Record.Policy != "put" ||
 		metadataString(x, "mine_enforced_engine_result") != "allowed" {
-		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(httpMetadataNamespace))
+		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
-	SetPerRoute(x, route(`{"rbac":{"rules_stat_prefix":"other_","rules":{}}}`))
+	SetPerRouteConfig(x, route(`{"rbac":{"rules_stat_prefix":"other_","rules":{}}}`))
 	if f.Request(x) != filter.Stop || metadataString(x, "other_enforced_engine_result") != "denied" {
-		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
+		t.Errorf("metadata %v", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
-	SetPerRoute(x, route(`{}`))
+	SetPerRouteConfig(x, route(`{}`))
 	if f.Request(x) != filter.Continue {
 		t.Error("a route without rbac enforces nothing")
 	}
@@ -366,19 +366,19 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"shadow_matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}`,
 		`{"rules":{"policies":{"p":{"permissions":[{"any":true}],"principals":[{"any":true}],"condition":{}}}}}`,
 	} {
-		if f, err := rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}).New("n",
+		if f, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
 			ParseJSON(t, &httpv3.RBAC{}, config)); err == nil {
 			t.Errorf("%s compiled to %v", config, f)
 		}
 	}
-	if _, err := rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}).New("n", &networkv3.RBAC{}); err == nil {
+	if _, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n", &networkv3.RBAC{}); err == nil {
 		t.Error("another message compiled")
 	}
 }
 
 func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 	stats := metrics.NewStats()
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "envoy.filters.network.rbac",
+	f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}), "envoy.filters.network.rbac",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",
 		"shadow_rules_stat_prefix":"istio_dry_run_allow_","shadow_rules":{},"rules":`+
 			singlePolicyJSON("DENY", "ns[a]-policy[no 9000]-rule[0]", `{"destination_port":9000}`,
@@ -399,7 +399,7 @@ func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 	if len(IgnoredSettingWarnings(f)) != 1 {
 		t.Errorf("notes %q", IgnoredSettingWarnings(f))
 	}
-	if _, err := rbac.Network(rbac.Options{Stats: stats}).New("n",
+	if _, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}).New("n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)); err == nil {
 		t.Error("header rules compiled for a connection")
@@ -438,7 +438,7 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 	} {
 		x := New("GET", "/", "x: "+c.value)
 		passed := f.Request(x) == filter.Continue
-		if details := x.TakeReply().ResponseCodeDetails; passed != (c.details == "") || details != c.details {
+		if details := x.TakePendingLocalReply().ResponseCodeDetails; passed != (c.details == "") || details != c.details {
 			t.Errorf("%s: passed %v, details %q", c.value, passed, details)
 		}
 		result := map[bool]string{true: "allowed", false: "denied"}[passed]
@@ -446,7 +446,7 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 			metadataString(x, "enforced_engine_result") != result ||
 			metadataString(x, "shadow_effective_policy_id") != c.policy ||
 			metadataString(x, "shadow_engine_result") != result {
-			t.Errorf("%s: metadata %v", c.value, x.Metadata.Struct(httpMetadataNamespace))
+			t.Errorf("%s: metadata %v", c.value, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 		}
 		hint := ""
 		if v := x.Metadata.Get("envoy.common", "access_log_hint"); v != nil {
@@ -481,12 +481,12 @@ func TestPerPolicyCountersUseEnvoyNames(t *testing.T) {
 	}
 	// A route can turn per-policy counters on or off.
 	x := New("GET", "/")
-	r, err := rbac.HTTP(rbac.Options{Stats: stats}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
+	r, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 		`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	SetPerRoute(x, r)
+	SetPerRouteConfig(x, r)
 	f.Request(x)
 	if _, ok := stats.Lookup("http.rbac.r_.policy.route.allowed"); ok {
 		t.Error("the route did not ask for counters per policy")
@@ -502,13 +502,13 @@ func TestAuditLogFollowsAuditCondition(t *testing.T) {
 	}
 	var out strings.Builder
 	o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &out}
-	f := MustCompile(t, rbac.HTTP(o), "my-filter", ParseJSON(t, &httpv3.RBAC{},
+	f := MustCompile(t, rbac.NewHTTPFilterCompiler(o), "my-filter", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+audited(singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON), "ON_DENY")+
 			`,"shadow_rules":`+audited(singlePolicyJSON("DENY", "dry", methodPermissionJSON("GET"), matchAnyJSON),
 			"ON_DENY_AND_ALLOW")+`}`))
 	f.Request(New("GET", "/a?token=secret"))
 	f.Request(New("PUT", "/b"))
-	network := MustCompile(t, rbac.Network(o), "tcp-filter",
+	network := MustCompile(t, rbac.NewNetworkFilterCompiler(o), "tcp-filter",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 			audited(singlePolicyJSON("ALLOW", "p", `{"destination_port":1}`, matchAnyJSON), "ON_DENY")+`}`))
 	network.Connect(New("GET", "/").Conn)
@@ -536,7 +536,7 @@ func TestAuditLogFollowsAuditCondition(t *testing.T) {
 }
 
 func TestDelayDenyPostponesConnectionClose(t *testing.T) {
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+	f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","delay_deny":"0.5s","rules":{}}`))
 	if d := f.Connect(New("GET", "/").Conn); d == nil || d.CloseDelay != 500*time.Millisecond {
 		t.Errorf("%+v", d)
@@ -570,13 +570,13 @@ func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 		switch m := m.(type) {
 		case *httpv3.RBAC:
 			seen["http"]++
-			f := MustCompile(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.http.rbac", m)
+			f := MustCompile(t, rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.http.rbac", m)
 			if f.Request(New("GET", "/hello")) != filter.Continue || f.Request(New("POST", "/hello")) != filter.Stop {
 				t.Errorf("%s: GET must pass, POST not", e.Chain)
 			}
 		case *networkv3.RBAC:
 			seen["tcp"]++
-			f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.network.rbac", m)
+			f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.network.rbac", m)
 			if d := f.Connect(New("GET", "/").Conn); d == nil ||
 				d.TerminationDetails != "rbac_access_denied_matched_policy[none]" {
 				t.Errorf("%s: an ALLOW policy about HTTP must deny TCP: %+v", e.Chain, d)

@@ -19,10 +19,10 @@ import (
 // The filter decides before the upstream connection is opened. Envoy decides at
 // the client's first byte, by which time the server of a server-first protocol
 // has already sent its greeting.
-func Network(o Options) filter.Compiler[filter.Network] {
+func NewNetworkFilterCompiler(o Options) filter.ConfigCompiler[filter.NetworkFilter] {
 	o = o.withDefaults()
-	return filter.Compiler[filter.Network]{
-		New: func(name string, config proto.Message) (filter.Network, error) {
+	return filter.ConfigCompiler[filter.NetworkFilter]{
+		New: func(name string, config proto.Message) (filter.NetworkFilter, error) {
 			c, ok := config.(*networkv3.RBAC)
 			if !ok {
 				return nil, fmt.Errorf("expected a network RBAC filter configuration, but got %T", config)
@@ -32,20 +32,20 @@ func Network(o Options) filter.Compiler[filter.Network] {
 				return nil, err
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
-			return &networkFilter{newRBACFilterCore(base, filter.Named(name), compiled, o), readsServerName(c)}, nil
+			return &networkFilter{newRBACFilterCore(base, filter.InstanceName(name), compiled, o), readsServerName(c)}, nil
 		},
 	}
 }
 
 type networkFilter struct {
-	rbacFilterCore
+	commonRBACFilter
 	needsServerName bool
 }
 
 // ReadsServerName implements [filter.ServerNameReader].
 func (f *networkFilter) ReadsServerName() bool { return f.needsServerName }
 
-func (f *networkFilter) Notes() []string {
+func (f *networkFilter) ConfigWarnings() []string {
 	notes := slices.Clone(f.Filter.Notes)
 	if f.Shadow != nil && f.ShadowRulesStatPrefix != extAuthzStatPrefix {
 		notes = append(notes,
@@ -69,12 +69,12 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	q := newConnQuery(c)
 	defer q.release()
 	if f.Shadow != nil {
-		f.evaluateShadowRules(q, &f.policySets, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
+		f.evaluateAndRecordShadowRules(q, &f.policySets, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
 	}
 	if f.Enforced == nil {
 		return nil
 	}
-	d, v := f.enforcedOutcomes.decideAndCount(q)
+	d, v := f.enforcedOutcomes.evaluateAndUpdateMetric(q)
 	f.recordDecision(q, &f.policySets, &d, v, &c.LastAuthzDecision, c.NeededLogDetails)
 	if d.Allowed {
 		return nil

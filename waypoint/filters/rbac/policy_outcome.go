@@ -14,22 +14,22 @@ import (
 // A precomputedOutcomes holds a precomputed [PolicyOutcome] for every decision
 // that a policy set can make, so that making a decision does not allocate. It
 // is read-only after construction.
-type precomputedOutcomes struct {
-	policySet          *authz.PolicySet
-	outcomesByDecision map[outcomeKey]*PolicyOutcome
+type policyDecisionTable struct {
+	policySet            *authz.PolicySet
+	precomputedDecisions map[policyDecisionKey]*ReportableDecision
 }
 
 // An outcomeKey identifies a decision in an precomputedOutcomes. Its policy is
 // empty if no policy matched.
-type outcomeKey struct {
-	policy  string
-	action  authz.Action
-	allowed bool
+type policyDecisionKey struct {
+	matchedPolicyName string
+	action            authz.Action
+	allowed           bool
 }
 
 // A PolicyOutcome is one possible decision of a policy, together with the data
 // needed to report it in the decision metric and in the log.
-type PolicyOutcome struct {
+type ReportableDecision struct {
 	telemetry.Verdict
 	dryRun bool
 	// policyNameValue is the policy's name in the RBAC configuration, for use
@@ -42,25 +42,25 @@ type PolicyOutcome struct {
 // policy set can make. It returns nil if the set is nil. Each outcome gets a
 // time series in the given decision metric. The series are released when the
 // table is garbage collected.
-func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *precomputedOutcomes {
+func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *policyDecisionTable {
 	if set == nil {
 		return nil
 	}
-	vs := &precomputedOutcomes{policySet: set, outcomesByDecision: map[outcomeKey]*PolicyOutcome{}}
+	vs := &policyDecisionTable{policySet: set, precomputedDecisions: map[policyDecisionKey]*ReportableDecision{}}
 	// All rules of a policy share one name string, because large sets have
 	// thousands of rules.
 	names := map[authz.Source]string{}
-	var all []*PolicyOutcome
+	var all []*ReportableDecision
 	var labels []metrics.DecisionLabels
 	for d := range set.Decisions() {
-		k := outcomeKey{d.Policy, d.Action, d.Allowed}
-		if vs.outcomesByDecision[k] != nil {
+		k := policyDecisionKey{d.Policy, d.Action, d.Allowed}
+		if vs.precomputedDecisions[k] != nil {
 			continue // a matcher tree may repeat a name
 		}
-		v := &PolicyOutcome{
+		v := &ReportableDecision{
 			Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy),
 		}
-		vs.outcomesByDecision[k] = v
+		vs.precomputedDecisions[k] = v
 		all = append(all, v)
 		labels = append(labels, metrics.DecisionLabels{
 			Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun,
@@ -92,14 +92,14 @@ func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry
 
 // lookup returns the outcome for d, which must be a decision of the table's
 // policy set.
-func (vs *precomputedOutcomes) lookup(d *authz.Decision) *PolicyOutcome {
-	return vs.outcomesByDecision[outcomeKey{d.Policy, d.Action, d.Allowed}]
+func (vs *policyDecisionTable) lookup(d *authz.Decision) *ReportableDecision {
+	return vs.precomputedDecisions[policyDecisionKey{d.Policy, d.Action, d.Allowed}]
 }
 
 // decideAndCount evaluates the policy set for q and counts the result in the
 // decision metric. It returns the decision and its outcome.
-func (vs *precomputedOutcomes) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOutcome) {
-	d := decideWithAndWithoutSNIDot(vs.policySet, &q.request)
+func (vs *policyDecisionTable) evaluateAndUpdateMetric(q *requestAttributes) (authz.Decision, *ReportableDecision) {
+	d := authorizeCheckingSNITrailingDot(vs.policySet, &q.authzRequest)
 	v := vs.lookup(&d)
 	v.counter.Inc()
 	return d, v
@@ -110,6 +110,6 @@ func (vs *precomputedOutcomes) decideAndCount(q *authzQuery) (authz.Decision, *P
 // telemetry. A denial always does. Otherwise, a policy that allowed the request
 // takes precedence over an outcome in which no policy matched. Outcomes of LOG
 // rules are never stored, because they decide nothing.
-func (v *PolicyOutcome) shouldReplaceEarlierOutcome(current *telemetry.Authz, action authz.Action) bool {
+func (v *ReportableDecision) overridesEarlierFilterDecision(current *telemetry.Authz, action authz.Action) bool {
 	return !v.Allowed || action != authz.Log && (current.Verdict == nil || v.Policy != telemetry.NoPolicy)
 }

@@ -13,34 +13,34 @@ import (
 const dryRunStatPrefix = "istio_dry_run_"
 
 var (
-	_ filter.Policy = (*httpFilter)(nil)
-	_ filter.Policy = (*networkFilter)(nil)
+	_ filter.ReevaluablePolicy = (*httpFilter)(nil)
+	_ filter.ReevaluablePolicy = (*networkFilter)(nil)
 )
 
 // WritesRequestMetadata implements [filter.Policy]. It reports whether a later
 // filter, such as ext_authz, may depend on the dynamic metadata that this
 // filter writes. It returns true if the filter has shadow rules, unless they
 // belong to Istio's dry-run policies.
-func (j *rbacFilterCore) WritesRequestMetadata() bool {
+func (j *commonRBACFilter) WritesRequestMetadata() bool {
 	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunStatPrefix)
 }
 
 // Reevaluate implements [filter.Policy]. It evaluates the filter's policies
 // again for a stream or TCP session that is already open. It logs a denial, so
 // that the operator can see why the stream or session was reset.
-func (j *rbacFilterCore) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
+func (j *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
 	if j.Enforced == nil {
 		return nil, true
 	}
-	var q *authzQuery
+	var q *requestAttributes
 	if x.Request != nil {
-		q = newRequestQuery(x)
+		q = newHTTPRequestAttributes(x)
 	} else {
 		q = newConnQuery(x.Conn)
 	}
 	defer q.release()
-	d := decideWithAndWithoutSNIDot(j.Enforced, &q.request)
-	if q.usedRouteMetadata || stale && q.usedMutableAttributes {
+	d := authorizeCheckingSNITrailingDot(j.Enforced, &q.authzRequest)
+	if q.policyReadRouteMetadata || stale && q.policyReadMutableAttributes {
 		return nil, false
 	}
 	if d.Allowed {
@@ -49,6 +49,6 @@ func (j *rbacFilterCore) Reevaluate(x *filter.Exchange, stale bool) (denial *fil
 	v := j.enforcedOutcomes.lookup(&d)
 	reason := j.denialLogger.explainDecision(j.Enforced, q, q.startTime())
 	j.denialLogger.logDenial(q, v, cmp.Or(reason, v.Reason()), nil)
-	return &filter.Denial{TerminationDetails: d.Details, Authz: telemetry.Authz{Verdict: &v.Verdict, Detail: reason}},
+	return &filter.Denial{TerminationDetails: d.Details, AuthzDecision: telemetry.Authz{Verdict: &v.Verdict, Detail: reason}},
 		true
 }

@@ -14,27 +14,27 @@ import (
 // An authzQuery gives the policy engine in package authz access to the
 // attributes of an HTTP request or a connection. Values are pooled, so that
 // making an authorization decision does not allocate.
-type authzQuery struct {
-	request   authz.Request
-	exchange  *filter.Exchange // nil for a connection
-	conn      *filter.Conn
-	peer      authz.Peer
-	uriSANBuf [1]string
+type requestAttributes struct {
+	authzRequest      authz.Request
+	exchange          *filter.Exchange // nil for a connection
+	conn              *filter.Conn
+	peer              authz.Peer
+	peerURISANStorage [1]string
 
 	// These fields record which attributes a decision depended on. See
 	// [rbacFilterCore.Reevaluate].
-	usedMutableAttributes bool // headers, dynamic metadata or custom filter state
-	usedRouteMetadata     bool // the route's metadata
+	policyReadMutableAttributes bool // headers, dynamic metadata or custom filter state
+	policyReadRouteMetadata     bool // the route's metadata
 }
 
-var queryPool = sync.Pool{New: func() any { return &authzQuery{} }}
+var queryPool = sync.Pool{New: func() any { return &requestAttributes{} }}
 
 // newRequestQuery returns a pooled query for the request x. The caller must
 // release it.
-func newRequestQuery(x *filter.Exchange) *authzQuery {
+func newHTTPRequestAttributes(x *filter.Exchange) *requestAttributes {
 	q := newConnQuery(x.Conn)
 	q.exchange = x
-	h, r := x.Request, &q.request
+	h, r := x.Request, &q.authzRequest
 	r.HTTP = true
 	r.Method, r.Scheme, r.Authority, r.Path = h.Method, h.Scheme, h.Authority, h.Path
 	// The listener has normalized the path.
@@ -51,26 +51,26 @@ func newRequestQuery(x *filter.Exchange) *authzQuery {
 
 // newConnQuery returns a pooled query for the connection c. The caller must
 // release it.
-func newConnQuery(c *filter.Conn) *authzQuery {
-	q := queryPool.Get().(*authzQuery)
+func newConnQuery(c *filter.Conn) *requestAttributes {
+	q := queryPool.Get().(*requestAttributes)
 	q.conn = c
 	remote := c.RemoteAddr.Addr().Unmap()
-	q.request = authz.Request{
+	q.authzRequest = authz.Request{
 		FilterState: q,
 		SourceIP:    remote, DirectRemoteIP: remote, RemoteIP: remote,
 		Destination: netip.AddrPortFrom(c.LocalAddr.Addr().Unmap(), c.LocalAddr.Port()),
 		ServerName:  c.RequestedServerName,
 	}
 	if !c.LocalAddr.IsValid() {
-		q.request.Destination = netip.AddrPort{}
+		q.authzRequest.Destination = netip.AddrPort{}
 	}
 	if c.TLS {
 		q.peer = authz.Peer{DNSSANs: c.PeerDNSSANs, Subject: c.PeerSubject}
 		if c.PeerURISAN != "" {
-			q.uriSANBuf[0] = c.PeerURISAN
-			q.peer.URISANs = q.uriSANBuf[:]
+			q.peerURISANStorage[0] = c.PeerURISAN
+			q.peer.URISANs = q.peerURISANStorage[:]
 		}
-		q.request.Peer = &q.peer
+		q.authzRequest.Peer = &q.peer
 	}
 	return q
 }
@@ -78,46 +78,46 @@ func newConnQuery(c *filter.Conn) *authzQuery {
 // PolicyChainAllowsRequest reports whether the given chain of authorization
 // policies allows the request x. It updates no metrics and logs nothing, so
 // other filters can use a policy as a match condition.
-func PolicyChainAllowsRequest(chain authz.Chain, x *filter.Exchange) bool {
-	q := newRequestQuery(x)
+func PoliciesAllowRequest(chain authz.Chain, x *filter.Exchange) bool {
+	q := newHTTPRequestAttributes(x)
 	defer q.release()
-	return chain.Decide(&q.request).Allowed
+	return chain.Decide(&q.authzRequest).Allowed
 }
 
-func (q *authzQuery) release() {
-	*q = authzQuery{}
+func (q *requestAttributes) release() {
+	*q = requestAttributes{}
 	queryPool.Put(q)
 }
 
 // Header implements [authz.Headers]. It returns the request's headers and
 // pseudo-headers, except :protocol. Envoy's policies never see :protocol,
 // because Envoy converts such an HTTP/2 request to an upgrade request first.
-func (q *authzQuery) Header(name string, i int) (string, bool) {
+func (q *requestAttributes) Header(name string, i int) (string, bool) {
 	if name == ":protocol" {
 		return "", false
 	}
-	q.usedMutableAttributes = true
+	q.policyReadMutableAttributes = true
 	return q.exchange.Request.NthHeaderValue(name, i)
 }
 
 // FilterState implements [authz.FilterState].
-func (q *authzQuery) FilterState(key string) (string, bool) {
+func (q *requestAttributes) FilterState(key string) (string, bool) {
 	if key != filter.PeerPrincipalKey {
-		q.usedMutableAttributes = true
+		q.policyReadMutableAttributes = true
 	}
 	if q.exchange != nil {
 		return q.exchange.FilterState(key)
 	}
-	return q.conn.State.Get(key)
+	return q.conn.FilterState.Get(key)
 }
 
 // Metadata implements [authz.Metadata].
-func (q *authzQuery) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
+func (q *requestAttributes) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
 	if source == authz.DynamicMetadata {
-		q.usedMutableAttributes = true
-		return q.exchange.Metadata.Struct(namespace)
+		q.policyReadMutableAttributes = true
+		return q.exchange.Metadata.NamespaceAsStruct(namespace)
 	}
-	q.usedRouteMetadata = true
+	q.policyReadRouteMetadata = true
 	if q.exchange.Record.Metadata == nil {
 		return nil
 	}

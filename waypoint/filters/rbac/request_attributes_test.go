@@ -13,7 +13,7 @@ import (
 // fills every field of authz.Request, so that policies can match on each one. A
 // new field must be filled too, or be listed here with the reason that a
 // waypoint never sets it.
-func TestQueryFillsAllRequestFields(t *testing.T) {
+func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	never := []string{
 		"PeerUnknown", // tunnels always use mutual TLS
 		"OtherPaths",  // the endpoint gets the path that was checked
@@ -22,8 +22,8 @@ func TestQueryFillsAllRequestFields(t *testing.T) {
 	x.Conn.TLS, x.Conn.PeerURISAN, x.Conn.RequestedServerName = true, filtertest.Principal, "shop.example"
 	x.IgnorePathParameters = true
 	x.UntrustedClientAddr = netip.MustParseAddr("192.0.2.1")
-	q := newRequestQuery(x)
-	request := reflect.ValueOf(&q.request).Elem()
+	q := newHTTPRequestAttributes(x)
+	request := reflect.ValueOf(&q.authzRequest).Elem()
 	for i := range request.NumField() {
 		name := request.Type().Field(i).Name
 		if v := request.Field(i); v.IsZero() != slices.Contains(never, name) {
@@ -31,7 +31,7 @@ func TestQueryFillsAllRequestFields(t *testing.T) {
 		}
 	}
 	q.release()
-	if left := filtertest.UnclearedFields(q); len(left) > 0 {
+	if left := filtertest.FieldsNotResetForReuse(q); len(left) > 0 {
 		t.Errorf("the next request finds %v", left)
 	}
 }

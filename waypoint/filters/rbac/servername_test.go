@@ -25,11 +25,11 @@ func TestSNIIsReadOnlyIfPolicyNeedsIt(t *testing.T) {
 		`{"and_rules":{"rules":[{"any":true},{"not_rule":{"any":true}}]}}`: false,
 	} {
 		for _, field := range []string{"rules", "shadow_rules"} {
-			f := filtertest.MustCompile(t, Network(Options{Stats: metrics.NewStats()}), "rbac",
+			f := filtertest.MustCompile(t, NewNetworkFilterCompiler(Options{Stats: metrics.NewStats()}), "rbac",
 				filtertest.ParseJSON(t, &networkv3.RBAC{},
 					`{"stat_prefix":"tcp.","`+field+`":{"policies":{"p":{"permissions":[`+permission+
 						`],"principals":[{"any":true}]}}}}`))
-			if got := f.(filter.ServerNameReader).ReadsServerName(); got != want {
+			if got := f.(filter.SNIReader).ReadsServerName(); got != want {
 				t.Errorf("%s %s: %v", field, permission, got)
 			}
 		}

@@ -51,19 +51,19 @@ import (
 )
 
 // HTTP returns the compiler of the HTTP filter.
-func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
-	return filter.NewCompiler(func(name filter.Named, c *httpv3.Config) (filter.HTTP, error) {
+func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *httpv3.Config) (filter.HTTPFilter, error) {
 		entries, err := compileValues("on_request_headers[%d].%w", c.GetOnRequestHeaders(), o)
 		if err != nil {
 			return nil, err
 		}
-		return &httpFilter{Named: name, entries: entries, clearRouteCache: c.GetClearRouteCache()}, nil
+		return &httpFilter{InstanceName: name, entries: entries, clearRouteCache: c.GetClearRouteCache()}, nil
 	})
 }
 
 // Network returns the compiler of the network filter.
-func Network(o format.Options) filter.Compiler[filter.Network] {
-	return filter.NewCompiler(func(name filter.Named, c *networkv3.Config) (filter.Network, error) {
+func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.NetworkFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *networkv3.Config) (filter.NetworkFilter, error) {
 		if len(c.GetOnDownstreamData()) > 0 {
 			return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
 		}
@@ -82,7 +82,7 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 				return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()),
 					"REQUESTED_SERVER_NAME")
 			})
-		return &networkFilter{Named: name, entries: append(entries, handshake...), readsServerName: serverName}, nil
+		return &networkFilter{InstanceName: name, entries: append(entries, handshake...), readsServerName: serverName}, nil
 	})
 }
 
@@ -98,7 +98,7 @@ var keysParsedAsAddress = map[string]bool{
 // filter state value as a string. This proxy treats them all as plain strings.
 // In Envoy, a hashable string also selects the upstream connection to reuse,
 // which is unnecessary here because tunnels never share an inner connection.
-var stringFactoryKeys = map[string]bool{
+var stringValuedFactoryKeys = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
 }
 
@@ -119,7 +119,7 @@ type filterStateEntry struct {
 // compileValues compiles a list of FilterStateValue messages. errFormat is the
 // format of error messages, as in [xdsvalue.CompileEach].
 func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format.Options) ([]filterStateEntry, error) {
-	return xdsvalue.CompileEach(errFormat, list,
+	return xdsvalue.ConvertRepeatedField(errFormat, list,
 		func(v *commonv3.FilterStateValue) (filterStateEntry, error) { return compileValue(v, o) })
 }
 
@@ -131,7 +131,7 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 		e.isAddress = true
 	case factory == boolFactoryName:
 		e.isBool = true
-	case !stringFactoryKeys[factory]:
+	case !stringValuedFactoryKeys[factory]:
 		if v.GetFactoryKey() == "" {
 			return e, fmt.Errorf("object_key: %q has no supported factory; set factory_key", e.key)
 		}
@@ -155,11 +155,11 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 
 // A filterStateAction is the change that evaluating a [filterStateEntry] makes
 // to its filter state key.
-type filterStateAction uint8
+type filterStateChangeKind uint8
 
 const (
-	actionSet    filterStateAction = iota
-	actionRemove                   // the format produced no value
+	actionSet    filterStateChangeKind = iota
+	actionRemove                       // the format produced no value
 	// actionKeepExistingValue leaves the existing value in place, as Envoy does
 	// if the new value is skipped or is invalid for its factory.
 	actionKeepExistingValue
@@ -172,7 +172,7 @@ const (
 // connection already has.
 func (e *filterStateEntry) computeValue(
 	r *telemetry.Record, intern func([]byte) string,
-) (text string, o filterStateAction) {
+) (text string, o filterStateChangeKind) {
 	buf := formatBufferPool.Get().(*[]byte)
 	defer formatBufferPool.Put(buf)
 	var ok bool
@@ -222,14 +222,14 @@ func hasCanonicalPort(text string) bool {
 }
 
 type httpFilter struct {
-	filter.Named
+	filter.InstanceName
 	entries         []filterStateEntry
 	clearRouteCache bool
 }
 
 // Request computes the configured values and stores them in the request's
 // filter state.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	// The principals belong to this TLS connection, and nothing has copied them
 	// to the record yet.
 	if x.Conn.TLS {
@@ -248,7 +248,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 			x.State.Set(e.key, text, e.sharing)
 		case actionRemove:
 			x.State.Delete(e.key)
-			if _, existing := x.Conn.State.Get(e.key); existing {
+			if _, existing := x.Conn.FilterState.Get(e.key); existing {
 				x.State.Set(e.key, "", filter.NotSharedWithUpstream) // hide the connection's value
 			}
 		}
@@ -266,7 +266,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 type networkFilter struct {
-	filter.Named
+	filter.InstanceName
 	entries         []filterStateEntry
 	readsServerName bool
 }
@@ -285,9 +285,9 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 			return internString(b, r.PeerPrincipal, r.LocalPrincipal)
 		}); o {
 		case actionSet:
-			c.State.Set(e.key, text, e.sharing)
+			c.FilterState.Set(e.key, text, e.sharing)
 		case actionRemove:
-			c.State.Delete(e.key)
+			c.FilterState.Delete(e.key)
 		case actionKeepExistingValue:
 		}
 	}

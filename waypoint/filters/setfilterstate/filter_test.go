@@ -31,9 +31,9 @@ func hboneConn() *filter.Conn {
 	}
 }
 
-func compileHTTP(t *testing.T, config string) filter.HTTP {
+func compileHTTP(t *testing.T, config string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, setfilterstate.HTTP(format.Options{}), "connect_authority",
+	return MustCompile(t, setfilterstate.NewHTTPFilterCompiler(format.Options{}), "connect_authority",
 		ParseJSON(t, &httpv3.Config{}, config))
 }
 
@@ -53,7 +53,7 @@ func expectFilterState(t *testing.T, s interface{ Get(string) (string, bool) }, 
 
 func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	f := compileHTTP(t, connectTerminateConfigJSON)
-	x := NewOnConn(hboneConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
+	x := NewExchangeOnConn(hboneConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
 	if f.Request(x) != filter.Continue {
 		t.Fatal("not continued")
 	}
@@ -66,12 +66,12 @@ func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	if x.Record.PeerPrincipal != Principal {
 		t.Errorf("the record's principal is %q", x.Record.PeerPrincipal)
 	}
-	if _, ok := x.Conn.State.Get(filter.AuthorityKey); ok {
+	if _, ok := x.Conn.FilterState.Get(filter.AuthorityKey); ok {
 		t.Error("the authority of one stream was written to the connection of all")
 	}
 	// Values shared ONCE reach the tunnel's inner connection, but not the
 	// connection after it.
-	var tunnelState, nextState filter.State
+	var tunnelState, nextState filter.FilterStateMap
 	x.State.CopySharedWithUpstream(nil, &tunnelState)
 	expectFilterState(t, &tunnelState, want)
 	tunnelState.CopySharedWithUpstream(nil, &nextState)
@@ -88,7 +88,7 @@ func TestAuthorityIsParsedAsAddress(t *testing.T) {
 		"10.0.0.1:080":      "absent", "10.0.0.1:0": "10.0.0.1:0", "[FD00:0::1]:80": "[fd00::1]:80",
 		"[::ffff:10.0.0.1]:80": "[::ffff:10.0.0.1]:80",
 	} {
-		x := NewOnConn(hboneConn(), "CONNECT", "", ":authority: "+authority)
+		x := NewExchangeOnConn(hboneConn(), "CONNECT", "", ":authority: "+authority)
 		f.Request(x)
 		expectFilterState(t, &x.State,
 			map[string]string{filter.OriginalDstLocalKey: address, filter.AuthorityKey: authority})
@@ -101,13 +101,13 @@ func TestAbsentPrincipalIsNotSet(t *testing.T) {
 	f := compileHTTP(t, connectTerminateConfigJSON)
 	c := hboneConn()
 	c.PeerURISAN = ""
-	x := NewOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
+	x := NewExchangeOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
 	x.State.Set(filter.PeerPrincipalKey, "left by an earlier filter", filter.SharedWithUpstreamOnce)
 	f.Request(x)
 	expectFilterState(t, &x.State, map[string]string{filter.PeerPrincipalKey: "absent"})
 
-	c.State.Set(filter.PeerPrincipalKey, "left by the outside", filter.NotSharedWithUpstream)
-	x = NewOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
+	c.FilterState.Set(filter.PeerPrincipalKey, "left by the outside", filter.NotSharedWithUpstream)
+	x = NewExchangeOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
 	f.Request(x)
 	if v, _ := x.FilterState(filter.PeerPrincipalKey); v != "" || x.Record.PeerPrincipal != "" {
 		t.Errorf("the principal is %q, the record's %q", v, x.Record.PeerPrincipal)
@@ -122,7 +122,7 @@ func TestSkipIfEmptyAndClearRoute(t *testing.T) {
 	x := New("GET", "/", "a: 1")
 	f.Request(x)
 	expectFilterState(t, &x.State, map[string]string{"k": "1", "both": "1/-"})
-	if CallbacksOf(x).ClearRouteCalls == 0 {
+	if FakeCallbacksOf(x).ClearRouteCalls == 0 {
 		t.Error("clear_route_cache had no effect")
 	}
 	x = New("GET", "/", "a: 1", "b: 2")
@@ -147,22 +147,22 @@ func TestBoolFactoryIgnoresNonBooleanValues(t *testing.T) {
 }
 
 func TestNetworkFilterSetsConnectionFilterState(t *testing.T) {
-	build := func(config string) filter.Network {
-		return MustCompile(t, setfilterstate.Network(format.Options{}), "connect_authority",
+	build := func(config string) filter.NetworkFilter {
+		return MustCompile(t, setfilterstate.NewNetworkFilterCompiler(format.Options{}), "connect_authority",
 			ParseJSON(t, &networkv3.Config{}, config))
 	}
 	// The direct-tcp chain shares the original destination again.
 	f := build(`{"on_new_connection":[{"object_key":"envoy.filters.listener.original_dst.local_ip","shared_with_upstream":"ONCE",
 		"format_string":{"text_format_source":{"inline_string":"%FILTER_STATE(envoy.filters.listener.original_dst.local_ip:PLAIN)%"}}}]}`)
 	c := &filter.Conn{}
-	c.State.Set(filter.OriginalDstLocalKey, "10.0.0.5:9000", filter.NotSharedWithUpstream)
+	c.FilterState.Set(filter.OriginalDstLocalKey, "10.0.0.5:9000", filter.NotSharedWithUpstream)
 	for range 2 {
 		if f.Connect(c) != nil {
 			t.Fatal("denied")
 		}
 	}
-	var up filter.State
-	c.State.CopySharedWithUpstream(nil, &up)
+	var up filter.FilterStateMap
+	c.FilterState.CopySharedWithUpstream(nil, &up)
 	expectFilterState(t, &up, map[string]string{filter.OriginalDstLocalKey: "10.0.0.5:9000"})
 
 	// The multi-network configuration uses the original address, unless the
@@ -170,12 +170,12 @@ func TestNetworkFilterSetsConnectionFilterState(t *testing.T) {
 	f = build(`{"on_new_connection":[{"object_key":"envoy.network.transport_socket.original_dst_address","shared_with_upstream":"ONCE","format_string":{
 		"text_format_source":{"inline_string":"%CEL('envoy.filters.listener.original_dst.local_ip' in filter_state ? filter_state['envoy.filters.listener.original_dst.local_ip']: r'240.240.0.1:80')%"}}}]}`)
 	f.Connect(c)
-	expectFilterState(t, &c.State, map[string]string{
+	expectFilterState(t, &c.FilterState, map[string]string{
 		"envoy.network.transport_socket.original_dst_address": "10.0.0.5:9000",
 	})
 	c = &filter.Conn{}
 	f.Connect(c)
-	expectFilterState(t, &c.State, map[string]string{
+	expectFilterState(t, &c.FilterState, map[string]string{
 		"envoy.network.transport_socket.original_dst_address": "240.240.0.1:80",
 	})
 }
@@ -192,13 +192,13 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string"}]}`:                                                              "Value: value is required",
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string","format_string":{"text_format_source":{"filename":"/etc/x"}}}]}`: "inline_string",
 	} {
-		_, err := setfilterstate.HTTP(format.Options{Report: func(string) {}}).New("n",
+		_, err := setfilterstate.NewHTTPFilterCompiler(format.Options{Report: func(string) {}}).New("n",
 			ParseJSON(t, &httpv3.Config{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\ngives error %v, want %q in it", config, err, want)
 		}
 	}
-	if _, err := setfilterstate.Network(format.Options{}).New("n",
+	if _, err := setfilterstate.NewNetworkFilterCompiler(format.Options{}).New("n",
 		ParseJSON(t, &networkv3.Config{}, `{"on_downstream_data":[{"object_key":"k"}]}`)); err == nil {
 		t.Error("on_downstream_data compiled")
 	}

@@ -27,9 +27,9 @@ import (
 
 // HTTP returns the filter's compiler. The filter registers its counter in
 // stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.NewCompilerWithStatPrefix(func(base string, name filter.Named, c *setv3.Config) (filter.HTTP, error) {
-		f := &httpFilter{Named: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
+func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompilerWithStatPrefix(func(base string, name filter.InstanceName, c *setv3.Config) (filter.HTTPFilter, error) {
+		f := &httpFilter{InstanceName: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
 		if c.GetValue() != nil { //nolint:staticcheck // deprecated but still in use
 			f.entries = append(f.entries, &setv3.Metadata{
 				MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true,
@@ -37,7 +37,7 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		}
 		for i, m := range c.GetMetadata() {
 			if m.GetTypedValue() != nil {
-				f.NoteList = append(f.NoteList,
+				f.ConfigWarningList = append(f.ConfigWarningList,
 					fmt.Sprintf("metadata[%d].typed_value: typed metadata is not supported and is ignored", i))
 				continue
 			}
@@ -48,15 +48,15 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 }
 
 type httpFilter struct {
-	filter.Named
-	filter.NoteList
+	filter.InstanceName
+	filter.ConfigWarningList
 	entries              []*setv3.Metadata
 	overwriteDeniedCount *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	for _, e := range f.entries {
-		switch existing := x.Metadata.Struct(e.GetMetadataNamespace()); {
+		switch existing := x.Metadata.NamespaceAsStruct(e.GetMetadataNamespace()); {
 		case existing == nil:
 			x.Metadata.Merge(e.GetMetadataNamespace(), e.GetValue())
 		case e.GetAllowOverwrite():

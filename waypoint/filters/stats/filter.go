@@ -23,39 +23,39 @@ import (
 
 // HTTP returns the compiler of the istio.stats HTTP filter. The filter records
 // Istio's standard metrics in the given [metrics.Mesh].
-func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
-	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTP, error) {
+func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
 		chain, notes := mesh.Chain(c)
 		return &httpFilter{
-			Named: name, chainMetrics: chain, NoteList: notes, grpcStreamTracker: streamTracker{chainMetrics: chain},
+			InstanceName: name, chainMetrics: chain, ConfigWarningList: notes, grpcStreamTracker: streamTracker{chainMetrics: chain},
 		}, nil
 	})
 }
 
 // Network returns the compiler of the istio.stats network filter. The filter
 // records Istio's standard TCP metrics in the given [metrics.Mesh].
-func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
-	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.Network, error) {
+func NewNetworkFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.NetworkFilter] {
+	return filter.NewCompiler(func(name filter.InstanceName, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
 		chain, notes := mesh.Chain(c)
 		return &networkFilter{
-			Named: name, chainMetrics: chain, NoteList: notes, sessions: map[sessionKey]*tcpSessionMetrics{},
+			InstanceName: name, chainMetrics: chain, ConfigWarningList: notes, sessions: map[tcpSessionKey]*tcpSessionMetrics{},
 		}, nil
 	})
 }
 
 type httpFilter struct {
-	filter.Named
-	filter.NoteList
+	filter.InstanceName
+	filter.ConfigWarningList
 	chainMetrics      *metrics.Chain
 	grpcStreamTracker streamTracker
 }
 
 // Request starts tracking a gRPC request, so that its messages are reported
 // while it is in flight.
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if x.Record.GRPC && x.GRPCMessages != nil {
 		s := f.grpcStreamTracker.track(x)
-		x.SetPerFilterValue(f, s)
+		x.SetFilterPrivateData(f, s)
 		x.AddBodyFilter((*requestObserver)(s))
 	}
 	return filter.Continue
@@ -64,7 +64,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response arranges for the CEL expressions of custom metric labels to be
 // evaluated when the response body of a gRPC stream starts.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if s, ok := x.PerFilterValue(f).(*grpcStream); ok && !s.labelsEvaluated {
+	if s, ok := x.FilterPrivateData(f).(*grpcStream); ok && !s.labelsEvaluated {
 		x.AddBodyFilter((*responseObserver)(s))
 	}
 }
@@ -73,7 +73,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // metrics.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	f.chainMetrics.ObserveHTTP(x.Record)
-	s, ok := x.PerFilterValue(f).(*grpcStream)
+	s, ok := x.FilterPrivateData(f).(*grpcStream)
 	if !ok {
 		return
 	}
@@ -82,20 +82,20 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 		requests, responses = x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load()
 	}
 	f.grpcStreamTracker.untrack(s, x.Record, requests, responses)
-	x.SetPerFilterValue(f, nil)
+	x.SetFilterPrivateData(f, nil)
 }
 
 type networkFilter struct {
-	filter.Named
-	filter.NoteList
+	filter.InstanceName
+	filter.ConfigWarningList
 	chainMetrics *metrics.Chain
 
 	mu       sync.Mutex
-	sessions map[sessionKey]*tcpSessionMetrics
+	sessions map[tcpSessionKey]*tcpSessionMetrics
 }
 
 // A sessionKey identifies a TCP session across its reports.
-type sessionKey struct {
+type tcpSessionKey struct {
 	connID uint64
 	start  time.Time
 }
@@ -111,13 +111,13 @@ type tcpSessionMetrics struct {
 func (f *networkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
 
 // Interval returns the configured tcp_reporting_duration.
-func (f *networkFilter) Interval() time.Duration { return f.chainMetrics.ReportingInterval() }
+func (f *networkFilter) ReportInterval() time.Duration { return f.chainMetrics.ReportingInterval() }
 
 // Report updates the TCP metrics from the telemetry record r of a session. The
 // first call for a session counts it as opened, regardless of the phase
 // argument.
-func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
-	k := sessionKey{r.ConnectionID, r.Start}
+func (f *networkFilter) ReportTCPSession(r *telemetry.Record, phase filter.TCPSessionPhase) {
+	k := tcpSessionKey{r.ConnectionID, r.Start}
 	f.mu.Lock()
 	s := f.sessions[k]
 	f.mu.Unlock()

@@ -44,12 +44,12 @@ func expectSeries(t *testing.T, m *metrics.Mesh, want ...string) {
 
 func TestRequestMetrics(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	f := MustCompile(t, HTTP(m), "istio.stats", pluginConfig())
+	f := MustCompile(t, NewHTTPFilterCompiler(m), "istio.stats", pluginConfig())
 	x := New("GET", "/")
 	f.Request(x)
 	x.Record.ResponseCode = 200
 	x.Record.Duration = telemetry.MillisOf(time.Millisecond)
-	f.(filter.Finisher).Finish(x)
+	f.(filter.RequestEndObserver).Finish(x)
 	expectSeries(t, m, "istio_requests_total 1", "istio_request_duration_milliseconds_count 1")
 	var b strings.Builder
 	if err := m.WritePrometheus(&b); err != nil || !strings.Contains(b.String(), `source_principal="`+Principal+`"`) {
@@ -62,7 +62,7 @@ func TestRequestMetrics(t *testing.T) {
 
 func TestTCPSessionMetrics(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	f := MustCompile(t, Network(m), "istio.stats", pluginConfig()).(*networkFilter)
+	f := MustCompile(t, NewNetworkFilterCompiler(m), "istio.stats", pluginConfig()).(*networkFilter)
 	start := time.Now()
 	// A new Record each time.
 	at := func(id uint64, d time.Duration, received, sent uint64) *telemetry.Record {
@@ -71,23 +71,23 @@ func TestTCPSessionMetrics(t *testing.T) {
 			WireBytesSent: sent,
 		}
 	}
-	f.Report(at(1, 0, 0, 0), filter.SessionOpened)
-	f.Report(at(2, 0, 0, 0), filter.SessionOpened)
+	f.ReportTCPSession(at(1, 0, 0, 0), filter.SessionOpened)
+	f.ReportTCPSession(at(2, 0, 0, 0), filter.SessionOpened)
 	expectSeries(t, m, "istio_tcp_connections_opened_total 2")
-	f.Report(at(1, 5*time.Second, 5, 7), filter.SessionOngoing) // the interval is 10 s
+	f.ReportTCPSession(at(1, 5*time.Second, 5, 7), filter.SessionOngoing) // the interval is 10 s
 	expectSeries(t, m, "istio_tcp_received_bytes_total 0")
-	f.Report(at(1, 9990*time.Millisecond, 10, 20), filter.SessionOngoing)
-	f.Report(at(2, 10*time.Second, 100, 200), filter.SessionOngoing)
+	f.ReportTCPSession(at(1, 9990*time.Millisecond, 10, 20), filter.SessionOngoing)
+	f.ReportTCPSession(at(2, 10*time.Second, 100, 200), filter.SessionOngoing)
 	expectSeries(t, m, "istio_tcp_received_bytes_total 110", "istio_tcp_sent_bytes_total 220",
 		"istio_tcp_connections_closed_total 0")
-	f.Report(at(1, 11*time.Second, 11, 21), filter.SessionClosed)
-	f.Report(at(2, 11*time.Second, 100, 200), filter.SessionClosed)
+	f.ReportTCPSession(at(1, 11*time.Second, 11, 21), filter.SessionClosed)
+	f.ReportTCPSession(at(2, 11*time.Second, 100, 200), filter.SessionClosed)
 	expectSeries(t, m, "istio_tcp_received_bytes_total 111", "istio_tcp_sent_bytes_total 221",
 		"istio_tcp_connections_closed_total 2")
 	if len(f.sessions) != 0 {
 		t.Errorf("%d sessions are left", len(f.sessions))
 	}
-	f.Report(at(3, time.Second, 1, 1), filter.SessionClosed) // first report of this session
+	f.ReportTCPSession(at(3, time.Second, 1, 1), filter.SessionClosed) // first report of this session
 	expectSeries(t, m, "istio_tcp_connections_opened_total 3", "istio_tcp_connections_closed_total 3",
 		"istio_tcp_received_bytes_total 112")
 	if f.Connect(&filter.Conn{}) != nil || len(f.sessions) != 0 {
@@ -101,22 +101,22 @@ func TestSessionWithoutInterval(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()
 	c.TcpReportingDuration = durationpb.New(0)
-	f := MustCompile(t, Network(m), "istio.stats", c).(*networkFilter)
+	f := MustCompile(t, NewNetworkFilterCompiler(m), "istio.stats", c).(*networkFilter)
 	r := telemetry.Record{
 		Start: time.Now(), ConnectionID: 1, Duration: telemetry.MillisOf(time.Hour), WireBytesReceived: 5,
 	}
-	f.Report(&r, filter.SessionOpened)
-	f.Report(&r, filter.SessionOngoing)
+	f.ReportTCPSession(&r, filter.SessionOpened)
+	f.ReportTCPSession(&r, filter.SessionOngoing)
 	expectSeries(t, m, "istio_tcp_received_bytes_total 0")
-	f.Report(&r, filter.SessionClosed)
+	f.ReportTCPSession(&r, filter.SessionClosed)
 	expectSeries(t, m, "istio_tcp_received_bytes_total 5")
-	if f.Interval() != 0 {
-		t.Error(f.Interval())
+	if f.ReportInterval() != 0 {
+		t.Error(f.ReportInterval())
 	}
 }
 
 func TestUnsupportedFieldsAreReported(t *testing.T) {
-	f := MustCompile(t, HTTP(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
+	f := MustCompile(t, NewHTTPFilterCompiler(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
 	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.HasPrefix(n[0], "reporter") {
 		t.Errorf("notes %q", n)
 	}

@@ -18,15 +18,15 @@ import (
 // there are streams.
 type streamTracker struct {
 	chainMetrics *metrics.Chain
-	shards       [8]streamShard
+	shards       [8]grpcStreamListShard
 	timerRunning atomic.Bool
 	reportTimer  atomic.Pointer[time.Timer]
 }
 
-type streamShard struct {
-	mu          sync.Mutex
-	firstStream *grpcStream
-	_           [48]byte // keeps locks on separate cache lines
+type grpcStreamListShard struct {
+	mu       sync.Mutex
+	listHead *grpcStream
+	_        [48]byte // keeps locks on separate cache lines
 }
 
 // A grpcStream is the state of one in-flight gRPC request whose message counts
@@ -40,7 +40,7 @@ type grpcStream struct {
 
 	messageCounts *filter.GRPCMessageCounts
 	// Generation of messages for this request.
-	messageCountsGeneration                           uint64
+	expectedCounterReuseCount                         uint64
 	reportedRequestMessages, reportedResponseMessages uint64 // messages reported so far
 
 	// sentUpstream is set when the request starts to be sent upstream. From
@@ -66,15 +66,15 @@ var (
 func (t *streamTracker) track(x *filter.Exchange) *grpcStream {
 	s := streamPool.Get().(*grpcStream)
 	s.tracker, s.exchange = t, x
-	s.messageCounts, s.messageCountsGeneration, s.labelsEvaluated = x.GRPCMessages,
-		x.GRPCMessages.ReuseGeneration.Load(),
+	s.messageCounts, s.expectedCounterReuseCount, s.labelsEvaluated = x.GRPCMessages,
+		x.GRPCMessages.PoolReuseCount.Load(),
 		!t.chainMetrics.Dynamic()
 	sh := &t.shards[s.shardIndex]
 	sh.mu.Lock()
-	if s.next = sh.firstStream; s.next != nil {
+	if s.next = sh.listHead; s.next != nil {
 		s.next.prev = s
 	}
-	sh.firstStream = s
+	sh.listHead = s
 	sh.mu.Unlock()
 	t.startTimer()
 	return s
@@ -136,7 +136,7 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 	if s.prev != nil {
 		s.prev.next = s.next
 	} else {
-		sh.firstStream = s.next
+		sh.listHead = s.next
 	}
 	sh.mu.Unlock()
 	if requests > s.reportedRequestMessages || responses > s.reportedResponseMessages {
@@ -181,7 +181,7 @@ func (t *streamTracker) onReportTimer() {
 	// start it.
 	for i := range t.shards {
 		t.shards[i].mu.Lock()
-		hasStreams := t.shards[i].firstStream != nil
+		hasStreams := t.shards[i].listHead != nil
 		t.shards[i].mu.Unlock()
 		if hasStreams {
 			t.startTimer()
@@ -196,7 +196,7 @@ func (t *streamTracker) reportAllStreams(now time.Time) (hasStreams bool) {
 	for i := range t.shards {
 		sh := &t.shards[i]
 		sh.mu.Lock()
-		for s := sh.firstStream; s != nil; s = s.next {
+		for s := sh.listHead; s != nil; s = s.next {
 			hasStreams = true
 			t.reportStream(s, now)
 		}
@@ -208,7 +208,7 @@ func (t *streamTracker) reportAllStreams(now time.Time) (hasStreams bool) {
 func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 	requests, responses := s.messageCounts.Requests.Load(), s.messageCounts.Responses.Load()
 	switch {
-	case s.messageCounts.ReuseGeneration.Load() != s.messageCountsGeneration:
+	case s.messageCounts.PoolReuseCount.Load() != s.expectedCounterReuseCount:
 		// finished; untrack will report the rest.
 		return
 	case !s.sentUpstream.Load() || !s.labelsEvaluated:

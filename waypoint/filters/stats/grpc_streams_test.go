@@ -38,7 +38,7 @@ func sendChunk(t *testing.T, x *filter.Exchange) {
 // reported while it is open, and that no message is counted twice.
 func TestLongStreamIsReportedInFlight(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	f := MustCompile(t, HTTP(m), "istio.stats", pluginConfig()).(*httpFilter)
+	f := MustCompile(t, NewHTTPFilterCompiler(m), "istio.stats", pluginConfig()).(*httpFilter)
 	x := startCall(f, &filter.GRPCMessageCounts{})
 	x.GRPCMessages.Requests.Add(1)
 	x.GRPCMessages.Responses.Add(3)
@@ -60,14 +60,14 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 	// When the stream ends, the grpc_stats filter, which is earlier in the
 	// chain, has already written the totals and reused its counters for another
 	// request.
-	x.GRPCMessages.ReuseGeneration.Add(1)
+	x.GRPCMessages.PoolReuseCount.Add(1)
 	x.GRPCMessages.Requests.Store(100)
 	f.grpcStreamTracker.reportAllStreams(time.Now())
 	x.GRPCMessages = nil
 	x.Record.RequestMessages, x.Record.ResponseMessages = 2, 4
 	f.Finish(x)
 	expectSeries(t, m, "istio_request_messages_total 2", "istio_response_messages_total 4", "istio_requests_total 1")
-	if x.PerFilterValue(f) != nil || f.grpcStreamTracker.reportAllStreams(time.Now()) {
+	if x.FilterPrivateData(f) != nil || f.grpcStreamTracker.reportAllStreams(time.Now()) {
 		t.Error("Finish leaves something behind")
 	}
 }
@@ -77,9 +77,9 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 func TestPooledStreamIsReset(t *testing.T) {
 	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
-	f := MustCompile(t, HTTP(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", c).(*httpFilter)
+	f := MustCompile(t, NewHTTPFilterCompiler(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", c).(*httpFilter)
 	x, other := startCall(f, &filter.GRPCMessageCounts{}), startCall(f, &filter.GRPCMessageCounts{})
-	s := x.PerFilterValue(f).(*grpcStream)
+	s := x.FilterPrivateData(f).(*grpcStream)
 	sendChunk(t, x)
 	x.Response = &message.Head{}
 	f.Response(x)
@@ -89,7 +89,7 @@ func TestPooledStreamIsReset(t *testing.T) {
 	f.grpcStreamTracker.reportAllStreams(time.Now())
 	f.Finish(other)
 	f.Finish(x)
-	if dirty := UnclearedFields(s, "shardIndex", "use"); len(dirty) > 0 {
+	if dirty := FieldsNotResetForReuse(s, "shardIndex", "use"); len(dirty) > 0 {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }
@@ -100,7 +100,7 @@ func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
-	f := MustCompile(t, HTTP(m), "istio.stats", c).(*httpFilter)
+	f := MustCompile(t, NewHTTPFilterCompiler(m), "istio.stats", c).(*httpFilter)
 	x := startCall(f, &filter.GRPCMessageCounts{})
 	x.Record.Path = "/s/m"
 	x.GRPCMessages.Requests.Add(1)
@@ -125,7 +125,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()
 	c.TcpReportingDuration = durationpb.New(time.Millisecond)
-	f := MustCompile(t, HTTP(m), "istio.stats", c).(*httpFilter)
+	f := MustCompile(t, NewHTTPFilterCompiler(m), "istio.stats", c).(*httpFilter)
 	const workers, calls, each = 8, 100, 20
 	var wg sync.WaitGroup
 	for range workers {
@@ -138,7 +138,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 					messages.Requests.Add(1)
 				}
 				x.Record.RequestMessages, x.GRPCMessages = messages.Requests.Load(), nil
-				messages.ReuseGeneration.Add(1)
+				messages.PoolReuseCount.Add(1)
 				messages.Requests.Store(0)
 				f.Finish(x)
 			}
@@ -180,7 +180,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 }
 
 func BenchmarkCall(b *testing.B) {
-	f, err := HTTP(metrics.NewMesh(metrics.MeshOptions{})).New("istio.stats", pluginConfig())
+	f, err := NewHTTPFilterCompiler(metrics.NewMesh(metrics.MeshOptions{})).New("istio.stats", pluginConfig())
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -192,12 +192,12 @@ func BenchmarkCall(b *testing.B) {
 		x.GRPCMessages = messages
 		s.Request(x)
 		s.Response(x)
-		for _, body := range CallbacksOf(x).BodyFilters {
+		for _, body := range FakeCallbacksOf(x).BodyFilters {
 			if _, err := body.Data(nil, nil); err != nil {
 				b.Fatal(err)
 			}
 		}
-		CallbacksOf(x).BodyFilters = CallbacksOf(x).BodyFilters[:0]
+		FakeCallbacksOf(x).BodyFilters = FakeCallbacksOf(x).BodyFilters[:0]
 		x.Record.RequestMessages, x.Record.ResponseMessages = 1, 1
 		x.GRPCMessages = nil
 		s.Finish(x)

@@ -32,7 +32,7 @@ type hostFunction struct {
 	// paramTypes has one letter for each parameter: i for a 32-bit integer, I
 	// for a 64-bit integer, p and l for the address and the length of bytes in
 	// the plugin's memory, and o for the address at which a result is stored.
-	paramTypes string
+	paramTypeLetters string
 	// implementation implements the function. Its arguments have passed
 	// [hostFunction.validateArgs].
 	implementation func(in *moduleInstance, a []uint64) abiStatus
@@ -42,7 +42,7 @@ type hostFunction struct {
 // lies within the plugin's memory. It also clears the upper half of each 32-bit
 // argument, which is undefined.
 func (f *hostFunction) validateArgs(in *moduleInstance, a []uint64) bool {
-	for i, kind := range []byte(f.paramTypes) {
+	for i, kind := range []byte(f.paramTypeLetters) {
 		if kind != 'I' {
 			a[i] &= math.MaxUint32
 		}
@@ -73,7 +73,7 @@ func hostFunctions() map[string]hostFunction {
 				return copyToPlugin(in, in.configVisibleToPlugin, a[0], a[1])
 			},
 		},
-		"proxy_get_status":            {"ooo", getCallStatus},
+		"proxy_get_status":            {"ooo", handleProxyGetStatus},
 		"proxy_set_effective_context": {"i", setEffectiveContext},
 		"proxy_done":                  {"", handleProxyDone},
 		"proxy_call_foreign_function": {"pliioo", callForeignFunction},
@@ -134,7 +134,7 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 			continue
 		}
 		k := known[name]
-		if k.implementation == nil || len(k.paramTypes) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
+		if k.implementation == nil || len(k.paramTypeLetters) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
 			k = hostFunction{"", func(in *moduleInstance, _ []uint64) abiStatus {
 				in.plugin.recordUnimplementedHostCall(name)
 				return statusUnimplemented
@@ -143,8 +143,8 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 		results := len(f.ResultTypes())
 		b.NewFunctionBuilder().WithGoModuleFunction(
 			api.GoModuleFunc(func(ctx context.Context, _ api.Module, stack []uint64) {
-				in, _ := ctx.Value(instanceContextKey{}).(*moduleInstance)
-				in.chargeHostCopyBytes(hostCallCostBytes)
+				in, _ := ctx.Value(moduleInstanceContextKey{}).(*moduleInstance)
+				in.chargeHostCopyBytes(copyBudgetBytesPerHostCall)
 				got := statusInvalidMemoryAccess
 				// A start function runs before in.memory is set.
 				if in.memory != nil && k.validateArgs(in, stack) {

@@ -15,21 +15,21 @@ import (
 // passes each chunk of the original body to the plugin. Read returns the bytes
 // that the plugin has allowed to continue.
 type pluginBody struct {
-	stream    *streamContext
-	direction int
-	source    filter.BodySource
-	limit     int                 // maximum size of paused, in bytes
-	memory    *filter.Reservation // reserves paused and ready
+	stream                  *streamContext
+	requestOrResponse       int
+	source                  filter.BodySource
+	maxBufferedBytes        int                       // maximum size of paused, in bytes
+	bufferMemoryReservation *filter.MemoryReservation // reserves paused and ready
 	// headersWaitForBody is true while the headers wait for the plugin to
 	// release the body.
-	headersWaitForBody bool
+	headersHeldUntilBodyResumes bool
 
 	pausedBytes []byte // buffered until the plugin continues
 	// pendingRead receives the result of a background read of source. It is nil
 	// if no such read is in progress.
 	pendingRead         chan readResult
 	resumeSignal        <-chan struct{} // see requestOrResponseState.wakeSignal
-	releasedUnreadBytes []byte          // released by the plugin, not yet read
+	bytesReadyToForward []byte          // released by the plugin, not yet read
 	trailers            *header.Fields
 	err                 error // nil until the body ends or fails
 
@@ -41,24 +41,24 @@ var _ filter.BodySource = (*pluginBody)(nil)
 
 func newPluginBody(s *streamContext, direction int, from filter.BodySource) *pluginBody {
 	return &pluginBody{
-		stream: s, direction: direction, source: from, limit: s.exchange.BodyLimit(),
-		memory: s.exchange.NewReservation(),
-		closed: make(chan struct{}),
+		stream: s, requestOrResponse: direction, source: from, maxBufferedBytes: s.exchange.BodyLimit(),
+		bufferMemoryReservation: s.exchange.NewReservation(),
+		closed:                  make(chan struct{}),
 	}
 }
 
 // Read implements [filter.BodySource].
 func (b *pluginBody) Read(p []byte) (int, error) {
-	for len(b.releasedUnreadBytes) == 0 {
+	for len(b.bytesReadyToForward) == 0 {
 		if b.err != nil {
 			return 0, b.err
 		}
 		b.processNextChunk(len(p))
 	}
-	n := copy(p, b.releasedUnreadBytes)
-	if b.releasedUnreadBytes = b.releasedUnreadBytes[n:]; len(b.releasedUnreadBytes) == 0 {
-		b.releasedUnreadBytes = nil
-		b.memory.Resize(cap(b.pausedBytes))
+	n := copy(p, b.bytesReadyToForward)
+	if b.bytesReadyToForward = b.bytesReadyToForward[n:]; len(b.bytesReadyToForward) == 0 {
+		b.bytesReadyToForward = nil
+		b.bufferMemoryReservation.Resize(cap(b.pausedBytes))
 	}
 	return n, nil
 }
@@ -79,7 +79,7 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 		n, err := b.source.Read(chunk)
 		return readResult{chunk[:n], err}
 	}
-	if b.pendingRead == nil && len(b.pausedBytes) == 0 && !b.headersWaitForBody {
+	if b.pendingRead == nil && len(b.pausedBytes) == 0 && !b.headersHeldUntilBodyResumes {
 		return read(), true
 	}
 	if b.pendingRead == nil {
@@ -92,8 +92,8 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 			b.pendingRead = nil
 			return a, true
 		case <-b.resumeSignal:
-			held := b.headersWaitForBody
-			if b.applyPluginActions(); len(b.releasedUnreadBytes) > 0 || b.err != nil || held != b.headersWaitForBody {
+			held := b.headersHeldUntilBodyResumes
+			if b.applyPluginActions(); len(b.bytesReadyToForward) > 0 || b.err != nil || held != b.headersHeldUntilBodyResumes {
 				return a, false
 			}
 		}
@@ -110,7 +110,7 @@ func (b *pluginBody) applyPluginActions() {
 		return
 	}
 	defer s.instance.unlock()
-	d := &s.stateByDirection[b.direction]
+	d := &s.stateByDirection[b.requestOrResponse]
 	switch reply := s.takeLocalReply(); {
 	case s.finished:
 		b.err = callout.ErrAborted
@@ -145,12 +145,12 @@ func (b *pluginBody) processNextChunk(size int) {
 			b.trailers = &header.Fields{}
 		}
 	}
-	if b.stream.bypassedAfterFailure.Load() {
+	if b.stream.pluginFailedOpen.Load() {
 		b.pausedBytes = append(b.pausedBytes, chunk...)
 		b.releasePausedBytes()
 	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {
 		b.err, b.pausedBytes = callErr, nil
-		b.memory.Resize(cap(b.releasedUnreadBytes))
+		b.bufferMemoryReservation.Resize(cap(b.bytesReadyToForward))
 		return
 	}
 	if err == io.EOF {
@@ -159,12 +159,12 @@ func (b *pluginBody) processNextChunk(size int) {
 }
 
 func (b *pluginBody) releasePausedBytes() {
-	if len(b.releasedUnreadBytes) == 0 {
-		b.releasedUnreadBytes = b.pausedBytes
+	if len(b.bytesReadyToForward) == 0 {
+		b.bytesReadyToForward = b.pausedBytes
 	} else {
-		b.releasedUnreadBytes = append(b.releasedUnreadBytes, b.pausedBytes...)
+		b.bytesReadyToForward = append(b.bytesReadyToForward, b.pausedBytes...)
 	}
-	b.pausedBytes, b.headersWaitForBody = nil, false
+	b.pausedBytes, b.headersHeldUntilBodyResumes = nil, false
 }
 
 // invokeBodyCallbacks passes body data to the Wasm plugin: the bytes that were
@@ -180,33 +180,33 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	if s.finished {
 		return callout.ErrAborted
 	}
-	d := &s.stateByDirection[b.direction]
+	d := &s.stateByDirection[b.requestOrResponse]
 	// A resume since the last chunk applies to the bytes that were paused then,
 	// and not to this chunk.
 	if d.resumedByPlugin {
 		b.releasePausedBytes()
 		d.resumedByPlugin = false
 	}
-	if b.pausedBytes = append(b.pausedBytes, chunk...); !b.memory.Resize(cap(b.pausedBytes) + len(b.releasedUnreadBytes)) {
+	if b.pausedBytes = append(b.pausedBytes, chunk...); !b.bufferMemoryReservation.Resize(cap(b.pausedBytes) + len(b.bytesReadyToForward)) {
 		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " +
 			s.filter.plugin.name))
 	}
-	s.seenBodyBytes += len(chunk)
-	d.body, d.bodyReservation = &b.pausedBytes, b.memory
+	s.bodyBytesShownToPlugin += len(chunk)
+	d.body, d.bodyMemoryReservation = &b.pausedBytes, b.bufferMemoryReservation
 	defer func() { d.body, d.trailers, d.resumedByPlugin = nil, nil, false }()
 	hasTrailers := last && b.trailers.Len() > 0
 	if last {
 		d.trailers = b.trailers // the plugin may add trailers
 	}
-	paused, err := s.invokeCallback(b.direction, callbacksByDirection[b.direction].body, uint64(len(b.pausedBytes)),
+	paused, err := s.invokePluginHTTPCallback(b.requestOrResponse, requestAndResponseCallbacks[b.requestOrResponse].body, uint64(len(b.pausedBytes)),
 		last && !hasTrailers)
 	if err == nil && hasTrailers &&
-		(!paused || s.filter.plugin.module.hasCallback[callbacksByDirection[b.direction].trailers]) {
-		paused, err = s.invokeCallback(b.direction, callbacksByDirection[b.direction].trailers,
+		(!paused || s.filter.plugin.module.hasCallback[requestAndResponseCallbacks[b.requestOrResponse].trailers]) {
+		paused, err = s.invokePluginHTTPCallback(b.requestOrResponse, requestAndResponseCallbacks[b.requestOrResponse].trailers,
 			uint64(b.trailers.Len()), false)
 	}
 	if err == nil && paused && last {
-		err = s.waitForResume(b.direction, func(woken <-chan struct{}) error {
+		err = s.waitForResume(b.requestOrResponse, func(woken <-chan struct{}) error {
 			select {
 			case <-woken:
 				return nil
@@ -223,10 +223,10 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		return b.handleFailure(err)
 	case reply != nil:
 		return reply
-	case paused && len(b.pausedBytes) <= b.limit:
-		b.resumeSignal = s.wakeChannel(b.direction)
+	case paused && len(b.pausedBytes) <= b.maxBufferedBytes:
+		b.resumeSignal = s.wakeChannel(b.requestOrResponse)
 	case paused:
-		return new(callout.BodyTooLargeReply(b.direction == directionResponse, b.limit,
+		return new(callout.BodyTooLargeReply(b.requestOrResponse == directionResponse, b.maxBufferedBytes,
 			"Wasm plugin "+s.filter.plugin.name))
 	default:
 		b.releasePausedBytes()
@@ -248,7 +248,7 @@ func (b *pluginBody) handleFailure(err error) error {
 
 // Buffered implements [filter.BodySource].
 func (b *pluginBody) Buffered() (n int, complete bool) {
-	return len(b.releasedUnreadBytes), b.err == io.EOF
+	return len(b.bytesReadyToForward), b.err == io.EOF
 }
 
 // Trailer implements [filter.BodySource].

@@ -21,11 +21,11 @@ func findBufferByType(in *moduleInstance, bufferType uint64) (b *[]byte, body bo
 			return s.stateByDirection[bufferType].body, true
 		}
 	case bufferHTTPCallResponseBody, bufferGRPCReceive:
-		if in.currentCalloutResult != nil {
-			return &in.currentCalloutResult.body, false
+		if in.calloutResultBeingDelivered != nil {
+			return &in.calloutResultBeingDelivered.body, false
 		}
 	case bufferVMConfig, bufferPluginConfig:
-		if in.configBufferType == bufferType {
+		if in.visibleConfigBufferType == bufferType {
 			return &in.configVisibleToPlugin, false
 		}
 	}
@@ -73,7 +73,7 @@ func setBufferBytes(in *moduleInstance, a []uint64) abiStatus {
 		return statusNotFound
 	case !body:
 		return statusBadArgument
-	case !in.currentStream.stateByDirection[a[0]].bodyReservation.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
+	case !in.currentStream.stateByDirection[a[0]].bodyMemoryReservation.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
 		return in.failRequestOnLimit("buffered data")
 	case start == 0:
 		rest := (*b)[min(length, uint64(len(*b))):]

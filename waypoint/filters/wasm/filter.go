@@ -38,11 +38,13 @@ import (
 )
 
 // HTTP returns the compiler for HTTP Wasm plugins.
-func HTTP(o Options) filter.Compiler[filter.HTTP] { return newHost(o).compiler() }
+func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
+	return newPluginManager(o).httpFilterCompiler()
+}
 
-func (h *pluginHost) compiler() filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: func(name string, config proto.Message) (filter.HTTP, error) {
+func (h *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.ConfigCompiler[filter.HTTPFilter]{
+		New: func(name string, config proto.Message) (filter.HTTPFilter, error) {
 			c, ok := config.(*httpv3.Wasm)
 			if !ok {
 				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
@@ -55,10 +57,10 @@ func (h *pluginHost) compiler() filter.Compiler[filter.HTTP] {
 			if !failsOpen(c.GetConfig()) {
 				return nil, err
 			}
-			a := newSkippedPlugin(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
+			a := newNoopPluginPlaceholder(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
 			var waitErr *pluginNotReadyError
 			if errors.As(err, &waitErr) {
-				a.changeNotification = waitErr.readyNotification
+				a.awaitedModule = waitErr.awaitedResource
 			}
 			return a, nil
 		},
@@ -68,8 +70,8 @@ func (h *pluginHost) compiler() filter.Compiler[filter.HTTP] {
 // compilePluginFilter returns the filter for the plugin configuration c. It
 // returns a *pluginNotReadyError while the module is being fetched or the
 // plugin is starting, and if either has failed.
-func (h *pluginHost) compilePluginFilter(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
-	if builtIn, ok := extensionName(c); ok {
+func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig) (filter.HTTPFilter, error) {
+	if builtIn, ok := compiledInExtensionName(c); ok {
 		return h.compileExtension(name, builtIn, c)
 	}
 	config, err := proto.MarshalOptions{Deterministic: true}.Marshal(c)
@@ -78,49 +80,49 @@ func (h *pluginHost) compilePluginFilter(name string, c *wasmv3.PluginConfig) (f
 	}
 	key := name + "\x00" + string(config)
 	// A running plugin no longer depends on its file or registry.
-	if f := h.runningPluginsByConfig.Find(key); f != nil {
+	if f := h.runningFiltersByNameAndConfig.GetOrNil(key); f != nil {
 		return f, nil
 	}
 	source, inline, err := h.moduleSource(c.GetVmConfig())
 	if err != nil {
 		return nil, err
 	}
-	if h.SkipModuleFetch {
-		return newSkippedPlugin(name), nil
+	if h.CompilePluginsAsNoops {
+		return newNoopPluginPlaceholder(name), nil
 	}
 	l := h.loadModule(pluginDisplayName(name, c), source, inline, c.GetVmConfig())
-	tries, got := l.resultVersion.Load(), l.result.Load()
-	pending := &filter.PendingResource{
-		Description: "the module of plugin " + pluginDisplayName(name, c),
-		IsDone:      func() bool { return l.resultVersion.Load() != tries },
+	tries, got := l.resultChangeCount.Load(), l.result.Load()
+	pending := &filter.AwaitedResource{
+		DisplayName:      "the module of plugin " + pluginDisplayName(name, c),
+		IsLoadedOrFailed: func() bool { return l.resultChangeCount.Load() != tries },
 	}
 	switch {
 	case got == nil:
-		pending.BlocksConfigPush = true
+		pending.DelaysConfigActivation = true
 		return nil, &pluginNotReadyError{errors.New("the module is still being fetched"), pending}
 	case got.err != nil:
 		return nil, &pluginNotReadyError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	f, err := h.startFilter(startupKey{key, got.module}, pluginDisplayName(name, c),
-		func(s *pluginStartup) (filter.HTTP, error) {
+	f, err := h.startFilter(pluginConfigAndModuleKey{key, got.module}, pluginDisplayName(name, c),
+		func(s *pluginStartupState) (filter.HTTPFilter, error) {
 			p, err := newPlugin(h, got.module, pluginDisplayName(name, c), c)
 			if err != nil {
 				return nil, err
 			}
 			f := &httpFilter{
-				Named: filter.Named(name), plugin: p, failOpen: failsOpen(c), pluginStartup: s, moduleLoad: l,
+				InstanceName: filter.InstanceName(name), plugin: p, failOpen: failsOpen(c), pluginStartup: s, moduleLoad: l,
 			}
-			runtime.AddCleanup(f, (*plugin).shutDown, p)
+			runtime.AddCleanup(f, (*configuredPlugin).shutDown, p)
 			return f, nil
 		})
 	if running, ok := f.(*httpFilter); ok {
-		return h.runningPluginsByConfig.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
+		return h.runningFiltersByNameAndConfig.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}
 	if waitErr, ok := errors.AsType[*pluginNotReadyError](err); ok {
 		// The module stays loaded for as long as the chain waits for the
 		// plugin.
-		over := waitErr.readyNotification.IsDone
-		waitErr.readyNotification.IsDone = func() bool { return over() || pending.IsDone() }
+		over := waitErr.awaitedResource.IsLoadedOrFailed
+		waitErr.awaitedResource.IsLoadedOrFailed = func() bool { return over() || pending.IsLoadedOrFailed() }
 	}
 	return nil, err
 }
@@ -128,26 +130,26 @@ func (h *pluginHost) compilePluginFilter(name string, c *wasmv3.PluginConfig) (f
 // httpFilter is the HTTP filter that runs a plugin. Filter chains with the same
 // plugin configuration share it.
 type httpFilter struct {
-	filter.Named
-	plugin   *plugin
+	filter.InstanceName
+	plugin   *configuredPlugin
 	failOpen bool
 	// moduleLoad keeps the module cached while the filter is in use, so that a
 	// new configuration of the plugin does not need the registry.
-	moduleLoad    *moduleLoad
-	pluginStartup *pluginStartup
+	moduleLoad    *moduleFetchAndCompileState
+	pluginStartup *pluginStartupState
 }
 
 // Notes lists the unimplemented host functions that the plugin has called.
-func (f *httpFilter) Notes() []string { return f.plugin.module.unimplementedFuncWarnings() }
+func (f *httpFilter) ConfigWarnings() []string { return f.plugin.module.unimplementedFuncWarnings() }
 
 // Pending returns a notification that fires when the Wasm plugin calls an
 // unimplemented host function for the first time. The proxy then compiles the
 // configuration again, so that the function is reported as unsupported.
-func (f *httpFilter) Pending() *filter.PendingResource {
+func (f *httpFilter) AwaitedResource() *filter.AwaitedResource {
 	m := f.plugin.module
-	known := m.calledUnimplementedCount.Load()
-	return &filter.PendingResource{
-		Description: "nothing", IsDone: func() bool { return m.calledUnimplementedCount.Load() != known },
+	known := m.unimplementedHostFuncsCalled.Load()
+	return &filter.AwaitedResource{
+		DisplayName: "nothing", IsLoadedOrFailed: func() bool { return m.unimplementedHostFuncsCalled.Load() != known },
 	}
 }
 
@@ -157,7 +159,7 @@ const extensionImagePrefix = "oci://gowaypoint.invalid/"
 
 // extensionName returns the name of the compiled-in extension that the plugin's
 // image URL selects. It returns false if the URL refers to a Wasm module.
-func extensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
+func compiledInExtensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
 	name, ok = strings.CutPrefix(plugin.GetVmConfig().GetCode().GetRemote().GetHttpUri().GetUri(), extensionImagePrefix)
 	name, _, _ = strings.Cut(name, "@")
 	name, _, _ = strings.Cut(name, ":")
@@ -167,7 +169,7 @@ func extensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
 // compileExtension returns the filter for a Go extension that is built into the
 // binary and selected by a WasmPlugin's image URL. The first argument is the
 // filter's name, and the second is the extension's name.
-func (h *pluginHost) compileExtension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTP, error) {
+func (h *pluginManager) compileExtension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTPFilter, error) {
 	config := &wrapperspb.StringValue{}
 	if c := plugin.GetConfiguration(); c != nil {
 		if err := c.UnmarshalTo(config); err != nil {
@@ -179,13 +181,13 @@ func (h *pluginHost) compileExtension(name, extension string, plugin *wasmv3.Plu
 		if e.Name() == extension {
 			// The key omits the resource version, so that only a change of
 			// pluginConfig resets the filter's state.
-			key := startupKey{
+			key := pluginConfigAndModuleKey{
 				config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
 			}
-			return h.startFilter(key, pluginDisplayName(name, plugin), func(s *pluginStartup) (filter.HTTP, error) {
+			return h.startFilter(key, pluginDisplayName(name, plugin), func(s *pluginStartupState) (filter.HTTPFilter, error) {
 				f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
 				if err == nil {
-					fromprogram.KeepAliveWithFilter(f, s)
+					fromprogram.PreventGCWhileFilterInUse(f, s)
 				}
 				return f, err
 			})
@@ -193,12 +195,12 @@ func (h *pluginHost) compileExtension(name, extension string, plugin *wasmv3.Plu
 		names = append(names, e.Name())
 	}
 	if h.RateLimits != nil && extension == callerlimit.Name {
-		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(pluginDisplayName(name, plugin)),
+		f, err := fromprogram.New(name, extension, h.RateLimits.NewRateLimitExtension(pluginDisplayName(name, plugin)),
 			[]byte(config.GetValue()), h.Log)
 		if err != nil {
 			return nil, err
 		}
-		return filter.NonAccessControlFilter{HTTP: f}, nil
+		return filter.NeverDeniesAccess{HTTPFilter: f}, nil
 	}
 	if len(names) == 0 {
 		return nil, fmt.Errorf("unknown extension %q: this binary has no compiled-in extensions", extension)
@@ -208,9 +210,9 @@ func (h *pluginHost) compileExtension(name, extension string, plugin *wasmv3.Plu
 
 // Network returns the compiler for network Wasm plugins. These plugins do not
 // run, so the compiler returns an error unless the failure policy is FAIL_OPEN.
-func Network() filter.Compiler[filter.Network] {
-	return filter.Compiler[filter.Network]{
-		New: func(name string, config proto.Message) (filter.Network, error) {
+func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
+	return filter.ConfigCompiler[filter.NetworkFilter]{
+		New: func(name string, config proto.Message) (filter.NetworkFilter, error) {
 			c, ok := config.(*networkv3.Wasm)
 			if !ok {
 				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
@@ -219,7 +221,7 @@ func Network() filter.Compiler[filter.Network] {
 				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is "+
 					"not FAIL_OPEN, so connections are rejected", pluginDisplayName(name, c.GetConfig()))
 			}
-			return newSkippedPlugin(name,
+			return newNoopPluginPlaceholder(name,
 				fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so "+
 					"connections skip the plugin", pluginDisplayName(name, c.GetConfig()))), nil
 		},
@@ -240,13 +242,13 @@ func failsOpen(plugin *wasmv3.PluginConfig) bool {
 }
 
 // A skippedPlugin is a no-op filter that replaces a plugin that does not run.
-type skippedPlugin struct {
+type noopPluginPlaceholder struct {
 	filter.Noop
-	changeNotification *filter.PendingResource
+	awaitedModule *filter.AwaitedResource
 }
 
-func newSkippedPlugin(name string, notes ...string) *skippedPlugin {
-	return &skippedPlugin{Noop: filter.Noop{Named: filter.Named(name), NoteList: notes}}
+func newNoopPluginPlaceholder(name string, notes ...string) *noopPluginPlaceholder {
+	return &noopPluginPlaceholder{Noop: filter.Noop{InstanceName: filter.InstanceName(name), ConfigWarningList: notes}}
 }
 
-func (f *skippedPlugin) Pending() *filter.PendingResource { return f.changeNotification }
+func (f *noopPluginPlaceholder) AwaitedResource() *filter.AwaitedResource { return f.awaitedModule }

@@ -47,18 +47,18 @@ func TestOnlyFailOpenBypassesUnavailablePlugin(t *testing.T) {
 			if err != nil {
 				msg = err.Error()
 			} else {
-				msg = strings.Join(f.(filter.NoteReporter).Notes(), "")
+				msg = strings.Join(f.(filter.ConfigWarningReporter).ConfigWarnings(), "")
 			}
 			if !strings.Contains(msg, `"`+name+`"`) {
 				t.Errorf("%s %v: %q does not name it", kind, c.plugin, msg)
 			}
 		}
-		h, err := HTTP(Options{}).New("filter", &httpv3.Wasm{Config: c.plugin})
+		h, err := NewHTTPFilterCompiler(Options{}).New("filter", &httpv3.Wasm{Config: c.plugin})
 		check("HTTP", h, err)
-		n, err := Network().New("filter", &networkv3.Wasm{Config: c.plugin})
+		n, err := NewNetworkFilterCompiler().New("filter", &networkv3.Wasm{Config: c.plugin})
 		check("network", n, err)
 	}
-	if _, err := HTTP(Options{}).New("filter", proto.Message(nil)); err == nil {
+	if _, err := NewHTTPFilterCompiler(Options{}).New("filter", proto.Message(nil)); err == nil {
 		t.Error("a plugin without a configuration is one that lets nobody pass")
 	}
 }

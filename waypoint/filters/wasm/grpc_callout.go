@@ -24,10 +24,10 @@ import (
 // tracks the call until it ends or the plugin cancels it. After that, no more
 // events are delivered for the call.
 type grpcCallState struct {
-	cancel            context.CancelFunc
-	sendQueue         chan grpcSendItem // nil for a unary call
-	unsentBytes       atomic.Int64
-	unsentReservation *filter.Reservation // reserves unsentBytes
+	cancel                       context.CancelFunc
+	sendQueue                    chan grpcSendItem // nil for a unary call
+	unsentBytes                  atomic.Int64
+	unsentBytesMemoryReservation *filter.MemoryReservation // reserves unsentBytes
 }
 
 // A grpcSendItem is a message that a plugin sends on a gRPC stream, the end of
@@ -55,7 +55,7 @@ func wrapSerializedMessage(b []byte) (proto.Message, error) {
 
 // receiveSerializedMessage receives one message from a gRPC service through the
 // given callback, and returns its serialized bytes.
-func receiveSerializedMessage(read func(proto.Message) error) ([]byte, error) {
+func receiveRawGRPCMessage(read func(proto.Message) error) ([]byte, error) {
 	m := &emptypb.Empty{}
 	err := read(m)
 	return m.ProtoReflect().GetUnknown(), err
@@ -64,7 +64,7 @@ func receiveSerializedMessage(read func(proto.Message) error) ([]byte, error) {
 // parseGRPCTarget returns the service and the method of a plugin's gRPC call
 // from the host function's arguments. The plugin passes the service as a
 // serialized GrpcService or as a cluster name.
-func parseGRPCTarget(in *moduleInstance, a []uint64) (to *rpc.Service, method string, _ abiStatus) {
+func parseGRPCTarget(in *moduleInstance, a []uint64) (to *rpc.GRPCService, method string, _ abiStatus) {
 	service := in.readBytes(a[0], a[1])
 	g := &corev3.GrpcService{}
 	if proto.Unmarshal(service, g) != nil || g.GetTargetSpecifier() == nil {
@@ -87,7 +87,7 @@ func parseGRPCTarget(in *moduleInstance, a []uint64) (to *rpc.Service, method st
 	for _, m := range metadata {
 		lines = callout.AppendHeader(lines, m[0], m[1])
 	}
-	return to.WithMetadata(lines),
+	return to.WithInitialMetadata(lines),
 		"/" + string(in.readBytes(a[2], a[3])) + "/" + string(in.readBytes(a[4], a[5])), statusOK
 }
 
@@ -103,7 +103,7 @@ func grpcCall(in *moduleInstance, a []uint64) abiStatus {
 	}
 	return in.startCallout(&grpcCallState{}, callTimeout(a[10]), 2*proto.Size(req), a[11],
 		func(ctx context.Context, token uint64) {
-			body, err := receiveSerializedMessage(func(out proto.Message) error {
+			body, err := receiveRawGRPCMessage(func(out proto.Message) error {
 				return service.Call(ctx, in.plugin.host.Clusters, method, req, out, nil)
 			})
 			if err != nil {
@@ -138,8 +138,8 @@ func openGRPCStream(in *moduleInstance, a []uint64) abiStatus {
 		return got
 	}
 	d := &grpcCallState{
-		sendQueue:         make(chan grpcSendItem, maxUnsentMessages),
-		unsentReservation: filter.NewReservation(in.plugin.host.Budget),
+		sendQueue:                    make(chan grpcSendItem, maxUnsentMessages),
+		unsentBytesMemoryReservation: filter.NewMemoryReservation(in.plugin.host.Budget),
 	}
 	return in.startCallout(d, 0, 0, a[8], func(ctx context.Context, token uint64) {
 		in.runGRPCStream(ctx, service, method, token, d)
@@ -149,9 +149,9 @@ func openGRPCStream(in *moduleInstance, a []uint64) abiStatus {
 // runGRPCStream opens a gRPC stream and sends the messages that the plugin
 // queues in d, until the stream ends.
 func (in *moduleInstance) runGRPCStream(
-	ctx context.Context, service *rpc.Service, method string, token uint64, d *grpcCallState,
+	ctx context.Context, service *rpc.GRPCService, method string, token uint64, d *grpcCallState,
 ) {
-	defer d.unsentReservation.Close()
+	defer d.unsentBytesMemoryReservation.Close()
 	stream, err := service.Open(ctx, in.plugin.host.Clusters, method, nil, nil)
 	if err != nil {
 		in.deliverGRPCClose(token, finalGRPCResult(ctx, err))
@@ -174,7 +174,7 @@ func (in *moduleInstance) runGRPCStream(
 			if s.message != nil {
 				_ = stream.Send(s.message) // receiveGRPCStream reports errors
 				d.unsentBytes.Add(-s.sizeBytes)
-				d.unsentReservation.Grow(-int(s.sizeBytes))
+				d.unsentBytesMemoryReservation.Grow(-int(s.sizeBytes))
 			}
 			if s.endStream {
 				_ = stream.CloseSend() // receiveGRPCStream reports errors
@@ -192,7 +192,7 @@ func (in *moduleInstance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, 
 	}
 	for err == nil {
 		var body []byte
-		if body, err = receiveSerializedMessage(s.Receive); err == nil {
+		if body, err = receiveRawGRPCMessage(s.Receive); err == nil {
 			in.deliverGRPCEvent(token, false, &calloutResult{body: body}, onGRPCReceive, uint64(len(body)))
 		}
 	}
@@ -226,7 +226,7 @@ func (in *moduleInstance) deliverGRPCClose(token uint64, a *calloutResult) {
 func (d *grpcCallState) enqueueSend(in *moduleInstance, s grpcSendItem) abiStatus {
 	// Only the plugin adds to the queue, so it cannot fill up after this check.
 	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.sizeBytes > maxUnsentBytes ||
-		!d.unsentReservation.Grow(int(s.sizeBytes)) {
+		!d.unsentBytesMemoryReservation.Grow(int(s.sizeBytes)) {
 		return in.failRequestOnLimit("unsent gRPC messages")
 	}
 	d.unsentBytes.Add(s.sizeBytes)

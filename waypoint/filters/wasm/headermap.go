@@ -27,9 +27,9 @@ const (
 func findHeaderMap(in *moduleInstance, mapType uint64) (m callout.HeaderView, readOnly bool) {
 	switch s := in.currentStream; {
 	case mapType == mapHTTPCallResponseHeaders, mapType == mapGRPCInitialMetadata:
-		return callout.NewHeaderView(in.currentCallResult().responseHead), true
+		return callout.NewHeaderView(in.calloutResultOrZero().responseHead), true
 	case mapType == mapHTTPCallResponseTrailers, mapType == mapGRPCTrailingMetadata:
-		return callout.HeaderView{Fields: in.currentCallResult().trailers}, true
+		return callout.HeaderView{Fields: in.calloutResultOrZero().trailers}, true
 	case mapType >= numHeaderMaps, s == nil:
 		return m, false
 	case s.inLogPhase && mapType == mapRequestHeaders:
@@ -39,7 +39,7 @@ func findHeaderMap(in *moduleInstance, mapType uint64) (m callout.HeaderView, re
 	case s.inLogPhase:
 		return m, true
 	case mapType%2 == 0:
-		return callout.NewHeaderView(s.stateByDirection[mapType/2].head), false
+		return callout.NewHeaderView(s.stateByDirection[mapType/2].headersBeingProcessed), false
 	default:
 		return callout.HeaderView{Fields: s.stateByDirection[mapType/2].trailers}, false
 	}
@@ -105,7 +105,7 @@ func setHeaderPairs(in *moduleInstance, a []uint64) abiStatus {
 	if !ok {
 		return statusBadArgument
 	}
-	if !in.reserveHeaderOrReplyBytes(int(a[2])) { // a 32-bit argument
+	if !in.reserveMemoryForHeadersOrReply(int(a[2])) { // a 32-bit argument
 		return statusInternalFailure
 	}
 	length, had := m.Fields.LookupFirstValue(header.ContentLength)
@@ -137,7 +137,7 @@ func setHeaderValue(in *moduleInstance, a []uint64, add bool) abiStatus {
 	if !ok {
 		return statusBadArgument
 	}
-	if !in.reserveHeaderOrReplyBytes(len(name) + len(value)) {
+	if !in.reserveMemoryForHeadersOrReply(len(name) + len(value)) {
 		return statusInternalFailure
 	}
 	if name == "content-length" {

@@ -22,7 +22,7 @@ const (
 
 // hostCallCode returns Wasm code that calls an imported function and drops the
 // result. The arguments must be below 8,192.
-func hostCallCode(function byte, args ...int) (code []byte) {
+func bytecodeCallingHostFunc(function byte, args ...int) (code []byte) {
 	for _, a := range args {
 		code = append(code, 0x41, byte(a&0x7f|0x80), byte(a>>7))
 	}
@@ -53,7 +53,7 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 	c.GetConfig().GetVmConfig().GetCode().GetLocal().Specifier = &corev3.DataSource_InlineBytes{
 		InlineBytes: []byte(module),
 	}
-	f, err := compilePlugin(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats()}), "wasm", c)
+	f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats()}), "wasm", c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,15 +65,15 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 // the proxy retain more and more memory.
 func TestHostCallLoopsAreLimited(t *testing.T) {
 	for name, code := range map[string][]byte{
-		"long headers":  hostCallCode(addHeaderImportIndex, mapRequestHeaders, 0, 1, 0, 8000),
-		"short headers": hostCallCode(addHeaderImportIndex, mapRequestHeaders, 0, 1, 0, 1),
-		"random bytes":  hostCallCode(getRandomImportIndex, 0, 8000),
+		"long headers":  bytecodeCallingHostFunc(addHeaderImportIndex, mapRequestHeaders, 0, 1, 0, 8000),
+		"short headers": bytecodeCallingHostFunc(addHeaderImportIndex, mapRequestHeaders, 0, 1, 0, 1),
+		"random bytes":  bytecodeCallingHostFunc(getRandomImportIndex, 0, 8000),
 	} {
 		x := filtertest.New("GET", "/")
 		if minimalPlugin(t, strings.Repeat("x", 8000), infiniteLoopCode(code)).Request(x) != filter.Stop {
 			t.Fatalf("%s: the request goes on", name)
 		}
-		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Reason, "too many host calls") {
+		if r := x.TakePendingLocalReply(); r.Status != 503 || !strings.Contains(r.Reason, "too many host calls") {
 			t.Errorf("%s: %+v", name, r)
 		}
 	}
@@ -83,11 +83,11 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 // functions copy for a plugin is reset for each callback. A plugin that copies
 // many bytes for every request must keep running.
 func TestHostWorkLimitIsPerCallback(t *testing.T) {
-	f := minimalPlugin(t, "", hostCallCode(getRandomImportIndex, 0, 8000))
+	f := minimalPlugin(t, "", bytecodeCallingHostFunc(getRandomImportIndex, 0, 8000))
 	for i := range 2 * maxCopyBytesPerCallback / 8000 {
 		x := filtertest.New("GET", "/")
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("request %d: %+v", i, x.TakeReply())
+			t.Fatalf("request %d: %+v", i, x.TakePendingLocalReply())
 		}
 		f.Finish(x)
 	}
@@ -98,7 +98,7 @@ func TestHostWorkLimitIsPerCallback(t *testing.T) {
 // them.
 func TestRandomBytesDifferBetweenInstances(t *testing.T) {
 	draw := func() string {
-		f := minimalPlugin(t, "", hostCallCode(getRandomImportIndex, 0, 16))
+		f := minimalPlugin(t, "", bytecodeCallingHostFunc(getRandomImportIndex, 0, 16))
 		f.Request(filtertest.New("GET", "/"))
 		b, _ := (*f.plugin.instances.Load())[0].memory.Read(0, 16)
 		return string(b)
@@ -112,7 +112,7 @@ func TestRandomBytesDifferBetweenInstances(t *testing.T) {
 // break into the headers through the host header.
 func TestLineBreakInHostIsRejected(t *testing.T) {
 	x := filtertest.New("GET", "/")
-	minimalPlugin(t, "hosta\r\nb", hostCallCode(addHeaderImportIndex, mapRequestHeaders, 0, 4, 4, 4)).Request(x)
+	minimalPlugin(t, "hosta\r\nb", bytecodeCallingHostFunc(addHeaderImportIndex, mapRequestHeaders, 0, 4, 4, 4)).Request(x)
 	if x.Request.Authority != "shop.example" {
 		t.Errorf("%q", x.Request.Authority)
 	}

@@ -43,12 +43,12 @@ type calloutResult struct {
 
 // currentCallResult returns the call result that is being delivered to the
 // plugin, or the zero value if there is none.
-func (in *moduleInstance) currentCallResult() calloutResult {
-	return *cmp.Or(in.currentCalloutResult, &calloutResult{})
+func (in *moduleInstance) calloutResultOrZero() calloutResult {
+	return *cmp.Or(in.calloutResultBeingDelivered, &calloutResult{})
 }
 
-func getCallStatus(in *moduleInstance, a []uint64) abiStatus {
-	now := in.currentCallResult()
+func handleProxyGetStatus(in *moduleInstance, a []uint64) abiStatus {
+	now := in.calloutResultOrZero()
 	if got := in.writeUint32(a[0], now.status); got != statusOK {
 		return got
 	}
@@ -73,7 +73,7 @@ func (in *moduleInstance) startCallout(
 	if got := in.writeUint32(tokenAt, token); got != statusOK {
 		return got
 	}
-	if !p.host.Budget.Hold(int64(size)) {
+	if !p.host.Budget.TryReserve(int64(size)) {
 		return in.failRequestOnLimit("buffered data")
 	}
 	p.calloutsInFlight.Add(1)
@@ -139,10 +139,10 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 	body := bytes.Clone(in.readBytes(a[4], a[5]))
 	return in.startCallout(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9],
 		func(ctx context.Context, token uint64) { // a 32-bit argument
-			memory := filter.NewReservation(in.plugin.host.Budget)
+			memory := filter.NewMemoryReservation(in.plugin.host.Budget)
 			defer memory.Close()
 			head, text, err := rpc.DoHTTPWithLimit(ctx, clusters, cluster, q, body,
-				rpc.BodyLimit{MaxBytes: maxBody, ReserveMemory: memory.Grow})
+				rpc.ResponseBodyLimit{MaxBytes: maxBody, ReserveMemory: memory.Grow})
 			if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.lockIfHealthy() {
 				s.failOnLimit("the response to an HTTP call")
 				in.unlock()

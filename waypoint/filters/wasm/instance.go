@@ -44,7 +44,7 @@ const (
 
 // callbacksByDirection lists the callbacks for the headers, body and trailers
 // of a message, indexed by direction.
-var callbacksByDirection = [...]struct{ head, body, trailers pluginCallback }{
+var requestAndResponseCallbacks = [...]struct{ head, body, trailers pluginCallback }{
 	directionRequest:  {onRequestHeaders, onRequestBody, onRequestTrailers},
 	directionResponse: {onResponseHeaders, onResponseBody, onResponseTrailers},
 }
@@ -67,9 +67,9 @@ const rootContextID = 1
 // randomSource supplies a plugin's random bytes. wazero's default source is
 // deterministic, so it would produce the same bytes in every instance of every
 // pod.
-type randomSource struct{ instance *moduleInstance }
+type pluginRandomReader struct{ instance *moduleInstance }
 
-func (r randomSource) Read(p []byte) (int, error) {
+func (r pluginRandomReader) Read(p []byte) (int, error) {
 	r.instance.chargeHostCopyBytes(len(p))
 	return rand.Read(p)
 }
@@ -85,7 +85,7 @@ const busyInstanceWaitTimeout = 10 * time.Millisecond
 // it.
 type moduleInstance struct {
 	context.Context
-	plugin          *plugin
+	plugin          *configuredPlugin
 	wazeroModule    api.Module
 	memory          api.Memory
 	linearMemory    *linearMemory
@@ -108,10 +108,10 @@ type moduleInstance struct {
 	startupMemoryBytes int64
 
 	// The following fields are guarded by mu.
-	callbackArgsBuf            [8]uint64
-	allocFuncArgsBuf           [1]uint64 // argument and result of alloc
-	remainingHostCallCopyBytes int       // see maxCopyBytesPerCallback
-	isStartingUp               bool      // the start-up limits apply
+	callbackArgsBuf         [8]uint64
+	allocFuncArgsBuf        [1]uint64 // argument and result of alloc
+	copyBytesLeftInCallback int       // see maxCopyBytesPerCallback
+	isStartingUp            bool      // the start-up limits apply
 	// shutdownDone is closed by proxy_done. It is nil unless the host is
 	// waiting for that call.
 	shutdownDone       chan struct{}
@@ -120,25 +120,25 @@ type moduleInstance struct {
 	// currentStream is the request that host functions act on, or nil for the
 	// root context. It is the request of the running callback, unless the
 	// plugin has selected another context.
-	currentStream        *streamContext
-	grpcCalls            map[uint64]*grpcCallState // gRPC calls in flight, by token
-	currentCalloutResult *calloutResult            // the result being delivered, or nil
+	currentStream               *streamContext
+	grpcCalls                   map[uint64]*grpcCallState // gRPC calls in flight, by token
+	calloutResultBeingDelivered *calloutResult            // the result being delivered, or nil
 	// configVisibleToPlugin is the configuration that the plugin may read now.
 	// configBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
-	configVisibleToPlugin []byte
-	configBufferType      uint64
+	configVisibleToPlugin   []byte
+	visibleConfigBufferType uint64
 	// stopTicker is closed when the plugin changes its tick period. It is nil
 	// if the plugin has no timer.
 	stopTicker chan struct{}
 }
 
-type instanceContextKey struct{}
+type moduleInstanceContextKey struct{}
 
 // Value implements [context.Context]. It returns the instance for the key
 // instanceContextKey{}.
 func (in *moduleInstance) Value(key any) any {
-	if key == (instanceContextKey{}) {
+	if key == (moduleInstanceContextKey{}) {
 		return in
 	}
 	return nil
@@ -146,7 +146,7 @@ func (in *moduleInstance) Value(key any) any {
 
 // newInstance instantiates the plugin's module, and starts and configures the
 // instance.
-func newInstance(p *plugin) (*moduleInstance, error) {
+func newInstance(p *configuredPlugin) (*moduleInstance, error) {
 	in := &moduleInstance{
 		Context: context.Background(), plugin: p, mu: newHeldLock(), lastContextID: rootContextID,
 		streamContextsByID: map[uint32]*streamContext{}, grpcCalls: map[uint64]*grpcCallState{},
@@ -166,14 +166,14 @@ func (in *moduleInstance) instantiateModule() error {
 	if in.linearMemory, err = newLinearMemory(in.plugin.host.memory, in.plugin.module.size); err != nil {
 		return err
 	}
-	in.isStartingUp, in.remainingHostCallCopyBytes = true, maxCopyBytesDuringStartup
+	in.isStartingUp, in.copyBytesLeftInCallback = true, maxCopyBytesDuringStartup
 	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linearMemory),
-		in.plugin.module.compiledModule, in.plugin.moduleConfig().WithRandSource(randomSource{in}))
+		in.plugin.module.compiledModule, in.plugin.newWazeroModuleConfig().WithRandSource(pluginRandomReader{in}))
 	if err != nil {
 		return in.describeError(err)
 	}
 	in.wazeroModule, in.memory = mod, mod.Memory()
-	in.cpuBudgetGlobal, _ = mod.ExportedGlobal(meter.CPUTimeSlicesGlobalName).(api.MutableGlobal)
+	in.cpuBudgetGlobal, _ = mod.ExportedGlobal(meter.CPUBudgetGlobalName).(api.MutableGlobal)
 	in.stackSizeGlobal, _ = mod.ExportedGlobal(meter.StackSizeGlobalName).(api.MutableGlobal)
 	for _, name := range []string{"proxy_on_memory_allocate", "malloc"} {
 		if in.allocFunc == nil {
@@ -274,7 +274,7 @@ func (in *moduleInstance) initialize() error {
 	}
 	for _, name := range entryPoints {
 		if f := in.wazeroModule.ExportedFunction(name); f != nil {
-			in.setCallLimits(meter.StartupCPUTimeSlices, maxCopyBytesDuringStartup)
+			in.setCallLimits(meter.InitialCPUBudgetSlices, maxCopyBytesDuringStartup)
 			args := make([]uint64, len(f.Definition().ParamTypes())) // argc and argv are 0.
 			if _, err := f.Call(in, args...); err != nil {
 				return in.describeError(err)
@@ -284,13 +284,13 @@ func (in *moduleInstance) initialize() error {
 	if _, err := in.invokePluginCallback(nil, onContextCreate, rootContextID, 0); err != nil {
 		return err
 	}
-	in.configVisibleToPlugin, in.configBufferType = in.plugin.vmConfig, bufferVMConfig
+	in.configVisibleToPlugin, in.visibleConfigBufferType = in.plugin.vmConfig, bufferVMConfig
 	ok, err := in.invokePluginCallback(nil, onVMStart, rootContextID, uint64(len(in.configVisibleToPlugin)))
 	if err == nil && (ok != 0 || !in.plugin.module.hasCallback[onVMStart]) {
-		in.configVisibleToPlugin, in.configBufferType = in.plugin.config, bufferPluginConfig
+		in.configVisibleToPlugin, in.visibleConfigBufferType = in.plugin.config, bufferPluginConfig
 		ok, err = in.invokePluginCallback(nil, onConfigure, rootContextID, uint64(len(in.configVisibleToPlugin)))
 	}
-	in.configVisibleToPlugin, in.configBufferType = nil, 0
+	in.configVisibleToPlugin, in.visibleConfigBufferType = nil, 0
 	if err == nil && ok == 0 && in.plugin.module.hasCallback[onConfigure] {
 		return errors.New("plugin rejected its configuration")
 	}
@@ -314,10 +314,10 @@ func (in *moduleInstance) invokePluginCallback(s *streamContext, e pluginCallbac
 	}
 	switch {
 	case in.isStartingUp:
-		in.setCallLimits(meter.StartupCPUTimeSlices, maxCopyBytesDuringStartup)
+		in.setCallLimits(meter.InitialCPUBudgetSlices, maxCopyBytesDuringStartup)
 	case s != nil:
-		in.setCallLimits(maxCPUTimeSlicesPerCallback+min(s.seenBodyBytes/bodyBytesPerExtraCPUSlice, maxExtraCPUSlicesForBody),
-			maxCopyBytesPerCallback+4*s.seenBodyBytes)
+		in.setCallLimits(maxCPUTimeSlicesPerCallback+min(s.bodyBytesShownToPlugin/bodyBytesPerExtraCPUSlice, maxExtraCPUSlicesForBody),
+			maxCopyBytesPerCallback+4*s.bodyBytesShownToPlugin)
 	default:
 		in.setCallLimits(maxCPUTimeSlicesPerCallback, maxCopyBytesPerCallback)
 	}
@@ -362,7 +362,7 @@ func (in *moduleInstance) describeError(err error) error {
 // without the lock, if the instance has been terminated or a single call into
 // the plugin holds the lock for longer than busyInstanceWaitTimeout.
 func (in *moduleInstance) lockUnlessBusy() bool {
-	return in.mu.lockWithin(busyInstanceWaitTimeout) && in.checkHealthyOrUnlock()
+	return in.mu.lockWithin(busyInstanceWaitTimeout) && in.keepLockIfNotTerminated()
 }
 
 // lockIfHealthy locks the Wasm instance and returns true, or returns false
@@ -371,13 +371,13 @@ func (in *moduleInstance) lockUnlessBusy() bool {
 // because every call into the plugin has an execution limit.
 func (in *moduleInstance) lockIfHealthy() bool {
 	in.mu.lock()
-	return in.checkHealthyOrUnlock()
+	return in.keepLockIfNotTerminated()
 }
 
 // checkHealthyOrUnlock reports whether the Wasm instance is still usable. The
 // caller must hold the instance's lock. If the instance has been terminated,
 // the lock is released.
-func (in *moduleInstance) checkHealthyOrUnlock() bool {
+func (in *moduleInstance) keepLockIfNotTerminated() bool {
 	if in.terminated.Load() {
 		in.unlock()
 		return false
@@ -402,11 +402,11 @@ func (in *moduleInstance) invokeRootCallback(
 	if shouldDeliver != nil && !shouldDeliver() {
 		return
 	}
-	in.currentCalloutResult = a
+	in.calloutResultBeingDelivered = a
 	if _, err := in.invokePluginCallback(nil, e, args...); err != nil {
 		in.plugin.reportError(err)
 	}
-	in.currentCalloutResult = nil
+	in.calloutResultBeingDelivered = nil
 }
 
 // setTickPeriod replaces the plugin's timer with one that calls proxy_on_tick

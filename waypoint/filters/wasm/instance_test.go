@@ -26,10 +26,10 @@ func lockSoleInstance(t *testing.T, f *httpFilter) *moduleInstance {
 // TestInstanceBreaksUnderWaitingRequest verifies that a request that a plugin
 // has paused still gets a response when the Wasm instance crashes, and that the
 // instance's memory is released.
-func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
+func TestPausedRequestGetsResponseWhenWasmInstanceCrashes(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	waits := filtertest.New("GET", "/", "x-do: call:/there-is-no-cluster")
-	done := make(chan filter.Action)
+	done := make(chan filter.FilterChainAction)
 	go func() { done <- f.Request(waits) }()
 	in := lockSoleInstance(t, f)
 	for len(in.streamContextsByID) == 0 {
@@ -42,7 +42,7 @@ func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 	f.Request(filtertest.New("GET", "/", "x-do: panic"))
 	select {
 	case a := <-done:
-		if a != filter.Stop || waits.TakeReply().Status != 503 {
+		if a != filter.Stop || waits.TakePendingLocalReply().Status != 503 {
 			t.Error("no 503")
 		}
 	case <-time.After(time.Minute):
@@ -60,10 +60,10 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-do: panic")
 	f.Request(x)
-	x.Response = &message.Head{Status: x.TakeReply().Status}
+	x.Response = &message.Head{Status: x.TakePendingLocalReply().Status}
 	f.Response(x)
 	if x.HasReply() {
-		t.Errorf("the plugin has failed at it again: %+v", x.TakeReply())
+		t.Errorf("the plugin has failed at it again: %+v", x.TakePendingLocalReply())
 	}
 }
 
@@ -99,7 +99,7 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true
 	x := filtertest.New("POST", "/", "x-do: request-body")
-	filtertest.CallbacksOf(x).Body = []byte("hello")
+	filtertest.FakeCallbacksOf(x).Body = []byte("hello")
 	f.Request(x)
 	in := lockSoleInstance(t, f)
 	time.AfterFunc(5*busyInstanceWaitTimeout, in.unlock)
@@ -111,7 +111,7 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 			f.Finish(x)
 		})
 	}
-	if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != "HELLO" {
+	if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != "HELLO" {
 		t.Errorf("%q has passed", got)
 	}
 	others.Wait()
@@ -133,13 +133,13 @@ func TestCloseStreamDuringResponse(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	f.Request(x)
 	in := lockSoleInstance(t, f)
-	in.currentStream, _ = x.PerFilterValue(f).(*streamContext)
+	in.currentStream, _ = x.FilterPrivateData(f).(*streamContext)
 	closeStream(in, []uint64{directionResponse})
 	in.currentStream = nil
 	in.unlock()
 	x.Response = &message.Head{Status: 200}
 	f.Response(x)
-	if r := x.TakeReply(); r.Status != 503 {
+	if r := x.TakePendingLocalReply(); r.Status != 503 {
 		t.Errorf("%+v", r)
 	}
 }
@@ -178,18 +178,18 @@ func TestSharedQueueIsBounded(t *testing.T) {
 
 // chanBody is a body whose chunks arrive when the test sends them on the
 // channel.
-type chanBody chan string
+type channelBodySource chan string
 
-func (p chanBody) Read(b []byte) (int, error) {
+func (p channelBodySource) Read(b []byte) (int, error) {
 	chunk, more := <-p
 	if !more {
 		return 0, io.EOF
 	}
 	return copy(b, chunk), nil
 }
-func (p chanBody) Buffered() (int, bool)   { return 0, false }
-func (p chanBody) Trailer() *header.Fields { return nil }
-func (p chanBody) Close()                  {}
+func (p channelBodySource) Buffered() (int, bool)   { return 0, false }
+func (p channelBodySource) Trailer() *header.Fields { return nil }
+func (p channelBodySource) Close()                  {}
 
 // TestBodyResumesBetweenChunks verifies that paused body bytes are forwarded as
 // soon as the plugin resumes, without waiting for another chunk.
@@ -197,8 +197,8 @@ func TestBodyResumesBetweenChunks(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("POST", "/", "x-do: request-body")
 	f.Request(x)
-	s, _ := x.PerFilterValue(f).(*streamContext)
-	from := make(chanBody, 1)
+	s, _ := x.FilterPrivateData(f).(*streamContext)
+	from := make(channelBodySource, 1)
 	body := newPluginBody(s, directionRequest, from)
 	from <- "hello"
 	received := make(chan string)
@@ -240,7 +240,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 	f.Request(x)
 	in := lockSoleInstance(t, f)
 	defer in.unlock()
-	in.currentStream, _ = x.PerFilterValue(f).(*streamContext)
+	in.currentStream, _ = x.FilterPrivateData(f).(*streamContext)
 	defer func() { in.currentStream = nil }()
 	long := uint64(1000)
 	set, defined := 0, 0
@@ -258,7 +258,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 
 // bodyWithTrailers is a chanBody that ends with trailers.
 type bodyWithTrailers struct {
-	chanBody
+	channelBodySource
 	trailers header.Fields
 }
 
@@ -274,13 +274,13 @@ func TestPausedResponseResumesOnTrailers(t *testing.T) {
 	x := filtertest.New("GET", "/", "x-do: response-body")
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
-	from := &bodyWithTrailers{chanBody: make(chanBody, 1)}
-	from.trailers.SetByName("x-sum", "1")
-	from.chanBody <- "hello"
-	close(from.chanBody)
+	from := &bodyWithTrailers{channelBodySource: make(channelBodySource, 1)}
+	from.trailers.SetByLowercaseName("x-sum", "1")
+	from.channelBodySource <- "hello"
+	close(from.channelBodySource)
 	received := make(chan string, 1)
 	go func() {
-		received <- readBodyOrError(t, newPluginBody(x.PerFilterValue(f).(*streamContext), directionResponse, from))
+		received <- readBodyOrError(t, newPluginBody(x.FilterPrivateData(f).(*streamContext), directionResponse, from))
 	}()
 	select {
 	case got := <-received:

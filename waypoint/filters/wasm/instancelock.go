@@ -10,13 +10,13 @@ import (
 type instanceLock struct {
 	holderAndWaiterCount atomic.Int32 // the holder plus the waiters
 	// handoff passes the lock from its holder to one waiter. It has capacity 1.
-	handoff      chan struct{}
-	handoffCount atomic.Uint64 // number of handoffs so far
+	passLockToWaiter    chan struct{}
+	timesPassedToWaiter atomic.Uint64 // number of handoffs so far
 }
 
 // newHeldLock returns a lock that the caller already holds.
 func newHeldLock() *instanceLock {
-	g := &instanceLock{handoff: make(chan struct{}, 1)}
+	g := &instanceLock{passLockToWaiter: make(chan struct{}, 1)}
 	g.holderAndWaiterCount.Store(1)
 	return g
 }
@@ -26,7 +26,7 @@ func (g *instanceLock) tryLock() bool { return g.holderAndWaiterCount.CompareAnd
 
 func (g *instanceLock) lock() {
 	if g.holderAndWaiterCount.Add(1) > 1 {
-		<-g.handoff
+		<-g.passLockToWaiter
 	}
 }
 
@@ -37,12 +37,12 @@ func (g *instanceLock) lockWithin(limit time.Duration) bool {
 		return true
 	}
 	for stuck := false; !stuck; {
-		before := g.handoffCount.Load()
+		before := g.timesPassedToWaiter.Load()
 		select {
-		case <-g.handoff:
+		case <-g.passLockToWaiter:
 			return true
 		case <-time.After(limit):
-			stuck = g.handoffCount.Load() == before
+			stuck = g.timesPassedToWaiter.Load() == before
 		}
 	}
 	for n := g.holderAndWaiterCount.Load(); n > 1; n = g.holderAndWaiterCount.Load() {
@@ -50,13 +50,13 @@ func (g *instanceLock) lockWithin(limit time.Duration) bool {
 			return false
 		}
 	}
-	<-g.handoff // the holder has just handed us the lock
+	<-g.passLockToWaiter // the holder has just handed us the lock
 	return true
 }
 
 func (g *instanceLock) unlock() {
 	if g.holderAndWaiterCount.Add(-1) > 0 {
-		g.handoffCount.Add(1)
-		g.handoff <- struct{}{}
+		g.timesPassedToWaiter.Add(1)
+		g.passLockToWaiter <- struct{}{}
 	}
 }

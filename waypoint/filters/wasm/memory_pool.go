@@ -34,23 +34,23 @@ func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained in
 //
 // Memory that belongs to a request is reserved from the proxy's buffer budget
 // instead.
-type memoryPool struct {
+type pluginMemoryBudget struct {
 	processMemoryLimitFunc func() int64 // Options.MemoryLimit
 
-	mu                  sync.Mutex
-	transientBytesFreed sync.Cond // signals that transient has decreased
-	usedBytes           int64
-	transientBytes      int64
+	mu                       sync.Mutex
+	transientBytesFreed      sync.Cond // signals that transient has decreased
+	usedBytes                int64
+	temporarilyReservedBytes int64
 }
 
-func newMemoryPool(limit func() int64) *memoryPool {
-	p := &memoryPool{processMemoryLimitFunc: limit}
+func newMemoryPool(limit func() int64) *pluginMemoryBudget {
+	p := &pluginMemoryBudget{processMemoryLimitFunc: limit}
 	p.transientBytesFreed.L = &p.mu
 	return p
 }
 
 // processMemoryLimit returns the memory limit of the process.
-func (p *memoryPool) processMemoryLimit() int64 {
+func (p *pluginMemoryBudget) processMemoryLimit() int64 {
 	if p.processMemoryLimitFunc != nil {
 		if limit := p.processMemoryLimitFunc(); limit > 0 {
 			return limit
@@ -75,7 +75,7 @@ func (e *memoryError) Error() string {
 // an additional number of bytes that must be free now but are not reserved. If
 // the memory is not available, reserve returns a *memoryError whose message
 // includes purpose.
-func (p *memoryPool) reserve(purpose string, n, extra int64) error {
+func (p *pluginMemoryBudget) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	limit := p.processMemoryLimit()
@@ -86,7 +86,7 @@ func (p *memoryPool) reserve(purpose string, n, extra int64) error {
 	return nil
 }
 
-func (p *memoryPool) release(n int64) {
+func (p *pluginMemoryBudget) release(n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.usedBytes -= n
@@ -95,7 +95,7 @@ func (p *memoryPool) release(n int64) {
 // canAffordExtraInstance reports whether the pool can spare n bytes for an
 // additional instance of a plugin. Such an instance only adds throughput, so it
 // must leave enough memory for other plugins to start.
-func (p *memoryPool) canAffordExtraInstance(n int64) bool {
+func (p *pluginMemoryBudget) hasMemoryForAnotherInstance(n int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.usedBytes+n <= p.processMemoryLimit()/3
@@ -105,7 +105,7 @@ func (p *memoryPool) canAffordExtraInstance(n int64) bool {
 // calls of this method hold the memory that it needs, it waits for them to
 // finish. If n bytes would not be free even then, it returns a *memoryError
 // without running f.
-func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) error {
+func (p *pluginMemoryBudget) reserveMemoryDuring(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {
 		limit := p.processMemoryLimit()
@@ -114,12 +114,12 @@ func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) erro
 			p.mu.Unlock()
 			return &memoryError{purpose, n, free, limit}
 		}
-		if n <= free-p.transientBytes {
+		if n <= free-p.temporarilyReservedBytes {
 			break
 		}
 		p.transientBytesFreed.Wait()
 	}
-	p.transientBytes += n
+	p.temporarilyReservedBytes += n
 	p.mu.Unlock()
 	defer func() {
 		if n > p.processMemoryLimit()/8 {
@@ -129,7 +129,7 @@ func (p *memoryPool) withTransientMemory(purpose string, n int64, f func()) erro
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.transientBytes -= n
+		p.temporarilyReservedBytes -= n
 		p.transientBytesFreed.Broadcast()
 	}()
 	f()
@@ -143,7 +143,7 @@ func garbageCollectUnusedPlugins() { runtime.GC() }
 // linearMemory is the Wasm linear memory of an instance. It implements wazero's
 // allocator interfaces in order to account for growth.
 type linearMemory struct {
-	pool          *memoryPool
+	pool          *pluginMemoryBudget
 	initialBytes  int64
 	buffer        []byte
 	reservedBytes int64 // in the pool, including the instance's overhead
@@ -151,7 +151,7 @@ type linearMemory struct {
 
 // newLinearMemory reserves the memory that a new instance of a module of the
 // given size needs, and returns its linear memory.
-func newLinearMemory(pool *memoryPool, size meter.ModuleSize) (*linearMemory, error) {
+func newLinearMemory(pool *pluginMemoryBudget, size meter.ModuleSize) (*linearMemory, error) {
 	m := &linearMemory{
 		pool: pool, initialBytes: size.InitialMemoryBytes,
 		reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverheadBytes,

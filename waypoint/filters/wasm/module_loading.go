@@ -37,20 +37,20 @@ type module struct {
 
 	// calledUnimplementedFuncs holds the names of the unimplemented host
 	// functions that the module has called.
-	calledUnimplementedFuncs sync.Map
-	calledUnimplementedCount atomic.Int32
+	calledUnimplementedFuncs     sync.Map
+	unimplementedHostFuncsCalled atomic.Int32
 }
 
 // compileWithinMemoryLimit compiles a module and reserves its memory from pool.
 // It returns a *memoryError if the pool has too little memory.
-func compileWithinMemoryLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
+func compileWithinMemoryLimit(pool *pluginMemoryBudget, bytes []byte) (m *module, err error) {
 	size, err := meter.Measure(bytes)
 	if err != nil {
 		return nil, err
 	}
 	peak, retained := estimateCompileMemory(len(bytes), size)
 	purpose := fmt.Sprintf("compiling this module of %.1f MiB", float64(len(bytes))/(1<<20))
-	if memErr := pool.withTransientMemory(purpose, peak, func() { m, err = compileModule(bytes) }); memErr != nil {
+	if memErr := pool.reserveMemoryDuring(purpose, peak, func() { m, err = compileModule(bytes) }); memErr != nil {
 		return nil, memErr
 	}
 	if err == nil {
@@ -122,9 +122,9 @@ func compileModule(bytes []byte) (_ *module, err error) {
 
 // A moduleLoad holds the progress and the result of fetching and compiling a
 // Wasm module.
-type moduleLoad struct {
-	result        atomic.Pointer[loadResult] // nil until the first attempt ends
-	resultVersion atomic.Int32               // incremented when result changes
+type moduleFetchAndCompileState struct {
+	result            atomic.Pointer[loadResult] // nil until the first attempt ends
+	resultChangeCount atomic.Int32               // incremented when result changes
 }
 
 type loadResult struct {
@@ -142,7 +142,7 @@ const (
 // moduleSource finds a Wasm plugin's code from its VM configuration. For a
 // remote module, it returns the download location. For an inline module or a
 // local file, it returns the module's bytes instead.
-func (h *pluginHost) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err error) {
+func (h *pluginManager) moduleSource(c *wasmv3.VmConfig) (s fetch.ModuleSource, inline []byte, err error) {
 	local, remote := c.GetCode().GetLocal(), c.GetCode().GetRemote()
 	switch {
 	case len(local.GetInlineBytes()) > 0:
@@ -158,7 +158,7 @@ func (h *pluginHost) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []
 		return s, nil, errors.New("vm_config.code: is required")
 	}
 	env := c.GetEnvironmentVariables().GetKeyValues()
-	s = fetch.Source{
+	s = fetch.ModuleSource{
 		URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(),
 		Timeout: remote.GetHttpUri().GetTimeout().AsDuration(),
 	}
@@ -166,7 +166,7 @@ func (h *pluginHost) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []
 		s.SHA256 = ""
 	}
 	if ref, ok := env[pullSecretEnv]; ok {
-		if s.PullSecret = h.PullSecrets.lookup(ref); s.PullSecret == "" {
+		if s.PullSecret = h.PullSecrets.pullSecretByName(ref); s.PullSecret == "" {
 			return s, nil, errors.New("image pull secret is missing")
 		}
 	}
@@ -175,7 +175,7 @@ func (h *pluginHost) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []
 
 // maxModuleBytes returns the size of the largest module that may be read into
 // memory. A larger one could not be compiled anyway.
-func (h *pluginHost) maxModuleBytes() int64 {
+func (h *pluginManager) maxModuleBytes() int64 {
 	return min(h.memory.processMemoryLimit()/8, cmp.Or(h.Fetcher.MaxModuleBytes, fetch.DefaultMaxModuleBytes))
 }
 
@@ -207,7 +207,7 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 // a module, and starts that work in the background if necessary. A module is
 // fetched only once, unless its pull policy is Always and the WasmPlugin has
 // changed. name identifies the plugin in the log.
-func (h *pluginHost) loadModule(name string, s fetch.Source, inline []byte, c *wasmv3.VmConfig) *moduleLoad {
+func (h *pluginManager) loadModule(name string, s fetch.ModuleSource, inline []byte, c *wasmv3.VmConfig) *moduleFetchAndCompileState {
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	sum := sha256.Sum256(inline)
 	// The registry may respond differently to another secret.
@@ -219,8 +219,8 @@ func (h *pluginHost) loadModule(name string, s fetch.Source, inline []byte, c *w
 	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
 		key += "\n" + env[agentEnvPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
 	}
-	l, _ := h.moduleLoadsBySource.GetOrCreate(key, func() (*moduleLoad, error) {
-		l := &moduleLoad{}
+	l, _ := h.moduleFetchesBySource.GetOrCreate(key, func() (*moduleFetchAndCompileState, error) {
+		l := &moduleFetchAndCompileState{}
 		go h.fetchWithRetry(name, s, inline, weak.Make(l))
 		return l, nil
 	})
@@ -230,7 +230,7 @@ func (h *pluginHost) loadModule(name string, s fetch.Source, inline []byte, c *w
 // fetchWithRetry fetches and compiles a module and stores the result in the
 // given moduleLoad. After a failure it retries with backoff, until the
 // moduleLoad is no longer referenced.
-func (h *pluginHost) fetchWithRetry(name string, s fetch.Source, inline []byte, to weak.Pointer[moduleLoad]) {
+func (h *pluginManager) fetchWithRetry(name string, s fetch.ModuleSource, inline []byte, to weak.Pointer[moduleFetchAndCompileState]) {
 	for pause := h.fetchRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
 		began := time.Now()
 		bytes, err := inline, error(nil)
@@ -258,7 +258,7 @@ func (h *pluginHost) fetchWithRetry(name string, s fetch.Source, inline []byte, 
 				len(bytes), "took", time.Since(began).Round(time.Millisecond))
 		}
 		if old := l.result.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
-			l.resultVersion.Add(1)
+			l.resultChangeCount.Add(1)
 			h.notifyChange()
 		}
 		l = nil //nolint:ineffassign,wastedassign // Drop the reference, so that the load can be collected while this goroutine sleeps.

@@ -34,7 +34,7 @@ func remotePluginConfig(t *testing.T, url, config string) *httpv3.Wasm {
 	return c
 }
 
-func requestGreetingHeader(f filter.HTTP) string {
+func requestGreetingHeader(f filter.HTTPFilter) string {
 	x := filtertest.New("GET", "/", "x-do: greet")
 	f.Request(x)
 	v, _ := x.Request.Get("x-greeting")
@@ -53,7 +53,7 @@ func eventually(t *testing.T, desc string, ok func() bool) {
 // TestReconfigureWithoutRegistry verifies that a module in use is not fetched
 // again when the plugin's configuration changes, and that a new pull secret is
 // tried immediately.
-func TestReconfigureWithoutRegistry(t *testing.T) {
+func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
 	if err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 	}))
 	defer server.Close()
 	secrets := &Secrets{}
-	c := HTTP(Options{PullSecrets: secrets})
+	c := NewHTTPFilterCompiler(Options{PullSecrets: secrets})
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "one"))
 	if err != nil {
 		t.Fatal(err)
@@ -90,10 +90,10 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 	}
 	_, err = compilePlugin(t, c, "private", with("old"))
 	var waits *pluginNotReadyError
-	if !errors.As(err, &waits) || waits.readyNotification.BlocksConfigPush {
+	if !errors.As(err, &waits) || waits.awaitedResource.DelaysConfigActivation {
 		t.Fatal(err)
 	}
-	if _, err := c.New("private", with("new")); !errors.As(err, &waits) || !waits.readyNotification.BlocksConfigPush {
+	if _, err := c.New("private", with("new")); !errors.As(err, &waits) || !waits.awaitedResource.DelaysConfigActivation {
 		t.Errorf("with another secret it is not fetched: %v", err)
 	}
 }
@@ -122,9 +122,9 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	defer server.Close()
 	log := &logBuffer{}
 	var changes atomic.Int32
-	h := newHost(Options{OnChange: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil))})
+	h := newPluginManager(Options{OnRecompileNeeded: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil))})
 	h.fetchRetryDelay = 10 * time.Millisecond
-	c := h.compiler()
+	c := h.httpFilterCompiler()
 
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "one"))
 	if err != nil || requestGreetingHeader(first) != "one" {
@@ -139,12 +139,12 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	if !ok {
 		t.Fatalf("got %v, %v while the module is being fetched, want an error that makes the chain wait", next, err)
 	}
-	waits := fetching.readyNotification
-	if !waits.BlocksConfigPush || waits.IsDone() {
+	waits := fetching.awaitedResource
+	if !waits.DelaysConfigActivation || waits.IsLoadedOrFailed() {
 		t.Errorf("%+v", waits)
 	}
 	close(open)
-	eventually(t, "the new version", waits.IsDone)
+	eventually(t, "the new version", waits.IsLoadedOrFailed)
 	if next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three")); err != nil ||
 		requestGreetingHeader(next) != "three" {
 		t.Error(err)
@@ -152,7 +152,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 
 	_, err = compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", ""))
 	var fetchErr *pluginNotReadyError
-	if !errors.As(err, &fetchErr) || fetchErr.readyNotification.BlocksConfigPush ||
+	if !errors.As(err, &fetchErr) || fetchErr.awaitedResource.DelaysConfigActivation ||
 		!strings.Contains(err.Error(), "status 404") {
 		t.Fatal(err)
 	}
@@ -162,7 +162,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Errorf("with FAIL_OPEN nobody passes: %v", err)
 	}
 	available.Store(true)
-	eventually(t, "the module is there in the end", fetchErr.readyNotification.IsDone)
+	eventually(t, "the module is there in the end", fetchErr.awaitedResource.IsLoadedOrFailed)
 	if f, err := compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", "late")); err != nil ||
 		requestGreetingHeader(f) != "late" {
 		t.Error(err)
@@ -177,7 +177,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	host, h := server.Listener.Addr().String(), newHost(Options{})
+	host, h := server.Listener.Addr().String(), newPluginManager(Options{})
 	for _, c := range []struct {
 		url, policy string
 		wantPull    bool
@@ -186,8 +186,8 @@ func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 		{"oci://" + host + "/a:1", "", false}, {"oci://" + host + "/a:latest", "", true},
 		{"oci://" + host + "/a:latest", "IfNotPresent", false},
 	} {
-		load := func(version string) *moduleLoad {
-			return h.loadModule("p", fetch.Source{URL: c.url}, nil,
+		load := func(version string) *moduleFetchAndCompileState {
+			return h.loadModule("p", fetch.ModuleSource{URL: c.url}, nil,
 				&wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{
 					KeyValues: map[string]string{
 						agentEnvPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
@@ -205,7 +205,7 @@ func TestLogOmitsCredentials(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	host, log := server.Listener.Addr().String(), &logBuffer{}
-	c := HTTP(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
+	c := NewHTTPFilterCompiler(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
 	_, _ = compilePlugin(t, c, "wasm",
 		remotePluginConfig(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))
 	if got := log.String(); strings.Contains(got, "made-up") || !strings.Contains(got, "url=http://"+host+"/a.wasm ") {

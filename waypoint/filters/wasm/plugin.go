@@ -23,8 +23,8 @@ import (
 // A plugin is a module with its configuration, and the instances that run it.
 // Envoy has one instance for each worker thread. A plugin here starts with one
 // instance and adds another when all are busy, up to GOMAXPROCS.
-type plugin struct {
-	host               *pluginHost
+type configuredPlugin struct {
+	host               *pluginManager
 	module             *module
 	name, rootID, vmID string
 	config, vmConfig   []byte
@@ -48,8 +48,8 @@ type plugin struct {
 
 // newPlugin creates a plugin and starts its first instance. It returns an error
 // if the plugin fails to start or rejects its configuration.
-func newPlugin(h *pluginHost, m *module, name string, c *wasmv3.PluginConfig) (*plugin, error) {
-	p := &plugin{
+func newPlugin(h *pluginManager, m *module, name string, c *wasmv3.PluginConfig) (*configuredPlugin, error) {
+	p := &configuredPlugin{
 		host: h, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(),
 		closed: make(chan struct{}), log: h.Log.With("plugin", name),
 	}
@@ -93,7 +93,7 @@ func configBytes(a *anypb.Any) ([]byte, error) {
 	return a.GetValue(), nil
 }
 
-func (p *plugin) moduleConfig() wazero.ModuleConfig {
+func (p *configuredPlugin) newWazeroModuleConfig() wazero.ModuleConfig {
 	c := wazero.NewModuleConfig().WithName("").WithStartFunctions().WithSysWalltime().WithSysNanotime().
 		WithStdout(&logWriter{p.log, slog.LevelInfo}).WithStderr(&logWriter{p.log, slog.LevelError})
 	for key, value := range p.environment {
@@ -117,7 +117,7 @@ func (l *logWriter) Write(b []byte) (int, error) {
 
 // acquireInstance returns a locked instance, preferably an idle one. If all
 // instances are busy, it may start another in the background, and waits.
-func (p *plugin) acquireInstance() (*moduleInstance, error) {
+func (p *configuredPlugin) acquireInstance() (*moduleInstance, error) {
 	all := *p.instances.Load()
 	for _, in := range all {
 		if !in.terminated.Load() && in.mu.tryLock() {
@@ -125,7 +125,7 @@ func (p *plugin) acquireInstance() (*moduleInstance, error) {
 		}
 	}
 	if len(all) > 0 && len(all) < runtime.GOMAXPROCS(0) &&
-		p.host.memory.canAffordExtraInstance(all[0].startupMemoryBytes) &&
+		p.host.memory.hasMemoryForAnotherInstance(all[0].startupMemoryBytes) &&
 		p.addingInstance.CompareAndSwap(false, true) {
 		go func() {
 			defer p.addingInstance.Store(false)
@@ -152,7 +152,7 @@ func (p *plugin) acquireInstance() (*moduleInstance, error) {
 
 // healthyInstance returns an instance that is not broken, even if it is busy.
 // It starts a new instance only if all are broken.
-func (p *plugin) healthyInstance() (*moduleInstance, error) {
+func (p *configuredPlugin) healthyInstance() (*moduleInstance, error) {
 	// The lock is held while another instance starts, which can take seconds.
 	if in := p.anyHealthyInstance(); in != nil {
 		return in, nil
@@ -165,7 +165,7 @@ func (p *plugin) healthyInstance() (*moduleInstance, error) {
 	return p.addInstanceLocked()
 }
 
-func (p *plugin) anyHealthyInstance() *moduleInstance {
+func (p *configuredPlugin) anyHealthyInstance() *moduleInstance {
 	all, first := *p.instances.Load(), int(p.roundRobinCounter.Add(1))
 	for i := range all {
 		if in := all[(first+i)%len(all)]; !in.terminated.Load() {
@@ -177,14 +177,14 @@ func (p *plugin) anyHealthyInstance() *moduleInstance {
 
 // addInstance starts another instance and removes broken instances from the
 // list. Requests that were using a broken instance keep their reference to it.
-func (p *plugin) addInstance() error {
+func (p *configuredPlugin) addInstance() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, err := p.addInstanceLocked()
 	return err
 }
 
-func (p *plugin) addInstanceLocked() (*moduleInstance, error) {
+func (p *configuredPlugin) addInstanceLocked() (*moduleInstance, error) {
 	select {
 	case <-p.closed:
 		return nil, errors.New("the Wasm plugin was removed from the configuration")
@@ -208,7 +208,7 @@ func (p *plugin) addInstanceLocked() (*moduleInstance, error) {
 
 // shutDown shuts down all instances in the background. It is called when the
 // plugin is no longer used.
-func (p *plugin) shutDown() {
+func (p *configuredPlugin) shutDown() {
 	close(p.closed)
 	go func() {
 		p.mu.Lock()
@@ -221,7 +221,7 @@ func (p *plugin) shutDown() {
 
 // reportError counts a failure of the plugin, and logs it unless another
 // failure was logged in the same second.
-func (p *plugin) reportError(err error) {
+func (p *configuredPlugin) reportError(err error) {
 	p.host.Stats.Counter("wasm.failed").Inc()
 	now := time.Now().Unix()
 	if last := p.lastErrorLogUnix.Load(); last != now && p.lastErrorLogUnix.CompareAndSwap(last, now) {
@@ -231,10 +231,10 @@ func (p *plugin) reportError(err error) {
 
 // recordUnimplementedHostCall records that the plugin has called an
 // unimplemented host function. The first call of each function is logged.
-func (p *plugin) recordUnimplementedHostCall(function string) {
+func (p *configuredPlugin) recordUnimplementedHostCall(function string) {
 	if _, known := p.module.calledUnimplementedFuncs.LoadOrStore(function, true); !known {
 		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
-		p.module.calledUnimplementedCount.Add(1)
+		p.module.unimplementedHostFuncsCalled.Add(1)
 		p.host.notifyChange()
 	}
 }

@@ -21,7 +21,7 @@ type Options struct {
 	Extensions []extend.Extension
 	// RateLimits provides the built-in extension "ratelimit", unless Extensions
 	// has an extension with that name. It may be nil.
-	RateLimits *callerlimit.Registry
+	RateLimits *callerlimit.RateLimiterStore
 	Stats      *metrics.Stats
 	// Clusters provides the clusters for the plugins' HTTP and gRPC calls. If
 	// it is nil, all such calls fail.
@@ -38,34 +38,34 @@ type Options struct {
 	MemoryLimit func() int64
 	// Budget limits the memory of the plugins' calls. If it is nil, there is no
 	// limit.
-	Budget *h2.Budget
+	Budget *h2.MemoryBudget
 	// If SkipModuleFetch is true, no modules are fetched, and each Wasm plugin
 	// compiles to a no-op filter as if it had loaded.
-	SkipModuleFetch bool
+	CompilePluginsAsNoops bool
 	// OnChange, if non-nil, is called from any goroutine when a filter that was
 	// waiting for its module must be compiled again.
-	OnChange func()
+	OnRecompileNeeded func()
 	// Log receives the plugins' log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
 // A pluginHost holds the state that all plugins of a proxy share.
-type pluginHost struct {
+type pluginManager struct {
 	Options
-	moduleLoadsBySource filter.WeakCache[string, moduleLoad] // by source, so each is fetched once
-	sharedData          sharedStore
-	customMetrics       metricRegistry
-	fetchRetryDelay     time.Duration // initial delay before retrying a fetch
+	moduleFetchesBySource filter.WeakValueCache[string, moduleFetchAndCompileState] // by source, so each is fetched once
+	sharedData            sharedDataAndQueues
+	customMetrics         metricRegistry
+	fetchRetryDelay       time.Duration // initial delay before retrying a fetch
 
-	memory *memoryPool
+	memory *pluginMemoryBudget
 
 	// Running plugins, by name and configuration.
-	runningPluginsByConfig filter.WeakCache[string, httpFilter]
-	pluginStartupCache     filter.WeakCache[startupKey, pluginStartup]
-	startingPluginCount    atomic.Int32 // startups in their first attempt
+	runningFiltersByNameAndConfig filter.WeakValueCache[string, httpFilter]
+	startupStateByPlugin          filter.WeakValueCache[pluginConfigAndModuleKey, pluginStartupState]
+	startingPluginCount           atomic.Int32 // startups in their first attempt
 }
 
-func newHost(o Options) *pluginHost {
+func newPluginManager(o Options) *pluginManager {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
@@ -75,11 +75,11 @@ func newHost(o Options) *pluginHost {
 	if o.Fetcher == nil {
 		o.Fetcher = &fetch.Fetcher{}
 	}
-	return &pluginHost{Options: o, fetchRetryDelay: minRetryDelay, memory: newMemoryPool(o.MemoryLimit)}
+	return &pluginManager{Options: o, fetchRetryDelay: minRetryDelay, memory: newMemoryPool(o.MemoryLimit)}
 }
 
-func (h *pluginHost) notifyChange() {
-	if h.OnChange != nil {
-		go h.OnChange() // the caller may hold a lock that it needs
+func (h *pluginManager) notifyChange() {
+	if h.OnRecompileNeeded != nil {
+		go h.OnRecompileNeeded() // the caller may hold a lock that it needs
 	}
 }

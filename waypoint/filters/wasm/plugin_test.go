@@ -65,19 +65,19 @@ func (w *logBuffer) String() string { w.mu.Lock(); defer w.mu.Unlock(); return w
 // compilePlugin compiles a plugin's filter, and waits until the plugin has
 // either started or failed.
 func compilePlugin(
-	t testing.TB, c filter.Compiler[filter.HTTP], name string, config proto.Message,
-) (filter.HTTP, error) {
+	t testing.TB, c filter.ConfigCompiler[filter.HTTPFilter], name string, config proto.Message,
+) (filter.HTTPFilter, error) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; {
 		f, err := c.New(name, config)
 		var waitErr *pluginNotReadyError
-		if a, ok := f.(*skippedPlugin); ok && a.changeNotification != nil {
-			waitErr = &pluginNotReadyError{readyNotification: a.changeNotification}
+		if a, ok := f.(*noopPluginPlaceholder); ok && a.awaitedModule != nil {
+			waitErr = &pluginNotReadyError{awaitedResource: a.awaitedModule}
 		}
-		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.readyNotification.BlocksConfigPush {
+		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.awaitedResource.DelaysConfigActivation {
 			return f, err
 		}
-		for !waitErr.readyNotification.IsDone() {
+		for !waitErr.awaitedResource.IsLoadedOrFailed() {
 			if time.Now().After(end) {
 				t.Fatal("it takes too long")
 			}
@@ -95,7 +95,7 @@ func startPlugin(t testing.TB, config string) (*httpFilter, *logBuffer) {
 func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *logBuffer) {
 	t.Helper()
 	log := &logBuffer{}
-	f, err := compilePlugin(t, HTTP(Options{
+	f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{
 		CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)),
 		MemoryLimit: memoryLimit,
 	}), "wasm", filePluginConfig(t, "plugin.wasm", config))
@@ -139,14 +139,14 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 			t.Errorf("%q is not in the log: %s", want, log)
 		}
 	}
-	if notes := strings.Join(f.Notes(), ""); !strings.Contains(notes, "no_such_function") {
+	if notes := strings.Join(f.ConfigWarnings(), ""); !strings.Contains(notes, "no_such_function") {
 		t.Errorf("notes %q", notes)
 	}
 	x := filtertest.New("GET", "/cart", "x-do: deny")
 	if f.Request(x) != filter.Stop {
 		t.Error("the request goes on")
 	}
-	if r := x.TakeReply(); r.Status != 403 || r.Body != "no\n" ||
+	if r := x.TakePendingLocalReply(); r.Status != 403 || r.Body != "no\n" ||
 		strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
 		t.Errorf("%+v", r)
 	}
@@ -171,11 +171,11 @@ func TestPluginModifiesBodies(t *testing.T) {
 		"request-body": "HELLO", "": "hello", "body-denied": "wasm_local_response",
 	} {
 		x := filtertest.New("POST", "/", "x-do: "+do)
-		filtertest.CallbacksOf(x).Body = []byte("hello")
+		filtertest.FakeCallbacksOf(x).Body = []byte("hello")
 		if f.Request(x) != filter.Continue {
 			t.Fatal("the request does not go on")
 		}
-		if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != want {
+		if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != want {
 			t.Errorf("%q: %q, want %q", do, got, want)
 		}
 	}
@@ -184,9 +184,9 @@ func TestPluginModifiesBodies(t *testing.T) {
 		f.Request(x)
 		x.Response = &message.Head{Status: 200}
 		x.Response.Fields.Set(header.ContentLength, "5")
-		filtertest.CallbacksOf(x).Body = []byte("hello")
+		filtertest.FakeCallbacksOf(x).Body = []byte("hello")
 		f.Response(x)
-		if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != want ||
+		if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != want ||
 			x.Response.Fields.Has(header.ContentLength) {
 			t.Errorf("%q: %q, want %q", do, got, want)
 		}
@@ -201,13 +201,13 @@ func TestPropertiesAreReadableInResponseCallbacks(t *testing.T) {
 	x := filtertest.New("GET", "/", "x-a: 1")
 	f.Request(x)
 	x.Response = &message.Head{Status: 404}
-	filtertest.CallbacksOf(x).Body = []byte("hello")
+	filtertest.FakeCallbacksOf(x).Body = []byte("hello")
 	f.Response(x)
-	s := x.PerFilterValue(f).(*streamContext)
+	s := x.FilterPrivateData(f).(*streamContext)
 	for _, s.runningOnRequestGoroutine = range []bool{true, false} {
 		s.instance.currentStream = s
-		code, _ := s.instance.property([]string{"response", "code"})
-		if a, _ := s.instance.property([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 ||
+		code, _ := s.instance.lookUpProxyWasmProperty([]string{"response", "code"})
+		if a, _ := s.instance.lookUpProxyWasmProperty([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 ||
 			binary.LittleEndian.Uint64(code) != 404 {
 			t.Errorf("at its head %v: x-a %q, code %v", s.runningOnRequestGoroutine, a, code)
 		}
@@ -221,12 +221,12 @@ func TestPluginAddsTrailer(t *testing.T) {
 	x := filtertest.New("GET", "/", "x-do: trailer")
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
-	filtertest.CallbacksOf(x).Body = []byte("hello")
+	filtertest.FakeCallbacksOf(x).Body = []byte("hello")
 	f.Response(x)
-	if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != "hello" {
+	if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != "hello" {
 		t.Errorf("%q", got)
 	}
-	trailers := filtertest.CallbacksOf(x).BodySource.Trailer()
+	trailers := filtertest.FakeCallbacksOf(x).BodySource.Trailer()
 	if trailers == nil {
 		t.Fatal("there are none")
 	}
@@ -249,7 +249,7 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 		f.Request(other)
 		x := filtertest.New("GET", "/", "x-do: "+do)
 		began := time.Now()
-		if f.Request(x) != filter.Stop || x.TakeReply().Status != 503 {
+		if f.Request(x) != filter.Stop || x.TakePendingLocalReply().Status != 503 {
 			t.Errorf("%s: no 503", do)
 		}
 		if took := time.Since(began); took > 20*time.Second {
@@ -276,11 +276,11 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 }
 
 func TestInvalidPluginIsRejected(t *testing.T) {
-	_, err := compilePlugin(t, HTTP(Options{}), "wasm", filePluginConfig(t, "plugin.wasm", "refuse"))
+	_, err := compilePlugin(t, NewHTTPFilterCompiler(Options{}), "wasm", filePluginConfig(t, "plugin.wasm", "refuse"))
 	if err == nil || !strings.Contains(err.Error(), "rejected its configuration") {
 		t.Error(err)
 	}
-	_, err = compilePlugin(t, HTTP(Options{}), "wasm", filePluginConfig(t, "rust/src/lib.rs", ""))
+	_, err = compilePlugin(t, NewHTTPFilterCompiler(Options{}), "wasm", filePluginConfig(t, "rust/src/lib.rs", ""))
 	if err == nil || !strings.Contains(err.Error(), "not a WebAssembly") {
 		t.Error(err)
 	}
@@ -308,7 +308,7 @@ func BenchmarkPlugin(b *testing.B) {
 		x.Request.Fields.DelByName("x-a")
 		f.Request(x)
 		f.Finish(x)
-		filtertest.CallbacksOf(x).EndRequest()
+		filtertest.FakeCallbacksOf(x).EndRequest()
 	}
 }
 

@@ -19,14 +19,14 @@ const maxPropertyBytes = 64 << 10
 
 func getProperty(in *moduleInstance, a []uint64) abiStatus {
 	path := in.readBytes(a[0], a[1])
-	value, ok := in.property(strings.Split(strings.TrimSuffix(string(path), "\x00"), "\x00"))
+	value, ok := in.lookUpProxyWasmProperty(strings.Split(strings.TrimSuffix(string(path), "\x00"), "\x00"))
 	if !ok {
 		return statusNotFound
 	}
 	return copyToPlugin(in, value, a[2], a[3])
 }
 
-func (in *moduleInstance) property(path []string) ([]byte, bool) {
+func (in *moduleInstance) lookUpProxyWasmProperty(path []string) ([]byte, bool) {
 	switch path[0] {
 	case "plugin_name":
 		return []byte(in.plugin.name), true
@@ -38,7 +38,7 @@ func (in *moduleInstance) property(path []string) ([]byte, bool) {
 		return binary.LittleEndian.AppendUint64(nil, 1), true // INBOUND
 	}
 	if slices.Equal(path, []string{"xds", "listener_direction"}) {
-		return in.property(path[1:])
+		return in.lookUpProxyWasmProperty(path[1:])
 	}
 	s := in.currentStream
 	if s == nil {
@@ -72,7 +72,7 @@ func (in *moduleInstance) property(path []string) ([]byte, bool) {
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":
-		if s.runningOnRequestGoroutine && !s.inLogPhase && s.stateByDirection[directionResponse].head == nil {
+		if s.runningOnRequestGoroutine && !s.inLogPhase && s.stateByDirection[directionResponse].headersBeingProcessed == nil {
 			// Routing fills in the record, except for the cluster.
 			if _, cluster := s.exchange.Route(); cluster != "" && wantsCluster {
 				return []byte(cluster), true
@@ -90,8 +90,8 @@ func setProperty(in *moduleInstance, a []uint64) abiStatus {
 		return statusNotFound
 	}
 	name := strings.TrimSuffix(string(path), "\x00")
-	if s.propertyBytes += len(name) + len(value) + entryOverheadBytes; s.propertyBytes > maxPropertyBytes {
-		s.propertyBytes -= len(name) + len(value) + entryOverheadBytes
+	if s.storedPropertyBytes += len(name) + len(value) + entryOverheadBytes; s.storedPropertyBytes > maxPropertyBytes {
+		s.storedPropertyBytes -= len(name) + len(value) + entryOverheadBytes
 		return in.failRequestOnLimit("properties")
 	}
 	if s.properties == nil {

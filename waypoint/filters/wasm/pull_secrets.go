@@ -57,7 +57,7 @@ func (s *Secrets) store(secret string) string {
 }
 
 // lookup returns the secret with the given name, or "" if there is none.
-func (s *Secrets) lookup(name string) string {
+func (s *Secrets) pullSecretByName(name string) string {
 	if s == nil {
 		return ""
 	}

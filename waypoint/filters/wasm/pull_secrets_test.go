@@ -60,7 +60,7 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 		if proto.Unmarshal(got, a) != nil || proto.Unmarshal(want, b) != nil || !equalExtensions(t, a, b) {
 			t.Errorf("%s: %v, want %v", name, a, b)
 		}
-		if strings.Contains(string(got), "sesame") || secrets.lookup(secrets.store("open sesame")) != "open sesame" {
+		if strings.Contains(string(got), "sesame") || secrets.pullSecretByName(secrets.store("open sesame")) != "open sesame" {
 			t.Errorf("%s: the secret is there", name)
 		}
 		if plain := extension(map[string]string{"LEVEL": "info"}); &secrets.Redact(plain)[0] != &plain[0] {

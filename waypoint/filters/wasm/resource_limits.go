@@ -55,7 +55,7 @@ const maxCopyBytesDuringStartup = 16 * maxCopyBytesPerCallback
 // hostCallCostBytes is the fixed number of bytes that every host call counts
 // toward maxCopyBytesPerCallback. It lets a callback make about 65,000 host
 // calls.
-const hostCallCostBytes = 1 << 10
+const copyBudgetBytesPerHostCall = 1 << 10
 
 // setCallLimits sets the limits for the next call into the plugin: the number
 // of CPU time slices that it may use, and the number of bytes that host
@@ -63,14 +63,14 @@ const hostCallCostBytes = 1 << 10
 func (in *moduleInstance) setCallLimits(slices, work int) {
 	in.cpuBudgetGlobal.Set(uint64(slices)) // slices is positive
 	in.stackSizeGlobal.Set(0)
-	in.remainingHostCallCopyBytes = work
+	in.copyBytesLeftInCallback = work
 }
 
 // chargeHostCopyBytes counts bytes that a host function copies or generates for
 // the plugin. If the total exceeds the current callback's limit, it panics,
 // which wazero turns into a trap.
 func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
-	if in.remainingHostCallCopyBytes -= bytes; in.remainingHostCallCopyBytes < 0 {
+	if in.copyBytesLeftInCallback -= bytes; in.copyBytesLeftInCallback < 0 {
 		panic(errTooManyHostCalls)
 	}
 }
@@ -98,20 +98,20 @@ func (s *streamContext) failOnLimit(resource string) {
 // reserveHeaderOrReplyBytes accounts for n bytes that the plugin adds to the
 // current request's headers or local reply. If no memory is available, it fails
 // the request and returns false.
-func (in *moduleInstance) reserveHeaderOrReplyBytes(n int) bool {
+func (in *moduleInstance) reserveMemoryForHeadersOrReply(n int) bool {
 	s := in.currentStream
 	if s == nil || s.finished {
 		return true
 	}
 	// Most plugins add a few headers, which is not worth a reservation.
 	const small = 8 << 10
-	if s.addedHeaderAndReplyBytes += n + entryOverheadBytes; s.addedHeaderAndReplyBytes <= small {
+	if s.headerAndLocalReplyBytesAdded += n + entryOverheadBytes; s.headerAndLocalReplyBytesAdded <= small {
 		return true
 	}
-	if s.memory == nil && s.runningOnRequestGoroutine {
-		s.memory = s.exchange.NewReservation()
+	if s.headerMemoryReservation == nil && s.runningOnRequestGoroutine {
+		s.headerMemoryReservation = s.exchange.NewReservation()
 	}
-	if s.memory == nil || !s.memory.Resize(s.addedHeaderAndReplyBytes) {
+	if s.headerMemoryReservation == nil || !s.headerMemoryReservation.Resize(s.headerAndLocalReplyBytesAdded) {
 		s.failOnLimit("buffered data")
 		return false
 	}

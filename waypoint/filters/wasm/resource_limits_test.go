@@ -22,9 +22,9 @@ func mebibytes(n int64) func() int64 { return func() int64 { return n << 20 } }
 
 // replyStatus sends a request through f and returns the status of the local
 // reply. It returns 0 if the request continues.
-func replyStatus(f filter.HTTP, x *filter.Exchange) int {
+func replyStatus(f filter.HTTPFilter, x *filter.Exchange) int {
 	f.Request(x)
-	return x.TakeReply().Status
+	return x.TakePendingLocalReply().Status
 }
 
 func TestStartupWithinMemoryLimit(t *testing.T) {
@@ -43,7 +43,7 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 		},
 		{module: "tail-call", limitMiB: 64, wantErr: "tail calls are not supported"},
 	} {
-		f, err := compilePlugin(t, HTTP(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm",
+		f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm",
 			filePluginConfig(t, "wat/"+c.module+".wasm", ""))
 		if (err != nil) != (c.wantErr != "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: got error %v, want %q", c.module, err, c.wantErr)
@@ -56,22 +56,22 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 // TestExceededResourceLimitFailsClosed verifies that exceeding one of the
 // proxy's limits fails the request even with FAIL_OPEN, and releases the
 // instance's memory.
-func TestExceededResourceLimitFailsClosed(t *testing.T) {
+func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 	for module, want := range map[string]string{
 		"wat/table-grow.wasm": "table size limit", "wat/memory-grow.wasm": "memory limit of 16 MiB",
 		"wat/recursion.wasm": "call stack limit", "plugin.wasm": "execution limit",
 	} {
-		h := newHost(Options{MemoryLimit: mebibytes(64)})
+		h := newPluginManager(Options{MemoryLimit: mebibytes(64)})
 		config := filePluginConfig(t, module, "")
 		config.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
-		f, err := compilePlugin(t, h.compiler(), "wasm", config)
+		f, err := compilePlugin(t, h.httpFilterCompiler(), "wasm", config)
 		if err != nil {
 			t.Fatal(err)
 		}
 		idle := h.memory.usedBytes
 		x := filtertest.New("GET", "/", "x-do: loop")
 		f.Request(x)
-		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Reason, want) {
+		if r := x.TakePendingLocalReply(); r.Status != 503 || !strings.Contains(r.Reason, want) {
 			t.Errorf("%s: got %d %q, want 503 and %q", module, r.Status, r.Reason, want)
 		}
 		if h.memory.usedBytes >= idle {
@@ -85,14 +85,14 @@ func TestExceededResourceLimitFailsClosed(t *testing.T) {
 // limit, other bodies that the same Wasm instance is processing fail too.
 // Otherwise a client could use that to get a body past a FAIL_OPEN security
 // plugin.
-func TestLimitFailsOtherBodies(t *testing.T) {
+func TestExceedingResourceLimitFailsAllBodiesInSameInstance(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true
 	x := filtertest.New("POST", "/", "x-do: body-denied")
-	filtertest.CallbacksOf(x).Body = []byte("hello")
+	filtertest.FakeCallbacksOf(x).Body = []byte("hello")
 	f.Request(x)
 	f.Request(filtertest.New("GET", "/", "x-do: loop"))
-	if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != "wasm_fail_stream" {
+	if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != "wasm_fail_stream" {
 		t.Errorf("the body is %q, want it to fail", got)
 	}
 }
@@ -102,7 +102,7 @@ func TestModuleTooLargeToCompile(t *testing.T) {
 	peak, _ := estimateCompileMemory(size, meter.ModuleSize{CodeBytes: size / 4 * 3})
 	for limit, wantFit := range map[int64]bool{64: false, 128: true} {
 		ran := false
-		err := newMemoryPool(mebibytes(limit)).withTransientMemory("compiling", peak, func() { ran = true })
+		err := newMemoryPool(mebibytes(limit)).reserveMemoryDuring("compiling", peak, func() { ran = true })
 		if ran != wantFit || isOutOfMemory(err) == wantFit {
 			t.Errorf("with %d MiB: ran = %t, error %v", limit, ran, err)
 		}
@@ -114,17 +114,17 @@ func TestModuleTooLargeToCompile(t *testing.T) {
 func TestStartupIsRetried(t *testing.T) {
 	var limit atomic.Int64
 	limit.Store(128 << 20)
-	h := newHost(Options{MemoryLimit: limit.Load})
+	h := newPluginManager(Options{MemoryLimit: limit.Load})
 	h.fetchRetryDelay = 10 * time.Millisecond
 	config := filePluginConfig(t, "wat/large-memory.wasm", "")
-	_, err := compilePlugin(t, h.compiler(), "wasm", config)
+	_, err := compilePlugin(t, h.httpFilterCompiler(), "wasm", config)
 	waitErr, ok := errors.AsType[*pluginNotReadyError](err)
 	if !ok || !isOutOfMemory(err) {
 		t.Fatal(err)
 	}
 	limit.Store(1 << 30)
-	eventually(t, "the plugin starts", func() bool { _, err := h.compiler().New("wasm", config); return err == nil })
-	if !waitErr.readyNotification.IsDone() {
+	eventually(t, "the plugin starts", func() bool { _, err := h.httpFilterCompiler().New("wasm", config); return err == nil })
+	if !waitErr.awaitedResource.IsLoadedOrFailed() {
 		t.Error("the chain is not recompiled")
 	}
 }
@@ -138,7 +138,7 @@ func TestBufferedBodyRespectsSizeAndMemoryLimits(t *testing.T) {
 		want        string
 	}{{0, false, "request_payload_too_large"}, {4 << 20, false, body}, {4 << 20, true, "overload"}} {
 		x := filtertest.New("POST", "/", "x-do: request-body")
-		life := filtertest.CallbacksOf(x)
+		life := filtertest.FakeCallbacksOf(x)
 		x.Conn.BufferLimit, life.Body, life.MemoryBudgetExhausted = c.bufferLimit, []byte(body), c.noMemory
 		f.Request(x)
 		if got := readBodyOrError(t, life.BodySource); got != c.want {
@@ -150,16 +150,16 @@ func TestBufferedBodyRespectsSizeAndMemoryLimits(t *testing.T) {
 func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 	config := filePluginConfig(t, "wat/stop-iteration.wasm", "")
 	config.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
-	f, err := compilePlugin(t, HTTP(Options{}), "wasm", config)
+	f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{}), "wasm", config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for body, want := range map[string]int{"hello": 0, "denied": 403, strings.Repeat("x", 100_000): 0} {
 		x := filtertest.New("POST", "/")
-		filtertest.CallbacksOf(x).Body = []byte(body)
+		filtertest.FakeCallbacksOf(x).Body = []byte(body)
 		if got := replyStatus(f, x); got != want {
 			t.Errorf("%.10s: got status %d before the headers were forwarded, want %d", body, got, want)
-		} else if want == 0 && readBodyOrError(t, filtertest.CallbacksOf(x).BodySource) != body {
+		} else if want == 0 && readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource) != body {
 			t.Errorf("%.10s: the body has changed", body)
 		}
 	}
@@ -169,8 +169,8 @@ func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 // configured can finish its work, and that all its memory is then released.
 func TestShutdownReleasesMemory(t *testing.T) {
 	log := &logBuffer{}
-	h := newHost(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
-	if _, err := compilePlugin(t, h.compiler(), "wasm", filePluginConfig(t, "wat/shutdown.wasm", "")); err != nil {
+	h := newPluginManager(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
+	if _, err := compilePlugin(t, h.httpFilterCompiler(), "wasm", filePluginConfig(t, "wat/shutdown.wasm", "")); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the memory is released", func() bool {

@@ -16,7 +16,7 @@ const (
 
 // A sharedStore holds the key-value data and the queues that plugins share.
 // Both are scoped by vm_id. It is safe for concurrent use.
-type sharedStore struct {
+type sharedDataAndQueues struct {
 	mu               sync.Mutex
 	valuesByVMAndKey map[[2]string]sharedValue // by vm_id and name
 	queues           []*sharedQueue
@@ -39,7 +39,7 @@ type sharedQueue struct {
 
 // notifyConsumer calls proxy_on_queue_ready in the instance that has registered
 // q, once for each message, sequentially, until no notification is pending.
-func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
+func (s *sharedDataAndQueues) notifyConsumer(q *sharedQueue, token uint64) {
 	for more := true; more; {
 		s.mu.Lock()
 		in := q.consumer
@@ -55,7 +55,7 @@ func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 // reserve changes the accounted size of the shared data by the given number of
 // bytes. A negative number releases memory. It returns false if the size would
 // exceed a limit.
-func (s *sharedStore) reserve(pool *memoryPool, more int) bool {
+func (s *sharedDataAndQueues) reserve(pool *pluginMemoryBudget, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))
 	} else if int64(s.sizeBytes+more) > min(maxSharedDataBytes, pool.processMemoryLimit()/8) ||
@@ -108,7 +108,7 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 
 // queueToken returns the token of the queue with the given vm_id and name, or 0
 // if there is none.
-func (s *sharedStore) queueToken(vm, name string) uint32 {
+func (s *sharedDataAndQueues) sharedQueueIDByName(vm, name string) uint32 {
 	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool {
 		return q.vmID == vm && q.name == name
 	})) // there are few queues
@@ -120,13 +120,13 @@ func registerQueue(in *moduleInstance, a []uint64) abiStatus {
 	defer all.mu.Unlock()
 	// Otherwise another instance or an older configuration has created the
 	// queue.
-	if all.queueToken(in.plugin.vmID, name) == 0 {
+	if all.sharedQueueIDByName(in.plugin.vmID, name) == 0 {
 		if !all.reserve(in.plugin.host.memory, len(name)+entryOverheadBytes) {
 			return in.failRequestOnLimit("shared data")
 		}
 		all.queues = append(all.queues, &sharedQueue{vmID: in.plugin.vmID, name: name})
 	}
-	token := all.queueToken(in.plugin.vmID, name)
+	token := all.sharedQueueIDByName(in.plugin.vmID, name)
 	all.queues[token-1].consumer = in
 	return in.writeUint32(a[2], token)
 }
@@ -135,14 +135,14 @@ func resolveQueue(in *moduleInstance, a []uint64) abiStatus {
 	all, vm := &in.plugin.host.sharedData, cmp.Or(string(in.readBytes(a[0], a[1])), in.plugin.vmID)
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if token := all.queueToken(vm, string(in.readBytes(a[2], a[3]))); token != 0 {
+	if token := all.sharedQueueIDByName(vm, string(in.readBytes(a[2], a[3]))); token != 0 {
 		return in.writeUint32(a[4], token)
 	}
 	return statusNotFound
 }
 
 // queueByToken returns the queue with the given token, or nil if there is none.
-func (s *sharedStore) queueByToken(token uint64) *sharedQueue {
+func (s *sharedDataAndQueues) queueByToken(token uint64) *sharedQueue {
 	if token > 0 && token <= uint64(len(s.queues)) {
 		return s.queues[token-1]
 	}

@@ -19,21 +19,21 @@ const synchronousStartTimeout = 250 * time.Millisecond
 // A pluginStartup holds the progress and the result of starting a Wasm plugin
 // in the background. The resulting filter keeps a reference to it, so a plugin
 // starts only once for as long as its configuration is in use.
-type pluginStartup struct {
+type pluginStartupState struct {
 	result atomic.Pointer[startupResult] // nil until the first attempt ends
 	// A chain has been compiled without a filter.
-	hasWaitingFilterChain atomic.Bool
-	firstAttemptDone      chan struct{} // closed when result is first set
+	filterChainAwaitsPlugin atomic.Bool
+	firstAttemptDone        chan struct{} // closed when result is first set
 }
 
 type startupResult struct {
-	filter filter.HTTP
+	filter filter.HTTPFilter
 	err    error
 }
 
 // A startupKey identifies a plugin by the filter's name and configuration, and
 // by its module. The module is nil for a Go filter.
-type startupKey struct {
+type pluginConfigAndModuleKey struct {
 	config string
 	module *module
 }
@@ -43,20 +43,20 @@ type startupKey struct {
 // function create builds the filter. It receives a [pluginStartup] and must
 // store it in the filter, so that the plugin is not started again while it is
 // in use.
-func (h *pluginHost) startFilter(
-	key startupKey, name string, create func(*pluginStartup) (filter.HTTP, error),
-) (filter.HTTP, error) {
+func (h *pluginManager) startFilter(
+	key pluginConfigAndModuleKey, name string, create func(*pluginStartupState) (filter.HTTPFilter, error),
+) (filter.HTTPFilter, error) {
 	var launch bool
-	s, _ := h.pluginStartupCache.GetOrCreate(key, func() (*pluginStartup, error) {
+	s, _ := h.startupStateByPlugin.GetOrCreate(key, func() (*pluginStartupState, error) {
 		launch = true
-		return &pluginStartup{firstAttemptDone: make(chan struct{})}, nil
+		return &pluginStartupState{firstAttemptDone: make(chan struct{})}, nil
 	})
 	// Waiting for each of several slow plugins would add up.
 	wait := launch && h.startingPluginCount.Add(1) == 1
 	if launch {
 		go h.startWithRetry(s, create)
 	}
-	if h.SkipModuleFetch {
+	if h.CompilePluginsAsNoops {
 		<-s.firstAttemptDone
 	} else if wait {
 		select {
@@ -65,15 +65,15 @@ func (h *pluginHost) startFilter(
 		}
 	}
 	if s.result.Load() == nil {
-		s.hasWaitingFilterChain.Store(true)
+		s.filterChainAwaitsPlugin.Store(true)
 	}
 	got := s.result.Load()
-	pending := &filter.PendingResource{
-		Description: "the module of plugin " + name, IsDone: func() bool { return s.result.Load() != got },
+	pending := &filter.AwaitedResource{
+		DisplayName: "the module of plugin " + name, IsLoadedOrFailed: func() bool { return s.result.Load() != got },
 	}
 	switch {
 	case got == nil:
-		pending.BlocksConfigPush = true
+		pending.DelaysConfigActivation = true
 		return nil, &pluginNotReadyError{errors.New("the plugin is still starting"), pending}
 	case got.err != nil:
 		return nil, &pluginNotReadyError{got.err, pending}
@@ -84,7 +84,7 @@ func (h *pluginHost) startFilter(
 // startWithRetry starts a Wasm plugin by running the given constructor. If
 // there is not enough memory, it retries for as long as the plugin is
 // configured, because a previous version of the plugin may still hold memory.
-func (h *pluginHost) startWithRetry(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) {
+func (h *pluginManager) startWithRetry(s *pluginStartupState, create func(*pluginStartupState) (filter.HTTPFilter, error)) {
 	target := weak.Make(s)
 	for pause := h.fetchRetryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
 		time.Sleep(pause)
@@ -96,7 +96,7 @@ func (h *pluginHost) startWithRetry(s *pluginStartup, create func(*pluginStartup
 // attemptStart makes one attempt to start a Wasm plugin by running the given
 // constructor. It stores the result in s and reports whether the attempt should
 // be repeated.
-func (h *pluginHost) attemptStart(s *pluginStartup, create func(*pluginStartup) (filter.HTTP, error)) (retry bool) {
+func (h *pluginManager) attemptStart(s *pluginStartupState, create func(*pluginStartupState) (filter.HTTPFilter, error)) (retry bool) {
 	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
 		if v := recover(); v != nil {
@@ -107,7 +107,7 @@ func (h *pluginHost) attemptStart(s *pluginStartup, create func(*pluginStartup) 
 			h.startingPluginCount.Add(-1)
 			close(s.firstAttemptDone)
 		}
-		if first && s.hasWaitingFilterChain.Load() || !first && !retry {
+		if first && s.filterChainAwaitsPlugin.Load() || !first && !retry {
 			h.notifyChange()
 		}
 	}()
@@ -120,8 +120,8 @@ func (h *pluginHost) attemptStart(s *pluginStartup, create func(*pluginStartup) 
 // so that the configuration can be compiled again.
 type pluginNotReadyError struct {
 	error
-	readyNotification *filter.PendingResource
+	awaitedResource *filter.AwaitedResource
 }
 
-func (e *pluginNotReadyError) Unwrap() error                    { return e.error }
-func (e *pluginNotReadyError) Pending() *filter.PendingResource { return e.readyNotification }
+func (e *pluginNotReadyError) Unwrap() error                            { return e.error }
+func (e *pluginNotReadyError) AwaitedResource() *filter.AwaitedResource { return e.awaitedResource }

@@ -24,7 +24,7 @@ type streamContext struct {
 	contextID uint32
 	// stateByDirection holds the state of the request and of the response,
 	// indexed by direction.
-	stateByDirection [2]requestOrResponseState
+	stateByDirection [2]httpMessageState
 	// runningOnRequestGoroutine is true while the request's own goroutine is
 	// running in the instance or waiting for the plugin. The exchange x may be
 	// used only then.
@@ -35,24 +35,24 @@ type streamContext struct {
 	telemetrySnapshot *telemetry.Record
 	// inLogPhase is true once the request has ended. The plugin can then read
 	// the request and response headers, but cannot change anything.
-	inLogPhase    bool
-	properties    map[string]string // set by proxy_set_property
-	propertyBytes int               // see maxPropertyBytes
+	inLogPhase          bool
+	properties          map[string]string // set by proxy_set_property
+	storedPropertyBytes int               // see maxPropertyBytes
 	// addedHeaderAndReplyBytes is the size of the headers and local replies
 	// that the plugin has added. memory reserves these bytes, and is nil until
 	// it is needed.
-	addedHeaderAndReplyBytes int
-	memory                   *filter.Reservation
+	headerAndLocalReplyBytesAdded int
+	headerMemoryReservation       *filter.MemoryReservation
 	// seenBodyBytes is the size of the bodies that the plugin has seen.
-	seenBodyBytes     int
-	pendingLocalReply *filter.Reply
+	bodyBytesShownToPlugin int
+	pendingLocalReply      *filter.Reply
 	// closeRequested is true if the plugin has called proxy_close_stream.
 	// finished is true once the request has ended.
 	closeRequested, finished bool
 	// bypassedAfterFailure is true if the plugin has failed and its failure
 	// policy lets the request continue without it. It is atomic because bodies
 	// read it without the instance's lock.
-	bypassedAfterFailure atomic.Bool
+	pluginFailedOpen atomic.Bool
 	// finishCalled is like finished, but is used only by the request's own
 	// goroutine, without the lock.
 	finishCalled bool
@@ -60,15 +60,15 @@ type streamContext struct {
 
 // A requestOrResponseState is the state of the request or of the response in a
 // stream context.
-type requestOrResponseState struct {
-	head               *message.Head       // nil unless the plugin is processing it
-	trailers           *header.Fields      // nil unless the plugin is processing them
-	pluginBody         *pluginBody         // nil until the body is taken
-	body               *[]byte             // the current chunk and any paused bytes
-	bodyReservation    *filter.Reservation // reserves body
-	lastCallbackStatus uint32              // result of the last callback
-	resumedByPlugin    bool                // the plugin has resumed the message
-	wakeSignal         chan struct{}       // signaled by wakeUp
+type httpMessageState struct {
+	headersBeingProcessed *message.Head             // nil unless the plugin is processing it
+	trailers              *header.Fields            // nil unless the plugin is processing them
+	pluginBody            *pluginBody               // nil until the body is taken
+	body                  *[]byte                   // the current chunk and any paused bytes
+	bodyMemoryReservation *filter.MemoryReservation // reserves body
+	lastCallbackStatus    uint32                    // result of the last callback
+	resumedByPlugin       bool                      // the plugin has resumed the message
+	wakeSignal            chan struct{}             // signaled by wakeUp
 }
 
 const (
@@ -95,7 +95,7 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 // new stream context in it. The new instance receives a copy of the request
 // headers, and its changes to that copy are discarded. Bodies that are already
 // streaming keep using s.
-func (s *streamContext) lockOrReplaceInstance() (*streamContext, error) {
+func (s *streamContext) lockInstanceReplacingIfDead() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
 		s.runningOnRequestGoroutine = true
 		return s, nil
@@ -108,16 +108,16 @@ func (s *streamContext) lockOrReplaceInstance() (*streamContext, error) {
 	if err = migrated.createContext(in); err == nil && s.exchange.Request != nil {
 		head := &message.Head{}
 		head.CopyFrom(s.exchange.Request)
-		migrated.stateByDirection[directionRequest].head = head
+		migrated.stateByDirection[directionRequest].headersBeingProcessed = head
 		_, err = in.invokePluginCallback(migrated, onRequestHeaders, uint64(migrated.contextID), countHeaders(head), 1)
-		migrated.stateByDirection[directionRequest] = requestOrResponseState{}
+		migrated.stateByDirection[directionRequest] = httpMessageState{}
 		migrated.pendingLocalReply, migrated.closeRequested = nil, false
 	}
 	if err != nil {
 		in.unlock()
 		return s, err
 	}
-	s.exchange.SetPerFilterValue(s.filter, migrated)
+	s.exchange.SetFilterPrivateData(s.filter, migrated)
 	s.exchange.OnEnd(migrated.onRequestEnd)
 	return migrated, nil
 }
@@ -140,7 +140,7 @@ func countHeaders(h *message.Head) (n uint64) {
 // one direction. size is the number of headers or bytes, and last marks the end
 // of the message. It reports whether the plugin has paused the message without
 // sending a local reply.
-func (s *streamContext) invokeCallback(
+func (s *streamContext) invokePluginHTTPCallback(
 	direction int, e pluginCallback, size uint64, last bool,
 ) (paused bool, err error) {
 	end := uint64(0)
@@ -156,26 +156,26 @@ func (s *streamContext) invokeCallback(
 // message, it waits until the plugin resumes or ends it.
 func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 	d := &s.stateByDirection[direction]
-	d.head, d.resumedByPlugin = h, false
-	paused, err := s.invokeCallback(direction, callbacksByDirection[direction].head, countHeaders(h),
+	d.headersBeingProcessed, d.resumedByPlugin = h, false
+	paused, err := s.invokePluginHTTPCallback(direction, requestAndResponseCallbacks[direction].head, countHeaders(h),
 		!s.exchange.HasBody())
 	switch {
 	case !paused:
-	case d.lastCallbackStatus == statusStopIteration && s.filter.plugin.allowStopIteration && s.exchange.HasBody() &&
+	case d.lastCallbackStatus == headersStatusStopIteration && s.filter.plugin.allowStopIteration && s.exchange.HasBody() &&
 		s.exchange.Request.Upgrade == "":
-		err = s.streamBodyWhileHeadersPaused(direction)
+		err = s.feedBodyToPluginUntilResumed(direction)
 	default:
 		err = s.waitForResume(direction, func(woken <-chan struct{}) error {
 			return callout.WaitUnlessAborted(s.exchange, woken)
 		})
 	}
-	d.head, d.resumedByPlugin = nil, false
+	d.headersBeingProcessed, d.resumedByPlugin = nil, false
 	return err
 }
 
 // statusStopIteration is the result of a headers callback that pauses only the
 // headers, if allow_on_headers_stop_iteration is set.
-const statusStopIteration = 1
+const headersStatusStopIteration = 1
 
 // interceptBody returns the pluginBody that streams the request or response
 // body through the plugin, depending on direction. The first call takes the
@@ -183,9 +183,9 @@ const statusStopIteration = 1
 func (s *streamContext) interceptBody(direction int) *pluginBody {
 	d := &s.stateByDirection[direction]
 	if d.pluginBody == nil {
-		if s.memory == nil {
+		if s.headerMemoryReservation == nil {
 			// Body callbacks cannot touch the exchange.
-			s.memory = s.exchange.NewReservation()
+			s.headerMemoryReservation = s.exchange.NewReservation()
 		}
 		d.pluginBody = newPluginBody(s, direction, s.exchange.TakeBody())
 	}
@@ -194,27 +194,27 @@ func (s *streamContext) interceptBody(direction int) *pluginBody {
 
 // streamBodyWhileHeadersPaused passes the body to the plugin while the headers
 // are paused. It returns when the plugin resumes or ends the message.
-func (s *streamContext) streamBodyWhileHeadersPaused(direction int) error {
+func (s *streamContext) feedBodyToPluginUntilResumed(direction int) error {
 	b := s.interceptBody(direction)
-	b.headersWaitForBody, b.resumeSignal = true, s.wakeChannel(direction)
+	b.headersHeldUntilBodyResumes, b.resumeSignal = true, s.wakeChannel(direction)
 	if !s.exchange.OnAbort(b.Close) {
 		return callout.ErrAborted
 	}
 	defer s.exchange.OnAbort(nil)
 	s.instance.unlock()
-	for b.headersWaitForBody && b.err == nil {
+	for b.headersHeldUntilBodyResumes && b.err == nil {
 		b.processNextChunk(message.LargeChunkSize)
 	}
 	s.instance.mu.lock()
 	if reply, ok := errors.AsType[*filter.Reply](b.err); ok {
 		s.pendingLocalReply = reply
-	} else if b.headersWaitForBody && direction == directionResponse {
+	} else if b.headersHeldUntilBodyResumes && direction == directionResponse {
 		// The plugin has not approved the headers, so they must not be sent.
 		s.pendingLocalReply = &filter.Reply{
 			Status: http.StatusBadGateway, ResponseCodeDetails: "wasm_response_aborted", Cause: failures.CutOff,
 			Reason: b.err.Error(),
 		}
-	} else if b.headersWaitForBody {
+	} else if b.headersHeldUntilBodyResumes {
 		return callout.ErrAborted
 	}
 	return nil
@@ -264,21 +264,21 @@ func (s *streamContext) wakeUp() {
 }
 
 // Request implements [filter.HTTP].
-func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := &streamContext{filter: f, exchange: x, runningOnRequestGoroutine: true}
 	in, err := f.plugin.acquireInstance()
 	if err != nil {
-		return s.filterAction(nil, err)
+		return s.actionForReplyOrError(nil, err)
 	}
 	if err = s.createContext(in); err == nil {
-		x.SetPerFilterValue(f, s)
+		x.SetFilterPrivateData(f, s)
 		x.OnEnd(s.onRequestEnd)
 		err = s.processHeaders(directionRequest, x.Request)
 	}
 	if err != nil {
 		// Skip the plugin for the local reply. To process it, a new instance
 		// would have to see the request that has just made the plugin fail.
-		x.SetPerFilterValue(f, nil)
+		x.SetFilterPrivateData(f, nil)
 	}
 	return s.finishHeaders(directionRequest, err)
 }
@@ -287,8 +287,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // and returns the action for the filter chain. err is the callback's error, if
 // any. If the plugin has body or trailer callbacks, finishHeaders also arranges
 // for the body to pass through the plugin.
-func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
-	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, callbacksByDirection[direction]
+func (s *streamContext) finishHeaders(direction int, err error) filter.FilterChainAction {
+	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, requestAndResponseCallbacks[direction]
 	if err == nil && reply == nil && s.exchange.HasBody() &&
 		(has[e.body] || has[e.trailers] || s.stateByDirection[direction].pluginBody != nil) {
 		s.snapshotTelemetry()
@@ -296,13 +296,13 @@ func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
 	}
 	s.runningOnRequestGoroutine = false
 	s.instance.unlock()
-	return s.filterAction(reply, err)
+	return s.actionForReplyOrError(reply, err)
 }
 
 // filterAction converts a plugin's local reply or error into the
 // [filter.Action] for the filter chain. The reply and the error may both be
 // nil.
-func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Action {
+func (s *streamContext) actionForReplyOrError(reply *filter.Reply, err error) filter.FilterChainAction {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
 	}
@@ -310,7 +310,7 @@ func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Acti
 		reply = s.failureReply(err)
 	}
 	if reply != nil {
-		return s.exchange.Reply(*reply)
+		return s.exchange.SendLocalReply(*reply)
 	}
 	return filter.Continue
 }
@@ -356,13 +356,13 @@ func (s *streamContext) takeLocalReply() (r *filter.Reply) {
 
 // Response implements [filter.Responder].
 func (f *httpFilter) Response(x *filter.Exchange) {
-	s, _ := x.PerFilterValue(f).(*streamContext)
-	if s == nil || s.bypassedAfterFailure.Load() {
+	s, _ := x.FilterPrivateData(f).(*streamContext)
+	if s == nil || s.pluginFailedOpen.Load() {
 		return
 	}
-	s, err := s.lockOrReplaceInstance()
+	s, err := s.lockInstanceReplacingIfDead()
 	if err != nil {
-		s.filterAction(nil, err)
+		s.actionForReplyOrError(nil, err)
 		return
 	}
 	s.finishHeaders(directionResponse, s.processHeaders(directionResponse, x.Response))
@@ -371,11 +371,11 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish implements [filter.Finisher]. It calls proxy_on_log and deletes the
 // request's context.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	s, _ := x.PerFilterValue(f).(*streamContext)
+	s, _ := x.FilterPrivateData(f).(*streamContext)
 	if s == nil {
 		return
 	}
-	x.SetPerFilterValue(f, nil)
+	x.SetFilterPrivateData(f, nil)
 	s.finish(true)
 }
 
@@ -413,7 +413,7 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 	f := s.filter
 	f.plugin.reportError(err)
 	if f.failOpen && !isLimitError(err) {
-		s.bypassedAfterFailure.Store(true)
+		s.pluginFailedOpen.Store(true)
 		return nil
 	}
 	return &filter.Reply{
@@ -425,7 +425,7 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 
 // newLocalReply returns a local reply that the plugin p sends instead of an
 // upstream response. grpc is used as the gRPC status if it is a valid code.
-func newLocalReply(p *plugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
+func newLocalReply(p *configuredPlugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
 	r := &filter.Reply{
 		Status: status, Body: body, ResponseCodeDetails: strings.Join(strings.Fields(details), "_"), Headers: headers,
 		Cause: failures.ConfiguredAnswer, Reason: "Wasm plugin " + p.name + " sent the response",

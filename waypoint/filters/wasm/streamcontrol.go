@@ -53,7 +53,7 @@ func sendLocalResponse(in *moduleInstance, a []uint64) abiStatus {
 	if s == nil || s.inLogPhase || s.finished {
 		return statusOK // as in Envoy
 	}
-	if !in.reserveHeaderOrReplyBytes(len(details) + len(body) + len(packed)) {
+	if !in.reserveMemoryForHeadersOrReply(len(details) + len(body) + len(packed)) {
 		return statusInternalFailure
 	}
 	var headers []string

@@ -1,5 +1,5 @@
 # With which method.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

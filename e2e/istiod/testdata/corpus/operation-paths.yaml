@@ -1,5 +1,5 @@
 # To which path, with wildcards at the ends or with templates.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

@@ -1,5 +1,5 @@
 # From which address, as the connection says.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

@@ -1,5 +1,5 @@
 # Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of its aliases.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

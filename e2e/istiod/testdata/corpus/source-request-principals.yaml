@@ -1,5 +1,5 @@
 # Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

@@ -1,5 +1,5 @@
 # Which service account, of the policy's own namespace if none is named. Since 1.25.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

@@ -1,5 +1,5 @@
 # Addresses of the connection, of the client behind proxies, and of the destination.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

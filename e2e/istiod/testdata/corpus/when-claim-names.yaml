@@ -1,5 +1,5 @@
 # Names of claims.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

@@ -1,5 +1,5 @@
 # Claims of a token: a string or a list of them, at any depth.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

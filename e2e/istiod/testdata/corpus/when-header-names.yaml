@@ -1,5 +1,5 @@
 # Names of header fields in all spellings, pseudo-headers included.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

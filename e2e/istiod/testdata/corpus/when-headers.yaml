@@ -1,5 +1,5 @@
 # Header fields. The value is compared in its own case.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

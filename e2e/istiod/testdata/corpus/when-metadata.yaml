@@ -1,5 +1,5 @@
 # What Envoy's filters wrote as metadata: a string, or in brackets a member of a list.
-# Written by TestGenerated: change its tables, not this file.
+# Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

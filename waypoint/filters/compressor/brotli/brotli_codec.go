@@ -27,24 +27,24 @@ const (
 
 // Libraries returns the Brotli library, keyed by the type name of its
 // configuration, for use in [compressor.Options].
-func Libraries() map[string]compressor.Library {
-	return map[string]compressor.Library{
+func CompressorsByConfigType() map[string]compressor.CompressionLibrary {
+	return map[string]compressor.CompressionLibrary{
 		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {
-			Encoding: "br", StatName: "brotli", Compile: compile, OpenDecoder: openDecoder,
+			Encoding: "br", StatName: "brotli", Compile: compileBrotliConfig, OpenDecoder: openDecoder,
 		},
 	}
 }
 
-func compile(config proto.Message) (compressor.Settings, error) {
+func compileBrotliConfig(config proto.Message) (compressor.CompiledLibraryConfig, error) {
 	c, ok := config.(*brotliv3.Brotli)
 	if !ok {
-		return compressor.Settings{}, errors.New("not a Brotli configuration")
+		return compressor.CompiledLibraryConfig{}, errors.New("not a Brotli configuration")
 	}
 	o := brotli.WriterOptions{
 		Quality: int(xdsvalue.ValueOr(c.GetQuality(), defaultQuality)),
 		LGWin:   int(xdsvalue.ValueOr(c.GetWindowBits(), defaultWindowBits)),
 	}
-	return compressor.Settings{
+	return compressor.CompiledLibraryConfig{
 		NewWriter:         func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
 		WriterMemoryBytes: 4<<20 + 4<<o.LGWin, // above the usage measured at any quality
 	}, nil

@@ -18,7 +18,7 @@ import (
 // TestWriterFlushAndReset verifies that flushed data can be decompressed before
 // the stream ends, and that a Writer can be reused for another stream.
 func TestWriterFlushAndReset(t *testing.T) {
-	s, err := compile(ParseJSON(t, &brotliv3.Brotli{}, `{"quality":5,"window_bits":16}`))
+	s, err := compileBrotliConfig(ParseJSON(t, &brotliv3.Brotli{}, `{"quality":5,"window_bits":16}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func writeAndFlush(t *testing.T, w compressor.Writer, text string) {
 func TestMemoryEstimateCoversWriter(t *testing.T) {
 	text := strings.Repeat("some text or other, ", 100_000)
 	for _, config := range []string{`{}`, `{"quality":11}`, `{"quality":9,"window_bits":24}`} {
-		s, err := compile(ParseJSON(t, &brotliv3.Brotli{}, config))
+		s, err := compileBrotliConfig(ParseJSON(t, &brotliv3.Brotli{}, config))
 		if err != nil {
 			t.Fatal(err)
 		}

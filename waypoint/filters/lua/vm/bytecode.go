@@ -19,8 +19,8 @@ type funcProto struct {
 
 // A sourcePos maps an instruction to its place in the source code.
 type sourcePos struct {
-	line               int32
-	operandNameIndexes [2]int32 // the operands' indexes in funcProto.operandNames
+	line                    int32
+	operandDebugNameIndexes [2]int32 // the operands' indexes in funcProto.operandNames
 }
 
 // An upvalueSource identifies the register or the upvalue of the enclosing
@@ -35,9 +35,9 @@ type upvalueSource struct {
 // negative, and K[^x] otherwise. A count of allResults means "up to
 // Thread.stackTop".
 type instruction struct {
-	op   opcode
-	a    uint16
-	b, c int32
+	op       opcode
+	operandA uint16
+	b, c     int32
 }
 
 type opcode uint8

@@ -50,24 +50,24 @@ const (
 // A frame is an active function call. Its positions are indexes into the
 // thread's stack.
 type frame struct {
-	fn                *function
+	fn                *luaOrNativeFunction
 	functionStackSlot int32 // where the function was when it was called
 	registerBase      int32 // register 0, or the first argument of a NativeFunc
 	pc                int32 // the next instruction
 	varargCount       int32 // how many extra arguments lie just below base
 	// interruptedConcatSlot is the stack slot of the last operand of a
 	// concatenation that a metamethod has interrupted, or 0 if there is none.
-	interruptedConcatSlot int32
-	resultTarget          callResultTarget
-	catchMode             errorCatchMode
+	concatResumeStackIndex int32
+	resultTarget           returnValueDestination
+	catchMode              errorCatchMode
 }
 
 // A callResultTarget describes where the results of a call are stored and how
 // the caller continues.
-type callResultTarget struct {
+type returnValueDestination struct {
 	firstStackSlot      int32
 	expectedResultCount int32 // or allResults
-	afterReturn         afterReturnAction
+	afterReturn         callContinuationKind
 }
 
 const allResults = -1
@@ -76,12 +76,12 @@ const allResults = -1
 // when a Lua call returns, such as finishing a pcall. The interpreter stores
 // this as data instead of waiting for the call in Go code, because a coroutine
 // may yield during the call and Go code cannot be suspended.
-type afterReturnAction uint8
+type callContinuationKind uint8
 
 const (
 	// afterReturnFinishPcall means that the caller is pcall, which returns true
 	// and the results. With the zero value, the caller simply continues.
-	afterReturnFinishPcall afterReturnAction = iota + 1
+	afterReturnFinishPcall callContinuationKind = iota + 1
 	// afterReturnSkipJumpIfTrue means that the caller is in a comparison, and
 	// skips its jump if the result is truthy.
 	afterReturnSkipJumpIfTrue
@@ -101,7 +101,7 @@ const (
 
 // resultsPending is the result count that a Go library function returns if it
 // has no results yet, because it has yielded or has started another call.
-const resultsPending = -1
+const resultCountNotYetKnown = -1
 
 const (
 	// maxStackSlots and maxFrames allow at least the recursion that fits into
@@ -158,7 +158,7 @@ func (t *Thread) raiseStackOverflow() { t.Raise(t.String(t.errorPositionPrefix()
 // arguments follow that slot, and args is their number. A function implemented
 // in Go runs immediately. A Lua function only gets a frame, which the
 // interpreter loop then runs.
-func (t *Thread) enterCall(slot, args int, results callResultTarget) {
+func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
 	t.stackTop = slot + 1 + args
 	fn := t.stack[slot].function()
 	if fn == nil {
@@ -182,7 +182,7 @@ func (t *Thread) enterCall(slot, args int, results callResultTarget) {
 	t.frames = t.frames[:len(t.frames)+1]
 	f := &t.frames[len(t.frames)-1]
 	f.fn, f.functionStackSlot, f.registerBase, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
-	f.interruptedConcatSlot, f.resultTarget, f.catchMode = 0, results, notProtectedByPcall
+	f.concatResumeStackIndex, f.resultTarget, f.catchMode = 0, results, notProtectedByPcall
 	if p != nil {
 		return
 	}
@@ -191,7 +191,7 @@ func (t *Thread) enterCall(slot, args int, results callResultTarget) {
 	t.remainingSteps -= 4
 	n := fn.native(t)
 	t.temporaryGoMemoryBytes = scratch
-	if n != resultsPending {
+	if n != resultCountNotYetKnown {
 		t.returnFromCall(t.stackTop-n, n)
 	}
 }
@@ -199,7 +199,7 @@ func (t *Thread) enterCall(slot, args int, results callResultTarget) {
 // insertCallMetamethod prepares a call of a value that is not a function. It
 // inserts the value's __call metamethod at the given stack slot, so that the
 // value becomes the first argument, and returns the metamethod.
-func (t *Thread) insertCallMetamethod(slot int) *function {
+func (t *Thread) insertCallMetamethod(slot int) *luaOrNativeFunction {
 	v := t.stack[slot]
 	handler := t.metamethod(v, eventCall)
 	if handler.function() == nil {
@@ -242,7 +242,7 @@ func (t *Thread) returnFromCall(first, n int) {
 		case afterReturnResumeConcat:
 			caller := &t.frames[len(t.frames)-1]
 			caller.pc--
-			caller.interruptedConcatSlot = to.firstStackSlot
+			caller.concatResumeStackIndex = to.firstStackSlot
 		}
 		return
 	}
@@ -252,7 +252,7 @@ func (t *Thread) returnFromCall(first, n int) {
 // yields or only minFrames call frames remain. It handles any error that a
 // pcall within this run catches. It returns other errors and leaves their call
 // frames in place.
-func (t *Thread) run(minFrames int, start func()) *Error {
+func (t *Thread) runUntilReturnOrYield(minFrames int, start func()) *Error {
 	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes
 	err := t.runAndRecoverError(minFrames, start)
 	for err != nil && err.AbortReason == nil {
@@ -319,7 +319,7 @@ func (t *Thread) catchError(i int, value Value) {
 // aborts the task if the depth exceeds maxGoStackDepth.
 func (t *Thread) incGoStackDepth() {
 	if t.goStackDepth++; t.goStackDepth > maxGoStackDepth {
-		Abort(ErrNestingLimit)
+		AbortScript(ErrNestingLimit)
 	}
 	t.ChargeExecutionSteps(10)
 	if t.goStackDepth > 16 {
@@ -360,9 +360,9 @@ func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 	t.incGoStackDepth()
 	t.nestedNativeCallCount++
 	start := func() {
-		t.enterCall(slot, t.stackTop-slot-1, callResultTarget{firstStackSlot: int32(slot), expectedResultCount: 1})
+		t.enterCall(slot, t.stackTop-slot-1, returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: 1})
 	}
-	if err := t.run(len(t.frames), start); err != nil {
+	if err := t.runUntilReturnOrYield(len(t.frames), start); err != nil {
 		return Value{}, err
 	}
 	t.nestedNativeCallCount--
@@ -378,13 +378,13 @@ func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.runningThread, t.goStackDepth
 	t.runningThread, t.status = t, statusRunning
-	err := t.run(0, func() {
+	err := t.runUntilReturnOrYield(0, func() {
 		first := t.stackTop
 		push()
 		if len(t.frames) > 0 {
 			t.returnFromCall(first, t.stackTop-first)
 		} else if t.stackTop > 0 {
-			t.enterCall(0, t.stackTop-1, callResultTarget{expectedResultCount: allResults})
+			t.enterCall(0, t.stackTop-1, returnValueDestination{expectedResultCount: allResults})
 		}
 	})
 	t.runningThread, t.goStackDepth = previous, depth
@@ -401,5 +401,5 @@ func (t *Thread) Yield(n int) int {
 		t.Errorf("attempt to yield across C-call boundary")
 	}
 	t.status, t.yieldedValueCount = statusSuspended, n
-	return resultsPending
+	return resultCountNotYetKnown
 }

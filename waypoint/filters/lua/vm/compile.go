@@ -24,16 +24,16 @@ func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) V
 	}
 	tree := p.parseChunk()
 	main := (&compiler{
-		compileUnit: &compileUnit{lexer: &p.lexer, stringConstants: map[string]Value{}},
+		chunkCompileState: &chunkCompileState{lexer: &p.lexer, stringConstants: map[string]Value{}},
 	}).compileFunction(tree)
-	fn := t.newClosure(&function{env: t.globals}, main, nil)
+	fn := t.newClosure(&luaOrNativeFunction{env: t.globals}, main, nil)
 	t.temporaryGoMemoryBytes = scratch
 	return fn
 }
 
 // A compileUnit holds the state that all functions of a chunk share during
 // compilation.
-type compileUnit struct {
+type chunkCompileState struct {
 	*lexer
 	stringConstants map[string]Value // equal constants share one object
 	exprDepth       int              // current expression nesting
@@ -44,7 +44,7 @@ type compileUnit struct {
 // Registers are allocated like a stack: local variables are first, and
 // temporary values follow them.
 type compiler struct {
-	*compileUnit
+	*chunkCompileState
 	parent             *compiler
 	functionNode       *functionNode
 	proto              *funcProto
@@ -111,7 +111,7 @@ func (c *compiler) emit(op opcode, a int, b, cc int32, line int, names ...string
 			index = c.addOperandName(name)
 			c.operandNameIndexes[name] = index
 		}
-		o.operandNameIndexes[i] = index
+		o.operandDebugNameIndexes[i] = index
 	}
 	c.proto.code = append(c.proto.code, instruction{op, uint16(a), b, cc})
 	c.proto.sourcePositions = append(c.proto.sourcePositions, o)
@@ -136,14 +136,14 @@ func (c *compiler) patchJumps(target int, jumps ...int) {
 // reserveRegisters allocates n registers and returns the first.
 func (c *compiler) reserveRegisters(n, line int) int {
 	c.firstFreeRegister += n
-	c.recordRegisterUse(c.firstFreeRegister, line)
+	c.ensureRegisterCount(c.firstFreeRegister, line)
 	return c.firstFreeRegister - n
 }
 
 // recordRegisterUse records that the function being compiled needs at least the
 // given number of registers (the argument end). It raises a syntax error if
 // that number exceeds maxRegisters.
-func (c *compiler) recordRegisterUse(end, line int) {
+func (c *compiler) ensureRegisterCount(end, line int) {
 	if end > maxRegisters {
 		c.raiseSyntaxErrorAt(line, "function or expression too complex")
 	}

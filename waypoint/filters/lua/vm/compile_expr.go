@@ -27,7 +27,7 @@ func (c *compiler) evalOperand(e *expr) operand {
 	case inner.kind == exprConstant:
 		return operand{registerOrConstant: c.constantOperand(inner.constantValue)}
 	case inner.kind == exprString:
-		return operand{registerOrConstant: c.stringConstant(inner.text)}
+		return operand{registerOrConstant: c.stringConstant(inner.literalOrName)}
 	case inner.kind == exprLocal && inner.variable.declaringFunction == c.functionNode:
 		return operand{int32(inner.variable.register), inner.variable.capturedByClosure}
 	}
@@ -59,7 +59,7 @@ func (c *compiler) toRegister(o operand, line int) int {
 // evalOperands emits code that evaluates both sides of the binary expression e.
 // It returns them encoded as instruction operands, each of which refers to a
 // register or a constant.
-func (c *compiler) evalOperands(e *expr) (left, right int32) {
+func (c *compiler) compileBinaryOperands(e *expr) (left, right int32) {
 	x := c.evalOperand(e.left)
 	y := c.evalOperand(e.right)
 	return c.loadOperand(x, e.line), c.loadOperand(y, e.line)
@@ -90,7 +90,7 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 // It drops extra values and pads with nil.
 func (c *compiler) pushExactlyNValues(list []*expr, n, line int) {
 	end := c.firstFreeRegister + n
-	c.recordRegisterUse(end, line)
+	c.ensureRegisterCount(end, line)
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValue() {
 			c.evalMultiValue(e, int32(max(n-i, 0)))
@@ -109,7 +109,7 @@ func (c *compiler) pushExactlyNValues(list []*expr, n, line int) {
 // vararg expression "...". The resulting values are stored in consecutive
 // registers, starting at the first free one. These registers are not reserved.
 func (c *compiler) evalMultiValue(e *expr, want int32) {
-	c.recordRegisterUse(c.firstFreeRegister+1, e.line)
+	c.ensureRegisterCount(c.firstFreeRegister+1, e.line)
 	if e.kind == exprCall {
 		c.compileCall(e, opCall, want)
 	} else {
@@ -124,8 +124,8 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 	} else {
 		object := c.loadOperand(c.evalOperand(e.left), e.line)
 		c.firstFreeRegister = slot
-		c.emit(opLoadMethod, c.reserveRegisters(2, e.line), object, c.stringConstant(e.right.text), e.right.line, name)
-		name = "method '" + e.right.text + "'"
+		c.emit(opLoadMethod, c.reserveRegisters(2, e.line), object, c.stringConstant(e.right.literalOrName), e.right.line, name)
+		name = "method '" + e.right.literalOrName + "'"
 	}
 	args := c.pushAllExprs(e.subexprs)
 	if args != allResults {
@@ -140,13 +140,13 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 func describeExpr(e *expr, in *functionNode) string {
 	switch e = withoutParens(e); {
 	case e.kind == exprGlobal:
-		return "global '" + e.text + "'"
+		return "global '" + e.literalOrName + "'"
 	case e.kind == exprLocal && e.variable.declaringFunction == in:
 		return "local '" + e.variable.name + "'"
 	case e.kind == exprLocal:
 		return "upvalue '" + e.variable.name + "'"
 	case e.kind == exprIndex && withoutParens(e.right).kind == exprString:
-		return "field '" + withoutParens(e.right).text + "'"
+		return "field '" + withoutParens(e.right).literalOrName + "'"
 	}
 	return ""
 }
@@ -164,7 +164,7 @@ func (c *compiler) incExprDepth(e *expr) {
 func (c *compiler) evalIntoRegister(e *expr, to int) {
 	c.incExprDepth(e)
 	first := c.firstFreeRegister
-	c.recordRegisterUse(first+1, e.line)
+	c.ensureRegisterCount(first+1, e.line)
 	switch e = withoutParens(e); e.kind {
 	case exprConstant, exprString:
 		c.emit(opMove, to, c.evalOperand(e).registerOrConstant, 0, e.line)
@@ -178,13 +178,13 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 			c.emit(opMove, to, int32(v.register), 0, e.line)
 		}
 	case exprGlobal:
-		c.emit(opGetGlobal, to, c.stringConstant(e.text), 0, e.line)
+		c.emit(opGetGlobal, to, c.stringConstant(e.literalOrName), 0, e.line)
 	case exprIndex:
-		table, key := c.evalOperands(e)
+		table, key := c.compileBinaryOperands(e)
 		c.emit(opGetIndexed, to, table, key, e.line, describeExpr(e.left, c.functionNode))
 	case exprFunction:
 		c.proto.nestedFunctions = append(c.proto.nestedFunctions,
-			(&compiler{compileUnit: c.compileUnit, parent: c}).compileFunction(e.function))
+			(&compiler{chunkCompileState: c.chunkCompileState, parent: c}).compileFunction(e.function))
 		c.emit(opClosure, to, int32(len(c.proto.nestedFunctions)-1), 0, e.line)
 	case exprUnary:
 		op, x := opNegate, c.loadOperand(c.evalOperand(e.left), e.line)
@@ -197,7 +197,7 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 		c.emit(op, to, x, x, e.line, describeExpr(e.left, c.functionNode))
 	default:
 		if i := strings.Index("+-*/%^", string(e.operator)); e.kind == exprBinary && i >= 0 {
-			x, y := c.evalOperands(e)
+			x, y := c.compileBinaryOperands(e)
 			c.emit(opAdd+opcode(i), to, x, y, e.line, describeExpr(e.left, c.functionNode),
 				describeExpr(e.right, c.functionNode))
 		} else if c.evalIntoFreeRegister(e); to != first {
@@ -258,7 +258,7 @@ func (c *compiler) compileTable(e *expr) {
 	for i := 0; i < len(e.subexprs); i += 2 {
 		switch key, value := e.subexprs[i], e.subexprs[i+1]; {
 		case key != nil:
-			k, v := c.evalOperands(&expr{left: key, right: value, line: value.line})
+			k, v := c.compileBinaryOperands(&expr{left: key, right: value, line: value.line})
 			c.emit(opSetIndexed, table, k, v, value.line)
 			entries++
 		case i == len(e.subexprs)-2 && value.isMultiValue():
@@ -299,7 +299,7 @@ func (c *compiler) emitConditionalJump(e *expr, want bool, jumps []int) []int {
 		}
 	case "==", "~=", "<", "<=", ">", ">=":
 		op, expected := opEqual, 0
-		x, y := c.evalOperands(e)
+		x, y := c.compileBinaryOperands(e)
 		switch e.operator {
 		case "~=":
 			want = !want

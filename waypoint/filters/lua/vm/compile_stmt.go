@@ -108,7 +108,7 @@ func (c *compiler) compileLoop(s *stmt) {
 		c.patchJumps(c.nextPC(), prepare)
 	default:
 		c.pushExactlyNValues(s.values, 3, s.line)
-		c.recordRegisterUse(control+6, s.line)
+		c.ensureRegisterCount(control+6, s.line)
 		enter := c.emit(opJump, 0, 0, 0, s.line)
 		c.compileScope(s.blocks[0], s.variables, s.line)
 		c.patchJumps(c.emit(opGenericForCall, control, int32(len(s.variables)), 0, s.line), enter)
@@ -131,30 +131,30 @@ func (c *compiler) compileReturn(s *stmt) {
 
 // An assignTarget is the left side of an assignment, with its table and key
 // evaluated.
-type assignTarget struct {
+type assignmentLeftSide struct {
 	*expr
 	table, key operand
 }
 
-func (c *compiler) evalAssignTarget(e *expr) assignTarget {
+func (c *compiler) evalAssignTarget(e *expr) assignmentLeftSide {
 	if e.kind != exprIndex {
-		return assignTarget{expr: e}
+		return assignmentLeftSide{expr: e}
 	}
 	table := c.evalOperand(e.left)
 	if table.registerOrConstant < 0 {
 		table = operand{registerOrConstant: int32(c.toRegister(table, e.line))}
 	}
-	return assignTarget{e, table, c.evalOperand(e.right)}
+	return assignmentLeftSide{e, table, c.evalOperand(e.right)}
 }
 
-func (c *compiler) emitStore(to assignTarget, value int32, line int) {
+func (c *compiler) emitStore(to assignmentLeftSide, value int32, line int) {
 	first := c.firstFreeRegister
 	switch v := to.variable; {
 	case to.kind == exprIndex:
 		c.emit(opSetIndexed, c.toRegister(to.table, line), c.loadOperand(to.key, line), value, line,
 			describeExpr(to.left, c.functionNode))
 	case to.kind == exprGlobal:
-		c.emit(opSetGlobal, 0, c.stringConstant(to.text), value, line)
+		c.emit(opSetGlobal, 0, c.stringConstant(to.literalOrName), value, line)
 	case v.declaringFunction != c.functionNode:
 		c.emit(opSetUpvalue, int(c.upvalueIndex(v, line)), value, 0, line)
 	case v.capturedByClosure:
@@ -189,7 +189,7 @@ func (c *compiler) compileAssignment(s *stmt) {
 		}
 		return o
 	}
-	targets := make([]assignTarget, len(s.assignTargets))
+	targets := make([]assignmentLeftSide, len(s.assignTargets))
 	for i, e := range s.assignTargets {
 		if targets[i] = c.evalAssignTarget(e); e.kind == exprIndex {
 			targets[i].table, targets[i].key = preserve(e.left, targets[i].table), preserve(e.right, targets[i].key)

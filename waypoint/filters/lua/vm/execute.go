@@ -27,9 +27,9 @@ func (t *Thread) executeFrame(f *frame) {
 		in := &code[f.pc]
 		f.pc++
 		if s.remainingSteps--; s.remainingSteps < 0 {
-			Abort(ErrStepLimit)
+			AbortScript(ErrStepLimit)
 		}
-		a := int(in.a)
+		a := int(in.operandA)
 		switch in.op {
 		case opMove:
 			r[a] = rk(in.b)
@@ -97,9 +97,9 @@ func (t *Thread) executeFrame(f *frame) {
 				t.arithmeticSlowPath(in.op, x, y, base+a)
 				return
 			case in.op == opAdd:
-				r[a] = Number(x.float() + y.float())
+				r[a] = NumberValue(x.float() + y.float())
 			default:
-				r[a] = Number(applyArithmetic(in.op, x.float(), y.float()))
+				r[a] = NumberValue(applyArithmetic(in.op, x.float(), y.float()))
 			}
 		case opNot:
 			r[a] = Bool(!rk(in.b).Truthy())
@@ -109,8 +109,8 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opConcat:
 			last := base + int(in.b)
-			if f.interruptedConcatSlot != 0 {
-				last, f.interruptedConcatSlot = int(f.interruptedConcatSlot), 0
+			if f.concatResumeStackIndex != 0 {
+				last, f.concatResumeStackIndex = int(f.concatResumeStackIndex), 0
 			}
 			if !t.concat(base+a, last) {
 				return
@@ -146,14 +146,14 @@ func (t *Thread) executeFrame(f *frame) {
 				f.pc = in.c
 			}
 		case opCall:
-			t.enterCall(base+a, t.resolveValueCount(in.b, base+a+1),
-				callResultTarget{firstStackSlot: int32(base + a), expectedResultCount: in.c})
+			t.enterCall(base+a, t.actualArgOrResultCount(in.b, base+a+1),
+				returnValueDestination{firstStackSlot: int32(base + a), expectedResultCount: in.c})
 			return
 		case opTailCall:
-			t.tailCall(f, base+a, t.resolveValueCount(in.b, base+a+1))
+			t.tailCall(f, base+a, t.actualArgOrResultCount(in.b, base+a+1))
 			return
 		case opReturn:
-			t.returnFromCall(base+a, t.resolveValueCount(in.b, base+a))
+			t.returnFromCall(base+a, t.actualArgOrResultCount(in.b, base+a))
 			return
 		case opForPrepare:
 			t.checkForLoopValues(r[a : a+3])
@@ -162,11 +162,11 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opForLoop:
 			if i := r[a].float() + r[a+2].float(); shouldContinueForLoop(i, r[a+1].float(), r[a+2]) {
-				r[a], r[a+3], f.pc = Number(i), Number(i), in.c
+				r[a], r[a+3], f.pc = NumberValue(i), NumberValue(i), in.c
 			}
 		case opGenericForCall:
 			r[a+3], r[a+4], r[a+5] = r[a], r[a+1], r[a+2]
-			t.enterCall(base+a+3, 2, callResultTarget{firstStackSlot: int32(base + a + 3), expectedResultCount: in.b})
+			t.enterCall(base+a+3, 2, returnValueDestination{firstStackSlot: int32(base + a + 3), expectedResultCount: in.b})
 			return
 		case opGenericForLoop:
 			if !r[a+3].IsNil() {
@@ -184,7 +184,7 @@ func (t *Thread) executeFrame(f *frame) {
 // resolveValueCount converts n, an instruction operand that counts arguments or
 // results, to the actual number of values. If n is allResults, it counts the
 // values from the stack index first to the top of the stack.
-func (t *Thread) resolveValueCount(n int32, first int) int {
+func (t *Thread) actualArgOrResultCount(n int32, first int) int {
 	if n == allResults {
 		return t.stackTop - first
 	}
@@ -224,7 +224,7 @@ func (t *Thread) checkForLoopValues(control []Value) {
 		if !ok {
 			t.runtimeError("'for' %s must be a number", [...]string{"initial value", "limit", "step"}[i])
 		}
-		control[i] = Number(n)
+		control[i] = NumberValue(n)
 	}
 }
 
@@ -240,7 +240,7 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 		args++
 	}
 	if fn.proto == nil {
-		t.enterCall(slot, args, callResultTarget{firstStackSlot: int32(slot), expectedResultCount: allResults})
+		t.enterCall(slot, args, returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: allResults})
 		return
 	}
 	copy(t.stack[f.functionStackSlot:], t.stack[slot:t.stackTop])
@@ -250,10 +250,10 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 
 // newClosure creates a closure of p inside the function parent, whose registers
 // are r.
-func (s *State) newClosure(parent *function, p *funcProto, r []Value) Value {
+func (s *State) newClosure(parent *luaOrNativeFunction, p *funcProto, r []Value) Value {
 	s.chargeAllocation(functionSize + 8*len(p.upvalueSources))
 	s.remainingSteps -= 10 + len(p.upvalueSources)
-	fn := &function{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.upvalueSources))}
+	fn := &luaOrNativeFunction{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.upvalueSources))}
 	for i, c := range p.upvalueSources {
 		if c.inRegister {
 			fn.upvalues[i] = r[c.index].asUpvalueCell()

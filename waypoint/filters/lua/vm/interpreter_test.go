@@ -38,7 +38,7 @@ func evaluateLuaSource(s *State, steps int, source string, args ...string) (stri
 	}
 	var results []string
 	for _, v := range task.stack[:task.stackTop] {
-		text, ok := v.AsString()
+		text, ok := v.CoerceToString()
 		if !ok {
 			text = cmp.Or(map[Kind]string{KindFalse: "false", KindTrue: "true"}[v.Kind()], v.Kind().String())
 		}
@@ -265,7 +265,7 @@ func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
 
 func TestGoPanicBecomesError(t *testing.T) {
 	s := newState()
-	s.registerLibrary(s.Globals(), Library{"broken": func(*Thread) int { panic("bug") }})
+	s.registerLibrary(s.Globals(), NativeFuncsByName{"broken": func(*Thread) int { panic("bug") }})
 	if _, err := evaluateLuaSource(s, 1e6, `pcall(broken)`); !errors.Is(err, ErrInternal) {
 		t.Errorf("got %v, want %v", err, ErrInternal)
 	}

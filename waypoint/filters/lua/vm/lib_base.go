@@ -7,8 +7,8 @@ import (
 )
 
 func (s *State) openBaseLibrary() {
-	s.registerLibrary(s.globals, Library{
-		"assert": baseAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": baseSelect,
+	s.registerLibrary(s.globals, NativeFuncsByName{
+		"assert": builtinAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": baseSelect,
 		"unpack":   unpack,
 		"tonumber": baseToNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
 		"load": baseLoad, "loadstring": baseLoad, "getfenv": baseGetfenv, "setfenv": baseSetfenv,
@@ -53,7 +53,7 @@ func (s *State) openBaseLibrary() {
 // argument e selects the metamethod that overrides it, __pairs or __ipairs.
 // Without that metamethod, the loop uses the given iterator function and
 // initial key.
-func (s *State) newPairsFunction(e metaEvent, iterator, start Value) Value {
+func (s *State) newPairsFunction(e metamethodID, iterator, start Value) Value {
 	return s.NewFunction(func(t *Thread) int {
 		handler := t.metamethod(t.Arg(1), e)
 		if handler.IsNil() {
@@ -66,7 +66,7 @@ func (s *State) newPairsFunction(e metaEvent, iterator, start Value) Value {
 		t.Return(handler, object)
 		t.enterCall(int(f.functionStackSlot), 1, f.resultTarget)
 		t.decGoStackDepth()
-		return resultsPending
+		return resultCountNotYetKnown
 	}, iterator)
 }
 
@@ -88,7 +88,7 @@ func ipairsNext(t *Thread) int {
 	return 0
 }
 
-func baseAssert(t *Thread) int {
+func builtinAssert(t *Thread) int {
 	switch {
 	case t.CheckArgPresent(1).Truthy():
 		return t.argCount
@@ -108,7 +108,7 @@ func baseError(t *Thread) int {
 // raiseAtCallLevel raises v as an error. If v is a string or a number and level
 // is positive, it adds the source position of that stack level as a prefix.
 func (t *Thread) raiseAtCallLevel(v Value, level int) {
-	if text, ok := v.AsString(); ok && level > 0 {
+	if text, ok := v.CoerceToString(); ok && level > 0 {
 		b := stringBuilder{thread: t}
 		b.write(t.errorPositionPrefixAt(level))
 		b.write(text)
@@ -134,11 +134,11 @@ func xpcall(t *Thread) int {
 func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incGoStackDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).catchMode = how
-	t.enterCall(slot, t.stackTop-slot-1, callResultTarget{
+	t.enterCall(slot, t.stackTop-slot-1, returnValueDestination{
 		firstStackSlot: int32(slot), expectedResultCount: allResults, afterReturn: afterReturnFinishPcall,
 	})
 	t.decGoStackDepth()
-	return resultsPending
+	return resultCountNotYetKnown
 }
 
 func baseSelect(t *Thread) int {
@@ -177,7 +177,7 @@ func baseToNumber(t *Thread) int {
 	base := t.OptInt(2, 10)
 	if base == 10 {
 		if n, ok := t.toNumber(t.CheckArgPresent(1)); ok {
-			return t.Return(Number(n))
+			return t.Return(NumberValue(n))
 		}
 		return t.Return(Value{})
 	}
@@ -205,9 +205,9 @@ func baseToNumber(t *Thread) int {
 	case digits == "":
 		return t.Return(Value{})
 	case negative:
-		return t.Return(Number(-float64(n)))
+		return t.Return(NumberValue(-float64(n)))
 	}
-	return t.Return(Number(float64(n)))
+	return t.Return(NumberValue(float64(n)))
 }
 
 // toString implements Lua's tostring. The result may be any value if v has a
@@ -233,7 +233,7 @@ func (t *Thread) toString(v Value) Value {
 
 // displayString returns v as a string for print and string.format.
 func (t *Thread) displayString(v Value) string {
-	text, ok := t.toString(v).AsString()
+	text, ok := t.toString(v).CoerceToString()
 	if !ok {
 		t.Errorf("'__tostring' must return a string")
 	}
@@ -275,7 +275,7 @@ func setMetatable(t *Thread) int {
 // baseLoad implements Lua's load and loadstring, whose arguments are (source or
 // reader, name, mode, env).
 func baseLoad(t *Thread) int {
-	source, isText := t.Arg(1).AsString()
+	source, isText := t.Arg(1).CoerceToString()
 	name := t.OptString(2, source)
 	if !isText {
 		t.checkArgKind(1, KindFunction)
@@ -286,7 +286,7 @@ func baseLoad(t *Thread) int {
 	frames, top, nested, depth := len(t.frames), t.stackTop, t.nestedNativeCallCount, t.goStackDepth
 	fn, err := t.tryCall(t.NewFunction(func(t *Thread) int {
 		if !isText {
-			source = readSourceFromReader(t, reader)
+			source = readSourceFromLuaCallback(t, reader)
 		}
 		return t.Return(t.Load(shortenChunkName(name), source, nil))
 	}))
@@ -302,11 +302,11 @@ func baseLoad(t *Thread) int {
 	return t.Return(fn)
 }
 
-func readSourceFromReader(t *Thread, reader Value) string {
+func readSourceFromLuaCallback(t *Thread, reader Value) string {
 	b := stringBuilder{thread: t}
 	for {
 		v := t.Call(reader)
-		chunk, ok := v.AsString()
+		chunk, ok := v.CoerceToString()
 		if !ok && !v.IsNil() {
 			t.Errorf("reader function must return a string")
 		}
@@ -336,7 +336,7 @@ func shortenChunkName(name string) string {
 // fenvTargetFunction returns the function whose environment Lua's getfenv or
 // setfenv should access, as given by their first argument. It returns nil if
 // that argument is stack level 0, which refers to the global environment.
-func fenvTargetFunction(t *Thread) *function {
+func fenvTargetFunction(t *Thread) *luaOrNativeFunction {
 	if fn := t.Arg(1).function(); fn != nil {
 		return fn
 	}
@@ -375,11 +375,11 @@ func baseSetfenv(t *Thread) int {
 func collectGarbage(t *Thread) int {
 	switch option := t.OptString(1, "collect"); option {
 	case "collect":
-		t.remeasureAndReserve(0)
+		t.measureHeapAndReserveBytes(0)
 	case "count":
-		return t.Return(Number(float64(t.usedBytes) / 1024))
+		return t.Return(NumberValue(float64(t.usedBytes) / 1024))
 	case "step":
-		t.remeasureAndReserve(0)
+		t.measureHeapAndReserveBytes(0)
 		return t.Return(Bool(true))
 	case "isrunning":
 		return t.Return(Bool(true))
@@ -402,5 +402,5 @@ func baseNewproxy(t *Thread) int {
 	} else if t.Arg(1).Truthy() {
 		t.ArgError(1, "boolean or proxy expected")
 	}
-	return t.Return(t.NewUserdata(newproxyUserdata{}, meta, 0).Value())
+	return t.Return(t.NewUserdata(newproxyUserdata{}, meta, 0).AsLuaValue())
 }

@@ -1,8 +1,8 @@
 package vm
 
-func coroutineLibrary() Library {
-	return Library{
-		"create": func(t *Thread) int { return t.Return(newCoroutine(t).value()) },
+func coroutineLibrary() NativeFuncsByName {
+	return NativeFuncsByName{
+		"create": func(t *Thread) int { return t.Return(newCoroutine(t).asLuaValue()) },
 		"resume": func(t *Thread) int {
 			co := t.checkArgKind(1, KindThread).thread()
 			t.Push(Bool(true))
@@ -23,13 +23,13 @@ func coroutineLibrary() Library {
 					err.value = t.String(t.errorPositionPrefixAt(1) + s.text)
 				}
 				panic(err)
-			}, co.value()))
+			}, co.asLuaValue()))
 		},
 		"yield":       func(t *Thread) int { return t.Yield(t.argCount) },
 		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nestedNativeCallCount == 0)) },
 		"running": func(t *Thread) int {
 			t.visibleToScript = true
-			return t.Return(t.value(), Bool(false))
+			return t.Return(t.asLuaValue(), Bool(false))
 		},
 		"status": func(t *Thread) int {
 			status := t.checkArgKind(1, KindThread).thread().status

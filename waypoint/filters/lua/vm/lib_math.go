@@ -8,23 +8,23 @@ import (
 )
 
 func (s *State) newMathLibrary() *Table {
-	library := Library{
+	library := NativeFuncsByName{
 		"log": func(t *Thread) int {
 			if x := t.CheckNumber(1); t.Arg(2).IsNil() {
-				return t.Return(Number(math.Log(x)))
+				return t.Return(NumberValue(math.Log(x)))
 			}
-			return t.Return(Number(math.Log2(t.CheckNumber(1)) * (1 / math.Log2(t.CheckNumber(2)))))
+			return t.Return(NumberValue(math.Log2(t.CheckNumber(1)) * (1 / math.Log2(t.CheckNumber(2)))))
 		},
 		"modf": func(t *Thread) int {
 			whole, fraction := math.Modf(t.CheckNumber(1))
 			if math.IsInf(whole, 0) {
 				fraction = math.Copysign(0, whole)
 			}
-			return t.Return(Number(whole), Number(fraction))
+			return t.Return(NumberValue(whole), NumberValue(fraction))
 		},
 		"frexp": func(t *Thread) int {
 			fraction, exponent := math.Frexp(t.CheckNumber(1))
-			return t.Return(Number(fraction), Int(exponent))
+			return t.Return(NumberValue(fraction), Int(exponent))
 		},
 		"min": minMaxFunc(func(best, x float64) bool { return best < x }),
 		"max": minMaxFunc(func(best, x float64) bool { return best > x }),
@@ -38,7 +38,7 @@ func (s *State) newMathLibrary() *Table {
 				low := t.CheckNumber(1)
 				r = math.Floor(r*(t.CheckNumber(2)-low+1)) + low
 			}
-			return t.Return(Number(r))
+			return t.Return(NumberValue(r))
 		},
 		"randomseed": func(t *Thread) int {
 			t.random.Seed(math.Float64bits(t.CheckNumber(1)), 1)
@@ -52,7 +52,7 @@ func (s *State) newMathLibrary() *Table {
 		"deg": func(x float64) float64 { return x * (180 / math.Pi) },
 		"rad": func(x float64) float64 { return x * (math.Pi / 180) },
 	} {
-		library[name] = func(t *Thread) int { return t.Return(Number(f(t.CheckNumber(1)))) }
+		library[name] = func(t *Thread) int { return t.Return(NumberValue(f(t.CheckNumber(1)))) }
 	}
 	for name, f := range map[string]func(x, y float64) float64{
 		"pow": math.Pow, "fmod": math.Mod, "atan2": math.Atan2,
@@ -60,13 +60,13 @@ func (s *State) newMathLibrary() *Table {
 	} {
 		library[name] = func(t *Thread) int {
 			t.ChargeExecutionSteps(20)
-			return t.Return(Number(f(t.CheckNumber(1), t.CheckNumber(2))))
+			return t.Return(NumberValue(f(t.CheckNumber(1), t.CheckNumber(2))))
 		}
 	}
 	table := s.NewTable(0, len(library)+2)
 	s.registerLibrary(table, library)
-	s.SetField(table, "pi", Number(math.Pi))
-	s.SetField(table, "huge", Number(math.Inf(1)))
+	s.SetField(table, "pi", NumberValue(math.Pi))
+	s.SetField(table, "huge", NumberValue(math.Inf(1)))
 	return table
 }
 
@@ -93,7 +93,7 @@ func minMaxFunc(keep func(best, x float64) bool) NativeFunc {
 				best = x
 			}
 		}
-		return t.Return(Number(best))
+		return t.Return(NumberValue(best))
 	}
 }
 
@@ -105,7 +105,7 @@ func checkUint32Arg(t *Thread, i int) uint32 {
 }
 
 // bitLibrary returns LuaJIT's operations on 32-bit integers.
-func bitLibrary() Library {
+func bitLibrary() NativeFuncsByName {
 	result := func(t *Thread, v uint32) int { return t.Return(Int(int(int32(v)))) }
 	unary := func(f func(uint32) uint32) NativeFunc {
 		return func(t *Thread) int { return result(t, f(checkUint32Arg(t, 1))) }
@@ -123,7 +123,7 @@ func bitLibrary() Library {
 			return result(t, v)
 		}
 	}
-	return Library{
+	return NativeFuncsByName{
 		"tobit":   unary(func(x uint32) uint32 { return x }),
 		"bnot":    unary(func(x uint32) uint32 { return ^x }),
 		"bswap":   unary(bits.ReverseBytes32),

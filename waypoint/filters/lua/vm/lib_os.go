@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-func osLibrary() Library {
+func osLibrary() NativeFuncsByName {
 	created := time.Now()
-	return Library{
+	return NativeFuncsByName{
 		"date": osDate, "time": osTime,
 		// Scripts use the clock to measure intervals, so elapsed time is
 		// sufficient.
-		"clock": func(t *Thread) int { return t.Return(Number(time.Since(created).Seconds())) },
+		"clock": func(t *Thread) int { return t.Return(NumberValue(time.Since(created).Seconds())) },
 		"difftime": func(t *Thread) int {
 			earlier := 0.0
 			if !t.Arg(2).IsNil() {
 				earlier = t.CheckNumber(2)
 			}
-			return t.Return(Number(math.Trunc(t.CheckNumber(1)) - math.Trunc(earlier)))
+			return t.Return(NumberValue(math.Trunc(t.CheckNumber(1)) - math.Trunc(earlier)))
 		},
 		// A user who may attach a script may also read the proxy's environment.
 		"getenv": func(t *Thread) int {
@@ -40,7 +40,7 @@ func osLibrary() Library {
 
 func osTime(t *Thread) int {
 	if t.Arg(1).IsNil() {
-		return t.Return(Number(float64(time.Now().Unix())))
+		return t.Return(NumberValue(float64(time.Now().Unix())))
 	}
 	table := t.CheckTable(1).Value()
 	field := func(name string, fallback int) int {
@@ -56,7 +56,7 @@ func osTime(t *Thread) int {
 	second, minute, hour := field("sec", 0), field("min", 0), field("hour", 12)
 	day, month, year := field("day", -1), field("month", -1), field("year", -1)
 	when := time.Date(year, time.Month(month), day, hour, minute, second, 0, time.Local)
-	return t.Return(Number(float64(when.Unix())))
+	return t.Return(NumberValue(float64(when.Unix())))
 }
 
 func osDate(t *Thread) int {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-func stringLibrary() Library {
+func stringLibrary() NativeFuncsByName {
 	transform := func(change func([]byte)) NativeFunc {
 		return func(t *Thread) int {
 			text := t.CheckString(1)
@@ -24,7 +24,7 @@ func stringLibrary() Library {
 			}
 		})
 	}
-	return Library{
+	return NativeFuncsByName{
 		"sub": stringSub, "byte": stringByte, "char": stringChar, "rep": stringRep, "format": stringFormat,
 		"gmatch": stringGmatch, "gsub": stringGsub,
 		"lower": each(toLowerASCII), "upper": each(toUpperASCII), "reverse": transform(slices.Reverse[[]byte]),
@@ -181,11 +181,11 @@ func (p *patternMatcher) writeReplacement(out *stringBuilder, replacement Value,
 			panic(err)
 		}
 	default:
-		template, _ := replacement.AsString()
+		template, _ := replacement.CoerceToString()
 		p.expandTemplate(out, template, from, end)
 		return
 	}
-	text, ok := v.AsString()
+	text, ok := v.CoerceToString()
 	if !v.Truthy() {
 		text = p.text[from:end]
 	} else if !ok {
@@ -209,7 +209,7 @@ func (p *patternMatcher) expandTemplate(out *stringBuilder, template string, fro
 		case rest[0] == '0':
 			out.write(p.text[from:end])
 		case isDigit(rest[0]):
-			text, _ := p.capture(int(rest[0]-'1'), from, end).AsString()
+			text, _ := p.capture(int(rest[0]-'1'), from, end).CoerceToString()
 			out.write(text)
 		default:
 			out.write(rest[:1])

@@ -2,8 +2,8 @@ package vm
 
 // tableLibrary returns Lua's table library. As in Lua 5.1, its functions ignore
 // metamethods.
-func tableLibrary() Library {
-	return Library{
+func tableLibrary() NativeFuncsByName {
+	return NativeFuncsByName{
 		"insert": tableInsert, "remove": tableRemove, "concat": tableConcat, "sort": tableSort, "move": tableMove,
 		"unpack": unpack,
 		"getn":   func(t *Thread) int { return t.Return(Int(t.CheckTable(1).Len())) },
@@ -22,7 +22,7 @@ func tableLibrary() Library {
 					n = max(n, e.key.float())
 				}
 			}
-			return t.Return(Number(n))
+			return t.Return(NumberValue(n))
 		},
 		"foreach": func(t *Thread) int {
 			table, fn := t.CheckTable(1), t.checkArgKind(2, KindFunction)
@@ -74,10 +74,10 @@ func tableInsert(t *Thread) int {
 	} else { // The keys are not all in the array.
 		for i := n; i >= position; i-- {
 			t.ChargeExecutionSteps(4)
-			t.Set(table, Int(i+1), table.Get(Int(i)))
+			t.RawSet(table, Int(i+1), table.Get(Int(i)))
 		}
 	}
-	t.Set(table, Int(position), t.Arg(3))
+	t.RawSet(table, Int(position), t.Arg(3))
 	return 0
 }
 
@@ -91,7 +91,7 @@ func tableRemove(t *Thread) int {
 	removed := table.array[position-1]
 	t.ChargeStepsForBytes((n - position) * valueSize / 4)
 	copy(table.array[position-1:], table.array[position:])
-	t.Set(table, Int(n), Value{})
+	t.RawSet(table, Int(n), Value{})
 	return t.Return(removed)
 }
 
@@ -100,7 +100,7 @@ func tableConcat(t *Thread) int {
 	b := stringBuilder{thread: t}
 	for i, last := t.OptInt(3, 1), t.OptInt(4, table.Len()); i <= last; i++ {
 		v := table.Get(Int(i))
-		text, ok := v.AsString()
+		text, ok := v.CoerceToString()
 		if !ok {
 			t.Errorf("invalid value (%s) at index %d in table for 'concat'", v.Kind(), i)
 		}
@@ -124,7 +124,7 @@ func tableMove(t *Thread) int {
 			offset = last - first - i
 		}
 		t.ChargeExecutionSteps(4)
-		t.Set(to, Int(at+offset), from.Get(Int(first+offset)))
+		t.RawSet(to, Int(at+offset), from.Get(Int(first+offset)))
 	}
 	return t.Return(to.Value())
 }
@@ -151,8 +151,8 @@ func (s tableSorter) at(i int) Value { return s.table.Get(Int(i)) }
 
 func (s tableSorter) swap(i, j int) {
 	a, b := s.at(i), s.at(j)
-	s.t.Set(s.table, Int(i), b)
-	s.t.Set(s.table, Int(j), a)
+	s.t.RawSet(s.table, Int(i), b)
+	s.t.RawSet(s.table, Int(j), a)
 }
 
 func (s tableSorter) less(a, b Value) bool {

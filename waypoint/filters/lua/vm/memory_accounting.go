@@ -27,7 +27,7 @@ const (
 	stringSize      = int(unsafe.Sizeof(luaString{}))
 	tableSize       = int(unsafe.Sizeof(Table{})) + 8 // rounded up to its size class
 	tableEntrySize  = int(unsafe.Sizeof(tableEntry{}))
-	functionSize    = int(unsafe.Sizeof(function{})) + 8
+	functionSize    = int(unsafe.Sizeof(luaOrNativeFunction{})) + 8
 	nativeFuncSize  = 32 // an estimate for the Go closure
 	upvalueCellSize = int(unsafe.Sizeof(upvalueCell{}))
 	userdataSize    = int(unsafe.Sizeof(Userdata{})) + 8
@@ -39,20 +39,20 @@ const (
 // allocate in addition to the memory that it has reserved from its [Budget]. It
 // lets small scripts keep running while large requests have exhausted the
 // budget.
-const allowedBytesOverReservation = 32 << 10
+const memoryOverdraftBytes = 32 << 10
 
 // A memoryAccount tracks the memory of a State. All sizes are in bytes.
-type memoryAccount struct {
-	budget                Budget
-	reservedBytes         int
-	reachableBytes        int // reachable at the last measurement
-	globalsReachableBytes int // the part of live that does not depend on a task
-	usedBytes             int // live plus later allocations
-	totalAllocatedBytes   int // allocated since the state was created
+type memoryUsageTracker struct {
+	budget                    Budget
+	reservedBytes             int
+	reachableBytes            int // reachable at the last measurement
+	bytesReachableFromGlobals int // the part of live that does not depend on a task
+	usedBytes                 int // live plus later allocations
+	totalAllocatedBytes       int // allocated since the state was created
 	// closedThreadBytes is the memory allocated by the tasks that were closed
 	// since the last measurement.
-	closedThreadBytes int
-	gcMarkEpoch       uint32
+	bytesAllocatedByClosedThreads int
+	gcMarkEpoch                   uint32
 }
 
 // chargeAllocation counts n bytes that are about to be allocated against the
@@ -60,15 +60,15 @@ type memoryAccount struct {
 // little memory.
 func (s *State) chargeAllocation(n int) {
 	s.totalAllocatedBytes += n
-	if s.usedBytes += n; s.usedBytes > s.reservedBytes+allowedBytesOverReservation && s.runningThread != nil {
-		s.remeasureAndReserve(n)
+	if s.usedBytes += n; s.usedBytes > s.reservedBytes+memoryOverdraftBytes && s.runningThread != nil {
+		s.measureHeapAndReserveBytes(n)
 	}
 }
 
-func (s *State) remeasureAndReserve(n int) {
+func (s *State) measureHeapAndReserveBytes(n int) {
 	s.measureReachableMemory()
-	if !s.adjustReservation(s.reachableBytes + n) {
-		Abort(ErrMemoryLimit)
+	if !s.reserveMemoryWithHeadroom(s.reachableBytes + n) {
+		AbortScript(ErrMemoryLimit)
 	}
 	s.usedBytes += n
 }
@@ -76,12 +76,12 @@ func (s *State) remeasureAndReserve(n int) {
 // adjustReservation changes the amount of memory reserved from the [Budget] to
 // the given number of bytes plus some headroom. It returns false if the memory
 // is not available.
-func (s *State) adjustReservation(need int) bool {
-	small := need < 4*allowedBytesOverReservation && need < s.reservedBytes+allowedBytesOverReservation/2
-	return s.setReservation(need+need/2) || s.setReservation(need+need/16) || small
+func (s *State) reserveMemoryWithHeadroom(need int) bool {
+	small := need < 4*memoryOverdraftBytes && need < s.reservedBytes+memoryOverdraftBytes/2
+	return s.trySetReservedMemory(need+need/2) || s.trySetReservedMemory(need+need/16) || small
 }
 
-func (s *State) setReservation(total int) bool {
+func (s *State) trySetReservedMemory(total int) bool {
 	if total <= s.reservedBytes {
 		s.budget.Release(s.reservedBytes - total)
 	} else if !s.budget.Reserve(total - s.reservedBytes) {
@@ -96,11 +96,11 @@ func (s *State) setReservation(total int) bool {
 // The result is based on the last measurement of the Lua heap, so recent growth
 // may be missed.
 func (s *State) GlobalsExceedBytes(limit int) bool {
-	if s.globalsReachableBytes > limit {
+	if s.bytesReachableFromGlobals > limit {
 		// The script may have dropped the data since.
 		s.measureReachableMemory()
 	}
-	return s.globalsReachableBytes > limit
+	return s.bytesReachableFromGlobals > limit
 }
 
 // measureReachableMemory finds the reachable memory and clears the entries of
@@ -108,8 +108,8 @@ func (s *State) GlobalsExceedBytes(limit int) bool {
 func (s *State) measureReachableMemory() {
 	s.gcMarkEpoch++
 	w := heapWalker{
-		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)), modeMetatableKey: s.metamethodNames[eventMode],
-		grayObjects: s.gcWorklistBuffer,
+		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)), weakTableModeKey: s.metamethodNames[eventMode],
+		grayObjects: s.reusableHeapWalkStack,
 	}
 	w.markValue(s.globals.Value())
 	w.markValue(s.Registry.Value())
@@ -117,29 +117,29 @@ func (s *State) measureReachableMemory() {
 		w.markTable(meta)
 	}
 	w.visitGrayObjects()
-	s.globalsReachableBytes = w.reachableBytes
-	for t := s.openRootThreads; t != nil; t = t.nextRootThread {
-		w.markValue(t.value())
+	s.bytesReachableFromGlobals = w.reachableBytes
+	for t := s.openTopLevelThreads; t != nil; t = t.nextRootThread {
+		w.markValue(t.asLuaValue())
 	}
 	w.visitGrayObjects()
 	w.clearWeakEntries()
 	if s.lastConcatResult != nil && s.lastConcatResult.gcMark != s.gcMarkEpoch {
-		s.lastConcatResult, s.lastConcatBuf = nil, nil
+		s.lastConcatResult, s.lastConcatResultBuffer = nil, nil
 	}
 	if cap(w.grayObjects) <= 256 {
 		clear(w.grayObjects[:cap(w.grayObjects)])
-		s.gcWorklistBuffer = w.grayObjects
+		s.reusableHeapWalkStack = w.grayObjects
 	} else {
-		s.gcWorklistBuffer = nil
+		s.reusableHeapWalkStack = nil
 	}
-	s.reachableBytes, s.usedBytes, s.closedThreadBytes = w.reachableBytes, w.reachableBytes, 0
+	s.reachableBytes, s.usedBytes, s.bytesAllocatedByClosedThreads = w.reachableBytes, w.reachableBytes, 0
 	s.remainingSteps -= w.visitedCount / 4
 }
 
 // A heapWalker marks the reachable Lua objects and adds up their sizes.
 type heapWalker struct {
 	markEpoch        uint32
-	modeMetatableKey Value   // the string "__mode"
+	weakTableModeKey Value   // the string "__mode"
 	grayObjects      []Value // marked objects whose references have not been followed
 	weakTables       []*Table
 	reachableBytes   int
@@ -210,7 +210,7 @@ func (w *heapWalker) visitTable(t *Table) {
 	var weakKeys, weakValues bool
 	if t.metatable != nil {
 		w.markTable(t.metatable)
-		if mode := t.metatable.Get(w.modeMetatableKey).asLuaString(); mode != nil && len(mode.text) < 16 {
+		if mode := t.metatable.Get(w.weakTableModeKey).asLuaString(); mode != nil && len(mode.text) < 16 {
 			weakKeys, weakValues = strings.Contains(mode.text, "k"), strings.Contains(mode.text, "v")
 			w.weakTables = append(w.weakTables, t)
 		}
@@ -229,7 +229,7 @@ func (w *heapWalker) visitTable(t *Table) {
 	}
 }
 
-func (w *heapWalker) visitFunction(f *function) {
+func (w *heapWalker) visitFunction(f *luaOrNativeFunction) {
 	w.reachableBytes += functionSize + 8*len(f.upvalues)
 	w.markTable(f.env)
 	for _, c := range f.upvalues {
@@ -307,7 +307,7 @@ func (t *Thread) ChargeTemporaryMemory(n int) {
 // ChargeRootThreadMemory counts n bytes of Go memory against the script's
 // memory limit until the top-level Lua thread is closed with
 // [State.CloseRootThread]. A negative n undoes an earlier call.
-func (t *Thread) ChargeRootThreadMemory(n int) {
+func (t *Thread) CountGoMemoryAgainstLimit(n int) {
 	t.chargeAllocation(max(n, 0))
 	t.rootThread.retainedBytes += n
 }
@@ -326,7 +326,7 @@ func (b *stringBuilder) write(text string) {
 		b.thread.temporaryGoMemoryBytes -= cap(b.bytes)
 		b.bytes = append(make([]byte, 0, size), b.bytes...)
 	}
-	b.thread.ChargeExecutionSteps(1 + len(text)/bytesPerExecutionStep)
+	b.thread.ChargeExecutionSteps(1 + len(text)/bytesCopiedPerInstructionCost)
 	b.bytes = append(b.bytes, text...)
 }
 

@@ -49,7 +49,7 @@ func (t *Thread) CheckArgPresent(i int) Value {
 
 // CheckString returns argument i, which must be a string or a number.
 func (t *Thread) CheckString(i int) string {
-	text, ok := t.Arg(i).AsString()
+	text, ok := t.Arg(i).CoerceToString()
 	if !ok {
 		t.ArgTypeError(i, "string")
 	}
@@ -189,7 +189,7 @@ func (f *frame) currentPos() *sourcePos {
 func (t *Thread) operandName(level, operand int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil && operand != noOperand {
-		return f.fn.proto.operandNames[o.operandNameIndexes[operand]]
+		return f.fn.proto.operandNames[o.operandDebugNameIndexes[operand]]
 	}
 	return ""
 }

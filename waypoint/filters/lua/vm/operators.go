@@ -5,10 +5,10 @@ package vm
 // false, and the interpreter loop continues with the new frame.
 
 // A metaEvent identifies a field of a metatable, such as __index.
-type metaEvent uint8
+type metamethodID uint8
 
 const (
-	eventAdd metaEvent = iota // in the order of the arithmetic opcodes
+	eventAdd metamethodID = iota // in the order of the arithmetic opcodes
 	eventSub
 	eventMul
 	eventDiv
@@ -31,7 +31,7 @@ const (
 	metaEventCount
 )
 
-func (e metaEvent) String() string {
+func (e metamethodID) String() string {
 	return [...]string{
 		"__add", "__sub", "__mul", "__div", "__mod", "__pow", "__unm", "__index", "__newindex", "__call", "__len",
 		"__concat", "__eq", "__lt", "__le", "__tostring", "__pairs", "__ipairs", "__metatable", "__mode",
@@ -52,7 +52,7 @@ func (s *State) metatable(v Value) *Table {
 	return s.typeMetatables[v.Kind()]
 }
 
-func (s *State) metamethod(v Value, e metaEvent) Value {
+func (s *State) metamethod(v Value, e metamethodID) Value {
 	if meta := s.metatable(v); meta != nil {
 		return meta.Get(s.metamethodNames[e])
 	}
@@ -61,7 +61,7 @@ func (s *State) metamethod(v Value, e metaEvent) Value {
 
 // metamethodOfEitherOperand returns the metamethod e of x, or that of y if x
 // has none.
-func (s *State) metamethodOfEitherOperand(x, y Value, e metaEvent) Value {
+func (s *State) metamethodOfEitherOperand(x, y Value, e metamethodID) Value {
 	if handler := s.metamethod(x, e); !handler.IsNil() {
 		return handler
 	}
@@ -70,7 +70,7 @@ func (s *State) metamethodOfEitherOperand(x, y Value, e metaEvent) Value {
 
 // startMetamethod starts a call of handler, using the stack slots above the
 // registers of the running function.
-func (t *Thread) startMetamethod(results callResultTarget, handler Value, args ...Value) {
+func (t *Thread) startMetamethod(results returnValueDestination, handler Value, args ...Value) {
 	f := &t.frames[len(t.frames)-1]
 	slot := int(f.registerBase) + f.fn.proto.registerCount
 	t.stackTop = slot
@@ -124,7 +124,7 @@ func (t *Thread) getIndexed(object, key Value, dst int) (done bool) {
 		t.stack[dst] = v
 		return true
 	}
-	t.startMetamethod(callResultTarget{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, v, key)
+	t.startMetamethod(returnValueDestination{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, v, key)
 	return false
 }
 
@@ -153,7 +153,7 @@ func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 			t.typeError(object, "index", operand)
 		case handler.function() != nil:
 			t.chargeStepsForCompare(key)
-			t.startMetamethod(callResultTarget{}, handler, object, key, v)
+			t.startMetamethod(returnValueDestination{}, handler, object, key, v)
 			return false
 		}
 		object, operand = handler, noOperand
@@ -171,7 +171,7 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 		t.runtimeError("table index is NaN")
 	}
 	t.chargeStepsForCompare(key)
-	t.Set(table, key, v)
+	t.RawSet(table, key, v)
 }
 
 // arithmeticSlowPath applies op to operands that are not both numbers, and
@@ -181,13 +181,13 @@ func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
 	a, xOK := t.toNumber(x)
 	b, yOK := t.toNumber(y)
 	if xOK && yOK {
-		t.stack[dst] = Number(applyArithmetic(op, a, b))
+		t.stack[dst] = NumberValue(applyArithmetic(op, a, b))
 		return
 	}
-	handler := t.metamethodOfEitherOperand(x, y, eventAdd+metaEvent(op-opAdd))
+	handler := t.metamethodOfEitherOperand(x, y, eventAdd+metamethodID(op-opAdd))
 	switch {
 	case !handler.IsNil():
-		t.startMetamethod(callResultTarget{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, x, y)
+		t.startMetamethod(returnValueDestination{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, x, y)
 	case xOK:
 		t.typeError(y, "perform arithmetic on", 1)
 	default:
@@ -203,7 +203,7 @@ func (t *Thread) evalLengthOperator(v Value, dst int) (done bool) {
 		return true
 	}
 	if handler := t.metamethod(v, eventLen); !handler.IsNil() {
-		t.startMetamethod(callResultTarget{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, v, v)
+		t.startMetamethod(returnValueDestination{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, v, v)
 		return false
 	}
 	if v.Table() == nil {
@@ -254,7 +254,7 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 	if jumpIf {
 		then = afterReturnSkipJumpIfFalse
 	}
-	t.startMetamethod(callResultTarget{expectedResultCount: 1, afterReturn: then}, handler, x, y)
+	t.startMetamethod(returnValueDestination{expectedResultCount: 1, afterReturn: then}, handler, x, y)
 	return false, false
 }
 
@@ -307,7 +307,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 			}
 			t.raiseConcatError(y, last-first)
 		}
-		t.startMetamethod(callResultTarget{
+		t.startMetamethod(returnValueDestination{
 			firstStackSlot: int32(last - 1), expectedResultCount: 1, afterReturn: afterReturnResumeConcat,
 		},
 			handler, x, y)
@@ -330,7 +330,7 @@ func (t *Thread) raiseConcatError(v Value, i int) {
 // minLenToOverallocateConcat is the string length, in bytes, from which the
 // result of a concatenation is allocated with spare capacity. A later
 // concatenation can then append to it without copying.
-const minLenToOverallocateConcat = 256
+const minConcatLenForSpareCapacity = 256
 
 // joinStrings concatenates strings and numbers. It overwrites the numbers in
 // parts.
@@ -348,7 +348,7 @@ func (s *State) joinStrings(parts []Value) Value {
 		size += len(parts[i].asLuaString().text)
 	}
 	s.ChargeExecutionSteps(10)
-	var small [minLenToOverallocateConcat]byte
+	var small [minConcatLenForSpareCapacity]byte
 	if size < len(small) {
 		n := 0
 		for _, v := range parts {
@@ -356,7 +356,7 @@ func (s *State) joinStrings(parts []Value) Value {
 		}
 		return s.Bytes(small[:n])
 	}
-	b := s.lastConcatBuf
+	b := s.lastConcatResultBuffer
 	if first := parts[0].asLuaString(); first == s.lastConcatResult && size <= cap(b) {
 		s.chargeAllocation(stringSize + size - len(b))
 		s.ChargeStepsForBytes(size - len(b))
@@ -370,6 +370,6 @@ func (s *State) joinStrings(parts []Value) Value {
 		b = append(b, v.asLuaString().text...)
 	}
 	result := newStringNoCopy(b)
-	s.lastConcatResult, s.lastConcatBuf = result.asLuaString(), b
+	s.lastConcatResult, s.lastConcatResultBuffer = result.asLuaString(), b
 	return result
 }

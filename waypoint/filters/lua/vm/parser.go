@@ -20,8 +20,8 @@ type UndeclaredReference struct {
 // A parser builds the syntax tree of a chunk.
 type parser struct {
 	lexer
-	currentFunction  *functionNode
-	visibleVariables []*variable // the visible variables, innermost last
+	functionBeingParsed *functionNode
+	visibleVariables    []*variable // the visible variables, innermost last
 	// firstLocalIndex is the index in scope of the current function's first
 	// variable.
 	firstLocalIndex       int
@@ -93,7 +93,7 @@ func (p *parser) incNestingDepth() {
 
 func (p *parser) newVariable(name string) *variable {
 	p.chargeSyntaxNodeCost()
-	return &variable{name: name, declaringFunction: p.currentFunction}
+	return &variable{name: name, declaringFunction: p.functionBeingParsed}
 }
 
 // parseVariables parses a list of variable names. The variables are not visible
@@ -109,7 +109,7 @@ func (p *parser) parseVariables() []*variable {
 func (p *parser) declareLocals(list ...*variable) {
 	if p.visibleVariables = append(p.visibleVariables, list...); len(p.visibleVariables)-p.firstLocalIndex > maxLocals {
 		p.raiseSyntaxErrorAt(p.line, "function at line %d has more than %d local variables",
-			p.currentFunction.line, maxLocals)
+			p.functionBeingParsed.line, maxLocals)
 	}
 }
 
@@ -117,22 +117,22 @@ func (p *parser) resolveName(name string) *expr {
 	p.thread.ChargeExecutionSteps(len(p.visibleVariables) / 4)
 	for _, v := range slices.Backward(p.visibleVariables) {
 		if v.name == name {
-			v.capturedByClosure = v.capturedByClosure || v.declaringFunction != p.currentFunction
+			v.capturedByClosure = v.capturedByClosure || v.declaringFunction != p.functionBeingParsed
 			return p.newExpr(expr{kind: exprLocal, variable: v})
 		}
 	}
 	p.reportUndeclaredReference(name)
-	return p.newExpr(expr{kind: exprGlobal, text: name})
+	return p.newExpr(expr{kind: exprGlobal, literalOrName: name})
 }
 
 // parseChunk parses the whole source as the body of a function.
 func (p *parser) parseChunk() *functionNode {
-	p.currentFunction = &functionNode{variadic: true}
+	p.functionBeingParsed = &functionNode{variadic: true}
 	p.next()
-	p.currentFunction.body = p.parseStatements()
-	p.currentFunction.endLine = p.previousTokenLine
+	p.functionBeingParsed.body = p.parseStatements()
+	p.functionBeingParsed.endLine = p.previousTokenLine
 	p.expect(tokenEOF)
-	return p.currentFunction
+	return p.functionBeingParsed
 }
 
 func (p *parser) atBlockEnd() bool {
@@ -291,8 +291,8 @@ func (p *parser) parseCallOrAssignment(s *stmt) {
 
 func (p *parser) parseFunctionBody(line int, method bool) *expr {
 	p.chargeSyntaxNodeCost()
-	f, outer, first := &functionNode{line: line}, p.currentFunction, p.firstLocalIndex
-	p.currentFunction, p.firstLocalIndex = f, len(p.visibleVariables)
+	f, outer, first := &functionNode{line: line}, p.functionBeingParsed, p.firstLocalIndex
+	p.functionBeingParsed, p.firstLocalIndex = f, len(p.visibleVariables)
 	if method {
 		f.params = append(f.params, p.newVariable("self"))
 	}
@@ -306,7 +306,7 @@ func (p *parser) parseFunctionBody(line int, method bool) *expr {
 	p.declareLocals(f.params...)
 	f.body, f.endLine = p.parseStatements(), p.line
 	p.expectClosing("end", "function", line)
-	p.currentFunction, p.visibleVariables, p.firstLocalIndex = outer, p.visibleVariables[:p.firstLocalIndex], first
+	p.functionBeingParsed, p.visibleVariables, p.firstLocalIndex = outer, p.visibleVariables[:p.firstLocalIndex], first
 	return p.newExpr(expr{kind: exprFunction, function: f})
 }
 
@@ -353,7 +353,7 @@ func (p *parser) parseOperatorExpr(precedenceLimit int) *expr {
 	if operator := p.token; p.accept("not") || p.accept("-") || p.accept("#") {
 		e = p.parseOperatorExpr(unaryPrecedence)
 		if operator == "-" && e.constantValue.isNumber() {
-			e.constantValue = Number(-e.constantValue.float())
+			e.constantValue = NumberValue(-e.constantValue.float())
 		} else {
 			e = p.newExpr(expr{kind: exprUnary, operator: operator, left: e})
 		}
@@ -379,11 +379,11 @@ func (p *parser) parseOperand() *expr {
 	case "true", "false":
 		e.constantValue = Bool(p.token == "true")
 	case tokenNumber:
-		e.constantValue = Number(p.tokenNumber)
+		e.constantValue = NumberValue(p.tokenNumber)
 	case tokenString:
-		e.kind, e.text = exprString, p.tokenText
+		e.kind, e.literalOrName = exprString, p.tokenText
 	case "...":
-		if e.kind = exprVarargs; !p.currentFunction.variadic {
+		if e.kind = exprVarargs; !p.functionBeingParsed.variadic {
 			p.raiseSyntaxError("cannot use '...' outside a vararg function")
 		}
 	case "{":
@@ -400,13 +400,13 @@ func (p *parser) parseOperand() *expr {
 
 // parseNameAsStringKey parses a name that is used as a string key.
 func (p *parser) parseNameAsStringKey() *expr {
-	return p.newExpr(expr{kind: exprString, text: p.parseName()})
+	return p.newExpr(expr{kind: exprString, literalOrName: p.parseName()})
 }
 
 func (p *parser) parseField(object *expr) *expr {
 	key := p.parseNameAsStringKey()
 	if object.kind == exprGlobal && p.onUndeclaredReference != nil {
-		p.reportUndeclaredReference(object.text + "." + key.text)
+		p.reportUndeclaredReference(object.literalOrName + "." + key.literalOrName)
 	}
 	return p.newExpr(expr{kind: exprIndex, left: object, right: key})
 }
@@ -433,7 +433,7 @@ func (p *parser) parseSuffixedExpr() *expr {
 			p.expect("]")
 		case p.accept(":"):
 			method := p.parseNameAsStringKey()
-			p.reportUndeclaredReference(":" + method.text)
+			p.reportUndeclaredReference(":" + method.literalOrName)
 			e = p.parseCall(e, method)
 		case p.token == "(", p.token == "{", p.token == tokenString:
 			e = p.parseCall(e, nil)
@@ -459,9 +459,9 @@ func (p *parser) parseCall(callee, method *expr) *expr {
 	default:
 		p.raiseSyntaxError("function arguments expected")
 	}
-	if callee.kind == exprGlobal && callee.text == "require" && len(e.subexprs) > 0 &&
+	if callee.kind == exprGlobal && callee.literalOrName == "require" && len(e.subexprs) > 0 &&
 		e.subexprs[0].kind == exprString {
-		p.reportUndeclaredReference("require " + e.subexprs[0].text)
+		p.reportUndeclaredReference("require " + e.subexprs[0].literalOrName)
 	}
 	return e
 }

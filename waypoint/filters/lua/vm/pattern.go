@@ -7,12 +7,12 @@ import "strings"
 // limit on execution steps, so a pattern that takes exponential time aborts the
 // script.
 type patternMatcher struct {
-	thread               *Thread
-	text, pattern        string
-	recursionDepth       int
-	captureCount         int // how many captures have been opened
-	unchargedComparisons int // comparisons that have not been charged yet
-	captures             [maxCaptures]captureSpan
+	thread                   *Thread
+	text, pattern            string
+	recursionDepth           int
+	captureCount             int // how many captures have been opened
+	comparisonsNotYetCounted int // comparisons that have not been charged yet
+	captures                 [maxCaptures]captureSpan
 }
 
 // These limits are the same as in LuaJIT. Exceeding them raises an error that
@@ -346,9 +346,9 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 // chargeComparisons counts n character comparisons against the running script's
 // limit on execution steps. Two comparisons cost one step.
 func (p *patternMatcher) chargeComparisons(n int) {
-	p.unchargedComparisons += n
-	p.thread.ChargeExecutionSteps(p.unchargedComparisons / 2)
-	p.unchargedComparisons %= 2
+	p.comparisonsNotYetCounted += n
+	p.thread.ChargeExecutionSteps(p.comparisonsNotYetCounted / 2)
+	p.comparisonsNotYetCounted %= 2
 }
 
 // search finds the first match at or after position s, or only at s if anchored

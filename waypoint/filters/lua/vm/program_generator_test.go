@@ -25,14 +25,14 @@ type programGenerator struct {
 }
 
 type scopedVariable struct {
-	name             string
-	templateTypeCode byte
+	name          string
+	luaTypeLetter byte
 }
 
 // expressionTemplates lists the templates for random Lua expressions, keyed by
 // a letter that identifies the result type. The templates under a lowercase
 // letter contain no nested expressions.
-var expressionTemplates = map[byte][]string{
+var randomExprTemplatesByType = map[byte][]string{
 	'n': {
 		"@N", "@N", "@N", "0", "1", "2", "3", "7", "-1", "-4", "0.5", "2.25", "255", "1e3", "0x10", "010", "3e9", "0.1",
 		"123456789012345", "1e100",
@@ -195,7 +195,7 @@ func (g *programGenerator) expandTemplate(template string, depth int) string {
 		case kind != 'E' && (depth <= 0 || g.IntN(4) == 0):
 			kind = simple
 		}
-		return g.expandTemplate(pickRandom(g, expressionTemplates[kind]), depth-1)
+		return g.expandTemplate(pickRandom(g, randomExprTemplatesByType[kind]), depth-1)
 	})
 }
 
@@ -204,7 +204,7 @@ func (g *programGenerator) expandTemplate(template string, depth int) string {
 func (g *programGenerator) pickVariable(kind byte) string {
 	var name string
 	for _, v := range slices.Backward(g.visibleVariables) {
-		if v.templateTypeCode == kind {
+		if v.luaTypeLetter == kind {
 			if name = v.name; g.IntN(2) == 0 {
 				break
 			}
@@ -325,7 +325,7 @@ func (g *programGenerator) writeStatement(depth int) {
 		}
 	case 15, 16, 17, 18:
 		v := g.newVariable(pickRandom(g, []byte("NNSSBLROAA")))
-		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.templateTypeCode))
+		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.luaTypeLetter))
 		g.visibleVariables = append(g.visibleVariables, v)
 	default:
 		g.writeLine(pickRandom(g, simpleStatements))

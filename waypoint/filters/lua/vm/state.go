@@ -35,7 +35,7 @@ func (e *Error) Error() string {
 	if e.AbortReason != nil {
 		return e.position + e.AbortReason.Error()
 	}
-	if text, ok := e.value.AsString(); ok {
+	if text, ok := e.value.CoerceToString(); ok {
 		return text
 	}
 	return fmt.Sprintf("(error object is a %s value)", e.value.Kind())
@@ -46,7 +46,7 @@ func (e *Error) Unwrap() error { return e.AbortReason }
 
 // Abort stops the running Lua script with an error that the script cannot
 // catch.
-func Abort(reason error) { panic(&Error{AbortReason: reason}) }
+func AbortScript(reason error) { panic(&Error{AbortReason: reason}) }
 
 // A State is a set of Lua globals together with the tasks that run on them. A
 // task is a Lua thread that the host runs; see [State.NewRootThread].
@@ -56,7 +56,7 @@ func Abort(reason error) { panic(&Error{AbortReason: reason}) }
 // yields or calls [Thread.RunUnlocked].
 type State struct {
 	sync.Mutex
-	memoryAccount
+	memoryUsageTracker
 
 	// Registry keeps alive the values that only the host refers to.
 	Registry *Table
@@ -74,20 +74,20 @@ type State struct {
 	remainingSteps int     // steps that the task has left
 	goStackDepth   int     // how many interpreter loops are on the Go stack
 
-	openRootThreads    *Thread // the list of open tasks
-	reusableRootThread *Thread // a closed task, for reuse
-	gcWorklistBuffer   []Value // for reuse by measure
+	openTopLevelThreads   *Thread // the list of open tasks
+	reusableRootThread    *Thread // a closed task, for reuse
+	reusableHeapWalkStack []Value // for reuse by measure
 
 	// lastConcatResult is the result of the last long concatenation, and
 	// lastConcatBuf is its backing memory. See [State.joinStrings].
-	lastConcatResult *luaString
-	lastConcatBuf    []byte
+	lastConcatResult       *luaString
+	lastConcatResultBuffer []byte
 }
 
 // New returns a State with the standard library. It reserves its memory from
 // budget, starting with its first task.
 func New(budget Budget) *State {
-	s := &State{memoryAccount: memoryAccount{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64())}
+	s := &State{memoryUsageTracker: memoryUsageTracker{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64())}
 	s.globals, s.Registry = s.NewTable(0, 48), s.NewTable(0, 0)
 	for e := range metaEventCount {
 		s.metamethodNames[e] = s.String(e.String())
@@ -101,24 +101,24 @@ func (s *State) Globals() *Table { return s.globals }
 
 // Close returns all memory that the Lua state has reserved to its [Budget]. All
 // threads created with [State.NewRootThread] must already be closed.
-func (s *State) Close() { s.setReservation(0) }
+func (s *State) Close() { s.trySetReservedMemory(0) }
 
 // bytesPerExecutionStep is the number of bytes that can be copied or compared
 // in about the time of one instruction.
-const bytesPerExecutionStep = 32
+const bytesCopiedPerInstructionCost = 32
 
 // ChargeExecutionSteps counts n execution steps against the running script's
 // step limit, which bounds its CPU time. It aborts the script if the limit is
 // exceeded.
 func (s *State) ChargeExecutionSteps(n int) {
 	if s.remainingSteps -= n; s.remainingSteps < 0 && s.runningThread != nil {
-		Abort(ErrStepLimit)
+		AbortScript(ErrStepLimit)
 	}
 }
 
 // ChargeStepsForBytes counts the cost of copying or comparing n bytes against
 // the running script's limit on execution steps.
-func (s *State) ChargeStepsForBytes(n int) { s.ChargeExecutionSteps(n / bytesPerExecutionStep) }
+func (s *State) ChargeStepsForBytes(n int) { s.ChargeExecutionSteps(n / bytesCopiedPerInstructionCost) }
 
 // chargeStepsForCompare counts the cost of comparing v with another value
 // against the running script's limit on execution steps.
@@ -129,7 +129,7 @@ func (s *State) chargeStepsForCompare(v Value) {
 }
 
 // IncreaseStepLimit raises the running script's limit on execution steps by n.
-func (s *State) IncreaseStepLimit(n int) { s.remainingSteps += n }
+func (s *State) RaiseInstructionLimit(n int) { s.remainingSteps += n }
 
 // NewRootThread returns a new task, which is a top-level Lua thread on which Go
 // code can run a Lua function. The argument is an arbitrary value that library
@@ -141,11 +141,11 @@ func (s *State) NewRootThread(host any) *Thread {
 		t = &Thread{State: s}
 		t.rootThread = t
 	}
-	t.hostData, t.status, t.nextRootThread = host, statusSuspended, s.openRootThreads
-	if s.openRootThreads != nil {
-		s.openRootThreads.previousRootThread = t
+	t.hostData, t.status, t.nextRootThread = host, statusSuspended, s.openTopLevelThreads
+	if s.openTopLevelThreads != nil {
+		s.openTopLevelThreads.previousRootThread = t
 	}
-	s.openRootThreads = t
+	s.openTopLevelThreads = t
 	return t
 }
 
@@ -180,7 +180,7 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 
 // RunUnlocked unlocks the Lua state while f runs, so that other Lua threads can
 // use the state. f must not use the state or its values.
-func (t *Thread) RunUnlocked(f func()) {
+func (t *Thread) RunWithStateUnlocked(f func()) {
 	s := t.State
 	steps, depth := s.remainingSteps, s.goStackDepth
 	t.rootThread.allocatedBytes += s.totalAllocatedBytes
@@ -203,9 +203,9 @@ func (s *State) CloseRootThread(t *Thread) {
 	if t.previousRootThread != nil {
 		t.previousRootThread.nextRootThread = t.nextRootThread
 	} else {
-		s.openRootThreads = t.nextRootThread
+		s.openTopLevelThreads = t.nextRootThread
 	}
-	s.closedThreadBytes += t.allocatedBytes
+	s.bytesAllocatedByClosedThreads += t.allocatedBytes
 	stack, frames, reusable := t.stack, t.frames[:cap(t.frames)], !t.visibleToScript
 	*t = Thread{State: s, rootThread: t, status: statusDead}
 	if reusable && len(stack) <= 256 && len(frames) <= 32 {
@@ -213,9 +213,9 @@ func (s *State) CloseRootThread(t *Thread) {
 		clear(frames)
 		t.stack, t.frames, s.reusableRootThread = stack, frames[:0], t
 	}
-	if s.closedThreadBytes > max(s.reachableBytes/4, allowedBytesOverReservation) || s.reservedBytes == 0 {
+	if s.bytesAllocatedByClosedThreads > max(s.reachableBytes/4, memoryOverdraftBytes) || s.reservedBytes == 0 {
 		s.measureReachableMemory()
 		// If this fails, so does the next task that allocates.
-		s.adjustReservation(s.reachableBytes)
+		s.reserveMemoryWithHeadroom(s.reachableBytes)
 	}
 }

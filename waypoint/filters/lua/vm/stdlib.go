@@ -7,17 +7,17 @@ import (
 )
 
 // A Library is a set of [NativeFunc] functions, keyed by name.
-type Library map[string]NativeFunc
+type NativeFuncsByName map[string]NativeFunc
 
 // registerLibrary adds the functions of a library to a table.
-func (s *State) registerLibrary(t *Table, library Library) {
+func (s *State) registerLibrary(t *Table, library NativeFuncsByName) {
 	for _, name := range slices.Sorted(maps.Keys(library)) {
 		s.SetField(t, name, s.NewFunction(library[name]))
 	}
 }
 
 // NewLibrary returns a table with the functions of a library.
-func (s *State) NewLibrary(library Library) *Table {
+func (s *State) NewLibrary(library NativeFuncsByName) *Table {
 	t := s.NewTable(0, len(library))
 	s.registerLibrary(t, library)
 	return t
@@ -41,7 +41,7 @@ func (s *State) openLibraries() {
 	define("io", s.newIOLibrary())
 	define("package", s.newPackageLibrary(loaded))
 	s.typeMetatables[KindString] = s.NewTable(0, 1)
-	s.Set(s.typeMetatables[KindString], s.metamethodNames[eventIndex],
+	s.RawSet(s.typeMetatables[KindString], s.metamethodNames[eventIndex],
 		define("string", s.NewLibrary(stringLibrary())).Value())
 	for _, feature := range unsupportedFunctions() {
 		table := s.globals
@@ -114,7 +114,7 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 	s.SetField(pkg, "cpath", s.String(""))
 	s.SetField(pkg, "config", s.String("/\n;\n?\n!\n-\n"))
 	s.SetField(pkg, "seeall", s.NewFunction(packageSeeAll))
-	for name, f := range (Library{"new": tableNew, "clear": tableClear}) {
+	for name, f := range (NativeFuncsByName{"new": tableNew, "clear": tableClear}) {
 		s.SetField(preload, "table."+name, s.NewFunction(func(t *Thread) int {
 			t.Push(t.NewFunction(f))
 			if table := loaded.Field("table").Table(); table != nil {
@@ -134,9 +134,9 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 			t.RaiseUnsupported("module '%s' not found: it is neither built in nor in package.preload", text)
 		}
 		if v := t.Call(loader, name); !v.IsNil() {
-			t.Set(loaded, name, v)
+			t.RawSet(loaded, name, v)
 		} else if loaded.Get(name).IsNil() {
-			t.Set(loaded, name, Bool(true))
+			t.RawSet(loaded, name, Bool(true))
 		}
 		return t.Return(loaded.Get(name))
 	}, loaded.Value(), preload.Value()))
@@ -181,7 +181,7 @@ func packageSeeAll(t *Thread) int {
 	if m.metatable == nil {
 		m.metatable = t.NewTable(0, 1)
 	}
-	t.Set(m.metatable, t.metamethodNames[eventIndex], t.globals.Value())
+	t.RawSet(m.metatable, t.metamethodNames[eventIndex], t.globals.Value())
 	return 0
 }
 
@@ -199,8 +199,8 @@ func (s *State) newIOLibrary() *Table {
 		}
 	}
 	flush := func(t *Thread) int { return t.Return(Bool(true)) }
-	io := s.NewLibrary(Library{"write": write(1), "flush": flush})
-	stream := s.NewLibrary(Library{"write": write(2), "flush": flush, "setvbuf": flush}).Value()
+	io := s.NewLibrary(NativeFuncsByName{"write": write(1), "flush": flush})
+	stream := s.NewLibrary(NativeFuncsByName{"write": write(2), "flush": flush, "setvbuf": flush}).Value()
 	s.SetField(io, "stdout", stream)
 	s.SetField(io, "stderr", stream)
 	return io
@@ -213,8 +213,8 @@ func (t *Thread) print(text string) {
 }
 
 // debugLibrary returns the part of Lua's debug library that error handlers use.
-func debugLibrary() Library {
-	return Library{
+func debugLibrary() NativeFuncsByName {
+	return NativeFuncsByName{
 		"getmetatable": func(t *Thread) int {
 			if meta := t.metatable(t.CheckArgPresent(1)); meta != nil {
 				return t.Return(meta.Value())
@@ -281,7 +281,7 @@ func debugTraceback(t *Thread) int {
 		of, arg, level = other, 2, 0
 	}
 	b := stringBuilder{thread: t}
-	if message, ok := t.Arg(arg).AsString(); ok {
+	if message, ok := t.Arg(arg).CoerceToString(); ok {
 		b.write(message)
 		b.write("\n")
 	} else if !t.Arg(arg).IsNil() {

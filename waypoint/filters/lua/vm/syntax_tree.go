@@ -41,7 +41,7 @@ type expr struct {
 	kind          exprKind
 	line          int
 	operator      token
-	text          string
+	literalOrName string
 	constantValue Value
 	left, right   *expr
 	subexprs      []*expr

@@ -147,14 +147,14 @@ func (t *Thread) Next(table *Table, key Value) (next, value Value) {
 }
 
 // SetField sets the value of a string key, without metamethods.
-func (s *State) SetField(t *Table, name string, v Value) { s.Set(t, s.String(name), v) }
+func (s *State) SetField(t *Table, name string, v Value) { s.RawSet(t, s.String(name), v) }
 
 // Append stores v after the last array element of t.
-func (s *State) Append(t *Table, v Value) { s.Set(t, Int(len(t.array)+1), v) }
+func (s *State) Append(t *Table, v Value) { s.RawSet(t, Int(len(t.array)+1), v) }
 
 // Set sets the value of key, without metamethods. The key must not be nil or
 // NaN.
-func (s *State) Set(t *Table, key, v Value) {
+func (s *State) RawSet(t *Table, key, v Value) {
 	// Growing can move keys between the two parts, and counting the memory can
 	// clear weak entries, so the search starts again afterwards.
 	for {
@@ -199,7 +199,7 @@ func (s *State) setTableLiteralItem(t *Table, i int, v Value) {
 	if i > len(t.array) && i <= cap(t.array) && t.numericKeyCount == 0 && !v.IsNil() {
 		t.array = t.array[:i]
 	}
-	s.Set(t, Int(i), v)
+	s.RawSet(t, Int(i), v)
 }
 
 // setTableLiteralItems stores values as consecutive array elements of t while a

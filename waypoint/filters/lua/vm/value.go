@@ -19,7 +19,7 @@ type Value struct {
 
 // numberSentinel marks a [Value] as a number: the Value's object pointer is set
 // to this variable's address. The variable itself is never read or written.
-var numberSentinel byte
+var numberTypeTag byte
 
 // Kind is the type of a Value.
 type Kind uint8
@@ -46,10 +46,10 @@ func (k Kind) String() string {
 }
 
 // Number returns n as a Value.
-func Number(n float64) Value { return Value{unsafe.Pointer(&numberSentinel), math.Float64bits(n)} }
+func NumberValue(n float64) Value { return Value{unsafe.Pointer(&numberTypeTag), math.Float64bits(n)} }
 
 // Int returns n as a Value.
-func Int(n int) Value { return Number(float64(n)) }
+func Int(n int) Value { return NumberValue(float64(n)) }
 
 // Bool returns b as a Value.
 func Bool(b bool) Value {
@@ -73,13 +73,13 @@ func (v Value) IsNil() bool { return v == Value{} }
 // Truthy reports whether v is neither nil nor false.
 func (v Value) Truthy() bool { return v.objectPtr != nil || v.kindOrNumberBits == uint64(KindTrue) }
 
-func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberSentinel) }
+func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberTypeTag) }
 func (v Value) float() float64 { return math.Float64frombits(v.kindOrNumberBits) }
 
 // objectPtrIfKind returns the object pointer of v if v has kind k, and nil
 // otherwise. Every conversion of that pointer to a concrete type goes through
 // this check.
-func (v Value) objectPtrIfKind(k Kind) unsafe.Pointer {
+func (v Value) pointerIfTypeMatches(k Kind) unsafe.Pointer {
 	if v.kindOrNumberBits != uint64(k) || v.isNumber() {
 		return nil
 	}
@@ -87,32 +87,34 @@ func (v Value) objectPtrIfKind(k Kind) unsafe.Pointer {
 }
 
 // Table returns v as a table, or nil if it is not one.
-func (v Value) Table() *Table { return (*Table)(v.objectPtrIfKind(KindTable)) }
+func (v Value) Table() *Table { return (*Table)(v.pointerIfTypeMatches(KindTable)) }
 
 // Userdata returns v as a userdata object, or nil if it is not one.
-func (v Value) Userdata() *Userdata { return (*Userdata)(v.objectPtrIfKind(KindUserdata)) }
+func (v Value) Userdata() *Userdata { return (*Userdata)(v.pointerIfTypeMatches(KindUserdata)) }
 
-func (v Value) asLuaString() *luaString { return (*luaString)(v.objectPtrIfKind(KindString)) }
-func (v Value) function() *function     { return (*function)(v.objectPtrIfKind(KindFunction)) }
-func (v Value) thread() *Thread         { return (*Thread)(v.objectPtrIfKind(KindThread)) }
+func (v Value) asLuaString() *luaString { return (*luaString)(v.pointerIfTypeMatches(KindString)) }
+func (v Value) function() *luaOrNativeFunction {
+	return (*luaOrNativeFunction)(v.pointerIfTypeMatches(KindFunction))
+}
+func (v Value) thread() *Thread { return (*Thread)(v.pointerIfTypeMatches(KindThread)) }
 func (v Value) asUpvalueCell() *upvalueCell {
-	return (*upvalueCell)(v.objectPtrIfKind(kindUpvalueCell))
+	return (*upvalueCell)(v.pointerIfTypeMatches(kindUpvalueCell))
 }
 
 // Value returns t as a Value.
 func (t *Table) Value() Value { return Value{unsafe.Pointer(t), uint64(KindTable)} }
 
 // Value returns u as a Value.
-func (u *Userdata) Value() Value { return Value{unsafe.Pointer(u), uint64(KindUserdata)} }
+func (u *Userdata) AsLuaValue() Value { return Value{unsafe.Pointer(u), uint64(KindUserdata)} }
 
-func (s *luaString) value() Value   { return Value{unsafe.Pointer(s), uint64(KindString)} }
-func (f *function) value() Value    { return Value{unsafe.Pointer(f), uint64(KindFunction)} }
-func (t *Thread) value() Value      { return Value{unsafe.Pointer(t), uint64(KindThread)} }
-func (c *upvalueCell) value() Value { return Value{unsafe.Pointer(c), uint64(kindUpvalueCell)} }
+func (s *luaString) value() Value           { return Value{unsafe.Pointer(s), uint64(KindString)} }
+func (f *luaOrNativeFunction) value() Value { return Value{unsafe.Pointer(f), uint64(KindFunction)} }
+func (t *Thread) asLuaValue() Value         { return Value{unsafe.Pointer(t), uint64(KindThread)} }
+func (c *upvalueCell) value() Value         { return Value{unsafe.Pointer(c), uint64(kindUpvalueCell)} }
 
 // AsString returns v if it is a string, or formats v as Lua does if it is a
 // number. It returns false for any other value.
-func (v Value) AsString() (string, bool) {
+func (v Value) CoerceToString() (string, bool) {
 	if s := v.asLuaString(); s != nil {
 		return s.text, true
 	}
@@ -167,7 +169,7 @@ func (s *luaString) cachedHash() uint32 {
 }
 
 // A shortLuaString stores a short string and its bytes in a single allocation.
-type shortLuaString struct {
+type luaStringWithInlineBytes struct {
 	luaString
 	bytes [16]byte
 }
@@ -183,7 +185,7 @@ func (s *State) String(text string) Value {
 			*c = s.newShortString(text)
 		}
 		return (*c).value()
-	case len(text) <= len(shortLuaString{}.bytes):
+	case len(text) <= len(luaStringWithInlineBytes{}.bytes):
 		return s.newShortString(text).value()
 	}
 	b := s.allocBytes(len(text))
@@ -195,8 +197,8 @@ func (s *State) String(text string) Value {
 func (s *State) Bytes(b []byte) Value { return s.String(unsafeString(b)) }
 
 func (s *State) newShortString(text string) *luaString {
-	s.chargeAllocation(stringSize + len(shortLuaString{}.bytes))
-	o := &shortLuaString{}
+	s.chargeAllocation(stringSize + len(luaStringWithInlineBytes{}.bytes))
+	o := &luaStringWithInlineBytes{}
 	o.text, o.retainedBytes = unsafeString(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
 	return &o.luaString
 }
@@ -224,7 +226,7 @@ func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), l
 type NativeFunc func(t *Thread) int
 
 // A function is a Lua closure or a NativeFunc.
-type function struct {
+type luaOrNativeFunction struct {
 	proto    *funcProto // nil for a NativeFunc
 	native   NativeFunc
 	upvalues []*upvalueCell
@@ -243,7 +245,7 @@ type upvalueCell struct {
 // that they keep counting against the script's memory limit.
 func (s *State) NewFunction(f NativeFunc, keep ...Value) Value {
 	s.chargeAllocation(functionSize + nativeFuncSize + len(keep)*(8+upvalueCellSize))
-	fn := &function{native: f, env: s.globals}
+	fn := &luaOrNativeFunction{native: f, env: s.globals}
 	for _, v := range keep {
 		fn.upvalues = append(fn.upvalues, &upvalueCell{captured: v})
 	}

@@ -50,7 +50,7 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 	for url, want := range map[string]int64{
 		blocked.URL: 0, server.URL + "/plugin.wasm": 1, "oci://" + server.Listener.Addr().String() + "/plugin:1": 1,
 	} {
-		_, err := f.FetchModule(t.Context(), Source{URL: url})
+		_, err := f.FetchModule(t.Context(), ModuleSource{URL: url})
 		if n := redirects.Swap(0); err == nil ||
 			!strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
 			t.Errorf("%s: %v, after %d redirects", url, err, n)

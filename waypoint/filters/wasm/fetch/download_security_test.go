@@ -40,7 +40,7 @@ func TestLayerDigestIsVerified(t *testing.T) {
 					_, _ = w.Write([]byte(manifest))
 				}
 			}))
-			_, err := fetchModule(Source{
+			_, err := fetchModule(ModuleSource{
 				URL: fmt.Sprintf("oci://%s/a@sha256:%x", server.Listener.Addr(), sha256.Sum256([]byte(manifest))),
 			})
 			if (err != nil) != tampered || tampered && !strings.Contains(err.Error(), "checksum") {
@@ -61,7 +61,7 @@ func TestErrorsOmitCredentials(t *testing.T) {
 	}))
 	defer server.Close()
 	for _, path := range []string{"/abort?signature=made-up", "/redirect", `/abort?a="b"&c=made-up`} {
-		_, err := fetchModule(Source{URL: "http://made-up:made-up@" + server.Listener.Addr().String() + path})
+		_, err := fetchModule(ModuleSource{URL: "http://made-up:made-up@" + server.Listener.Addr().String() + path})
 		if err == nil || strings.Contains(err.Error(), "made-up") || !strings.Contains(err.Error(), "/abort") {
 			t.Errorf("%s: got error %v", path, err)
 		}
@@ -115,7 +115,7 @@ func TestFetcherEnforcesBlockedRangesAndSize(t *testing.T) {
 		},
 	} {
 		c.fetcher.RetryDelay = time.Millisecond
-		_, err := c.fetcher.FetchModule(t.Context(), Source{URL: server.URL})
+		_, err := c.fetcher.FetchModule(t.Context(), ModuleSource{URL: server.URL})
 		if c.want == nil && err != nil || c.want != nil && !errors.As(err, c.want) {
 			t.Errorf("%+v: got error %v, want %T", c.fetcher, err, c.want)
 		}

@@ -38,7 +38,7 @@ const DefaultMaxModuleBytes = 256 << 20
 const MaxAttempts = 5
 
 // A Source describes where to download a module from.
-type Source struct {
+type ModuleSource struct {
 	// URL is the location of the module. Its scheme is http, https or oci.
 	URL string
 	// SHA256 is the expected checksum in hexadecimal. It is the checksum of the
@@ -81,7 +81,7 @@ type Fetcher struct {
 
 // FetchModule downloads the module that s describes. Its errors contain no
 // credentials and no URL queries.
-func (f *Fetcher) FetchModule(ctx context.Context, s Source) ([]byte, error) {
+func (f *Fetcher) FetchModule(ctx context.Context, s ModuleSource) ([]byte, error) {
 	limit := cmp.Or(f.MaxModuleBytes, DefaultMaxModuleBytes)
 	s.MaxModuleBytes = min(limit, cmp.Or(s.MaxModuleBytes, limit))
 	module, err := f.download(ctx, s)
@@ -91,7 +91,7 @@ func (f *Fetcher) FetchModule(ctx context.Context, s Source) ([]byte, error) {
 	return module, nil
 }
 
-func (f *Fetcher) download(ctx context.Context, s Source) ([]byte, error) {
+func (f *Fetcher) download(ctx context.Context, s ModuleSource) ([]byte, error) {
 	u, err := url.Parse(s.URL)
 	if err != nil {
 		return nil, errors.New("invalid module URL")
@@ -140,7 +140,7 @@ func (f *Fetcher) isInsecure(host string) bool {
 }
 
 // fetchFile downloads a module over HTTP, unpacks it and verifies its checksum.
-func (f *Fetcher) fetchFile(ctx context.Context, client *http.Client, u *url.URL, s Source) ([]byte, error) {
+func (f *Fetcher) fetchFile(ctx context.Context, client *http.Client, u *url.URL, s ModuleSource) ([]byte, error) {
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
 		return nil, err
@@ -161,7 +161,7 @@ func (f *Fetcher) fetchFile(ctx context.Context, client *http.Client, u *url.URL
 	if err != nil {
 		return nil, classifyNetworkError(err)
 	}
-	module, err := unpack(packed, s.MaxModuleBytes)
+	module, err := extractModuleFromArchive(packed, s.MaxModuleBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -49,7 +49,7 @@ func tarGzip(t *testing.T, names ...string) []byte {
 	return out.Bytes()
 }
 
-func fetchModule(s Source) ([]byte, error) {
+func fetchModule(s ModuleSource) ([]byte, error) {
 	return (&Fetcher{RetryDelay: time.Millisecond}).FetchModule(context.Background(), s)
 }
 
@@ -91,13 +91,13 @@ func TestFetchOverHTTP(t *testing.T) {
 		"/plain#": {"00", "expected 00", 1},
 	} {
 		requests = 0
-		got, err := fetchModule(Source{URL: server.URL + path, SHA256: c.sha})
+		got, err := fetchModule(ModuleSource{URL: server.URL + path, SHA256: c.sha})
 		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) ||
 			c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || requests != c.requests {
 			t.Errorf("%s: %q, %v, asked %d times", path, got, err, requests)
 		}
 	}
-	if _, err := fetchModule(Source{URL: "file:///etc/passwd"}); err == nil ||
+	if _, err := fetchModule(ModuleSource{URL: "file:///etc/passwd"}); err == nil ||
 		!strings.Contains(err.Error(), "scheme") {
 		t.Error(err)
 	}
@@ -153,7 +153,7 @@ func TestFetchFromRegistry(t *testing.T) {
 		"empty:1": {secret, "", "does not contain plugin.wasm"}, "none:1": {secret, "", "status 404"},
 		"oci:1?": {"{", "", "pull secret"},
 	} {
-		got, err := fetchModule(Source{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
+		got, err := fetchModule(ModuleSource{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
 		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) ||
 			c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %q, %v", image, got, err)
@@ -179,7 +179,7 @@ func TestOversizedModuleIsRejected(t *testing.T) {
 		_, _ = w.Write(bytes.Repeat(mebibyte.Bytes(), DefaultMaxModuleBytes>>20+1))
 	}))
 	defer server.Close()
-	if _, err := fetchModule(Source{URL: server.URL}); err == nil ||
+	if _, err := fetchModule(ModuleSource{URL: server.URL}); err == nil ||
 		!strings.Contains(err.Error(), "larger than 256 MiB") {
 		t.Error(err)
 	}
@@ -192,7 +192,7 @@ func FuzzUnpack(f *testing.F) {
 	f.Add([]byte{0x1f, 0x8b, 8})
 	f.Add(append(make([]byte, 257), "ustar\x0000-------------------------"...))
 	f.Fuzz(func(_ *testing.T, b []byte) {
-		_, _ = unpack(b, DefaultMaxModuleBytes)
+		_, _ = extractModuleFromArchive(b, DefaultMaxModuleBytes)
 		_, _ = extractFromLayer(bytes.NewReader(b), DefaultMaxModuleBytes)
 	})
 }
@@ -217,7 +217,7 @@ func TestOversizedLayerIsRejected(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	if _, err := fetchModule(Source{
+	if _, err := fetchModule(ModuleSource{
 		URL: "oci://" + strings.TrimPrefix(server.URL, "http://") + "/long:1",
 	}); !errors.As(err, new(*TooLargeError)) || blobs > 0 {
 		t.Errorf("%v, and the layer was asked for %d times", err, blobs)

@@ -20,7 +20,7 @@ import (
 const moduleLayerType = types.MediaType("application/vnd.module.wasm.content.layer.v1+wasm")
 
 // fetchImage pulls an image from a registry and returns the module in it.
-func (f *Fetcher) fetchImage(ctx context.Context, client *http.Client, u *url.URL, s Source) ([]byte, error) {
+func (f *Fetcher) fetchImage(ctx context.Context, client *http.Client, u *url.URL, s ModuleSource) ([]byte, error) {
 	var options []name.Option
 	if f.isInsecure(u.Host) {
 		options = append(options, name.Insecure)

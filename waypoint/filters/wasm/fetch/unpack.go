@@ -12,7 +12,7 @@ import (
 
 // unpack returns the module in the file b, which may be packed with gzip or
 // tar. Only the first file of a tar archive is used.
-func unpack(b []byte, limit int64) ([]byte, error) {
+func extractModuleFromArchive(b []byte, limit int64) ([]byte, error) {
 	for range 3 { // tar in gzip, plus one more level
 		switch {
 		case bytes.HasPrefix(b, []byte{0x1f, 0x8b}):

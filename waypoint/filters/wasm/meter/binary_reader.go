@@ -5,8 +5,8 @@ import "errors"
 // A binaryReader decodes values in the Wasm binary format from a byte slice.
 // After an error, all reads return zero values and err holds the first error.
 type binaryReader struct {
-	unread []byte
-	err    error
+	remainingBytes []byte
+	err            error
 }
 
 var errTruncated = errors.New("unexpected end of module")
@@ -15,16 +15,16 @@ func (r *binaryReader) fail(err error) {
 	if r.err == nil {
 		r.err = err
 	}
-	r.unread = nil
+	r.remainingBytes = nil
 }
 
 func (r *binaryReader) readByte() byte {
-	if len(r.unread) == 0 {
+	if len(r.remainingBytes) == 0 {
 		r.fail(errTruncated)
 		return 0
 	}
-	c := r.unread[0]
-	r.unread = r.unread[1:]
+	c := r.remainingBytes[0]
+	r.remainingBytes = r.remainingBytes[1:]
 	return c
 }
 
@@ -57,12 +57,12 @@ func (r *binaryReader) skipLEB128(maxBytes int) {
 }
 
 func (r *binaryReader) readBytes(n uint32) []byte {
-	if uint64(n) > uint64(len(r.unread)) {
+	if uint64(n) > uint64(len(r.remainingBytes)) {
 		r.fail(errTruncated)
 		return nil
 	}
-	out := r.unread[:n]
-	r.unread = r.unread[n:]
+	out := r.remainingBytes[:n]
+	r.remainingBytes = r.remainingBytes[n:]
 	return out
 }
 

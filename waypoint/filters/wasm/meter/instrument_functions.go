@@ -21,7 +21,7 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	set := slices.Concat([]byte{opGlobalSet}, fuel)
 	check := slices.Concat(
 		get, []byte{opConst, 1, opSub}, set, get, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opCall},
-		binary.AppendUvarint(nil, uint64(m.cpuSliceRefillFuncIndex())), []byte{opEnd},
+		binary.AppendUvarint(nil, uint64(m.timeSliceExpiredFuncIndex())), []byte{opEnd},
 	)
 	out := binary.AppendUvarint(nil, uint64(n)+1)
 	for i := range n {
@@ -35,14 +35,14 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 		}
 		out = append(binary.AppendUvarint(out, uint64(len(body))), body...)
 	}
-	if len(r.unread) > 0 {
+	if len(r.remainingBytes) > 0 {
 		return nil, errors.New("unexpected data at the end of a module section")
 	}
 	getSlices := slices.Concat([]byte{opGlobalGet}, slicesLeft)
 	rest := slices.Concat(
 		// Growing the memory by zero pages makes wazero leave the machine code,
 		// which lets Go preempt the goroutine.
-		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst}, encodeSignedLEB128(IterationsPerCPUTimeSlice), set,
+		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst}, encodeSignedLEB128(LoopsAndCallsPerTimeSlice), set,
 		getSlices, []byte{opConst, 1, opSub, opGlobalSet}, slicesLeft,
 		getSlices, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opUnreachable, opEnd, opEnd},
 	)
@@ -60,19 +60,19 @@ type funcRewriter struct {
 }
 
 func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
-	r := &binaryReader{unread: body}
+	r := &binaryReader{remainingBytes: body}
 	locals := uint64(0)
 	for n := r.readU32(); n > 0 && r.err == nil; n-- {
 		locals += uint64(r.readU32())
 		r.readByte()
 	}
-	declared := body[:len(body)-len(r.unread)]
+	declared := body[:len(body)-len(r.remainingBytes)]
 	shape := f.typeIndexByFunc[index]
 	if locals > 50_000 || uint64(shape) >= uint64(len(f.paramCountByType)) {
 		return nil, errors.New("a function has too many local variables, or one of an unknown type")
 	}
 	f.scratchLocal = f.paramCountByType[shape] + uint32(locals)
-	code := r.unread
+	code := r.remainingBytes
 	f.rewrittenBody = append(make([]byte, 0, len(code)+len(code)/2+len(f.fuelCheckCode)), f.fuelCheckCode...)
 	// The second added local holds the stack size including this frame. Storing
 	// it before each call avoids restoring the global at every function exit.
@@ -81,12 +81,12 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	beforeCall := slices.Concat([]byte{opLocalGet}, frame, []byte{opGlobalSet}, stack)
 	calls := false
 	from := 0 // code[:from] has been copied
-	for len(r.unread) > 0 {
-		at := len(code) - len(r.unread)
+	for len(r.remainingBytes) > 0 {
+		at := len(code) - len(r.remainingBytes)
 		switch op := r.readByte(); op {
 		case opLoop:
 			r.skipLEB128(5)
-			here := len(code) - len(r.unread)
+			here := len(code) - len(r.remainingBytes)
 			f.rewrittenBody = append(append(f.rewrittenBody, code[from:here]...), f.fuelCheckCode...)
 			from = here
 		case opCall, opCallIndirect:
@@ -97,14 +97,14 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 			const tableGrow = 15
 			if subOpcode := r.readU32(); subOpcode == tableGrow {
 				table := r.readU32()
-				here := len(code) - len(r.unread)
+				here := len(code) - len(r.remainingBytes)
 				f.rewrittenBody = append(f.rewrittenBody, code[from:here]...)
 				from = here
 				f.emitTableGrowCheck(table)
 			} else if f.skipBulkOperands(r, subOpcode) {
 				f.rewrittenBody = append(f.rewrittenBody, code[from:at]...)
 				from = at
-				f.emitBulkOpCPUCharge()
+				f.emitCPUAccountingForBulkOp()
 			}
 		default:
 			skipOperands(r, op)
@@ -139,7 +139,7 @@ func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
 // trap, a plugin could ignore the failure and behave differently than it does
 // in Envoy.
 func (f *funcRewriter) emitTableGrowCheck(table uint32) {
-	if uint64(table) >= uint64(len(f.isTableMaxSizeLowered)) || !f.isTableMaxSizeLowered[table] {
+	if uint64(table) >= uint64(len(f.maxSizeCappedByTableIndex)) || !f.maxSizeCappedByTableIndex[table] {
 		return
 	}
 	const minusOne = 0x7f
@@ -154,7 +154,7 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 // instruction against the CPU budget. Every 64 bytes written cost as much as
 // one loop iteration. The code reads the instruction's length operand from the
 // top of the stack and leaves it there.
-func (f *funcRewriter) emitBulkOpCPUCharge() {
+func (f *funcRewriter) emitCPUAccountingForBulkOp() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
 		[]byte{opLocalTee}, length, f.getFuelCode, []byte{opLocalGet}, length,

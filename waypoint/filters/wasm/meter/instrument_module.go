@@ -25,7 +25,7 @@ import (
 // exports. The global holds the module's remaining CPU budget, in slices of
 // [IterationsPerCPUTimeSlice] loop iterations and function calls. The host sets
 // it before each call.
-const CPUTimeSlicesGlobalName = "gowaypoint.slices"
+const CPUBudgetGlobalName = "gowaypoint.slices"
 
 // StackSizeGlobalName is the name of an i32 global that [Instrument] exports.
 // It holds an estimate of the size of the call stack. The host resets it before
@@ -35,7 +35,7 @@ const StackSizeGlobalName = "gowaypoint.stack"
 // StartupCPUTimeSlices is the initial value of [CPUTimeSlicesGlobalName], about
 // a minute of CPU time. It is enough for plugins that compile thousands of
 // rules when they start.
-const StartupCPUTimeSlices = 120_000
+const InitialCPUBudgetSlices = 120_000
 
 // These are the values of [CPUTimeSlicesGlobalName] after a module has trapped
 // on a limit other than CPU time.
@@ -59,7 +59,7 @@ const (
 // that a module may execute in one CPU time slice. A slice takes a fraction of
 // a millisecond, which is the longest that other goroutines may wait for the
 // CPU.
-const IterationsPerCPUTimeSlice = 100_000
+const LoopsAndCallsPerTimeSlice = 100_000
 
 // These are the IDs of a module's sections. Sections appear in the order of
 // their IDs, except that custom sections may appear anywhere.
@@ -113,7 +113,7 @@ type moduleInfo struct {
 	hasMemory                              bool
 	// isTableMaxSizeLowered records for each table whether its maximum size has
 	// been lowered.
-	isTableMaxSizeLowered []bool
+	maxSizeCappedByTableIndex []bool
 }
 
 // cpuCounterGlobalIndex returns the index of the added Wasm global that counts
@@ -125,7 +125,7 @@ func (m *moduleInfo) cpuCounterGlobalIndex() uint32 {
 
 // cpuSliceRefillFuncIndex returns the index of the added Wasm function that
 // runs whenever the module has used up a CPU time slice.
-func (m *moduleInfo) cpuSliceRefillFuncIndex() uint32 {
+func (m *moduleInfo) timeSliceExpiredFuncIndex() uint32 {
 	return m.importedFuncCount + uint32(len(m.typeIndexByFunc))
 } // the function count fits in 32 bits
 
@@ -143,13 +143,13 @@ func Instrument(wasm []byte) ([]byte, error) {
 			"unsupported WebAssembly binary version: expected a version 1 core module, not a component")
 	}
 	m := &moduleInfo{}
-	r := &binaryReader{unread: wasm[8:]}
+	r := &binaryReader{remainingBytes: wasm[8:]}
 	out := append(make([]byte, 0, len(wasm)+len(wasm)/4), wasm[:8]...)
 	last := 0
 	emit := func(id byte, body []byte) {
 		out = append(binary.AppendUvarint(append(out, id), uint64(len(body))), body...)
 	}
-	for len(r.unread) > 0 {
+	for len(r.remainingBytes) > 0 {
 		id, body := r.readByte(), r.readLengthPrefixed()
 		if r.err != nil {
 			return nil, r.err
@@ -162,7 +162,7 @@ func Instrument(wasm []byte) ([]byte, error) {
 			return nil, fmt.Errorf("section %d is out of order", id)
 		}
 		if last < sectionOrder(sectionGlobal) && at > sectionOrder(sectionGlobal) {
-			emit(sectionGlobal, m.addGlobals([]byte{0}, &binaryReader{}))
+			emit(sectionGlobal, m.appendCPUAndStackGlobals([]byte{0}, &binaryReader{}))
 		}
 		last = at
 		changed, err := m.rewriteSection(id, body)
@@ -195,7 +195,7 @@ func sectionOrder(id byte) int {
 // rewriteSection returns the body of the section id as it appears in the
 // instrumented module.
 func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
-	r := &binaryReader{unread: body}
+	r := &binaryReader{remainingBytes: body}
 	if id > sectionDataCount {
 		return nil, errors.New("unknown section")
 	}
@@ -219,10 +219,10 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 		m.hasMemory = m.hasMemory || r.readU32() > 0
 		return body, r.err
 	case sectionGlobal:
-		out = m.addGlobals(body, r)
+		out = m.appendCPUAndStackGlobals(body, r)
 		return out, r.err
 	case sectionExport:
-		for i, name := range []string{CPUTimeSlicesGlobalName, StackSizeGlobalName} {
+		for i, name := range []string{CPUBudgetGlobalName, StackSizeGlobalName} {
 			entry := append(binary.AppendUvarint(nil, uint64(len(name))), name...)
 			body = appendToVector(body, binary.AppendUvarint(append(entry, 3), uint64(m.cpuCounterGlobalIndex())+1+uint64(i)))
 		}
@@ -232,7 +232,7 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 	default:
 		return body, nil
 	}
-	if r.err == nil && len(r.unread) > 0 {
+	if r.err == nil && len(r.remainingBytes) > 0 {
 		r.fail(errors.New("unexpected data at the end of a module section"))
 	}
 	return out, r.err
@@ -241,20 +241,20 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 // appendToVector returns the encoded Wasm vector with entry appended and its
 // count incremented.
 func appendToVector(vector, entry []byte) []byte {
-	r := &binaryReader{unread: vector}
+	r := &binaryReader{remainingBytes: vector}
 	n := r.readU32()
-	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.unread, entry)
+	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.remainingBytes, entry)
 }
 
 // addGlobals appends three globals to the body of a Wasm global section: the
 // counter for the current CPU time slice, [CPUTimeSlicesGlobalName] and
 // [StackSizeGlobalName]. It returns the new body. r must be positioned at the
 // start of the section.
-func (m *moduleInfo) addGlobals(body []byte, r *binaryReader) []byte {
-	if len(r.unread) > 0 {
+func (m *moduleInfo) appendCPUAndStackGlobals(body []byte, r *binaryReader) []byte {
+	if len(r.remainingBytes) > 0 {
 		m.definedGlobalCount = r.readU32()
 	}
-	for _, initial := range []uint32{IterationsPerCPUTimeSlice, StartupCPUTimeSlices, 0} {
+	for _, initial := range []uint32{LoopsAndCallsPerTimeSlice, InitialCPUBudgetSlices, 0} {
 		body = appendToVector(body,
 			slices.Concat([]byte{typeI32, 1, opConst}, encodeSignedLEB128(initial), []byte{opEnd}))
 	}
@@ -270,7 +270,7 @@ func (m *moduleInfo) limitTableSizes(r *binaryReader) []byte {
 		kind := r.readByte()
 		initial, declared := r.readMemoryOrTableLimits()
 		limit := min(declared, initial+maxTableGrowth)
-		m.isTableMaxSizeLowered = append(m.isTableMaxSizeLowered, limit < declared)
+		m.maxSizeCappedByTableIndex = append(m.maxSizeCappedByTableIndex, limit < declared)
 		out = binary.AppendUvarint(binary.AppendUvarint(append(out, kind, 1), initial), limit)
 	}
 	return out

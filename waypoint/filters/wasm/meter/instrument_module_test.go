@@ -40,7 +40,7 @@ func runModule(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g, ok := m.ExportedGlobal(CPUTimeSlicesGlobalName).(api.MutableGlobal); ok {
+	if g, ok := m.ExportedGlobal(CPUBudgetGlobalName).(api.MutableGlobal); ok {
 		g.Set(slices)
 	}
 	out, err := m.ExportedFunction("f").Call(ctx, x)
@@ -71,11 +71,11 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 			t.Errorf("%d: %d, %v", x, got, err)
 		}
 	}
-	if _, err := runModule(t, mustInstrument(t, sum), 3*IterationsPerCPUTimeSlice, 3); err == nil ||
+	if _, err := runModule(t, mustInstrument(t, sum), 3*LoopsAndCallsPerTimeSlice, 3); err == nil ||
 		!strings.Contains(err.Error(), "unreachable") {
 		t.Errorf("too long: %v", err)
 	}
-	if _, err := runModule(t, mustInstrument(t, sum), 3*IterationsPerCPUTimeSlice, 5); err != nil {
+	if _, err := runModule(t, mustInstrument(t, sum), 3*LoopsAndCallsPerTimeSlice, 5); err != nil {
 		t.Errorf("long enough: %v", err)
 	}
 	for name, code := range map[string][]byte{
@@ -151,7 +151,7 @@ func (s *codeGenerator) randomExpr() []byte {
 		return slices.Concat([]byte{0x41, 0}, s.randomExpr(), s.randomExpr(),
 			[]byte{0x41, 63, 0x71, 0xfc, 11, 0}, s.randomExpr())
 	case 6: // a short loop with a private counter
-		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty}, s.loopFreeExpr(),
+		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty}, s.randomExprWithoutLoops(),
 			[]byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, s.randomExpr())
 	case 7:
 		return slices.Concat([]byte{0x02, typeI32}, s.randomExpr(), []byte{0x0c, 0, opEnd})
@@ -161,7 +161,7 @@ func (s *codeGenerator) randomExpr() []byte {
 }
 
 // loopFreeExpr returns an expression that contains no loops.
-func (s *codeGenerator) loopFreeExpr() []byte {
+func (s *codeGenerator) randomExprWithoutLoops() []byte {
 	return []byte{0x20, 0, 0x20, 1, 0x6a, 0x41, byte(s.IntN(64)), 0x73}
 }
 

@@ -22,11 +22,11 @@ func Measure(wasm []byte) (ModuleSize, error) {
 	}
 	var size ModuleSize
 	// Instrument reports malformed sections.
-	for r := (&binaryReader{unread: wasm[header:]}); len(r.unread) > 0; {
-		id, section := r.readByte(), &binaryReader{unread: r.readLengthPrefixed()}
+	for r := (&binaryReader{remainingBytes: wasm[header:]}); len(r.remainingBytes) > 0; {
+		id, section := r.readByte(), &binaryReader{remainingBytes: r.readLengthPrefixed()}
 		switch id {
 		case sectionCode:
-			size.CodeBytes += int64(len(section.unread))
+			size.CodeBytes += int64(len(section.remainingBytes))
 		case sectionMemory:
 			section.readU32()
 			initial, _ := section.readMemoryOrTableLimits()

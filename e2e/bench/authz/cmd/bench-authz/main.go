@@ -26,19 +26,19 @@ import (
 
 // commandFlags holds the command-line flags.
 type commandFlags struct {
-	checkTargets         bool
-	outFile              string
-	benchmarkCount       int
-	benchtime            time.Duration
-	envoyRounds          int
-	envoyMeasureDuration time.Duration
-	subcommandRounds     int
-	timeout              time.Duration
+	failIfPerformanceTargetMissed bool
+	outFile                       string
+	benchmarkCount                int
+	benchtime                     time.Duration
+	envoyRounds                   int
+	envoyMeasureDuration          time.Duration
+	subcommandRounds              int
+	timeout                       time.Duration
 }
 
 func main() {
 	var o commandFlags
-	flag.BoolVar(&o.checkTargets, "check", false, "exit with 1 if a target is missed")
+	flag.BoolVar(&o.failIfPerformanceTargetMissed, "check", false, "exit with 1 if a target is missed")
 	flag.StringVar(&o.outFile, "out", "", "the file to write; \"\": BENCHMARKS-authz.md beside the library's go.mod")
 	flag.IntVar(&o.benchmarkCount, "count", 6, "how often each benchmark runs; benchstat wants 6 at least")
 	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "how long one run of a benchmark takes")
@@ -123,7 +123,7 @@ func writeReport(o *commandFlags, r *authzbench.Report) error {
 		return err
 	}
 	results, err := r.CheckTargets()
-	if err != nil || !o.checkTargets {
+	if err != nil || !o.failIfPerformanceTargetMissed {
 		return err
 	}
 	var missed []error
@@ -149,7 +149,7 @@ func measureSubcommands(ctx context.Context, o *commandFlags, r *authzbench.Repo
 		return err
 	}
 	r.SubcommandRuns = map[int]map[string][]authzbench.CommandResourceUsage{}
-	for _, n := range authzbench.ManifestDirPolicyCounts {
+	for _, n := range authzbench.CLIBenchmarkPolicyCounts {
 		if r.SubcommandRuns[n], err = authzbench.MeasureSubcommands(ctx, waypoint, n, o.subcommandRounds); err != nil {
 			return err
 		}
@@ -166,7 +166,7 @@ func measureEnvoy(ctx context.Context, o *commandFlags, r *authzbench.Report) er
 		return err
 	}
 	for _, n := range authzbench.PolicyCounts {
-		for request, want := range authzbench.ExpectedDecisions(n) {
+		for request, want := range authzbench.ExpectedAllowedByRequest(n) {
 			if got, err := e.Decide(n, request); err != nil || got != want {
 				return errors.Join(fmt.Errorf("envoy with %d policies, %+v: allowed %v, %w; want %v", n, request, got,
 					err, want), e.Stop())
@@ -174,7 +174,7 @@ func measureEnvoy(ctx context.Context, o *commandFlags, r *authzbench.Report) er
 		}
 	}
 	for i := range o.envoyRounds {
-		for _, n := range append([]int{authzbench.NoRBACPolicyCount}, authzbench.PolicyCounts...) {
+		for _, n := range append([]int{authzbench.BaselineWithoutRBACFilter}, authzbench.PolicyCounts...) {
 			cost, err := e.Measure(ctx, n, o.envoyMeasureDuration)
 			if err != nil {
 				return errors.Join(err, e.Stop())
