@@ -2,9 +2,11 @@ package authz
 
 import "testing"
 
-// TestAbsentAttributesNeverMatchAllow verifies that a request attribute that is
-// absent never makes an ALLOW policy match. It also verifies that an attribute
-// that might be present is enough to make a DENY policy match.
+// TestAbsentAttributesNeverMatchAllow covers requests that lack the attribute
+// that a policy tests, such as a client certificate. An ALLOW policy must not
+// match such a request. A DENY policy must match if the request cannot rule the
+// attribute out, for example if a peer without known names may still have a
+// certificate.
 func TestAbsentAttributesNeverMatchAllow(t *testing.T) {
 	anyName := &Certificate{Names: AnyName}
 	lacks := func(from MetadataSource) Clause {

@@ -19,8 +19,8 @@ func (s principalFilterState) FilterState(key string) (string, bool) {
 	return string(s), key == authz.PeerPrincipal
 }
 
-// singleHeader is an [authz.Headers] with one header, which may have several
-// values.
+// headersWithOneName is an [authz.Headers] with one header, which may have
+// several values.
 type headersWithOneName struct {
 	name   string
 	values []string

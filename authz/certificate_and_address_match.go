@@ -8,11 +8,14 @@ import (
 	"unsafe"
 )
 
-// matchCertificate reports whether the peer's certificate satisfies the clause
-// c. If no name of the peer is known, the peer may have a certificate without
-// names or no certificate at all. In that ambiguous case, an [AnyName] clause
-// matches if r is possibleMatch (used to deny requests), but not if r is
-// certainMatch (used to allow them).
+// matchCertificate reports whether the peer's TLS certificate satisfies the
+// clause c.
+//
+// A peer without any known name may or may not have sent a certificate. For
+// such a peer, the mode r decides whether an [AnyName] clause ("has any
+// certificate") matches. The clause matches in the mode for denying requests
+// (possibleMatch), and does not match in the mode for allowing them
+// (certainMatch).
 func (e *requestEvaluator) matchCertificate(c *Certificate, r matchCertainty) bool {
 	peer := e.request.Peer
 	if peer == nil {
@@ -46,9 +49,10 @@ func (e *requestEvaluator) matchCertificate(c *Certificate, r matchCertainty) bo
 	return false
 }
 
-// certificateNamesOfKind returns the certificate's names of the given kind. An
-// empty subject counts as no name. The subject is returned in scratch to avoid
-// an allocation.
+// certificateNamesOfKind returns the URI SANs, the DNS SANs or the subject of
+// the peer's certificate, as selected by kind. An empty subject yields nil. To
+// avoid an allocation, the one-element slice for the subject uses the caller's
+// array scratch as storage.
 func (p *Peer) certificateNamesOfKind(kind CertificateNames, scratch *[1]string) []string {
 	switch {
 	case kind == URINames:
@@ -84,13 +88,13 @@ func hostMatchesDNSName(host, name string) bool {
 
 func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equalFoldASCII(v, lower) }
 
-// matchAddressText reports whether the string form of a request's IP address or
-// destination port matches the pattern of the clause c. An IPv4-mapped IPv6
-// address is tested as written.
+// matchAddressText reports whether the request's IP address or destination
+// port, formatted as a string, matches the pattern in c.
 //
-// The mode r decides ambiguous cases. If r is possibleMatch, as it is for DENY
-// rules, an unknown address matches, and an IPv4-mapped address is also tested
-// in its IPv4 form; see addressInRange.
+// DENY rules set r to possibleMatch, which treats doubtful cases as a match. In
+// that mode, an unknown address always matches, and ::ffff:10.0.0.1 is also
+// tested as 10.0.0.1. Otherwise an IPv4-mapped address is tested only as
+// written.
 func (e *requestEvaluator) matchAddressText(c *AddressText, r matchCertainty) bool {
 	if also := e.additionalRemoteIPToMatch(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true
@@ -113,8 +117,8 @@ func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText
 		r == possibleMatch && addr.Is4In6() && e.formatAndMatchPattern(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
-// matchFormattedBytes reports whether the bytes that appendText writes match p.
-// It uses a pooled buffer to avoid allocating a string.
+// formatAndMatchPattern reports whether the bytes that appendText writes match
+// p. It uses a pooled buffer to avoid allocating a string.
 func (e *requestEvaluator) formatAndMatchPattern(appendText func([]byte) []byte, p *Pattern, r matchCertainty) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)

@@ -105,10 +105,10 @@ func TestIPv4MappedAddressMatchedInBothForms(t *testing.T) {
 	}
 }
 
-// TestOrderedLogRuleRequiresCertainMatch covers a rule with the Log action in a
-// set built by CompileOrdered. Such a rule allows the request, as an Allow rule
-// does. It must therefore match under every interpretation of an ambiguous
-// attribute, such as a repeated header.
+// TestLogRuleDoesNotAllowUnknownSourceIP verifies that a Log rule for an IP
+// range does not match a request whose address is unknown. In a set built by
+// CompileOrdered, a matching Log rule allows the request. A Log rule must
+// therefore be as strict about ambiguous attributes as an Allow rule.
 func TestLogRuleDoesNotAllowUnknownSourceIP(t *testing.T) {
 	unknown := &IP{Of: SourceIP, Range: netip.MustParsePrefix("10.0.0.0/8")}
 	set, err := CompileOrdered([]Rule{{Log, Policy{"log", []Clause{unknown}, []Clause{Always{}}}}})

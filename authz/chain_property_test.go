@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// checkLargeSetProperty runs check with the given number of differently seeded
-// generators, and fails the test if check returns a problem. The generated sets
-// are large enough to be indexed.
+// checkWithRandomLargePolicySets runs check with the given number of
+// differently seeded generators, and fails the test if check returns a problem.
+// The generated sets are large enough to be indexed.
 
 func checkWithRandomLargePolicySets(t *testing.T, rounds uint64, check func(w largePolicySetGenerator) string) {
 	t.Helper()

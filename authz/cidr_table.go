@@ -6,9 +6,10 @@ import (
 	"slices"
 )
 
-// A cidrTable is a lookup table that finds all of its CIDR ranges that contain
-// a given IP address. It is a sorted list in which each range links to the
-// smallest other range that contains it. A prefixTable has the same structure.
+// A cidrTable stores CIDR ranges and finds all ranges that contain a given IP
+// address. The ranges are sorted, and each one links to its smallest enclosing
+// range. For example, 10.1.0.0/16 links to 10.0.0.0/8. A prefixOrSuffixTable
+// does the same for string prefixes.
 type cidrTable struct {
 	prefixes          []netip.Prefix
 	parentCIDRIndexes []int32 // -1 if no other range contains this one

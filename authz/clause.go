@@ -48,11 +48,11 @@ type Header struct {
 	// meant for Envoy's matcher trees, which see only the joined value.
 	Joined bool
 
-	// singleValued is set by Compile for a pseudo-header, which has at most one
-	// value.
+	// isPseudoHeaderOrHost is set by Compile for a pseudo-header, which has at
+	// most one value.
 	isPseudoHeaderOrHost bool
 	joinsRepeatedLines   bool // set by Compile; see OneLine
-	// caseInsensitivePattern is the case-insensitive form of Pattern. Compile
+	// hostPatternIgnoringCase is the case-insensitive form of Pattern. Compile
 	// sets it for host clauses; see Pattern.caseInsensitive.
 	hostPatternIgnoringCase *Pattern
 }

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// A matchMode specifies how a clause treats an ambiguous request attribute,
-// such as a repeated header or an unknown address. In certainMatch mode, the
-// clause must match under every interpretation of the attribute. In
+// A matchCertainty specifies how a clause treats an ambiguous request
+// attribute, such as a repeated header or an unknown address. In certainMatch
+// mode, the clause must match under every interpretation of the attribute. In
 // possibleMatch mode, one matching interpretation is enough. See "Ambiguous
 // attributes" in the package documentation.
 type matchCertainty uint8
@@ -17,15 +17,19 @@ const (
 	possibleMatch                       // at least one value must satisfy it
 )
 
-// negated returns the opposite match mode, which is used for the operand of a
-// Not. "Not X" matches under every interpretation of an ambiguous attribute
-// only if X matches under none, and vice versa.
+// negated swaps the modes certainMatch and possibleMatch. The operand of a Not
+// clause is evaluated in the swapped mode. For example, "not header=a" is
+// certainly true of a repeated header only if "header=a" is not even possibly
+// true.
 func (r matchCertainty) negated() matchCertainty { return 1 - r }
 
-// A requestEvaluation holds the state for evaluating one request against a
-// policy set. If attributeCache is set, the set's indexes are used. Otherwise
-// every policy and clause is evaluated in order; this linear evaluator defines
-// the correct result.
+// A requestEvaluator holds the state for evaluating one request against a
+// policy set.
+//
+// If the field attributeCache is non-nil, the evaluation uses lookup indexes to
+// skip policies that cannot match. If it is nil, every policy and clause is
+// evaluated in order. Both methods must give the same result, and the in-order
+// evaluation is the reference.
 type requestEvaluator struct {
 	request        *Request
 	normalizedPath normalizedRequestPath // parsed lazily by requestPath
@@ -35,7 +39,7 @@ type requestEvaluator struct {
 	// remainingIndexSearchSteps is the number of steps that the current index
 	// search may still take. See index.firstMatch.
 	remainingIndexSearchSteps int
-	// maxExpectedValuesPerReason limits how many expected values of one
+	// maxValuesListedPerMismatch limits how many expected values of one
 	// attribute a reason lists. Zero means no limit.
 	maxValuesListedPerMismatch int
 }
@@ -46,7 +50,11 @@ func (e *requestEvaluator) matchPolicy(p *compiledPolicy) bool {
 	return e.matchClause(p.permissions, p.requiredMatchCertainty) && e.matchClause(p.principals, p.requiredMatchCertainty)
 }
 
-// matchClause reports whether the request matches c under match mode r.
+// matchClause reports whether the request satisfies the policy condition c.
+//
+// The mode r applies to attributes with several possible values, such as a
+// repeated header. With certainMatch, every value must satisfy c. With
+// possibleMatch, one value is enough.
 func (e *requestEvaluator) matchClause(c Clause, r matchCertainty) bool {
 	switch c := c.(type) {
 	case Always:
@@ -120,14 +128,14 @@ func (e *requestEvaluator) requestAddress(selector Address) netip.Addr {
 	return netip.Addr{}
 }
 
-// alternateClientAddress returns [Request].AlsoRemoteIP, a second client
-// address such as that of a gateway in front of the client, if an address
-// clause has to test it in addition to the address chosen by selector.
-// Otherwise it returns the zero address.
+// additionalRemoteIPToMatch returns a second client IP address that a denying
+// rule must also test, such as the address of a gateway in front of the client.
+// The address is [Request].AlsoRemoteIP.
 //
-// The second address is used only where a match causes a denial, and not under
-// a negation. For example, a policy that denies everything except an office's
-// addresses refers to the client, not to the gateway.
+// The result is the zero address unless the clause tests the remote IP
+// (selector is RemoteIP) and a match would deny the request. A negated clause
+// also gets the zero address. For example, "deny all but the office's
+// addresses" refers to the client, not to the gateway.
 func (e *requestEvaluator) additionalRemoteIPToMatch(selector Address, r matchCertainty) netip.Addr {
 	if selector != RemoteIP || r != possibleMatch || e.policySet.action == Allow {
 		return netip.Addr{}
@@ -135,9 +143,10 @@ func (e *requestEvaluator) additionalRemoteIPToMatch(selector Address, r matchCe
 	return e.request.AlsoRemoteIP
 }
 
-// directRemoteIP returns the address of the physical peer. It uses
-// Request.DirectRemoteIP if that is set, and otherwise the value that the
-// tunnel's listener stored in filter state.
+// directRemoteIP returns the IP address at the other end of the network
+// connection, regardless of X-Forwarded-For. It returns Request.DirectRemoteIP
+// if that field is set. Otherwise it returns the HBONE tunnel's client address
+// from the filter state key PeerDirectRemoteIP.
 func (e *requestEvaluator) directRemoteIP() netip.Addr {
 	if e.request.DirectRemoteIP.IsValid() {
 		return e.request.DirectRemoteIP
@@ -158,13 +167,14 @@ func parseFilterStateAddress(v string) (netip.Addr, bool) {
 }
 
 // addressInRange reports whether the IP address addr is in the CIDR range rng.
-// An unknown address matches only if r is possibleMatch. The zone of a
-// link-local address is ignored.
+// The zone of a link-local address is ignored.
 //
-// In certainMatch mode, an IPv4-mapped IPv6 address (::ffff:10.0.0.1) matches
-// only IPv6 ranges, as in Envoy. In possibleMatch mode it also matches the
-// ranges that contain its IPv4 form, because the sender of x-forwarded-for
-// chooses the notation.
+// The mode r decides two doubtful cases. Rules that deny use possibleMatch, and
+// rules that allow use certainMatch.
+//   - An unknown (zero) address matches only with possibleMatch.
+//   - With certainMatch, an IPv4-mapped address such as ::ffff:10.0.0.1 matches
+//     only IPv6 ranges, as in Envoy. With possibleMatch it also matches IPv4
+//     ranges, because the sender of x-forwarded-for chooses the notation.
 func addressInRange(addr netip.Addr, rng netip.Prefix, r matchCertainty) bool {
 	if !addr.IsValid() {
 		return r == possibleMatch
@@ -181,10 +191,10 @@ func (e *requestEvaluator) matchPort(c *DestinationPort, r matchCertainty) bool 
 	return c.From <= port && port < c.To
 }
 
-// matchAuthenticated reports whether any name in the peer's certificate
-// satisfies c. One matching name is sufficient in both match modes, because the
-// certificate authority vouched for all of the names and the peer cannot add
-// one.
+// matchAuthenticated reports whether any name in the peer's certificate, such
+// as a URI SAN, satisfies c. One matching name is enough, even for a rule that
+// allows requests. That is safe because the certificate authority signed all of
+// the names, so the peer cannot add one.
 func (e *requestEvaluator) matchAuthenticated(c *Authenticated, r matchCertainty) bool {
 	peer := e.request.Peer
 	if peer == nil {
@@ -221,9 +231,9 @@ func (e *requestEvaluator) filterState(key string) (string, bool) {
 	return "", false
 }
 
-// isUnknownIdentity reports whether a filter state lookup of key refers to a
-// client identity that is unknown. An unknown identity differs from an absent
-// one in that the client could have any identity.
+// isUnknownIdentity reports whether key is the filter state key of the client's
+// identity, and that identity is unknown. "Unknown" means that the client could
+// have any identity. It does not mean that the client has none.
 func (e *requestEvaluator) isUnknownIdentity(key string) bool {
 	return key == PeerPrincipal && e.policySet.isIdentityUnknown(e.request)
 }

@@ -1,9 +1,11 @@
 package authz
 
-// mismatchReasons explains why the clause c fails to match the request (if
-// wantMatch is true), or why it matches although it should not (if wantMatch is
-// false). The caller must already have evaluated c under match mode r and found
-// that unwanted result.
+// mismatchReasons explains why the clause c did not give the expected result
+// for the request. If wantMatch is true, it explains why c did not match. If
+// wantMatch is false, it explains why c matched.
+//
+// The caller must already have seen the unexpected result from matchClause(c,
+// r).
 func (e *requestEvaluator) mismatchReasons(c Clause, r matchCertainty, wantMatch bool) []Reason {
 	switch c := c.(type) {
 	case And:
@@ -21,11 +23,13 @@ func (e *requestEvaluator) mismatchReasons(c Clause, r matchCertainty, wantMatch
 	return e.explainLeafClause(c, !wantMatch)
 }
 
-// mismatchReasonsForOperands explains why an And or Or clause with the given
-// operands does not have the result wantMatch. It collects the reasons from
-// each operand that does not have that result. Set oneIsEnough if changing a
-// single operand would change the result of the whole clause. The reasons are
-// then grouped in Reason.AnyOf.
+// explainAndOrMismatch explains why an And or Or clause gave an unexpected
+// result, by collecting the reasons from its operands. The argument wantMatch
+// is the expected result: true for a match, false for no match. Operands that
+// gave the expected result are skipped.
+//
+// Set oneIsEnough if fixing any single operand would fix the whole clause, as
+// for an Or that did not match. The reasons are then grouped in Reason.AnyOf.
 func (e *requestEvaluator) explainAndOrMismatch(
 	operands []Clause, r matchCertainty, wantMatch, oneIsEnough bool,
 ) []Reason {
@@ -62,10 +66,11 @@ func (e *requestEvaluator) explainAndOrMismatch(
 	return []Reason{{AnyOf: compound}}
 }
 
-// A mismatchReasonMerger shortens the explanation of a policy by merging the
-// Reason values that have the same request attribute and the same actual value.
-// For example, a policy with ten thousand principals yields one Reason. To keep
-// merging cheap, the expected values are joined only once, at the end.
+// A mismatchReasonDeduplicator shortens the explanation of why a policy did not
+// match. It combines the Reason values that differ only in the expected value.
+// For example, ten thousand mismatched principals become one Reason that lists
+// the expected principals. For speed, that list is joined into a string only
+// once, at the end.
 type mismatchReasonDeduplicator struct {
 	reasons                  []Reason
 	expectedValues           [][]string        // expected values of each reason
@@ -91,9 +96,10 @@ func (m *mismatchReasonDeduplicator) add(reasons ...Reason) {
 	}
 }
 
-// mergedReasons returns the merged reasons, with the expected values of each
-// reason joined by joiner. If limit is not zero, long lists of expected values
-// are abbreviated to limit entries.
+// mergedReasons returns the reasons that were added to m, with one Reason for
+// each distinct request attribute and actual value. The Wanted field of each
+// Reason lists all expected values, separated by joiner. A nonzero limit
+// abbreviates long lists to limit entries.
 func (m *mismatchReasonDeduplicator) mergedReasons(joiner string, limit int) []Reason {
 	for i, wanted := range m.expectedValues {
 		m.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
@@ -101,9 +107,10 @@ func (m *mismatchReasonDeduplicator) mergedReasons(joiner string, limit int) []R
 	return m.reasons
 }
 
-// explainClauseResult explains why the clause c has the given result under
-// match mode r. If one operand of an And or Or determines the result, only the
-// first such operand is reported.
+// explainClauseResult explains why the clause c matched the request (result is
+// true) or did not (result is false). The mode r must be the one in which c was
+// evaluated. If a single operand decides an And or Or clause, only the first
+// such operand is reported.
 func (e *requestEvaluator) explainClauseResult(c Clause, r matchCertainty, result bool) []Reason {
 	var operands []Clause
 	var oneIsEnough bool
@@ -134,9 +141,10 @@ func (e *requestEvaluator) explainClauseResult(c Clause, r matchCertainty, resul
 	return all.mergedReasons(" and ", e.maxValuesListedPerMismatch)
 }
 
-// explainLeafClause describes how the request compares with c, a clause without
-// subclauses. It marks the request's value as ambiguous if c has different
-// results in certainMatch and possibleMatch mode.
+// explainLeafClause returns a Reason with the value that c expects and the
+// value that the request has. The clause c must have no subclauses. The
+// request's value is marked "(ambiguous)" if the result depends on its
+// interpretation, for example if only one line of a repeated header matches.
 func (e *requestEvaluator) explainLeafClause(c Clause, negated bool) []Reason {
 	x := e.describeLeafClause(c)
 	if negated {

@@ -29,8 +29,10 @@ type Explanation struct {
 	Values []Value `json:"values"`
 }
 
-// A Value is a request attribute as policies see it. For example, "path"
-// excludes the query, and "header :authority" includes the port.
+// A Value holds the name of one request attribute and the value that policies
+// are compared with. That value can differ from the raw request. For example,
+// the attribute "path" excludes the query string, and "header :authority"
+// includes the port.
 type Value struct {
 	Attribute string `json:"attribute"`
 	// Value is the attribute's value, quoted if it is a string. It can also be
@@ -84,15 +86,17 @@ func (r Reason) String() string {
 	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
-// unmatchableRulePenalty ranks a rule that can never match last when an
-// explanation looks for the policy that was closest to matching. Rules are
-// ranked by how many of their clauses would have to change for them to match
-// (see minClausesToChangeForMatch), and this value is higher than any such
-// count.
+// neverMatchingRuleDistance is added to the score of a rule that no request can
+// match, so that the rule ranks last. Explanations use the score to find the
+// policy that came closest to matching. The score is normally the number of
+// failed clauses (see distanceFromMatching), which is always less than this
+// penalty.
 const neverMatchingRuleDistance = 1 << 20
 
-// minClausesToChangeForMatch returns the smallest number of clauses in reasons
-// whose result would have to change for the policy to match.
+// distanceFromMatching measures how far a policy is from matching a request.
+// The argument reasons lists the policy's failed clauses. The result is the
+// smallest number of those clauses that would have to succeed for the policy to
+// match.
 func distanceFromMatching(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
@@ -143,10 +147,14 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	return x
 }
 
-// selectPoliciesToExplain chooses up to n policies to explain and returns their
-// indexes in ascending order. firstMatchIndex is the index of the first
-// matching policy, or len(policies) if none matches. The result nearest is the
-// index of the policy that was closest to matching, or -1 if a policy matched.
+// pickPoliciesForExplanation picks the n policies that are most relevant to a
+// decision: first the matching ones, then those with the fewest failed clauses.
+// It returns their indexes in top, in ascending order. If no policy matched,
+// nearest is the index of the policy with the fewest failed clauses; otherwise
+// nearest is -1.
+//
+// The caller passes the index of the first matching policy in firstMatchIndex,
+// or len(policies) if none matched.
 func (e *requestEvaluator) pickPoliciesForExplanation(
 	policies []compiledPolicy, firstMatchIndex, n int,
 ) (top []int, nearest int) {
@@ -186,8 +194,9 @@ func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	return x
 }
 
-// testedAttributeValues returns the value of each attribute that is tested by
-// the policies whose indexes are in selected. Each attribute is listed once.
+// requestValuesUsedByPolicies returns the request's value for each attribute,
+// such as the path, that the selected policies test. The argument selected
+// holds indexes into policies. Each attribute is listed once.
 func (e *requestEvaluator) requestValuesUsedByPolicies(policies []compiledPolicy, selected []int) []Value {
 	var all []Value
 	seen := map[string]bool{}

@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// headerIsSetTo1 returns a clause that requires the named header to have the
-// value "1".
+// clauseRequiringHeaderValue1 returns a clause that requires the named header
+// to have the value "1".
 func clauseRequiringHeaderValue1(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
-// anyHeaderIsSetTo1 returns an Or of headerIsSetTo1 clauses for the headers
-// named "0" to n-1.
+// anyHeaderIsSetTo1 returns an Or of clauseRequiringHeaderValue1 clauses for
+// the headers named "0" to n-1.
 func anyHeaderIsSetTo1(n int) Or {
 	var all Or
 	for i := range n {
@@ -152,9 +152,10 @@ func TestExplainReportsClosestPolicy(t *testing.T) {
 	}
 }
 
-// TestExplainTopSelection verifies that ExplainTop selects the deciding policy,
-// then other matching policies, then the nearest ones, and that it lists them
-// in evaluation order.
+// TestExplainTopPicksMostRelevantPolicies verifies which policies ExplainTop
+// includes when their number is limited. The policy that decided the request
+// has priority, then other matching policies, then the policies with the fewest
+// failed clauses. The included policies must be listed in evaluation order.
 func TestExplainTopPicksMostRelevantPolicies(t *testing.T) {
 	s := mustCompileSet(Allow, policyWithClauses("p", clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")),
 		policyWithClauses("q", clauseRequiringHeaderValue1("c")),

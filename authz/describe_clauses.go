@@ -97,9 +97,9 @@ func (e *requestEvaluator) describeAddress(of Address) string {
 	return "unknown"
 }
 
-// describePath formats the request's path for use in a [Reason]. If the
-// function test rejects the path but accepts one of Request.OtherPaths, the
-// result also includes that alternative path.
+// describePath formats the request's path for use in a [Reason]. The callback
+// named test is the policy's path check. If the path fails the check but one of
+// Request.OtherPaths passes, the result shows both, as in "/a" or "/b".
 func (e *requestEvaluator) describePath(test func(path string) bool) string {
 	p := e.requestPath()
 	switch p.parseState {

@@ -43,8 +43,10 @@ func mustTemplate(t *testing.T, text string) *URITemplate {
 	return &URITemplate{template}
 }
 
-// A clauseDescriptionCase holds a clause, a request, and the reason that a DENY
-// policy with that clause should report, whether or not it matches.
+// A clauseDescriptionCase is a test case for the explanation of a decision. The
+// request is evaluated against a DENY policy that contains the clause.
+// wantReason is the expected explanation of why the clause did or did not
+// match.
 type clauseDescriptionCase struct {
 	clause     Clause
 	request    Request
@@ -258,8 +260,9 @@ func TestDescribeMetadataClauses(t *testing.T) {
 	})
 }
 
-// TestWhyTruncatesLongValues verifies that Why quotes at most 256 bytes of a
-// value, because clients control its length, and that Explain quotes all of it.
+// TestShortExplanationTruncatesLongValues verifies that Why quotes at most 256
+// bytes of a value, because clients control its length, and that Explain quotes
+// all of it.
 func TestShortExplanationTruncatesLongValues(t *testing.T) {
 	s := mustCompileSet(Allow, policyWithClauses("p", &Header{Name: "x-a", Pattern: Exact("a")}))
 	for length, quoted := range map[int]int{255: 255, 256: 256, 257: 256} {

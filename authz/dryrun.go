@@ -1,10 +1,12 @@
 package authz
 
-// DecideAsEnforced returns the result that [Chain.Decide] would return if the
-// dry-run ALLOW and DENY policies were enforced. ALLOW policies are additive,
-// so a dry-run ALLOW policy next to an enforced one can only allow more
-// requests. Only the Decision and Stage of the result are set. DecideAsEnforced
-// does not allocate.
+// DecideAsEnforced predicts the result of [Chain.Decide] if all dry-run ALLOW
+// and DENY policies were enforced. It sets only the fields Decision and Stage
+// of the result, and does not allocate.
+//
+// A request needs to match only one ALLOW policy. If an ALLOW policy is already
+// enforced, adding a dry-run ALLOW policy can therefore only allow more
+// requests.
 func (c Chain) DecideAsEnforced(r *Request) Verdict {
 	v := Verdict{Decision: Decision{Allowed: true}, Stage: -1}
 	for i := range c {

@@ -95,8 +95,9 @@ func (w policyGenerator) randomPossiblyUnknownAddr() netip.Addr {
 	return w.randomAddr()
 }
 
-// randomFilterStateAddr returns a random value for the filter state key "b". It
-// is usually an address.
+// randomFilterStateAddr usually returns a random IP address as a string, and
+// sometimes the non-address "unknown". Generated requests store the result
+// under the filter state key "b".
 func (w policyGenerator) randomFilterStateAddr() string {
 	if addr := w.randomPossiblyUnknownAddr(); addr.IsValid() {
 		return addr.String()
@@ -283,10 +284,10 @@ func TestAllowAndDenyMatchAlikeOnUnambiguousRequests(t *testing.T) {
 	})
 }
 
-// hasIPClauseOnNonIPKey reports whether c contains a clause that tests the
-// filter state key "a" as an IP address. Generated requests never store an IP
-// address under that key, so the address is unknown and the clause's result is
-// always ambiguous.
+// matchesNonIPFilterStateAsIP reports whether c or any of its subclauses
+// matches an IP range against the filter state key "a". Generated requests
+// never store an IP address under "a". Such a clause therefore always sees an
+// unknown address and has no definite result.
 func (w policyGenerator) matchesNonIPFilterStateAsIP(c Clause) bool {
 	switch c := c.(type) {
 	case And:

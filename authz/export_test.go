@@ -1,7 +1,7 @@
 package authz
 
-// DropIndex removes all indexes from s, so that s is evaluated linearly from
-// then on.
+// DisablePolicyIndexes removes all indexes from s, so that s is evaluated
+// linearly from then on.
 func DisablePolicyIndexes(s *PolicySet) {
 	s.index, s.indexedRequestAttributes = nil, nil
 	for i := range s.policies {

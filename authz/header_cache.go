@@ -15,16 +15,18 @@ type repeatedHeaderCache struct {
 	joinedValues []byte   // joined values of all cached headers
 }
 
-// A repeatedHeaderOffsets locates the lines of one header, and their
-// comma-joined value, in a repeatedHeaderCache.
+// A cachedHeaderLocation records where a repeatedHeaderCache stores one header
+// that occurs several times in a request. One range of offsets covers the
+// header's individual values. The other range covers the same values joined by
+// commas.
 type cachedHeaderLocation struct {
 	name                   string
 	valuesStart, valuesEnd int // range in repeatedHeaderCache.values
 	joinedStart, joinedEnd int // range in repeatedHeaderCache.joinedValues
 }
 
-// repeatedHeaderLines returns the lines of the named repeated header, and the
-// comma-joined value that a backend sees if it reads them as one list. Both
+// allValuesOfRepeatedHeader returns the lines of the named repeated header, and
+// the comma-joined value that a backend sees if it reads them as one list. Both
 // results are valid until the evaluation is released.
 func (e *requestEvaluator) allValuesOfRepeatedHeader(name string) (values []string, joined string) {
 	if e.headerLines == nil {
@@ -58,10 +60,12 @@ func (l *repeatedHeaderCache) linesAndJoinedValue(h *cachedHeaderLocation) (valu
 	return l.values[h.valuesStart:h.valuesEnd], unsafe.String(unsafe.SliceData(b), len(b))
 }
 
-// appendHeaderLine appends line, the i-th value of a repeated header, to the
-// header's comma-joined value and returns the extended buffer. The joined value
-// so far is b[joinedStart:]. If oneLine is set, empty values and their commas
-// are omitted, as Envoy does for the headers listed by [OneLine].
+// appendHeaderLine appends one value of a repeated header to b, preceded by a
+// comma if necessary, and returns the extended buffer. The argument line is the
+// header's i-th value, and b[joinedStart:] holds the earlier values.
+//
+// If oneLine is set, an empty value adds no comma. Envoy joins the headers
+// listed by [OneLine] in that way.
 func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) []byte {
 	comma := i > 0
 	if oneLine {

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// coalescedHeaders lists the request headers whose repeated lines Envoy 1.40
-// joins into one comma-separated line. Envoy keeps the lines of all other
-// headers, including cookie, separate.
+// headersEnvoyJoinsWithCommas lists the request headers whose repeated lines
+// Envoy 1.40 joins into one comma-separated line. Envoy keeps the lines of all
+// other headers, including cookie, separate.
 var headersEnvoyJoinsWithCommas = []string{
 	"accept", "accept-encoding", "access-control-request-headers", "access-control-request-method",
 	"access-control-request-private-network", "authentication", "authorization", "cache-control", "content-encoding",
@@ -19,9 +19,10 @@ var headersEnvoyJoinsWithCommas = []string{
 	"x-forwarded-proto", "x-request-id",
 }
 
-// OneLine reports whether Envoy joins repeated lines of the named header into
-// one comma-separated line. For such a header, a policy allows a request only
-// if the joined value matches too. See "Differences from Envoy" in the package
+// OneLine reports whether Envoy coalesces the named header. A coalesced header
+// that is sent twice, with the values "a" and "b", becomes the single value
+// "a,b". A policy allows a request with such a header only if "a,b" also
+// matches the policy. See "Differences from Envoy" in the package
 // documentation.
 func OneLine(name string) bool {
 	return slices.Contains(headersEnvoyJoinsWithCommas, strings.ToLower(name))

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestDenyMatchesHostAndAddressMoreBroadly verifies that clauses on the host
-// and on the remote address match more broadly in a DENY policy than in an
+// TestDenyMatchesMoreHostsAndRemoteIPsThanAllow verifies that clauses on the
+// host and on the remote address match more broadly in a DENY policy than in an
 // ALLOW policy. See "Differences from Envoy" in the package documentation.
 func TestDenyMatchesMoreHostsAndRemoteIPsThanAllow(t *testing.T) {
 	host := func(p Pattern) Clause { return &Header{Name: ":authority", Pattern: p} }
@@ -61,9 +61,10 @@ func TestDenyMatchesMoreHostsAndRemoteIPsThanAllow(t *testing.T) {
 	}
 }
 
-// TestKeepHostCase verifies that KeepHostCase makes a deny match hosts
-// case-sensitively, as Envoy does with older configuration, both with and
-// without an index.
+// TestKeepHostCaseMakesDenyCaseSensitive verifies that a DENY policy compares
+// host names case-sensitively after a call to PolicySet.KeepHostCase. Envoy
+// does the same with configuration from an older istiod. The test covers a
+// small policy set and one that is large enough to be indexed.
 func TestKeepHostCaseMakesDenyCaseSensitive(t *testing.T) {
 	for _, n := range []int{1, 40} {
 		var policies []Policy
@@ -92,8 +93,8 @@ func TestKeepHostCaseMakesDenyCaseSensitive(t *testing.T) {
 	(*PolicySet)(nil).KeepHostCase() // must accept a nil set
 }
 
-// TestKeepHostCaseInAllClauses verifies that KeepHostCase also applies to host
-// clauses nested in And, Or and Not.
+// TestCaseSensitiveHostsInNestedClauses verifies that KeepHostCase also applies
+// to host clauses nested in And, Or and Not.
 func TestCaseSensitiveHostsInNestedClauses(t *testing.T) {
 	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")},
 		&Header{Name: ":method", Pattern: Exact("GET")}
@@ -114,10 +115,10 @@ func TestCaseSensitiveHostsInNestedClauses(t *testing.T) {
 	}
 }
 
-// TestUnknownPeerIdentityFailsClosed verifies that a client that did not have
-// to present an identity is treated as if it could have any identity. It is
-// allowed neither by a policy that requires an identity nor by one that only
-// excludes some.
+// TestUnknownPeerIdentityFailsClosed covers a client whose identity is unknown
+// because it was not required to present one. Such a client could have any
+// identity. A policy that allows only identity X must not allow the client, and
+// neither may a policy that allows everyone except X.
 func TestUnknownPeerIdentityFailsClosed(t *testing.T) {
 	evil := &FilterStateIs{PeerPrincipal, Prefix("spiffe://cluster.local/ns/evil/")}
 	for _, c := range []struct {

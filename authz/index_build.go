@@ -18,17 +18,17 @@ const (
 	maxLinearScanGroupSize = 6
 )
 
-// A policySetIndexer builds all indexes of one policy set.
+// A policyIndexBuilder builds all indexes of one policy set.
 type policyIndexBuilder struct {
 	minPoliciesToIndex, minOrOperandsToIndex int
 
 	lookupKeyExtractor *policyLookupKeyExtractor
 	indexesToPopulate  []*policyLookupIndex
-	// matchConditionsPerIndex[i][j] lists the conditions that are necessary for
+	// requiredValuesPerIndex[i][j] lists the conditions that are necessary for
 	// member j of indexes[i] to match.
 	requiredValuesPerIndex [][][]requiredAttributeValues
-	// indexedAttributePositions maps each of the extractor's attributes to its
-	// index in PolicySet.indexedAttributes, or to -1 if the attribute is not
+	// attributeCacheSlots maps each of the extractor's attributes to its index
+	// in PolicySet.indexedRequestAttributes, or to -1 if the attribute is not
 	// indexed.
 	attributeCacheSlots []int8
 }
@@ -61,9 +61,10 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	}
 }
 
-// indexOrClauses replaces every large Or in c with an indexedOr and returns the
-// result. It modifies c in place, which is safe because the set owns its
-// clauses.
+// addIndexesToLargeOrClauses builds a lookup index for every [Or] clause in c
+// that has many operands, and replaces that clause with an indexedOrClause. It
+// returns the updated clause. The clause c is modified in place, which is safe
+// because the policy set owns its clauses.
 func (b *policyIndexBuilder) addIndexesToLargeOrClauses(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
@@ -116,37 +117,40 @@ func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute
 	return chosen
 }
 
-// A policyToIndex identifies a policy that is being inserted into the lookup
-// tree of a policy index. In the index of a large Or clause, it identifies one
-// of the Or's operands instead.
+// A policyBeingIndexed identifies a policy that is being added to a lookup
+// index. It also records which of the policy's conditions the index has already
+// used. The operands of a large [Or] clause are indexed in the same way, and
+// each is treated as a policy.
 type policyBeingIndexed struct {
 	evaluationOrder          int32
 	alreadyIndexedValuesMask uint32 // bit mask of conditions already split on
 }
 
-// A policyIndexTreeBuilder builds the lookup tree of one policy index. It
-// groups policies (or the operands of an Or clause) by the attribute values
-// that they require, such as a path or a principal. It then splits large groups
-// by another attribute, starting with the largest.
+// A policyIndexTreeBuilder builds a tree of lookup tables that quickly finds
+// the policies that may match a request. It first groups the policies by a
+// value that they require, such as their path. It then subdivides large groups
+// by another attribute, such as the principal, starting with the largest group.
+// The operands of an [Or] clause can be indexed in the same way.
 //
-// Splitting may add at most as many lookup keys as the policies require in
-// total. An index therefore has at most twice as many entries as its policies
-// have clauses, regardless of how they share keys.
+// Subdividing may at most double the number of lookup keys. An index therefore
+// never has more than two entries per policy clause.
 type policyIndexTreeBuilder struct {
 	*policyLookupIndex
 	attributeCacheSlots      []int8
 	requiredValuesPerPolicy  [][]requiredAttributeValues
-	keyFrequencySketch       []uint32 // two hashed rows; see keyCounterIndexes
+	keyFrequencySketch       []uint32 // two hashed rows; see countMinSketchSlots
 	keyHashMask              uint32
 	remainingLookupKeyBudget int
 	oversizedPolicyGroups    []oversizedPolicyGroup // groups that still need splitting
 	policyListAllocator      sliceArena[int32]
 }
 
-// An unsplitPolicyGroup is a group of policies (or Or operands) that share an
-// index key, such as a path. The group is too large to scan, so the index
-// builder still has to partition it by another request attribute. If several
-// keys lead to the same policies, they share one group.
+// An oversizedPolicyGroup is a pending work item of the index builder. It holds
+// policies that all require the same value, such as the same path, and that are
+// too many to evaluate one by one. The builder will subdivide them by another
+// request attribute. Several values share one group if they lead to the same
+// policies. In the index of an [Or] clause, the group holds operands instead of
+// policies.
 type oversizedPolicyGroup struct {
 	refsToThisGroup []policyOrGroupRef
 	policies        []policyBeingIndexed
@@ -193,17 +197,18 @@ func (w *policyIndexTreeBuilder) countLookupKeysOfPolicies(candidates []policyBe
 	return n
 }
 
-// keyCounterRowSize returns the number of counters per row of the hash table
-// that estimates key frequencies, for the given number of keys. The result is a
-// power of two that is large enough for few keys to share a counter. It is
-// capped, so collisions increase above half a million keys.
+// countMinSketchWidth returns the width of the count-min sketch that estimates
+// how often each index key occurs. The argument keys is the number of keys to
+// count. The result is a power of two that is large enough to make collisions
+// rare. The width is capped, so collisions increase above half a million keys.
 func countMinSketchWidth(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
 
-// buildNode returns an index node that groups the given policies by the request
-// attribute values that they require. Each policy is stored under its most
-// selective requirement, which is the one whose most common value the fewest
-// policies share. For example, policies that share a principal are stored by
-// path, and policies that share a path are stored by principal.
+// buildNode returns one node of the policy index, with lookup tables that map
+// request attribute values to the given policies. Each policy is stored under
+// the attribute that best distinguishes it from the others. For example,
+// policies that all require the same principal but different paths are stored
+// by path. If a policy accepts several values of an attribute, the most widely
+// shared value determines how well that attribute distinguishes it.
 func (w *policyIndexTreeBuilder) buildNode(candidates []policyBeingIndexed) *policyLookupTreeNode {
 	w.countKeyFrequencies(candidates)
 	n := &policyLookupTreeNode{}
@@ -261,9 +266,9 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyBeingIndexed) *pol
 }
 
 // countKeyFrequencies counts how many of the given policies require each
-// attribute value, such as a particular path, and stores the counts in
-// w.keyFrequencyCounters. It skips the requirements that a parent node of the
-// index has already used to look up the policy.
+// attribute value, such as the path /api. It stores the counts in
+// w.keyFrequencyCounters. Conditions that a higher level of the index tree
+// already looks up are not counted.
 func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyBeingIndexed) {
 	w.keyHashMask = uint32(countMinSketchWidth(w.countLookupKeysOfPolicies(candidates))) - 1
 	clear(w.keyFrequencySketch[:2*(w.keyHashMask+1)])
@@ -281,20 +286,21 @@ func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyBeingInd
 	}
 }
 
-// keyCounterIndexes returns the two positions in w.keyFrequencyCounters that
-// count the index key with the given hash. The counters form a count-min sketch
-// with two rows, so other keys may share either counter. A rare key appears
-// frequent only if frequent keys share both of its counters, which is unlikely.
+// countMinSketchSlots maps the hash of an index key to two positions in
+// w.keyFrequencyCounters. Both counters are incremented for each occurrence of
+// the key, and the smaller one estimates the key's frequency (a count-min
+// sketch). Collisions inflate the estimate only if they affect both counters,
+// which is unlikely.
 func (w *policyIndexTreeBuilder) countMinSketchSlots(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
 	return hash & w.keyHashMask, w.keyHashMask + 1 + (hash*golden>>8)&w.keyHashMask
 }
 
-// mostSelectiveCondition chooses which of the requirements of the policy c,
-// such as its path or its principal, the index uses to look c up. It returns
-// the position of the requirement that the fewest other policies share, or -1
-// if c has no usable requirement left. In the index of an Or clause, c is one
-// of the operands.
+// mostSelectiveCondition chooses the condition under which the policy c is
+// stored in the index, such as "path is /a" or "principal is X". It prefers the
+// condition that the fewest other policies share. The result is an index into
+// the policy's list of conditions, or -1 if no usable condition is left. In the
+// index of an [Or] clause, c is an operand instead of a policy.
 func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyBeingIndexed) int8 {
 	best, rarest := -1, uint32(0)
 	conditions := w.requiredValuesPerPolicy[c.evaluationOrder]
@@ -330,9 +336,10 @@ func matchTypeOfFirstLookupKey(keys []policyLookupKey) lookupMatchType {
 	return keys[0].matchType
 }
 
-// maxKeyFrequency returns an estimate of how many of the policies being indexed
-// require the most common of the attribute values in keys. It returns false if
-// any key refers to a request attribute that is not indexed.
+// maxPoliciesSharingAKey returns the highest frequency among keys. A key is an
+// attribute value such as the path /api, and its frequency is the estimated
+// number of policies that require the value. The result ok is false if any key
+// belongs to a request attribute that is not indexed.
 func (w *policyIndexTreeBuilder) maxPoliciesSharingAKey(keys []policyLookupKey) (most uint32, ok bool) {
 	for i := range keys {
 		if w.attributeCacheSlots[keys[i].attributeIndex] < 0 {
@@ -353,9 +360,10 @@ func (w *policyIndexTreeBuilder) attributeAndMatchTypeOf(k *policyLookupKey) att
 	return attributeAndMatchType{uint8(w.attributeCacheSlots[k.attributeIndex]), k.matchType}
 }
 
-// addPolicyUnderKey records in the lookup table keys that the policy (or Or
-// operand) at the given position requires the attribute value text. Calls must
-// be made in ascending order of position.
+// addPolicyToLookupTable adds a policy to keys[text], the index entry for the
+// attribute value text. The argument position is the policy's index in the list
+// of policies, or an operand's index in an [Or] clause. Policies must be added
+// in ascending order of position.
 func (w *policyIndexTreeBuilder) addPolicyToLookupTable(keys map[string]policyOrGroupRef, text string, position int32) {
 	to, ok := keys[text]
 	switch {
@@ -372,13 +380,15 @@ func (w *policyIndexTreeBuilder) addPolicyToLookupTable(keys map[string]policyOr
 	}
 }
 
-// compactAndQueuePolicyGroups finishes the policy groups of a new index node,
-// which are w.policyGroups[from:]. It copies each group's list of policies to a
-// slice of the exact size. It also queues each group that is too large to scan,
-// so that it is later partitioned by another request attribute. Groups with
-// identical policies are queued together.
+// finalizeNewPolicyGroups post-processes w.policyGroups[from:] after an index
+// node has been built. Each group lists the policies that require one attribute
+// value, such as one path.
+//
+// Every list is copied to a slice without spare capacity. A list that is too
+// long to evaluate one by one is also queued, to be subdivided later by another
+// attribute. Identical lists share one queue entry.
 func (w *policyIndexTreeBuilder) finalizeNewPolicyGroups(from int, candidates []policyBeingIndexed) {
-	same := map[string]int{} // member list to index in groupsToSplit
+	same := map[string]int{} // member list to index in oversizedPolicyGroups
 	for i := from; i < len(w.policyGroups); i++ {
 		g := &w.policyGroups[i]
 		packed := w.policyListAllocator.alloc(len(g.sortedPolicyIndexes))
@@ -400,9 +410,9 @@ func (w *policyIndexTreeBuilder) finalizeNewPolicyGroups(from int, candidates []
 	}
 }
 
-// candidatesAtPositions returns the elements of candidates whose
-// positionInList, the policy's position in the indexed list, is in positions.
-// Both slices must be sorted by that position.
+// selectPoliciesByPosition returns the subset of candidates whose
+// evaluationOrder field appears in positions. That field is the policy's index
+// in the full list of policies. Both slices must be sorted by that index.
 func selectPoliciesByPosition(candidates []policyBeingIndexed, positions []int32) []policyBeingIndexed {
 	some := make([]policyBeingIndexed, 0, len(positions))
 	for _, position := range positions {
@@ -414,7 +424,7 @@ func selectPoliciesByPosition(candidates []policyBeingIndexed, positions []int32
 	return some
 }
 
-// setKeys fills the table from keys, which maps attribute values to the
+// populateFromMap fills the table from keys, which maps attribute values to the
 // policies that require them. It chooses the data structure by the table's kind
 // of comparison: exact, prefix, suffix, CIDR range or port.
 func (t *policyLookupTable) populateFromMap(keys map[string]policyOrGroupRef) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// numberedPolicies returns n policies whose names sort in numeric order. Policy
+// generatePolicies returns n policies whose names sort in numeric order. Policy
 // i consists of clause(i).
 func generatePolicies(n int, clause func(i int) Clause) []Policy {
 	var all []Policy
@@ -21,11 +21,13 @@ func exactHeaderClause(name string, value int) Clause {
 	return &Header{Name: name, Pattern: Exact(fmt.Sprint(value))}
 }
 
-// TestIndexPartitionsByRarestKey verifies that the index files each policy
-// under the tested header whose values are shared by the fewest policies. Each
-// case lists the expected root tables by header name and first policy. Values
-// are counted by hash, so the cases may need other values if the hash function
-// changes.
+// TestPolicyIsIndexedByItsMostSelectiveHeader covers policies that test several
+// headers. It verifies that the index looks up each policy by the header whose
+// value the fewest other policies share.
+//
+// An expected string such as "b from 0" means that the index has a top-level
+// lookup table for header b, starting with policy 0. Values are counted by
+// hash, so a new hash function may require different test values.
 func TestPolicyIsIndexedByItsMostSelectiveHeader(t *testing.T) {
 	begins := func(name string, value int) Clause { return &Header{Name: name, Pattern: Prefix(fmt.Sprint(value))} }
 	for _, c := range []struct {
@@ -155,8 +157,9 @@ func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 	}
 }
 
-// TestAttributesAreFetchedOnce verifies that an attribute is fetched only once,
-// even if several tables look it up.
+// TestAttributesAreFetchedOnce verifies that one decision reads a filter state
+// value only once, even if the policy index looks it up by exact match, by
+// prefix and by suffix.
 func TestAttributesAreFetchedOnce(t *testing.T) {
 	s := mustCompileSet(Allow, generatePolicies(6, func(i int) Clause {
 		return &FilterStateIs{"k", []func(string) Pattern{Exact, Prefix, Suffix}[i%3](fmt.Sprint(i))}

@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// An indexKey is a requirement on a request that can be looked up in a table,
-// such as "the path has the prefix /api/". A request meets it if some value of
-// the key's attribute matches the key's value, using the comparison that
-// matchKind selects.
+// A policyLookupKey is a simple test of a request attribute that can be done by
+// table lookup, such as "the path has the prefix /api/". It consists of an
+// attribute, a type of comparison and a value. If the attribute has several
+// values in a request, one matching value passes the test.
 type policyLookupKey struct {
 	attributeValue string
 	hash           uint32 // hash of the other fields
@@ -29,28 +29,29 @@ const (
 	keyPort // the value is a two-byte port number
 )
 
-// An indexCondition is a requirement that a request must meet to match a
-// clause, such as "the method is GET or HEAD". It is stored as a list of
-// attribute values that a policy index can look up, and the request must have
-// at least one of them. An empty list means that the clause never matches.
+// A requiredAttributeValues is a necessary condition for a policy clause to
+// match, such as "the method is GET or HEAD". It lists attribute values that
+// the policy index can look up. A request meets the condition if it has at
+// least one of the values. No request meets a condition with an empty list.
 type requiredAttributeValues struct {
 	acceptedValues        []policyLookupKey
-	requestAttributeIndex int32 // common to all keys, or noCommonAttributeIndex
+	requestAttributeIndex int32 // common to all keys, or mixedRequestAttributesIndex
 }
 
 const mixedRequestAttributesIndex = -1
 
-// maxConditionsPerClause limits how many lookup requirements (indexCondition
-// values) the policy index derives from one clause, because an And of Ors can
-// be arbitrarily long. The limit of 32 is the number of bits in
-// policyToIndex.usedConditionsBitmask. istiod generates at most one requirement
-// per field of a rule.
+// maxIndexedRequirementsPerClause is the maximum number of indexable
+// conditions, such as "the method is GET or HEAD", that are extracted from one
+// clause. A limit is needed because a clause can combine any number of
+// conditions. The value is the number of bits in
+// policyBeingIndexed.alreadyIndexedValuesMask. istiod generates at most one
+// condition per field of a rule.
 const maxIndexedRequirementsPerClause = 32
 
-// An indexKeyExtractor determines the attribute values, such as paths or
-// principals, that a request must have to match a clause. A policy index uses
-// these values as its lookup keys. The extractor allocates its results from two
-// arenas, which are discarded once the index is built.
+// A policyLookupKeyExtractor finds the attribute values, such as paths or
+// principals, that a request must have to match a clause. The policy index uses
+// these values as lookup keys. The extractor allocates memory for its results
+// in bulk, and that memory is discarded once the index is built.
 type policyLookupKeyExtractor struct {
 	attributes                 []indexedRequestAttribute
 	attributeIndexes           map[requestAttributeID]uint16
@@ -103,14 +104,15 @@ func newRequiredAttributeValues(keys []policyLookupKey) requiredAttributeValues 
 	return requiredAttributeValues{keys, attr}
 }
 
-// extractConditions returns the requirements that a request must meet to match
-// the clause c and that a policy index can look up, such as an exact path. The
-// result is empty if c has no such requirement. Clauses under a Not yield none,
-// because an index cannot look up the fact that a value does not match.
+// valuesRequiredByClause returns necessary conditions for the clause c to
+// match, such as "the path is /a". It returns only conditions that the policy
+// index can check by table lookup, so the result may be empty. A negated clause
+// yields none, because a table cannot look up "is not /a".
 //
-// The requirements are valid however ambiguous attributes are treated (see
-// matchMode), because attributeCache.valuesOfAttribute returns all values that
-// can satisfy a clause in the given mode.
+// The conditions also apply to attributes with several values, such as a
+// repeated header, in either matchMode. That is because the index looks up
+// every value that could satisfy a clause; see
+// attributeCache.valuesOfAttribute.
 func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAttributeValues {
 	switch c := c.(type) {
 	case And:
@@ -126,7 +128,7 @@ func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAt
 			return nil
 		}
 		name := c.Name
-		if name == "host" { // as in requestEvaluation.headerLine
+		if name == "host" { // as in requestEvaluator.headerLine
 			name = ":authority"
 		}
 		if c.hostPatternIgnoringCase != nil { // its keys are necessary in both modes
@@ -169,9 +171,10 @@ func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAt
 	return nil
 }
 
-// conditionsForAnd returns the attribute values that a request must have to
-// match an And clause with the given operands, for use as lookup keys in a
-// policy index. A requirement of any operand is a requirement of the whole And.
+// valuesRequiredByAndClause returns necessary conditions, such as "the path is
+// /a", for an [And] clause with the operands parts to match. The result is the
+// concatenation of the conditions of all operands. The policy index uses the
+// conditions as lookup keys.
 func (x *policyLookupKeyExtractor) valuesRequiredByAndClause(parts []Clause) []requiredAttributeValues {
 	var all []requiredAttributeValues
 	for _, part := range parts {
@@ -185,13 +188,13 @@ func (x *policyLookupKeyExtractor) valuesRequiredByAndClause(parts []Clause) []r
 	return all[:min(len(all), maxIndexedRequirementsPerClause)]
 }
 
-// conditionsForOr returns the attribute values that a request must have to
-// match an Or clause with n operands. A policy index uses them as lookup keys.
-// The callback part(i) returns the required values of operand i.
+// valuesRequiredByOrClause returns necessary conditions for an [Or] clause to
+// match, which the policy index uses as lookup keys. For example, "GET /a or
+// POST /b" yields two conditions: "the method is GET or POST" and "the path is
+// /a or /b". There is one condition for each attribute that all operands test.
 //
-// The result has one entry for each attribute that all operands test, with the
-// values of all operands. For example, "GET /a or POST /b" requires the method
-// GET or POST, and also the path /a or /b.
+// The clause has n operands, and the callback part(i) returns the conditions of
+// operand i.
 func (x *policyLookupKeyExtractor) valuesRequiredByOrClause(n int, part func(i int) []requiredAttributeValues) []requiredAttributeValues {
 	if n == 0 {
 		return x.requireAnyOfKeys(nil)
@@ -231,14 +234,15 @@ func hasConditionOnAttribute(conditions []requiredAttributeValues, attr int32) b
 	return false
 }
 
-// unionOfConditions computes index lookup keys for an Or clause. Each element
-// of parts lists the attribute values that one operand of the Or requires. The
-// function picks the most selective requirement of each operand and returns
-// their union. It returns false if some operand has no suitable requirement. An
-// operand that never matches contributes no keys.
+// unionOfOrOperandValues merges the conditions of the operands of an [Or]
+// clause into one condition for the policy index. For example, "path is /a" and
+// "path is /b" become "path is /a or /b".
 //
-// Only requirements on the attribute attr are considered, or all of them if
-// attr is noCommonAttributeIndex.
+// parts[i] lists the conditions of operand i, and the most selective one is
+// used. Only conditions on the attribute attr are eligible, unless attr is
+// mixedRequestAttributesIndex. The function returns false if some operand has
+// no eligible condition. An operand that never matches adds nothing to the
+// result.
 func (x *policyLookupKeyExtractor) unionOfOrOperandValues(parts [][]requiredAttributeValues, attr int32) (requiredAttributeValues, bool) {
 	chosen := make([]*requiredAttributeValues, len(parts))
 	n := 0
@@ -277,9 +281,10 @@ func dedupeAdjacentKeys(keys []policyLookupKey) []policyLookupKey {
 	return distinct
 }
 
-// selectivityRank estimates how well c distinguishes between requests; a lower
-// rank is more selective. Exact identities and paths rank first, followed by
-// namespaces, then prefixes and suffixes, then ports and methods.
+// estimateSelectivity returns a score for how few requests are likely to meet
+// the condition c. A lower score means fewer requests, and therefore a better
+// key for the policy index. From low to high, the order is: exact identities
+// and paths, namespaces, prefixes and suffixes, ports and methods.
 func (x *policyLookupKeyExtractor) estimateSelectivity(c *requiredAttributeValues) int {
 	worst := 0
 	for i := range c.acceptedValues {
@@ -299,10 +304,11 @@ func (x *policyLookupKeyExtractor) estimateSelectivity(c *requiredAttributeValue
 	return worst
 }
 
-// singleKeyCondition returns a condition for the policy index that requires the
-// request attribute a to match the string text. The argument test selects the
-// comparison, such as exact or prefix. The result is nil if a is a new
-// attribute and the limit on distinct attributes has been reached.
+// requireAttributeValue returns a one-element list with a condition for the
+// policy index, such as "the path starts with /api". The argument a is the
+// request attribute ("path"), test is the comparison ("starts with"), and text
+// is the value ("/api"). The result is nil if adding a would exceed the limit
+// on distinct attributes.
 func (x *policyLookupKeyExtractor) requireAttributeValue(a indexedRequestAttribute, test lookupMatchType, text string) []requiredAttributeValues {
 	id := requestAttributeID{a.kind, a.whichIPAddress, a.name}
 	n, ok := x.attributeIndexes[id]
@@ -320,9 +326,9 @@ func (x *policyLookupKeyExtractor) requireAttributeValue(a indexedRequestAttribu
 	return x.requireAnyOfKeys(keys)
 }
 
-// hashKey returns a seeded FNV-1a hash of text. The hash is used only to count
-// keys, so a collision merely makes two keys appear more frequent than they
-// are.
+// hashKey returns a seeded FNV-1a hash of text. The index builder uses the hash
+// only to estimate how many policies require the same value. A collision
+// therefore only inflates that estimate.
 func hashKey(text string, seed uint32) uint32 {
 	h := 2166136261 ^ seed
 	for i := range len(text) {
@@ -357,9 +363,10 @@ func (x *policyLookupKeyExtractor) valuesRequiredByPattern(a indexedRequestAttri
 	return nil
 }
 
-// prefixOrSuffixCondition returns the lookup requirement that the request
-// attribute a starts or ends with the string text. It returns no requirement if
-// text is empty, because every value has the empty prefix and suffix.
+// requirePrefixOrSuffix returns a condition for the policy index: "the request
+// attribute a starts with text" or "ends with text". The argument test selects
+// between the two. The result is nil if text is empty, because every value
+// would meet the condition.
 func (x *policyLookupKeyExtractor) requirePrefixOrSuffix(
 	a indexedRequestAttribute, test lookupMatchType, text string,
 ) []requiredAttributeValues {
@@ -369,15 +376,15 @@ func (x *policyLookupKeyExtractor) requirePrefixOrSuffix(
 	return x.requireAttributeValue(a, test, text)
 }
 
-// conditionsForGlob returns the lookup requirements that the request attribute
-// a must meet to match the wildcard pattern g. They are the prefix and suffix
-// of g, and the namespace and service account that g requires in a SPIFFE
-// identity. istiod matches those with .*/ns/shop/.* and
-// spiffe://.+/ns/shop/(.+/|)sa/web(/.+)?.
+// valuesRequiredByGlob returns necessary conditions for the request attribute a
+// to match the wildcard pattern g. The policy index uses them as lookup keys.
+// For example, /api/*.json requires the prefix /api/ and the suffix .json.
 //
-// Namespace and service account keys are extracted only for filter state, whose
-// values are taken from certificates. A path is controlled by the client and
-// could contain /ns/ ten thousand times.
+// A pattern for a SPIFFE identity can also require a namespace or a service
+// account. istiod generates such patterns: .*/ns/shop/.* and
+// spiffe://.+/ns/shop/(.+/|)sa/web(/.+)?. These two conditions are extracted
+// only if a is filter state, whose values are read from certificates. A path is
+// controlled by the client and could contain /ns/ ten thousand times.
 func (x *policyLookupKeyExtractor) valuesRequiredByGlob(a indexedRequestAttribute, g *glob) []requiredAttributeValues {
 	last := len(g.literals) - 1
 	if last == 0 {
@@ -403,10 +410,14 @@ func (x *policyLookupKeyExtractor) valuesRequiredByGlob(a indexedRequestAttribut
 	return all
 }
 
-// findPathSegmentAfterMarker returns the first complete path segment that
-// follows marker in literal. A segment is complete if a slash follows it, or if
-// endsValue reports that literal is the end of the value. It returns false if
-// there is no such segment.
+// pathSegmentAfterSubstring returns the first complete path segment after
+// marker in literal. For example, it returns "shop" for the literal
+// "/ns/shop/sa" and the marker "/ns/". It returns false if there is no such
+// segment.
+//
+// The literal is a fixed part of a wildcard pattern, so a wildcard may continue
+// its last segment. That segment counts as complete only if endsValue is true,
+// which means that the pattern ends with literal.
 func pathSegmentAfterSubstring(literal, marker string, endsValue bool) (string, bool) {
 	for at := strings.Index(literal, marker); at >= 0; {
 		segment, rest := pathSegmentAfterMarker(literal[at:], marker)
@@ -429,11 +440,14 @@ func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []re
 		x.requirePrefixOrSuffix(a, keySuffix, t.literalSuffix)...)
 }
 
-// conditionsForValueTest returns the strings that a metadata value must have to
-// pass the test t, for use as lookup keys in a policy index. The clause m
-// identifies the metadata value. Only a string or the strings of a top-level
-// list can be looked up, so a test on a nested list yields no key. topLevel is
-// false if t tests an element of a list.
+// valuesRequiredByMetadataMatch returns lookup keys for the policy index from a
+// test on metadata, such as a JWT claim. The keys are the strings that the
+// metadata value must have to pass the test t. The clause m specifies where the
+// value is stored.
+//
+// Only a string or a list of strings can be looked up, so a test on a nested
+// list yields no keys. The argument topLevel is false if t applies to an
+// element of a list.
 func (x *policyLookupKeyExtractor) valuesRequiredByMetadataMatch(m *MetadataIs, t ValueTest, topLevel bool) []requiredAttributeValues {
 	switch t := t.(type) {
 	case *ValueString:

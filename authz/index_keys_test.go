@@ -7,9 +7,10 @@ import (
 	"testing"
 )
 
-// formatConditions returns a string that lists the attribute values under which
-// a policy index would file the clause c. Independent requirements are
-// separated by "; ", and the alternative values of one requirement by " or ".
+// formatConditions extracts the lookup keys for the policy index from the
+// clause c and formats them as a string, such as "path is /a". Conditions that
+// must all be met are separated by "; ". Alternative values within one
+// condition are separated by " or ".
 func formatConditions(t *testing.T, c Clause) string {
 	t.Helper()
 	c, err := simplifyClause(c)
@@ -53,10 +54,10 @@ func formatConditions(t *testing.T, c Clause) string {
 	return strings.Join(all, "; ")
 }
 
-// TestIndexKeysForEachClauseType verifies, for each type of clause, the
-// attribute values under which a policy index files the clause. In the expected
+// TestIndexKeysForEachClauseType verifies which lookup keys the policy index
+// extracts from each type of clause, such as "path is /a". In the expected
 // strings, "~" marks a case-insensitive comparison. An empty string means that
-// the clause cannot be indexed and is evaluated for every request.
+// the clause has no keys and must be evaluated for every request.
 func TestIndexKeysForEachClauseType(t *testing.T) {
 	a := Exact("a")
 	path := func(s string) Clause { return &Path{Exact(s)} }
@@ -179,8 +180,8 @@ func TestIndexSizeThresholds(t *testing.T) {
 }
 
 // TestIndexLimitsAttributeCount verifies that the policy index stops accepting
-// new request attributes well before the 16-bit attribute number in an indexKey
-// can overflow.
+// new request attributes well before the 16-bit attribute number in an
+// policyLookupKey can overflow.
 func TestIndexLimitsAttributeCount(t *testing.T) {
 	x := newIndexKeyExtractor()
 	x.attributes, x.keyCountByRequestAttribute = make([]indexedRequestAttribute, 1<<15), make([]int, 1<<15)

@@ -6,10 +6,11 @@ import (
 	"testing"
 )
 
-// BenchmarkCrossover compares linear evaluation with index lookups, for
-// policies and for the alternatives of an Or. In each case only the last member
-// matches. The results justify minIndexedPolicies, minIndexedOrOperands and
-// maxLinearScanGroupSize.
+// BenchmarkCrossover finds the list length at which an index lookup becomes
+// faster than a linear scan. It measures lists of policies and lists of
+// operands of an [Or] clause. In each list, only the last element matches the
+// request. The results are the basis for minIndexedPolicies,
+// minIndexedOrOperands and maxLinearScanGroupSize.
 func BenchmarkCrossover(b *testing.B) {
 	get := &Header{Name: ":method", Pattern: Exact("GET")}
 	for _, c := range []struct {

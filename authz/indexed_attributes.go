@@ -8,14 +8,14 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// An indexedAttribute identifies a property of a request that a policy index
-// looks up, such as the path or one header. Its values are the same for every
-// policy.
+// An indexedRequestAttribute identifies a request attribute that the policy
+// index looks up, such as the path or one header. The attribute's value depends
+// only on the request, not on the policy that tests it.
 type indexedRequestAttribute struct {
 	kind           requestAttributeKind
 	name           string  // lowercase header name or filter state key
 	whichIPAddress Address // for attrIPAddress
-	// metadataClause is, for attrMetadata, a clause that locates the metadata
+	// metadataLocator is, for attrMetadata, a clause that locates the metadata
 	// value.
 	metadataLocator *MetadataIs
 }
@@ -42,14 +42,16 @@ const (
 	spiffeServiceAccountMarker = "/sa/"
 )
 
-// maxIndexedAttributes limits the number of attributes that the indexes of a
-// set look up, and therefore the size of an attributeCache (4 KiB). The 64 most
-// frequently tested attributes are indexed, and policies that test only other
-// attributes are evaluated linearly. Istio has about a dozen built-in
-// attributes; the rest are headers and claims.
+// maxIndexedAttributes is the maximum number of distinct request attributes,
+// such as the path or a header, that one policy set indexes. It limits the size
+// of an attributeCache to 4 KiB.
+//
+// The most frequently tested attributes are indexed. A policy that tests none
+// of them is evaluated without the index. Istio has only about a dozen built-in
+// attributes, so most of the 64 are available for headers and JWT claims.
 const maxIndexedAttributes = 64
 
-// attributeValues holds the values of one attribute in one request. An
+// requestAttributeValues holds the values of one attribute in one request. An
 // attribute can have many values, such as the lines of a header, the names in a
 // certificate or the elements of a claim.
 type requestAttributeValues struct {
@@ -73,17 +75,19 @@ const (
 	ambiguousValue
 )
 
-// An attributeCache holds the attribute values of one request, so that each
-// attribute is fetched, and each identity parsed, only once. Caches are pooled.
+// A requestAttributeCache holds the attribute values of one request, so that
+// each attribute is fetched, and each identity parsed, only once. Caches are
+// pooled.
 type requestAttributeCache struct {
 	attributes        []indexedRequestAttribute // the policy set's indexed attributes
 	valuesByAttribute [maxIndexedAttributes]requestAttributeValues
 	multiValueBuffer  []string // backs all multi-valued attributes
 }
 
-// maxPooledBufferCapacity is the largest buffer capacity, in values or in
-// bytes, with which an attributeCache or a repeatedHeaderCache is returned to
-// its pool. It equals the usual size limit for request headers.
+// maxPooledBufferCapacity limits the size of the buffers that are kept for
+// reuse. An attributeCache or repeatedHeaderCache with a larger buffer is not
+// returned to its pool. The unit is the buffer's element: a header value or a
+// byte. The limit equals the usual maximum size of request headers.
 const maxPooledBufferCapacity = 64 << 10
 
 // release clears the request's values and returns c to pool, unless its buffer
@@ -98,11 +102,14 @@ func (c *requestAttributeCache) release(pool *sync.Pool) {
 	pool.Put(c)
 }
 
-// valuesOfAttribute returns the request's values for the attribute with the
-// given id, such as all lines of a header, so that the policy index can look
-// each of them up. Any clause on the attribute that matches the request under
-// match mode r matches at least one returned value. If r is certainMatch, every
-// line of a repeated header has to match, so the first line is sufficient.
+// valuesOfAttribute returns the values that the policy index must look up for
+// one attribute of the request, such as a header. The argument id is an index
+// into c.attributes. Every clause on that attribute that matches the request
+// matches at least one returned value.
+//
+// For a repeated header, the result depends on r. If one matching line is
+// enough (possibleMatch), all lines are returned. If every line must match
+// (certainMatch), the first line is sufficient.
 func (c *requestAttributeCache) valuesOfAttribute(e *requestEvaluator, id uint8, r matchCertainty) *requestAttributeValues {
 	v := &c.valuesByAttribute[id]
 	if !v.loaded {
@@ -165,8 +172,8 @@ func (c *requestAttributeCache) loadAttribute(e *requestEvaluator, a *indexedReq
 	}
 }
 
-// storeCollectedValues sets v to the request attribute values that were just
-// appended to c.multiValueBuffer, beginning at the index start. It removes
+// dedupeAndStoreBufferedValues sets v to the request attribute values that were
+// just appended to c.multiValueBuffer, beginning at the index start. It removes
 // duplicates, so that a header line that is repeated a thousand times is looked
 // up once.
 func (c *requestAttributeCache) dedupeAndStoreBufferedValues(v *requestAttributeValues, start int) {
@@ -175,9 +182,10 @@ func (c *requestAttributeCache) dedupeAndStoreBufferedValues(v *requestAttribute
 	v.valuesIfMultiple, v.cardinality = slices.Compact(all), multipleValues
 }
 
-// collectHeaderLines stores in v each value of the named request header, and
-// also all values joined by commas. In possibleMatch mode, a clause matches if
-// any of these strings does.
+// collectHeaderLines stores in v each value of a repeated request header,
+// followed by the comma-joined value: for example "a", "b" and "a,b". The
+// policy index looks up all of these strings for rules that need only one of
+// them to match, such as DENY rules.
 func (c *requestAttributeCache) collectHeaderLines(v *requestAttributeValues, e *requestEvaluator, name string) {
 	start := len(c.multiValueBuffer)
 	lines, joined := e.allValuesOfRepeatedHeader(name)
@@ -185,10 +193,10 @@ func (c *requestAttributeCache) collectHeaderLines(v *requestAttributeValues, e 
 	c.dedupeAndStoreBufferedValues(v, start)
 }
 
-// collectSegmentsAfterMarker stores in v the path segments of s that follow
-// marker, such as "shop" for spiffe://td/ns/shop/sa/web and /ns/. An identity
-// issued by Istio has one such segment. For any other input, all occurrences
-// are found, including overlapping ones.
+// extractSPIFFEIDSegments finds every occurrence of marker in s, including
+// overlapping ones, and stores the path segment after each in v. For example,
+// it stores "shop" if s is spiffe://td/ns/shop/sa/web and marker is /ns/. In an
+// identity issued by Istio, the marker occurs only once.
 func (c *requestAttributeCache) extractSPIFFEIDSegments(v *requestAttributeValues, s, marker string) {
 	at := strings.Index(s, marker)
 	if at < 0 {

@@ -55,8 +55,8 @@ func (e *requestEvaluator) matchMetadata(c *MetadataIs, r matchCertainty) bool {
 	return matchValueTest(c.Value, v, r)
 }
 
-// metadataValue returns the metadata value at c.Path, or nil if the path does
-// not exist.
+// lookUpMetadataValueAtPath returns the metadata value at c.Path, or nil if the
+// path does not exist.
 func (e *requestEvaluator) lookUpMetadataValueAtPath(c *MetadataIs) *structpb.Value {
 	if e.request.Metadata == nil {
 		return nil
@@ -70,9 +70,12 @@ func (e *requestEvaluator) lookUpMetadataValueAtPath(c *MetadataIs) *structpb.Va
 	return v
 }
 
-// matchValueTest reports whether v passes t. A nil v means that the value is
-// absent. In both match modes, one matching element is sufficient for a list,
-// because the token's signer chose the elements of a claim.
+// matchValueTest reports whether the metadata value v, such as a JWT claim,
+// passes the test t. A nil v means that the value is absent.
+//
+// If v is a list, one matching element is enough, even for a rule that allows
+// requests. That is safe because the token's signer chose the elements of a
+// claim.
 func matchValueTest(t ValueTest, v *structpb.Value, r matchCertainty) bool {
 	switch t := t.(type) {
 	case *ValueString:

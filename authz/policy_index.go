@@ -2,12 +2,13 @@ package authz
 
 import "net/netip"
 
-// A matchIndex finds the first member of a long list that matches a request.
-// The members are either the policies of a set or the alternatives of an Or.
-// See "Indexing of large sets" in the package documentation.
+// A policyLookupIndex quickly finds the first policy in a long list that
+// matches a request. It can also index the operands of a large [Or] clause
+// instead of policies. See "Indexing of large sets" in the package
+// documentation.
 //
-// An index only selects candidates. Each candidate is evaluated in full, and a
-// member that is not selected cannot match.
+// The index uses table lookups only to rule out policies that cannot match. The
+// remaining policies are evaluated in full.
 type policyLookupIndex struct {
 	policies         []compiledPolicy // either this or alternatives is set
 	orClauseOperands []Clause
@@ -15,20 +16,21 @@ type policyLookupIndex struct {
 	policyGroups     []policiesSharingLookupKey
 }
 
-// An indexNode is a node in the lookup tree of a policy index. It groups
-// policies (or the operands of an Or clause) by attribute values, such as
-// paths, that a request must have to match them.
+// A policyLookupTreeNode is a node in the lookup tree of a policy index. It
+// groups policies (or the operands of an Or clause) by attribute values, such
+// as paths, that a request must have to match them.
 type policyLookupTreeNode struct {
 	lookupTables           []policyLookupTable
 	policiesToScanLinearly []int32 // members without a usable key, in order
 }
 
-// An indexLookupTable is a table of a policy index. It maps values of one
-// request attribute, such as exact paths, to the policies or Or alternatives
-// that require those values. All keys of a table use the same kind of
-// comparison, such as exact or prefix.
+// A policyLookupTable maps the values of one request attribute to the policies
+// that require them. For example, it maps the path /a to all policies for /a.
+// One table uses a single kind of comparison, such as exact or prefix. In the
+// index of an [Or] clause, the table refers to the clause's operands instead of
+// policies.
 type policyLookupTable struct {
-	requestAttributeIndex uint8 // index into PolicySet.indexedAttributes
+	requestAttributeIndex uint8 // index into PolicySet.indexedRequestAttributes
 	matchType             lookupMatchType
 	minPolicyIndex        int32 // lowest member position in the table
 	// maxKeyLength is the length of the longest key in entriesByExactKey.
@@ -41,33 +43,40 @@ type policyLookupTable struct {
 	entriesByPort            map[uint16]policyOrGroupRef // for keyPort
 }
 
-// An indexEntry is the result of looking up one attribute value in a policy
-// index. It identifies the policies or Or alternatives that require the value.
-// A non-negative entry is the position of a single policy or alternative. A
-// negative entry e refers to the group at matchIndex.policyGroups[^e].
+// A policyOrGroupRef refers to the policies that require one attribute value,
+// such as the path /a. It is the value type of the lookup tables in a policy
+// index.
+//
+// An entry e >= 0 refers to the single policy with index e. An entry e < 0
+// refers to several policies, which are listed in
+// policyLookupIndex.policyGroups[^e]. In the index of an [Or] clause, entries
+// refer to the clause's operands instead.
 type policyOrGroupRef int32
 
-// An indexedPolicyGroup holds the policies or Or alternatives that require the
-// same attribute value, such as the same path. A small group is a plain list. A
-// large group is partitioned again by a child node of the index.
+// A policiesSharingLookupKey lists the policies that require the same attribute
+// value, such as the same path. A small group is scanned in order. A large
+// group has a child node that subdivides it by another attribute. In the index
+// of an [Or] clause, a group lists the clause's operands instead of policies.
 type policiesSharingLookupKey struct {
 	minPolicyIndex      int32
 	sortedPolicyIndexes []int32 // in ascending order
 	childNode           *policyLookupTreeNode
 }
 
-// maxCaseInsensitiveKeyLength is the maximum length in bytes of a
-// case-insensitive exact key. The longest host name has 253 bytes.
+// maxCaseInsensitiveLookupBytes is the length in bytes of the longest string
+// that the policy index can look up by case-insensitive exact match. It is
+// enough for any host name, which has at most 253 bytes.
 const maxCaseInsensitiveLookupBytes = 256
 
-// firstMatch returns the position of the first indexed policy or Or alternative
-// that matches the request. If none matches, it returns their total number.
+// firstMatch returns the index of the first policy in x that matches the
+// request, or the number of policies if none matches. If x indexes an [Or]
+// clause, the same applies to the clause's operands.
 //
-// Multiple values of one attribute, such as the lines of a header, can lead to
-// the same policies repeatedly, and the effect multiplies across attributes. A
-// client must not be able to make the index slower than a linear scan.
-// Therefore, once the search has cost twice as much as a linear scan,
-// firstMatch falls back to evaluating all policies or alternatives in order.
+// A client must not be able to make the search much slower than a linear scan.
+// It could try by repeating headers, because each value may lead to the same
+// policies again, and the effect multiplies across attributes. Once the search
+// has cost twice as much as a linear scan, firstMatch therefore evaluates the
+// policies in order instead.
 func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r matchCertainty) int32 {
 	end := int32(max(len(x.policies), len(x.orClauseOperands)))
 	outer := e.remainingIndexSearchSteps
@@ -85,12 +94,13 @@ func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r matchCertainty) in
 	return bestPosition
 }
 
-// searchNode searches the subtree n for a matching policy or alternative whose
-// position is less than bestPosition, the earliest match so far. It returns the
-// lowest such position, or bestPosition if there is none.
+// searchNode searches the index node n and its children for the first policy
+// (or [Or] operand) that matches the request. The argument bestPosition is the
+// list index of the earliest match found so far. searchNode returns the index
+// of an even earlier match, or bestPosition if there is none.
 //
-// Tracking the earliest match makes it unnecessary to merge candidate lists.
-// The lists are sorted, so each scan stops as soon as it reaches bestPosition.
+// Each list of candidates is sorted, so its scan stops at bestPosition. The
+// lists therefore never need to be merged.
 func (x *policyLookupIndex) searchNode(e *requestEvaluator, n *policyLookupTreeNode, bestPosition int32, r matchCertainty) int32 {
 	for i := range n.lookupTables {
 		if t := &n.lookupTables[i]; t.minPolicyIndex < bestPosition {
@@ -114,10 +124,12 @@ func (x *policyLookupIndex) findFirstMatchAtPositions(
 	return bestPosition
 }
 
-// matchesAtPosition reports whether the request matches the policy at the given
-// position in the indexed list. If x indexes an Or clause instead of policies,
-// it evaluates the operand at that position under the match mode r. Policies
-// ignore r and use their own mode.
+// nthPolicyMatchesRequest reports whether the request matches
+// x.policies[position]. If x indexes an [Or] clause, it tests
+// x.orOperands[position] instead.
+//
+// The argument r specifies how an operand treats ambiguous attributes, such as
+// a repeated header. A policy has its own setting and ignores r.
 func (x *policyLookupIndex) nthPolicyMatchesRequest(e *requestEvaluator, position int32, r matchCertainty) bool {
 	if x.orClauseOperands != nil {
 		return e.matchClause(x.orClauseOperands[position], r)
@@ -125,9 +137,9 @@ func (x *policyLookupIndex) nthPolicyMatchesRequest(e *requestEvaluator, positio
 	return e.matchPolicy(&x.policies[position])
 }
 
-// searchStepLimitExceeded counts one step of an index search and reports
-// whether the step limit is now exceeded, in which case the search must stop.
-// See matchIndex.firstMatch.
+// indexSearchBudgetExhausted uses up one step of the work budget for a policy
+// index search, and reports whether the budget is exceeded. If so, the search
+// must stop, and policyLookupIndex.firstMatch falls back to a linear scan.
 func (e *requestEvaluator) indexSearchBudgetExhausted() bool {
 	e.remainingIndexSearchSteps--
 	return e.remainingIndexSearchSteps < 0
@@ -203,10 +215,13 @@ func (x *policyLookupIndex) firstMatchByStringValue(
 	return bestPosition
 }
 
-// searchAddress looks up the request's IP address in t, a table of CIDR ranges.
-// It returns the position of the earliest matching policy or Or alternative, or
-// bestPosition if none precedes that position. In possibleMatch mode, an
-// unknown address matches every range.
+// searchAddress looks up the request's IP address in t, a table of CIDR ranges,
+// and evaluates the policies (or [Or] operands) that it finds. It returns the
+// list index of the earliest match. The argument bestPosition is the earliest
+// match found so far, and is returned if there is no earlier one.
+//
+// If the address is unknown and r is possibleMatch, as for DENY rules, the
+// policies of all ranges are evaluated.
 func (x *policyLookupIndex) searchAddress(e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty) int32 {
 	of := e.attributeCache.attributes[t.requestAttributeIndex].whichIPAddress
 	if addr := e.requestAddress(of); addr.IsValid() {
@@ -237,10 +252,13 @@ func (x *policyLookupIndex) firstMatchByIPAddress(
 	return bestPosition
 }
 
-// searchPort looks up the request's destination port in the table t. It returns
-// the position of the earliest matching policy or Or alternative, or
-// bestPosition if none precedes that position. In possibleMatch mode, an
-// unknown destination matches every port.
+// searchPort looks up the request's destination port in the table t and
+// evaluates the policies (or [Or] operands) that it finds. It returns the list
+// index of the earliest match. The argument bestPosition is the earliest match
+// found so far, and is returned if there is no earlier one.
+//
+// If the destination is unknown and r is possibleMatch, as for DENY rules, the
+// policies of all ports are evaluated.
 func (x *policyLookupIndex) searchPort(e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty) int32 {
 	if e.request.Destination.Addr().IsValid() {
 		if to, ok := t.entriesByPort[e.request.Destination.Port()]; ok {
@@ -254,9 +272,9 @@ func (x *policyLookupIndex) searchPort(e *requestEvaluator, t *policyLookupTable
 	return bestPosition
 }
 
-// An indexedOr is an Or with an index of its alternatives. Compile substitutes
-// it for an Or with many alternatives, such as a list of ten thousand
-// principals.
+// An indexedOrClause is an [Or] clause with a lookup index that avoids testing
+// every operand. Compile uses it for clauses with many operands, such as a list
+// of ten thousand principals.
 type indexedOrClause struct {
 	Or
 	operandLookupIndex *policyLookupIndex

@@ -243,7 +243,7 @@ func (w largePolicySetGenerator) randomRequest() *Request {
 	return r
 }
 
-// maybeMutateString returns s, occasionally with a character inserted or
+// maybeInsertOrDeleteChar returns s, occasionally with a character inserted or
 // removed, to produce near misses.
 func (w largePolicySetGenerator) maybeInsertOrDeleteChar(s string) string {
 	at := w.IntN(len(s) + 1)
@@ -256,9 +256,10 @@ func (w largePolicySetGenerator) maybeInsertOrDeleteChar(s string) string {
 	return s
 }
 
-// compileAllPolicySetKinds compiles rules into four policy sets: one for each
-// of the actions Allow, Deny and Log, and one in which the rules keep their
-// order and their own actions.
+// compilePerActionAndOrderedSets compiles the same rules in four ways and
+// returns the four policy sets. In the first three sets, all rules have the
+// action Allow, Deny and Log, respectively. The fourth set is built by
+// CompileOrdered, so each rule keeps its own action and position.
 func compilePerActionAndOrderedSets(rules []Rule) []*PolicySet {
 	var policies []Policy
 	for _, r := range rules {
@@ -324,7 +325,7 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 }
 
 // TestIndexFindsLongCaseInsensitiveKeys verifies that case-insensitive lookups
-// also work for keys and values longer than maxCaseInsensitiveKeyLength, the
+// also work for keys and values longer than maxCaseInsensitiveLookupBytes, the
 // size of the stack buffer.
 func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
 	long := strings.Repeat("a.B", maxCaseInsensitiveLookupBytes)
@@ -452,8 +453,8 @@ func FuzzIndexedIsPlain(f *testing.F) {
 	})
 }
 
-// TestPrefixTable verifies that a prefixTable finds exactly the keys that are
-// prefixes or suffixes of a value.
+// TestPrefixTable verifies that a prefixOrSuffixTable finds exactly the keys
+// that are prefixes or suffixes of a value.
 func TestPrefixTable(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		gen := largePolicySetGenerator{w}

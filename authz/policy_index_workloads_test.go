@@ -13,15 +13,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A policySetWorkload is a recipe for a large policy set and a request, used to
-// test and benchmark the policy index. Workloads differ in which request
-// attributes their policies share. Most of them are the worst case for some
-// simpler index design.
+// A policyIndexScenario is a test and benchmark scenario for the policy index.
+// It generates a large policy set and a request. The scenarios differ in which
+// values their policies have in common, such as the path or the principal. Most
+// scenarios would be the worst case for a simpler kind of index.
 type policyIndexScenario struct {
 	name   string
 	action authz.Action
-	// buildClauses returns the clauses of policy i of n. Policy n-1 is the only
-	// one that matches the request, unless expectNoMatch is set.
+	// nthPermissionAndPrincipal returns the clauses of policy i of n. Policy
+	// n-1 is the only one that matches the request, unless wantNoPolicyToMatch
+	// is set.
 	nthPermissionAndPrincipal func(tb testing.TB, i, n int) (permission, principal authz.Clause)
 	newTestRequest            func(n int) *authz.Request
 	wantNoPolicyToMatch       bool
@@ -72,8 +73,9 @@ func newGetRequest(path, identity string) *authz.Request {
 	}
 }
 
-// ceilSqrt returns the square root of n, rounded up. That many values for each
-// of two attributes yield at least n pairs.
+// ceilSqrt returns the square root of n, rounded up. Tests use it to generate n
+// distinct combinations of two attributes, with ceilSqrt(n) values for each
+// attribute.
 func ceilSqrt(n int) int {
 	s := 1
 	for s*s < n {
@@ -234,7 +236,7 @@ func allPolicyIndexScenarios() []policyIndexScenario {
 	return all
 }
 
-// policies returns n policies of the workload, sorted by name.
+// generatePolicies returns n policies of the workload, sorted by name.
 func (s *policyIndexScenario) generatePolicies(tb testing.TB, n int) []authz.Policy {
 	all := make([]authz.Policy, n)
 	for i := range all {

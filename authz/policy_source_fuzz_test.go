@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// FuzzParseSource verifies that every accepted name identifies its source
-// unambiguously: formatting the parsed Source as istiod does and parsing it
-// again yields the same Source.
+// FuzzParseSource verifies that ParseSource round-trips RBAC policy names such
+// as "ns[shop]-policy[cart]-rule[0]". If a name can be parsed, then formatting
+// the result as istiod does and parsing it again must give the same Source.
 func FuzzParseSource(f *testing.F) {
 	for _, s := range []string{
 		"ns[shop]-policy[cart]-rule[0]", "istio-ext-authz-opa-ns[shop]-policy[cart]-rule[12]",

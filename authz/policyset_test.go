@@ -83,9 +83,9 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 	}
 }
 
-// TestChainVerdictFields verifies that a Verdict reports the first matching
-// CUSTOM provider, the AUDIT match and both dry-run results in addition to the
-// decision.
+// TestChainReportsCustomAuditAndDryRunResults verifies that a Verdict reports
+// the first matching CUSTOM provider, the AUDIT match and both dry-run results
+// in addition to the decision.
 func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 	set := func(a Action, name string) *PolicySet {
 		return mustCompileSet(a, policyWithClauses(name, clauseRequiringHeaderValue1("a")))
@@ -182,7 +182,8 @@ func TestUnknownClauseFailsClosed(t *testing.T) {
 	}
 }
 
-// TestSimplify verifies that simplify removes redundant nesting.
+// TestSimplifyFlattensNestedClauses verifies that simplify removes redundant
+// nesting.
 func TestSimplifyFlattensNestedClauses(t *testing.T) {
 	a, b, always := &Path{Exact("/a")}, &Path{Exact("/b")}, Always{}
 	for _, c := range []struct{ written, want Clause }{
@@ -202,8 +203,8 @@ func TestSimplifyFlattensNestedClauses(t *testing.T) {
 	}
 }
 
-// TestCompileCopiesDeeply verifies that a set also copies the values that its
-// clauses point to.
+// TestCompileDeepCopiesClauses verifies that a set also copies the values that
+// its clauses point to.
 func TestCompileDeepCopiesClauses(t *testing.T) {
 	name, text := Exact("a"), &ValueString{Exact("a")}
 	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimClause(ValueAnyOf{text})

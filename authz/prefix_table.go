@@ -5,19 +5,22 @@ import (
 	"strings"
 )
 
-// A prefixTable finds all of its keys that are prefixes of a value, or suffixes
-// if matchSuffixes is set. It is a sorted list in which each key links to the
-// longest other key that is a prefix of it:
+// A prefixOrSuffixTable stores a set of strings (keys) and finds all keys that
+// are prefixes of a given value. For example, /api/v2 matches the keys / and
+// /api. If matchSuffixes is set, the table finds suffixes instead.
+//
+// The keys are sorted. Each key links to its parent, the longest other key that
+// is its prefix:
 //
 //	0 /        no parent
 //	1 /api     parent 0
 //	2 /api/v1  parent 1
 //	3 /app     parent 0
 //
-// Every key that is a prefix of a value sorts at or before that value, and is
-// also a prefix of the last key that does so. One binary search therefore finds
-// that last key, and the parent links lead to the matches. The result is
-// equivalent to a trie without intermediate nodes, at 20 bytes per key.
+// A lookup uses binary search to find the last key that sorts at or before the
+// value. Every matching key is a prefix of that last key, so the parent links
+// lead to all matches. The table is equivalent to a trie without intermediate
+// nodes, and uses 20 bytes per key.
 type prefixOrSuffixTable struct {
 	keys             []string
 	parentKeyIndexes []int32 // -1 if no other key is a prefix
@@ -66,12 +69,14 @@ func (p *prefixOrSuffixTable) valueMatchesKey(s, with string) bool {
 	return strings.HasPrefix(s, with)
 }
 
-// longestMatch returns the index of the longest key that is a prefix of v (a
-// suffix if p.matchSuffixes is set), or -1 if there is none. Following
-// p.longestPrefixKeyIndexes from that index yields the other matching keys.
+// longestMatch returns the index in p.keys of the longest key that is a prefix
+// of v, or -1 if there is none. If p.matchSuffixes is set, it looks for a
+// suffix instead. To find the shorter matching keys, follow the links in
+// p.longestPrefixKeyIndexes from the result.
 //
-// The search skips bytes that are known to be equal: if two keys both share n
-// bytes with v, so do all keys between them.
+// The binary search avoids comparing bytes again. If the keys at both ends of
+// the search range start with the same n bytes as v, so does every key between
+// them.
 func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
 	from, to := 0, len(p.keys) // keys[:from] <= v < keys[to:]
 	sharedFrom, sharedTo := 0, 0
@@ -92,9 +97,8 @@ func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
 	return i
 }
 
-// commonPrefixOrSuffixLength returns the length of the common prefix (or
-// suffix) of the key text and the value v. The first n bytes are already known
-// to be equal.
+// countMatchingBytes returns the length of the common prefix (or suffix) of the
+// key text and the value v. The first n bytes are already known to be equal.
 func (p *prefixOrSuffixTable) countMatchingBytes(text, v string, n int) int {
 	least := min(len(text), len(v))
 	if !p.ignoreCase && !p.matchSuffixes { // the common case

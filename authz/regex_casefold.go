@@ -30,8 +30,9 @@ func expandCaseFolding(expr string) (string, error) {
 	return f.out.String(), nil
 }
 
-// A caseFoldExpander scans a regular expression token by token, following the
-// grammar of regexp/syntax, and writes it out with (?i) expanded.
+// A regexIgnoreCaseRewriter rewrites a regular expression so that it does not
+// use the case-insensitive flag (?i). For example, (?i)ab becomes [aA][bB]. It
+// reads the expression token by token, following the grammar of regexp/syntax.
 type regexIgnoreCaseRewriter struct {
 	remainingExpr        string
 	out                  strings.Builder
@@ -75,10 +76,10 @@ func (f *regexIgnoreCaseRewriter) copyBytes(n int) {
 	f.remainingExpr = f.remainingExpr[n:]
 }
 
-// expandCharacter copies the next token of the regular expression to the
-// output. The token is n bytes long and matches one character; if n is 1, it is
-// a letter. If (?i) is in effect, the token is replaced with a character class
-// that matches both cases, such as [aA] for a.
+// rewriteNextCharacter moves the next n bytes of the regular expression to the
+// output. Those bytes must match exactly one character: they are a letter (n is
+// 1), an escape or a character class. If the flag (?i) is active, they are
+// replaced with a class that contains both cases, such as [aA] for a.
 func (f *regexIgnoreCaseRewriter) rewriteNextCharacter(n int) error {
 	if !f.ignoreCaseActive {
 		f.copyBytes(n)
@@ -113,8 +114,10 @@ func (f *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
 	return nil
 }
 
-// consumeGroupStart consumes the start of a group, such as "(" or "(?i-s:", or
-// a flag setting for the rest of the current group, such as "(?is)".
+// consumeGroupStart processes the next token of the regular expression, which
+// starts with "(". The token either opens a group, as in "(" and "(?i-s:", or
+// sets flags for the rest of the current group, as in "(?is)". The method
+// tracks whether case-insensitive matching is active.
 func (f *regexIgnoreCaseRewriter) consumeGroupStart() {
 	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
 		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.ignoreCaseActive)

@@ -14,8 +14,8 @@ import (
 // expressions match bytes.
 type glob struct {
 	literals []string
-	// minWildcardLengths[i] is the minimum number of bytes between literals[i]
-	// and literals[i+1].
+	// minBytesBetweenLiterals[i] is the minimum number of bytes between
+	// literals[i] and literals[i+1].
 	minBytesBetweenLiterals []int
 }
 
@@ -45,9 +45,11 @@ func (g *glob) match(v string) bool {
 	return len(v) >= g.minBytesBetweenLiterals[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
 }
 
-// maxGlobsPerRegex limits the number of globs that the groups of one regular
-// expression may expand to. The expression that istiod generates for a service
-// account needs four.
+// maxGlobsPerRegex limits the optimization that converts a regular expression
+// to a list of simple wildcard patterns (globs). Alternatives and optional
+// groups multiply the number of patterns: for example, (ab|cd)(ef|gh) needs
+// four. The expression that istiod generates for a service account also needs
+// four.
 const maxGlobsPerRegex = 8
 
 // regexToGlobs converts the regular expression expr to a list of alternative
@@ -157,8 +159,10 @@ func concatAllGlobCombinations(heads, tails [][]globToken) [][]globToken {
 	return all
 }
 
-// newGlob builds a glob from tokens, merging adjacent literals and adjacent
-// gaps.
+// newGlob builds a wildcard pattern from a sequence of literal strings and
+// wildcards. Consecutive literals are concatenated. Consecutive wildcards
+// become one wildcard, whose minimum length is the sum of their minimum
+// lengths.
 func newGlob(tokens []globToken) glob {
 	g := glob{literals: []string{""}}
 	afterGap := false

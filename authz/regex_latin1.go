@@ -44,7 +44,7 @@ func trimRegexpErrorPrefix(err error) error {
 	return err
 }
 
-// bytesToRunes returns a string with one rune for each byte of s. runesToBytes
+// latin1ToUTF8 returns a string with one rune for each byte of s. utf8ToLatin1
 // reverses it.
 func latin1ToUTF8(s string) string {
 	if isASCII(s) {

@@ -93,9 +93,10 @@ func TestRegexOfMaxLengthCompiles(t *testing.T) {
 	}
 }
 
-// TestGlobCountLimit verifies that a regular expression with up to eight
-// alternatives is compiled to plain wildcard patterns (globs), whichever regex
-// constructs produce the alternatives.
+// TestGlobCountLimit verifies that a regular expression is converted to simple
+// wildcard patterns (globs) only if at most eight patterns are needed. The
+// limit must apply equally to patterns that result from "|", from optional
+// groups, and from combining several groups.
 func TestGlobCountLimit(t *testing.T) {
 	const seven = "ab|cd|ef|gh|ij|kl|mn"
 	for expr, want := range map[string]int{
@@ -191,8 +192,9 @@ func TestRegexTokenLengthsMatchGoParser(t *testing.T) {
 	}
 }
 
-// TestIgnoreCaseKeepsAddressPatterns verifies that an address pattern still
-// matches after IgnoreCase, including in a host clause.
+// TestIPRangePatternStillMatchesWithIgnoreCase verifies that calling IgnoreCase
+// on a pattern from AddressIn does not break its IP range matching. The test
+// checks the pattern directly and in a DENY rule on the Host header.
 func TestIPRangePatternStillMatchesWithIgnoreCase(t *testing.T) {
 	ranges := []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")}
 	p := AddressIn(ranges...).IgnoreCase()

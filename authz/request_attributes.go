@@ -114,10 +114,12 @@ type FilterState interface {
 // spiffe://cluster.local/ns/shop/sa/web.
 const PeerPrincipal = "io.istio.peer_principal"
 
-// PeerDirectRemoteIP is the filter state key under which configuration from
-// istiod 1.30.8, 1.31.4, 1.32 and later expects the address of the tunnel's
-// client. That address is taken from [Request].DirectRemoteIP. The filter state
-// object is used only if that field is not set.
+// PeerDirectRemoteIP is the filter state key for the IP address of the HBONE
+// tunnel's client. RBAC configuration from istiod 1.30.8, 1.31.4, 1.32 and
+// later matches on this key.
+//
+// Policies that test the key use [Request].DirectRemoteIP. They read the filter
+// state itself only if that field is not set.
 const PeerDirectRemoteIP = "io.istio.peer_direct_remote_ip"
 
 // Metadata provides metadata by the name of the filter that wrote it. Its

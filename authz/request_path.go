@@ -8,17 +8,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// A requestPath is the normalized path of a request, as policies see it.
+// A normalizedRequestPath is the normalized path of a request, as policies see
+// it.
 type normalizedRequestPath struct {
 	parseState    pathParseState
 	pathWithQuery string // with the query; the :path pseudo-header
 	// path excludes the query and the fragment. It is the value that url_path
 	// and uri_template match.
 	path string
-	// alsoMatchUnnormalized reports whether the unnormalized Request.Path is
-	// tested as well. It is set if the two differ only in their escaping. For
-	// example, a caller may pass "/a b" where a listener produces "/a%20b", and
-	// policies may use either form.
+	// shouldAlsoMatchOriginalPath reports whether the unnormalized Request.Path
+	// is tested as well. It is set if the two differ only in their escaping.
+	// For example, a caller may pass "/a b" where a listener produces "/a%20b",
+	// and policies may use either form.
 	shouldAlsoMatchOriginalPath bool
 }
 
@@ -84,9 +85,12 @@ func equalUnescaped(a, b string) bool {
 	return errA == nil && errB == nil && textA == textB
 }
 
-// matchPath reports whether matchFunc returns true for the request path without
-// its query and fragment. The match mode r determines how an ambiguous path is
-// treated. In possibleMatch mode, an unknown path always matches.
+// matchPath reports whether matchFunc accepts the request path, without its
+// query and fragment.
+//
+// Rules that deny set r to possibleMatch. In that mode, an unknown path always
+// matches, and the alternative spellings in Request.OtherPaths are tried as
+// well.
 func (e *requestEvaluator) matchPath(r matchCertainty, matchFunc func(path string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
@@ -99,9 +103,12 @@ func (e *requestEvaluator) matchPath(r matchCertainty, matchFunc func(path strin
 	return r == possibleMatch && p.parseState == pathUnknown
 }
 
-// matchPathWithQuery reports whether matchFunc returns true for the request
-// path including its query. The match mode r determines how an ambiguous path
-// is treated. In possibleMatch mode, an unknown path always matches.
+// matchPathWithQuery reports whether matchFunc accepts the request path,
+// including its query string.
+//
+// Rules that deny set r to possibleMatch. In that mode, an unknown path always
+// matches, and the alternative spellings in Request.OtherPaths are tried as
+// well.
 func (e *requestEvaluator) matchPathWithQuery(r matchCertainty, matchFunc func(target string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {

@@ -5,10 +5,12 @@ import (
 	"testing"
 )
 
-// TestPoliciesMatchNormalizedPath verifies which form of the path policies see.
-// Each case has a request path and a policy pattern, in which a trailing "*"
-// means a prefix. The three results are for a DENY of the pattern, an ALLOW of
-// the pattern, and an ALLOW of everything except the pattern.
+// TestPoliciesMatchNormalizedPath verifies that policies match the normalized
+// request path. For example, /cart/../admin matches /admin and not /cart/*.
+//
+// In a case's pattern, a trailing "*" means a prefix match. Each case is
+// checked against three policies: one denies the pattern, one allows it, and
+// one allows everything except the pattern.
 func TestPoliciesMatchNormalizedPath(t *testing.T) {
 	for _, c := range []struct {
 		request, pattern        string
@@ -62,9 +64,9 @@ func TestPoliciesMatchNormalizedPath(t *testing.T) {
 
 func (r *Request) pathWithoutQuery() string { return r.pathFromTarget(r.Path) }
 
-// isAllowedByClause reports whether r is allowed by a set with action a and n
-// policies, the last of which consists of c. The other policies test unrelated
-// paths.
+// isAllowedByClause reports whether the request r is allowed by a policy with
+// the action a and the single clause c. The policy set is padded to n policies
+// with others that test unrelated paths. A large n makes the set use its index.
 func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 	policies := []Policy{{Name: "z", Permissions: []Clause{c}, Principals: []Clause{Always{}}}}
 	for i := 1; i < n; i++ {
@@ -77,9 +79,10 @@ func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 	return mustCompileSet(a, policies...).Decide(r).Allowed
 }
 
-// TestIndexFindsPathHeaderPolicies covers indexed policies that test the :path
-// header. It verifies that the index finds a policy for every form of the
-// request path that policies are matched against.
+// TestIndexFindsPathHeaderPolicies covers a policy set that is large enough to
+// be indexed and that matches on the :path header. The index must find the
+// matching policy whether it names the normalized path or another form that is
+// matched, such as the path as it was sent.
 func TestIndexFindsPathHeaderPolicies(t *testing.T) {
 	var policies []Policy
 	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {
@@ -129,10 +132,10 @@ func TestIgnoredPathParameters(t *testing.T) {
 	}
 }
 
-// TestDenyMatchesAlternativePaths covers Request.OtherPaths, the other ways in
-// which a backend might interpret the request path. It verifies that a DENY
-// policy and a path exclusion match any of these paths, while an ALLOW policy
-// matches only the request path itself.
+// TestDenyMatchesAlternativePaths verifies how policies use Request.OtherPaths,
+// which lists other ways in which a backend might read the request path. A DENY
+// policy must match if any of those paths matches, and so must an exclusion
+// such as notPaths. An ALLOW policy must consider only Request.Path.
 func TestDenyMatchesAlternativePaths(t *testing.T) {
 	template, err := ParseTemplate("/admin/*")
 	if err != nil {

@@ -87,12 +87,14 @@ func (p *Peer) spiffeID() (id string, ambiguous bool) {
 	return id, false
 }
 
-// UsePeerIdentity makes the chain use the client certificate in Request.Peer as
-// the client's identity whenever Request.FilterState contains no identity. By
-// default, the certificate is used only if FilterState is nil, because Envoy
-// treats certificates and filter state as independent. Chains from package
-// policyfile already have this setting. UsePeerIdentity must be called before
-// the chain is first used.
+// UsePeerIdentity makes the chain fall back to the client certificate in
+// Request.Peer if Request.FilterState contains no client identity. Call it
+// before the chain is first used. Chains from package policyfile already have
+// this setting.
+//
+// Without the setting, the certificate is used only if FilterState is nil. That
+// default follows Envoy, which treats certificates and filter state as
+// independent.
 func (c Chain) UsePeerIdentity() {
 	for _, stage := range c {
 		for _, set := range []*PolicySet{stage.Shadow, stage.Enforced} {
@@ -103,15 +105,18 @@ func (c Chain) UsePeerIdentity() {
 	}
 }
 
-// usesPeerCertificate reports whether the client certificate in r supplies the
-// identity if the filter state has no [PeerPrincipal].
+// usesPeerCertificate reports whether the client certificate of r may serve as
+// a fallback for the client's identity. The fallback is used if the filter
+// state has no [PeerPrincipal].
 func (s *PolicySet) usesPeerCertificate(r *Request) bool {
 	return r.Peer != nil && (s.usePeerIdentity || r.FilterState == nil)
 }
 
-// isIdentityUnknown reports whether policies must assume that the client of r
-// could have any identity, as opposed to having none. The result matters only
-// if the request's filter state has no [PeerPrincipal].
+// isIdentityUnknown reports whether the client of r has an undetermined
+// identity, as opposed to being anonymous. Policies must then assume that it
+// could be any identity. That is the case if r.PeerUnknown is set or the SPIFFE
+// ID in the client's certificate is ambiguous. The result is irrelevant if the
+// filter state has a [PeerPrincipal].
 func (s *PolicySet) isIdentityUnknown(r *Request) bool {
 	if r.PeerUnknown || !s.usesPeerCertificate(r) {
 		return r.PeerUnknown
@@ -145,10 +150,13 @@ func (h headerMap) Header(name string, i int) (string, bool) {
 // claims.
 const jwtMetadataNamespace = "envoy.filters.http.jwt_authn"
 
-// SetClaims sets the claims of a JWT that the caller has verified, for rules
-// about requestPrincipals and request.auth. Nil means that there is no token.
-// As in Istio, the claims "scope" and "permission" are split at spaces. Other
-// namespaces of r.Metadata stay available.
+// SetClaims stores the claims of a JWT in r.Metadata, where rules on
+// requestPrincipals and request.auth read them. The caller must have verified
+// the token. Pass nil if the request has no token. Other metadata in r.Metadata
+// is preserved.
+//
+// As in Istio, the claims "scope" and "permission" are split into lists at
+// spaces.
 //
 // SetClaims returns an error if the claims cannot be encoded as JSON. The
 // caller must then deny the request.

@@ -28,13 +28,14 @@ type Why struct {
 // useful in a log line.
 const maxListedAlternatives = 3
 
-// Why returns a short explanation of the decision for r. It examines at most
-// maxClauses policy clauses, and stops at the first policy that would exceed
-// this limit. The field Why.Looked reports how many policies it examined.
+// Why returns a short explanation of why the policies allow or deny the request
+// r.
 //
-// Unlike [PolicySet.Explain], Why has a cost limit that neither the policies
-// nor the request can raise. It evaluates each examined clause once or twice,
-// and abbreviates long lists of expected values to three.
+// Unlike [PolicySet.Explain], Why has a limited cost for any policies and any
+// request. It examines at most maxClauses policy clauses, and evaluates each of
+// them once or twice. It stops before a policy that would exceed the limit. The
+// Looked field of the result is the number of policies examined. Long lists of
+// expected values are abbreviated to three entries.
 func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	if s == nil {
 		return Why{Decision: Decision{Allowed: true}}
@@ -94,8 +95,8 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 	}
 }
 
-// countClauses returns the number of leaf clauses in p. It returns false if
-// there are more than limit.
+// countLeafClausesUpToLimit returns the number of leaf clauses in p. It returns
+// false if there are more than limit.
 func (p *compiledPolicy) countLeafClausesUpToLimit(limit int) (n int, ok bool) {
 	var walk func(Clause) bool
 	parts := func(list []Clause) bool {

@@ -9,8 +9,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// TestWhyReportsNearestPolicy verifies that Why explains a denial by the policy
-// that was closest to matching, regardless of its position in the set.
+// TestDenialExplanationNamesClosestPolicy verifies that Why explains a denial
+// by the policy that was closest to matching, regardless of its position in the
+// set.
 func TestDenialExplanationNamesClosestPolicy(t *testing.T) {
 	is := func(name string) Clause { return &Header{Name: name, Pattern: Exact("yes")} }
 	policy := func(name string, clauses ...Clause) Policy {
@@ -65,10 +66,10 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 	}
 }
 
-// TestReasonFormatting verifies the text of the reasons in a policy
-// explanation. The text must distinguish a boolean value from an expected
-// string, and must present an Or with one alternative as a plain list of
-// reasons.
+// TestReasonFormatting verifies the text that explains why a policy did not
+// match. If the policy expects the string "true" and the claim is a boolean,
+// the text must show "true (a boolean)". If an Or clause has only one operand,
+// its reasons must appear as a plain list, not as a choice.
 func TestReasonFormatting(t *testing.T) {
 	claim := func(v ValueTest) Clause { return &MetadataIs{Filter: "f", Path: []string{"k"}, Value: v} }
 	text := func(s string) ValueTest { return &ValueString{Exact(s)} }
@@ -111,9 +112,10 @@ func TestReasonFormatting(t *testing.T) {
 	}
 }
 
-// TestWhyRespectsClauseBudget verifies that PolicySet.Why keeps to its limit on
-// the number of examined clauses. It examines a policy only if all of the
-// policy's clauses, at any depth, fit in the remainder of the limit.
+// TestShortExplanationLimitsClausesExamined verifies that PolicySet.Why
+// examines no more clauses than its maxClauses argument allows. Nested clauses
+// count toward the limit. A policy that would exceed the limit must not be
+// examined at all.
 func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 	many := anyHeaderIsSetTo1(minIndexedOrOperands)
 	for name, c := range map[string]struct {
@@ -159,10 +161,10 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 	}
 }
 
-// TestWhyAbbreviatesAlternatives verifies that PolicySet.Why shortens a long
-// list of expected values to three and a count of the rest. A list of four is
-// printed in full, instead of ending in "1 more". PolicySet.Explain lists all
-// values.
+// TestShortExplanationTruncatesExpectedValueList verifies that PolicySet.Why
+// shortens five or more expected values to the form `"0" or "1" or "2" or 2
+// more`. Four values must be printed in full, and PolicySet.Explain must never
+// shorten the list.
 func TestShortExplanationTruncatesExpectedValueList(t *testing.T) {
 	for n, want := range map[int]string{
 		2: `"0" or "1"`,

@@ -64,7 +64,7 @@ func simplifyClauses(parts []Clause) ([]Clause, error) {
 	return simple, nil
 }
 
-// isNil reports whether v is nil or holds a nil pointer.
+// isNilOrNilPointer reports whether v is nil or holds a nil pointer.
 func isNilOrNilPointer(v any) bool {
 	x := reflect.ValueOf(v)
 	return !x.IsValid() || x.Kind() == reflect.Pointer && x.IsNil()
@@ -75,8 +75,8 @@ func isMatchAllClause(c Clause) bool {
 	return ok
 }
 
-// simplifyLeaf validates the leaf clause c and returns a copy of it, so that
-// the caller may modify the original afterward.
+// validateAndCopyLeafClause validates the leaf clause c and returns a copy of
+// it, so that the caller may modify the original afterward.
 func validateAndCopyLeafClause(c Clause) (Clause, error) {
 	switch c := c.(type) {
 	case *Header:

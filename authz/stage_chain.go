@@ -82,9 +82,10 @@ func (c Chain) Decide(r *Request) Verdict {
 	return v
 }
 
-// applyStage evaluates the policies of s, the i-th authorization filter of a
-// chain, for the request r and records the result in v. It reports whether the
-// request continues to the next filter.
+// evaluateAuthzFilter evaluates one RBAC filter of a [Chain] for the request r
+// and updates v with the result. The argument s holds the filter's enforced and
+// dry-run policies, and i is its index in the chain. evaluateAuthzFilter
+// returns false if the filter denies the request.
 func (v *Verdict) evaluateAuthzFilter(i int, s *Stage, r *Request) bool {
 	if s.Shadow != nil {
 		d := s.Shadow.decide(r)
@@ -120,8 +121,10 @@ type ChainExplanation struct {
 	Stages  []StageExplanation `json:"stages"`
 }
 
-// A StageExplanation explains the result of one [Stage]. Shadow or Enforced is
-// nil if the stage has no such policy set.
+// A StageExplanation explains how one RBAC filter of a [Chain] evaluated a
+// request. Enforced covers the filter's enforced policies, and Shadow covers
+// its dry-run or CUSTOM policies. Either field is nil if the filter has no such
+// policies.
 type StageExplanation struct {
 	Provider string       `json:"provider,omitempty"`
 	Shadow   *Explanation `json:"shadow,omitempty"`

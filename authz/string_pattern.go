@@ -61,13 +61,13 @@ func Regex(expr string) (Pattern, error) {
 	return Pattern{matchOp: opRegex, textToMatch: expr, regex: x}, nil
 }
 
-// AddressIn returns a pattern that matches the string form of an IP address in
+// AddressIn returns a pattern that matches a string if it is an IP address in
 // one of the given ranges.
 //
-// An IPv4-mapped address such as ::ffff:10.0.0.1 is ambiguous, because only
-// some consumers treat it as 10.0.0.1. It is a certain match, as needed to
-// allow a request, only if it is in a range as written. It is a possible match,
-// which is enough to deny a request, if its IPv4 form is in a range.
+// An IPv4-mapped address such as ::ffff:10.0.0.1 is handled conservatively,
+// because only some software treats it as 10.0.0.1. A rule that allows requests
+// tests only the IPv6 address as written. A rule that denies requests also
+// tests the IPv4 form.
 func AddressIn(ranges ...netip.Prefix) Pattern {
 	return Pattern{matchOp: opAddressInRanges, textToMatch: fmt.Sprint(ranges), addressRanges: slices.Clone(ranges)}
 }
@@ -83,9 +83,10 @@ func (p Pattern) IgnoreCase() Pattern {
 	return p
 }
 
-// caseInsensitive returns a case-insensitive version of p, even if p is a
-// regular expression. It returns nil if p already ignores case or no such
-// version can be compiled.
+// caseInsensitive returns a copy of p that ignores case. Unlike
+// [Pattern.IgnoreCase], it also converts regular expressions. It returns nil if
+// p already ignores case, if p matches IP ranges, or if the converted
+// expression is too long to compile.
 func (p Pattern) caseInsensitive() *Pattern {
 	switch {
 	case p.ignoreCase || p.matchOp == opAddressInRanges:

@@ -7,19 +7,22 @@ import (
 	"strings"
 )
 
-// A Template is a URI path template, as in
-// envoy.extensions.path.match.uri_template.v3. It consists of literal segments
-// and wildcards. "*" matches one non-empty segment, and "**" matches zero or
-// more characters, including slashes. "{name=*}" and "{name}" are named forms
-// of "*"; the name matters only for path rewriting. A Template is immutable.
+// A Template is a path pattern in the syntax of Envoy's URI templates
+// (envoy.extensions.path.match.uri_template.v3), such as /users/*/files/**. A
+// Template is immutable.
+//
+//   - "*" matches one non-empty segment.
+//   - "**" matches zero or more characters, including slashes.
+//   - "{name}" and "{name=*}" match like "*". The name is used only for path
+//     rewriting.
 //
 // As in Envoy, wildcards match only the characters that RFC 3986 allows in a
-// path segment. If the listener does not normalize paths, /a|b therefore
-// matches neither an allow nor a deny by template.
+// path segment. For example, "/*" does not match the unnormalized path /a|b, in
+// either an ALLOW or a DENY policy.
 type Template struct {
 	text string
-	// leadingLiteralsAndWildcards is matched against the start of the path. It
-	// consists of literals, which include their slashes, and "*" wildcards.
+	// pathPrefixTokens is matched against the start of the path. It consists of
+	// literals, which include their slashes, and "*" wildcards.
 	// hasMultiSegmentWildcard reports whether "**" follows it. suffix is the
 	// literal that must end the path.
 	pathPrefixTokens        []string
@@ -142,9 +145,10 @@ func ParseTemplate(text string) (Template, error) {
 	return newTemplate(text, parts)
 }
 
-// newTemplate builds the Template for the source string text from its parsed
-// literals and wildcards. It splits them into those that are matched from the
-// start of a path and a literal suffix.
+// newTemplate builds a Template from parts, the sequence of literals and
+// wildcards that was parsed from the template string text. The parts before a
+// "**" wildcard are matched from the start of a path. The parts after it must
+// be literals, and become the suffix that the path must end with.
 func newTemplate(text string, parts []string) (Template, error) {
 	t := Template{text: text}
 	parts = mergeAdjacentLiterals(parts)

@@ -8,8 +8,8 @@ import (
 // The tests in this file verify that a request can make a decision about as
 // slow as evaluating all policies, but not orders of magnitude slower.
 
-// countingAttributes implements Headers and FilterState, and counts the calls
-// to each.
+// attributeLookupCounter implements Headers and FilterState, and counts the
+// calls to each.
 type attributeLookupCounter struct {
 	fakeHeaders
 	fakeFilterState
@@ -89,10 +89,10 @@ func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 	}
 }
 
-// TestSeveralRepeatedHeadersDoNotMultiplyLookups verifies that the lines of
-// different headers do not multiply the search cost. Without the step limit,
-// the index would try 10^12 combinations of lines before it found that no
-// policy matches the path.
+// TestRepeatedHeadersDoNotCauseExponentialSearch verifies that a request with
+// 12 headers of 10 values each is evaluated quickly. No policy matches the
+// request's path. If the policy index did not limit its work, it would try all
+// 10^12 combinations of header values to find that out.
 func TestRepeatedHeadersDoNotCauseExponentialSearch(t *testing.T) {
 	const headers, lines = 12, 10
 	request := &Request{HTTP: true, Path: "/none", Headers: fakeHeaders{}}

@@ -17,8 +17,8 @@ import (
 //go:embed all:waypoint
 var chartFiles embed.FS
 
-// Waypoint returns the files of the waypoint chart, rooted at the chart's
-// directory.
+// WaypointChartFS returns the files of the waypoint chart, rooted at the
+// chart's directory.
 func WaypointChartFS() fs.FS {
 	sub, err := fs.Sub(chartFiles, "waypoint")
 	if err != nil {

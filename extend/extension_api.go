@@ -116,34 +116,39 @@ type Reply struct {
 	RateLimited bool
 }
 
-// Middleware returns an extension that runs net/http middleware. The
-// middleware's next handler runs the rest of the waypoint's filters and
-// forwards the request to the endpoint. name must consist of lowercase letters,
-// digits and hyphens; otherwise Middleware panics.
+// Middleware returns a waypoint extension that runs standard net/http
+// middleware on each request. A WasmPlugin resource enables the extension by
+// its name. The name must consist of lowercase letters, digits and hyphens;
+// otherwise Middleware panics.
 //
-// configure is called once for each WasmPlugin, with the plugin's pluginConfig
-// decoded into a C by encoding/json. The plugin is rejected if pluginConfig has
-// an unknown key, if C has a method Validate() error that returns an error, or
-// if configure panics.
+// The function configure creates the middleware. It is called once for each
+// WasmPlugin, and receives the plugin's pluginConfig, decoded into a C by
+// encoding/json. The plugin is rejected if pluginConfig has an unknown key or
+// if configure panics. If C has a method Validate() error, the plugin is also
+// rejected when that method fails.
 //
-// A response that the middleware writes without calling next is buffered and
-// sent when the middleware returns. If it exceeds 1 MiB, the client receives a 500.
-// The middleware sees the endpoint's response body if it wraps the
-// ResponseWriter. A panic causes a 500 for that request only.
+// The middleware's next handler runs the waypoint's remaining filters and
+// forwards the request to the upstream endpoint. The middleware may call next
+// at most once, from any goroutine, with a context derived from the request's.
+// To see the response body, wrap the ResponseWriter.
 //
-// The request's context is canceled when the request ends. If the request is
-// traced, the context holds the waypoint's span, so OpenTelemetry
+// If the middleware writes a response without calling next, the response is
+// buffered until the middleware returns. If that response exceeds 1 MiB, the
+// client receives a 500 instead. A panic in the middleware causes a 500 for
+// that request only.
+//
+// The request's context is canceled when the request ends. For a traced
+// request, the context holds the waypoint's span, so OpenTelemetry
 // instrumentation creates child spans with the global TracerProvider.
 //
-// next may be called at most once, from any goroutine, with a context derived
-// from the request's. The proxy stops waiting for the endpoint when that
-// context's deadline passes or when the middleware returns before next does, so
-// [http.TimeoutHandler] works.
+// [http.TimeoutHandler] is supported. The proxy stops waiting for the endpoint
+// when the context passed to next reaches its deadline, or when the middleware
+// returns before next does.
 //
 // If the endpoint's response is truncated, next panics with
-// [http.ErrAbortHandler], as httputil.ReverseProxy does. On a goroutine that
-// the middleware started, next returns instead. In both cases the client sees a
-// failure.
+// [http.ErrAbortHandler], as httputil.ReverseProxy does. If next runs on a
+// goroutine that the middleware started, it returns instead of panicking. In
+// both cases the client sees a failure.
 func Middleware[C any](name string, configure func(C) func(http.Handler) http.Handler) Extension {
 	return newExtension(name, func(c C) (*Instance, error) {
 		m := configure(c)
@@ -154,11 +159,14 @@ func Middleware[C any](name string, configure func(C) func(http.Handler) http.Ha
 	})
 }
 
-// Filter returns an extension that sees only request and response headers,
-// which is the cheapest kind of filter. WasmPlugins refer to it by the given
-// name. The function configure is called once for each WasmPlugin, with the
-// decoded pluginConfig, and returns the filter's callbacks. See [Middleware]
-// for the rules on names and configuration errors.
+// Filter returns a waypoint extension that runs callbacks on request and
+// response headers. It has no access to bodies, which makes it the cheapest
+// kind of extension.
+//
+// A WasmPlugin resource enables the extension by its name. The function
+// configure is called once for each such WasmPlugin. It receives the decoded
+// pluginConfig and returns the callbacks. See [Middleware] for valid names and
+// for how invalid configuration is rejected.
 func Filter[C any](name string, configure func(C) Hooks) Extension {
 	return newExtension(name, func(c C) (*Instance, error) { return &Instance{Hooks: configure(c)}, nil })
 }

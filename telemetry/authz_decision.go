@@ -71,8 +71,10 @@ func (v *Verdict) Result() string {
 	return "denied"
 }
 
-// Field returns the value of the key name in the [AuthzNamespace] metadata, or
-// "" if the key is absent.
+// Field returns one detail of the authorization decision, selected by name,
+// such as "policy", "rule", "action" or "result". These names are the keys of
+// the dynamic metadata in [AuthzNamespace]. Field returns "" if the name is
+// unknown or the detail has no value.
 func (a *Authz) Field(name string) string {
 	if a.Verdict == nil {
 		return ""

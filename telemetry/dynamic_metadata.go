@@ -13,7 +13,7 @@ import (
 // instead.
 const FailureNamespace = "failure"
 
-// failureMetadataValue returns the value of the key name in the
+// failureFieldByMetadataKey returns the value of the key name in the
 // [FailureNamespace] metadata for f, or "" if there is no such key.
 func failureFieldByMetadataKey(f *failures.Failure, name string) string {
 	switch name {
@@ -35,14 +35,15 @@ func failureAsDynamicMetadata(f *failures.Failure) *structpb.Struct {
 	return s
 }
 
-// hasBuiltinMetadataNamespace reports whether r has dynamic metadata that the
-// proxy itself provides under the given namespace. Only [AuthzNamespace] and
-// [FailureNamespace] are provided by the proxy.
+// hasBuiltinMetadataNamespace reports whether namespace is one of the proxy's
+// two built-in dynamic metadata namespaces and has data for this request.
+// [AuthzNamespace] has data if an authorization decision was made.
+// [FailureNamespace] has data if the request failed.
 func (r *Record) hasBuiltinMetadataNamespace(namespace string) bool {
 	return namespace == AuthzNamespace && r.Authz.Verdict != nil || namespace == FailureNamespace && r.Failure != nil
 }
 
-// builtinMetadataNamespace returns the contents of the metadata namespace
+// authzOrFailureDynamicMetadata returns the contents of the metadata namespace
 // [AuthzNamespace] or [FailureNamespace]. The caller must have checked
 // hasBuiltinMetadataNamespace.
 func (r *Record) authzOrFailureDynamicMetadata(namespace string) *structpb.Struct {

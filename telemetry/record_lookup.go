@@ -56,16 +56,20 @@ func (r *Record) RequestHeader(name string) (string, bool) {
 	return getHeader(r.RequestHeaders, name)
 }
 
-// FirstLine is an optional interface for a [Headers] implementation that can
-// return only the first value of a repeated header. %REQ(…)% and the related
-// operators print that value.
+// FirstLine is an optional interface for implementations of [Headers]. Its
+// method returns only the first value of a repeated header, instead of all
+// values joined. Access log operators such as %REQ(name)% print that first
+// value.
 type FirstLine interface {
 	First(name string) (value string, ok bool)
 }
 
 // First returns the first value of the named header in h, and reports whether
-// the header is present. If h does not implement [FirstLine], First returns the
-// result of h.Get, which may join several values. h may be nil.
+// the header is present. h may be nil.
+//
+// Separating the values of a repeated header requires h to have a First method
+// (the [FirstLine] interface). Without it, First returns the result of h.Get,
+// which may be all values joined.
 func First(h Headers, name string) (string, bool) {
 	if f, ok := h.(FirstLine); ok {
 		return f.First(name)
@@ -169,9 +173,11 @@ func (r *Record) filterStateAddress(key string) (netip.AddrPort, bool) {
 	return a, err == nil
 }
 
-// StateIsAddress reports whether the filter state object with the given key is
-// an address. An address object has the fields ip and port and a string form.
-// It has no protobuf form for %FILTER_STATE(key:TYPED)%.
+// StateIsAddress reports whether key is one of the Envoy filter state keys
+// whose value is an IP address and port, such as
+// envoy.filters.listener.original_dst.local_ip. Such a value can be printed as
+// a string or through its fields "ip" and "port". It cannot be printed with
+// %FILTER_STATE(key:TYPED)%, because it has no protobuf form.
 func StateIsAddress(key string) bool {
 	switch key {
 	case "envoy.filters.listener.original_dst.local_ip", "envoy.filters.listener.original_dst.remote_ip",
@@ -200,10 +206,12 @@ func (r *Record) StateField(key, name string) (string, bool) {
 	return r.FilterState.Field(key, name)
 }
 
-// StatePeer returns the workload that a filter state key refers to: the
-// client's for the downstream peer keys, and the endpoint's for the upstream
-// peer keys. For any other key, isPeer is false. peer is nil if the workload is
-// unknown.
+// StatePeer returns the workload metadata that Istio stores under a filter
+// state key. It returns the client's workload for "downstream_peer" and its
+// aliases, and the endpoint's workload for "upstream_peer" and its aliases.
+//
+// The result isPeer is false for all other keys. The result peer is nil if the
+// workload is unknown.
 func (r *Record) StatePeer(key string) (peer *Peer, isPeer bool) {
 	switch key {
 	case "downstream_peer", "downstream_peer_obj", "wasm.downstream_peer":

@@ -2,11 +2,13 @@ package telemetry
 
 import "strings"
 
-// CalledService returns the host name of the Service that the client called. A
-// route can send the request to a different Service; see
-// [Record.BackendService]. For traffic that is addressed to a workload, it
-// returns the name of the filter chain, or the destination address if no chain
-// matched.
+// CalledService returns the host name of the Service that the client addressed.
+// It can differ from [Record.BackendService], the Service that a route
+// forwarded the request to.
+//
+// If the client addressed a pod instead of a Service, CalledService returns the
+// filter chain's name. If no filter chain matched, it returns the destination
+// IP address.
 func (r *Record) CalledService() string {
 	// istiod names a Service's filter chain "inbound-vip|80|http|HOST".
 	if i := strings.LastIndexByte(r.FilterChain, '|'); i >= 0 {

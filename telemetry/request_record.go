@@ -86,7 +86,8 @@ const MalformedGRPC GRPCStatus = -1
 // GRPC returns the GRPCStatus for the given gRPC status code.
 func GRPC(code uint32) GRPCStatus { return GRPCStatus(code) + 1 }
 
-// Code returns the gRPC status code. ok is false if the status is missing or
+// Code returns the numeric gRPC status code of a response, such as 0 for OK.
+// The result ok is false if the response's grpc-status was missing or
 // malformed.
 func (s GRPCStatus) Code() (code int, ok bool) { return int(s) - 1, s > 0 }
 
@@ -104,15 +105,14 @@ func MillisOf(d time.Duration) Millis { return Millis{max(d, 0), true} }
 // Get returns the duration and reports whether it is present.
 func (m Millis) Get() (time.Duration, bool) { return m.duration, m.isPresent }
 
-// A Record describes one completed HTTP request or TCP connection.
+// A Record holds the data that access logs, metrics and traces use to describe
+// one completed HTTP request or TCP connection. A zero field means that the
+// value is unknown, unless the field's comment states otherwise.
 //
-// A zero field means that the value is unknown, unless the field's comment
-// states otherwise.
-//
-// The owner of a Record reuses it by resetting it to Record{} and filling it in
-// again. A function that receives a Record retains no part of it after
-// returning, except for the [Peer] and [Service] pointers. The values that
-// those point to must therefore never change.
+// Records are reused: the owner resets one to Record{} and fills it in again. A
+// function that receives a Record must therefore not retain any part of it
+// after returning. The [Peer] and [Service] pointers are exceptions and may be
+// retained, so the values that they point to must never be modified.
 type Record struct {
 	// Start is the time at which the first byte of the request or connection
 	// arrived.

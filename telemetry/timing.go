@@ -10,7 +10,9 @@ type RelativeTime time.Duration
 // At returns the RelativeTime that is d after Record.Start.
 func At(d time.Duration) RelativeTime { return RelativeTime(max(d, 0) + 1) }
 
-// Before returns the RelativeTime that is d before Record.Start.
+// Before returns the timestamp of an event that happened the duration d before
+// the request started (Record.Start). The result is always negative, so it is
+// never confused with the zero value, which means unknown.
 func Before(d time.Duration) RelativeTime {
 	return min(encodedZeroOffsetFromRequestStart-RelativeTime(d), -1)
 }
@@ -35,10 +37,14 @@ func (m RelativeTime) After(since RelativeTime) Millis {
 	return MillisOf(time.Duration(m - since))
 }
 
-// Timing holds the times of the events in a request or connection. The names in
-// parentheses are the time points of %COMMON_DURATION(from:to)%. The first byte
-// received from the client (DS_RX_BEG) is Record.Start. For a request that was
-// retried, the upstream times are those of the last attempt.
+// Timing holds the timestamps of the events in a request or connection,
+// relative to Record.Start. Record.Start itself is the arrival of the client's
+// first byte. If a request was retried, the upstream timestamps are those of
+// the last attempt.
+//
+// The field comments give each event's name in parentheses, such as DS_RX_END.
+// Use those names in the access log operator %COMMON_DURATION(from:to)%. The
+// name of Record.Start is DS_RX_BEG.
 type Timing struct {
 	// TunnelStart (TUNNEL_BEG) is when the CONNECT request of the enclosing
 	// tunnel arrived. It is set only for the first request in a tunnel, because
@@ -77,11 +83,13 @@ type Timing struct {
 	DownstreamFirstTx, DownstreamLastTx RelativeTime
 }
 
-// relativeTimeAtStart is Record.Start expressed as a RelativeTime.
+// encodedZeroOffsetFromRequestStart is Record.Start expressed as a
+// RelativeTime.
 const encodedZeroOffsetFromRequestStart RelativeTime = 1
 
-// A Hop is one named phase of a request, such as connecting to the endpoint.
-// See [Record.Hops].
+// A Hop is a named time interval in the processing of a request, such as the
+// time spent connecting to the endpoint. It is not a network hop. [Record.Hops]
+// returns the intervals of a request.
 type Hop struct {
 	Name     string
 	From, To RelativeTime

@@ -54,7 +54,7 @@ func (s *Server) ReopenLogs() error { return s.telemetry.logFiles.Reopen() }
 // subscribe.
 func (s *Server) LiveRequestTap() *tap.Tap { return &s.telemetry.liveRequestTap }
 
-// Registry returns the metrics registry.
+// MetricsRegistry returns the metrics registry.
 func (s *Server) MetricsRegistry() *metrics.Registry { return s.telemetry.metricsRegistry }
 
 // Node returns the xDS node that identifies this proxy to istiod.

@@ -17,9 +17,10 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// TestDestinationLabelsFromBaggage verifies that an endpoint unknown to
-// workload discovery is identified by the baggage header from its proxy, if
-// propagate_response_headers is set. It covers HTTP/1.1 and HTTP/2, on new and
+// TestDestinationLabelsFromBaggage covers an endpoint that is missing from
+// workload discovery. If the setting propagate_response_headers is enabled, the
+// destination labels in metrics must be read from the baggage header that the
+// endpoint's proxy sends. The test uses HTTP/1.1 and HTTP/2, on both new and
 // reused connections.
 func TestDestinationLabelsFromBaggage(t *testing.T) {
 	for _, propagate := range []bool{true, false} {

@@ -148,10 +148,11 @@ func liveHeapAndStackBytes() int64 {
 	return read("/gc/heap/live:bytes") - allocated + read("/memory/classes/heap/stacks:bytes")
 }
 
-// TestFiltersStayWithinTheMemoryBudget verifies that the proxy fails requests
-// whose bodies exceed its memory limit for buffered data, and frees all memory
-// when the clients disconnect. The senders transmit 64 MB of bodies and stall
-// just before the end. The memory limit is the one for a 64 MiB pod.
+// TestFiltersStayWithinTheMemoryBudget verifies that filters that buffer bodies
+// respect the proxy's memory limit. Clients or backends send 64 MB of bodies in
+// total and stall just before the end. The proxy has the 16 MiB buffer limit
+// that it would use in a 64 MiB pod. It must fail the requests that exceed the
+// limit, and free all memory when the clients disconnect.
 func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 	const clients, size, budget = 64, 1_000_000, 16 << 20
 	// For the transcoder, the upload starts like a JSON array and the download

@@ -20,14 +20,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestAbortedRequestsDoNotAffectOthers verifies that every request of a
-// well-behaved client gets the correct response while other traffic misbehaves.
-// Other clients abort at random moments, and backends respond early, late, in
-// chunks or not at all. Meanwhile, xDS pushes change the filter chain, so the
-// proxy reevaluates all in-flight requests.
+// TestAbortedRequestsDoNotAffectOthers verifies that a well-behaved client
+// always gets correct responses while other clients abort their requests at
+// random. Backends respond early, late, in chunks or not at all. Meanwhile, xDS
+// pushes change the filter chain, which makes the proxy check all in-flight
+// requests against the new configuration.
 //
-// Clients could affect each other because they share the connection to a pod,
-// and pods count stream resets.
+// The risk is that all clients share one HTTP/2 connection to a pod, and the
+// pod limits the stream resets on that connection.
 func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	backend := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -117,8 +117,8 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessi
 	}
 }
 
-// admissionResultFromLocalReply returns the admission result for a response
-// that the waypoint generated itself.
+// classifyLocalReply returns the admission result for a response that the
+// waypoint generated itself.
 func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
 	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
 		return sessionDenied
@@ -126,8 +126,8 @@ func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
 	return sessionGotLocalReply
 }
 
-// probeAdmission determines whether the waypoint allowed the session s by
-// sending a line on it. If the line is echoed, it returns s and
+// checkAllowedByEchoing determines whether the waypoint allowed the session s
+// by sending a line on it. If the line is echoed, it returns s and
 // sessionAdmitted. Otherwise it closes s and returns sessionDenied.
 func (s *echoSession) checkAllowedByEchoing() (*echoSession, sessionAdmissionResult) {
 	if s.echo() != nil {
@@ -144,8 +144,9 @@ func (s *echoSession) closeIfOpen() {
 	}
 }
 
-// echo sends a line and reads it back. If s is a request that is awaiting its
-// response, echo completes the request.
+// echo writes a line to the echo server and reads the line back. If s is an
+// HTTP request whose response has not started, echo reads the line from the
+// response, which completes the request.
 func (s *echoSession) echo() error {
 	defer time.AfterFunc(10*time.Second, s.close).Stop()
 	if _, err := io.WriteString(s.w, "ping\n"); err != nil {

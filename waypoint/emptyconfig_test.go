@@ -14,11 +14,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// TestEmptyConfigurationIsDeferred simulates an istiod that has lost its state
-// and removes all listeners or all clusters. The proxy must keep serving and
-// report the situation in the log and a metric. Resources that istiod restores
-// are applied. If they are still missing after a reconnect, the removal takes
-// effect.
+// TestEmptyConfigurationIsDeferred verifies that the proxy keeps serving when
+// istiod loses its state and removes all listeners or all clusters. The proxy
+// must report the removal in the log and in a metric. If istiod sends resources
+// again, the proxy applies them. If the resources are still missing after the
+// proxy reconnects to istiod, the proxy applies the removal.
 func TestEmptyConfigurationIsDeferred(t *testing.T) {
 	t.Parallel() // mostly waits
 	for what, typeURL := range map[string]string{

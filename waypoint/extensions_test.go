@@ -105,9 +105,10 @@ func newMiddlewareExtension(
 	})
 }
 
-// TestExtensionIsConfiguredOnce verifies that an extension is reconfigured only
-// when its own configuration changes. While the reconfiguration is in progress,
-// the previous version serves requests and other Services are updated.
+// TestExtensionReconfiguredOnlyWhenItsConfigChanges verifies that an extension
+// is reconfigured only when its own configuration changes. While the
+// reconfiguration is in progress, the previous version serves requests and
+// other Services are updated.
 func TestExtensionReconfiguredOnlyWhenItsConfigChanges(t *testing.T) {
 	var calls atomic.Int32
 	release := make(chan struct{})
@@ -158,9 +159,10 @@ type panickingCollector struct{ prometheus.Collector }
 
 func (panickingCollector) Collect(chan<- prometheus.Metric) { panic("broken collector") }
 
-// wasmFilter returns the configuration of a Wasm filter that loads its module
-// from the given data source. The argument name is both the plugin's name and
-// its configuration string, which the test plugin uses as its greeting.
+// wasmFilter returns an xDS Wasm filter configuration that loads its module
+// from the data source code. The argument name is used both as the plugin's
+// name and as its configuration string. The test plugin uses that string as its
+// greeting.
 func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: name, Configuration: mustPackAny(wrapperspb.String(name)),
@@ -197,9 +199,9 @@ func startWasmModuleServer(t *testing.T) (url string, requested, release chan st
 	return server.URL, requested, release
 }
 
-// TestWasmPluginRunsOnlyForItsService configures two ports with plugins that
-// have the same filter name. It verifies that a port that is loading its next
-// module runs its own previous plugin and not the other port's.
+// TestWasmPluginRunsOnlyForItsService tests two ports whose Wasm plugins have
+// the same filter name. While one port is downloading a new module, it must
+// keep running its own previous plugin, and never the other port's plugin.
 func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 	url, requested, _ := startWasmModuleServer(t)
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
@@ -245,9 +247,9 @@ func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 	}
 }
 
-// TestNotReadyWhileWasmModuleLoads verifies that the pod becomes ready only
-// after its Wasm module has loaded, even if the download outlasts the timeouts
-// for all other resources.
+// TestNotReadyWhileWasmModuleLoads verifies that the proxy does not report
+// ready until its Wasm module has loaded. This must hold even if the download
+// takes longer than the proxy would wait for any other resource.
 func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
 	t.Parallel()
 	url, requested, release := startWasmModuleServer(t)
@@ -295,7 +297,7 @@ func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 	})
 }
 
-// TestPluginHoldsHeadersUntilBody verifies that, with
+// TestRequestDeniedByWasmBodyCheckNeverReachesUpstream verifies that, with
 // allow_on_headers_stop_iteration, a request that the plugin denies because of
 // its body never reaches the upstream.
 func TestRequestDeniedByWasmBodyCheckNeverReachesUpstream(t *testing.T) {

@@ -19,10 +19,11 @@ import (
 // server streams to a client.
 const streamMessageBytes = 32 << 10
 
-// TestPingsStayBelowGRPCServerLimit verifies that the proxy's PINGs do not make
-// a gRPC server close the connection. With default settings, a server closes
-// connections that get too many PINGs while it is not sending. That happens
-// when it has sent a snapshot and the client is still reading it slowly.
+// TestPingsStayBelowGRPCServerLimit verifies that the proxy sends few enough
+// HTTP/2 PINGs for a gRPC server with default settings. Such a server closes
+// the connection if it gets too many PINGs while it is not sending data. The
+// risk arises when the server has finished sending a large response, and a slow
+// client is still reading it from the proxy.
 func TestPingsStayBelowGRPCServerLimit(t *testing.T) {
 	t.Parallel()
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {

@@ -13,9 +13,9 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// TestBufferingLuaScriptSurvivesPush verifies that a script that requires a
-// request body runs only once per request, so that a push does not fail the
-// request.
+// TestBufferingLuaScriptSurvivesPush tests a configuration push during a
+// request whose body a Lua script has read. The push must not run the script a
+// second time, which would fail the request.
 func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived, pushed := make(chan bool), make(chan bool)

@@ -108,10 +108,10 @@ func doRequest(t *testing.T, c *http.Client, method, url, body string) (int, str
 	return resp.StatusCode, string(b)
 }
 
-// writeErrorIgnoringConn is a connection whose writes always succeed. If the
-// proxy responds during an upload and closes the connection, net/http returns
-// either the response or the write error, whichever it sees first. A connection
-// that really failed still fails the next read.
+// writeErrorIgnoringConn is a connection whose Write never returns an error. It
+// makes tests deterministic when the proxy responds and closes the connection
+// during an upload. Without it, net/http could return the write error instead
+// of the response. A broken connection is still detected by the next Read.
 type writeErrorIgnoringConn struct{ net.Conn }
 
 func (c writeErrorIgnoringConn) Write(b []byte) (int, error) {

@@ -41,8 +41,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// A testMesh is the environment of a waypoint in these tests. It provides a
-// scripted control plane with a real ADS stream, a CA, clients with
+// A fakeMeshEnvironment is the environment of a waypoint in these tests. It
+// provides a scripted control plane with a real ADS stream, a CA, clients with
 // certificates, and pods behind HBONE terminators. Pod addresses are virtual,
 // and Config.Dialer maps them to loopback sockets.
 type fakeMeshEnvironment struct {

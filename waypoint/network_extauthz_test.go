@@ -41,11 +41,11 @@ func (a *fakeAuthorizer) Check(context.Context, *authv3.CheckRequest) (*authv3.C
 	return &authv3.CheckResponse{Status: &status.Status{Code: int32(code)}}, nil
 }
 
-// TestNewExtAuthzChecksOpenTunnels verifies that a network ext_authz filter
-// that is added by an xDS push checks each open tunnel before the tunnel's next
-// request. The test adds the filter both to the Service's HTTP filter chain and
-// to the chain that terminates CONNECT. The ext_authz service is called only
-// once, however many pushes follow.
+// TestExtAuthzAddedByPushAppliesToOpenTunnels verifies that a network ext_authz
+// filter that is added by an xDS push checks each open tunnel before the
+// tunnel's next request. The test adds the filter both to the Service's HTTP
+// filter chain and to the chain that terminates CONNECT. The ext_authz service
+// is called only once, however many pushes follow.
 func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 	for name, listener := range map[string]string{
 		"in front of HTTP": "main_internal", "in front of the CONNECT": "connect_terminate",

@@ -20,9 +20,10 @@ import (
 type peerResolver struct {
 	workloadTable   *wds.Table
 	peersByWorkload sync.Map // *wds.Workload -> *telemetry.Peer
-	// peersByMetadata caches the peers parsed from istiod's endpoint metadata
-	// and from other proxies' baggage headers. It maps [hbone.PeerInfo] to
-	// *telemetry.Peer, and is cleared whenever the workloads change.
+	// parsedPeerMetadataCache caches the peers parsed from istiod's endpoint
+	// metadata and from other proxies' baggage headers. It maps
+	// [hbone.PeerInfo] to *telemetry.Peer, and is cleared whenever the
+	// workloads change.
 	parsedPeerMetadataCache sync.Map
 }
 

@@ -272,9 +272,10 @@ func (s *Server) collectUnappliedConfigCount(emit promfunc.EmitFunc) {
 	emit(count[problems.ConfigFailsClosed], string(problems.ServesNone))
 }
 
-// maxUnappliedConfigSeries limits the number of time series of the metric
-// waypoint_config_behind_seconds, which reports how long a configuration update
-// has not been applied. A single misconfiguration can affect all services.
+// maxStaleConfigMetricSeries limits the cardinality of the metric
+// waypoint_config_behind_seconds. The metric has one time series for each
+// resource whose latest update the proxy has not applied. Without a limit, one
+// misconfiguration could create a series for every Service.
 const maxStaleConfigMetricSeries = 100
 
 func (s *Server) collectUnappliedConfigAge(emit promfunc.EmitFunc) {

@@ -26,7 +26,7 @@ import (
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
 )
 
-// A featureSupportKind classifies a configFeature by how the waypoint handles
+// A configSupportLevel classifies a listenerSetting by how the waypoint handles
 // it.
 type configSupportLevel uint8
 
@@ -37,7 +37,7 @@ const (
 	featureInvalid                        // Envoy would also reject it
 )
 
-// A configFeature is a filter, route or setting from which the tests build
+// A listenerSetting is a filter, route or setting from which the tests build
 // random listener configurations. A network filter applies to both the HTTP
 // port and the TCP port of a test Service. Other features apply only to the
 // HTTP port.
@@ -49,8 +49,10 @@ type listenerSetting struct {
 	effectOnInFlightRequests pushEffectOnInFlightRequests
 }
 
-// An effectOnActiveRequests describes how adding a configFeature affects
-// in-flight requests.
+// A pushEffectOnInFlightRequests classifies an element of a random test
+// configuration, such as a filter or policy, by how adding it in a push affects
+// in-flight requests. For example, the element may change access control or
+// rewrite headers.
 type pushEffectOnInFlightRequests uint8
 
 const (
@@ -64,8 +66,9 @@ const (
 	effectFailsMatchingRoute
 )
 
-// namesWithInFlightEffect returns the names of the features in s whose effect
-// on in-flight requests is one of the given effects.
+// namesByEffectOnRequests filters the list s of test configuration elements,
+// such as filters and policies. It returns the names of those that have one of
+// the given effects on in-flight requests.
 func (s listenerSettings) namesByEffectOnRequests(effects ...pushEffectOnInFlightRequests) (names []string) {
 	for _, p := range s {
 		if slices.Contains(effects, p.effectOnInFlightRequests) {
@@ -75,8 +78,8 @@ func (s listenerSettings) namesByEffectOnRequests(effects ...pushEffectOnInFligh
 	return names
 }
 
-// A configFeatureList describes the configuration of a test Service as a list
-// of filters, routes and settings, in the order in which they are applied.
+// A listenerSettings describes the configuration of a test Service as a list of
+// filters, routes and settings, in the order in which they are applied.
 type listenerSettings []*listenerSetting
 
 func (s listenerSettings) String() string { return strings.Join(s.names(nil), ", ") }
@@ -94,10 +97,9 @@ next:
 	return names
 }
 
-// joinEffectiveFeatureNames returns the names of the features in s as one
-// string, without the features that the waypoint ignores or rejects as invalid.
-// The result identifies the part of a test configuration that can affect
-// responses.
+// describeAppliedSettings returns the names of the features in s as one string,
+// without the features that the waypoint ignores or rejects as invalid. The
+// result identifies the part of a test configuration that can affect responses.
 func (s listenerSettings) describeAppliedSettings() string {
 	return strings.Join(s.names([]configSupportLevel{featureIgnored, featureInvalid}), ", ")
 }
@@ -229,8 +231,8 @@ var serviceConfigFeatures = []listenerSetting{
 	}, nil, effectUnclassified},
 }
 
-// connectTerminateConfigFeatures lists the filters and settings that the tests
-// may add to the connect_terminate listener, which all tunnels pass through.
+// connectTerminateSettings lists the filters and settings that the tests may
+// add to the connect_terminate listener, which all tunnels pass through.
 var connectTerminateSettings = []listenerSetting{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
 		hcmEditAddingHTTPFilter(rbacDenyFilterConfig(headerPermission(":authority", &matcherv3.StringMatcher{

@@ -36,25 +36,28 @@ const (
 	servicesPerSeed = 20
 )
 
-// TestUpdatedProxyBehavesLikeNewProxy pushes a sequence of random
-// configurations to services whose clients keep their connections open. After
-// each push, every response must equal the response of a fresh waypoint that
-// starts with the new configuration. No request can therefore succeed that the
-// fresh waypoint would deny. If a push changes only ignored features, the
-// responses must also equal those before the push.
+// TestUpdatedProxyBehavesLikeNewProxy verifies that a waypoint that received a
+// push behaves like a new waypoint started with the same configuration. It
+// pushes a series of random configurations while clients keep their connections
+// open. After each push, it checks the following:
 //
-// A configuration with a route that Envoy would reject is compared with a fresh
-// waypoint that lacks the route. The service must return the same response or
-// fail closed with status 500.
+//   - Both waypoints return the same responses. In particular, the updated
+//     waypoint allows no request that the new one denies.
+//   - If the push changed only ignored features, the responses are the same as
+//     before the push.
+//   - If Envoy would reject a route, the new waypoint is started without that
+//     route. The updated waypoint must return the same response or fail closed
+//     with status 500.
+//   - The TCP sessions, WebSockets, streams and POST requests that were in
+//     flight passed each filter once. Each continues or is reset as
+//     [configPushSimulation.expectedSessionOutcome] specifies.
 //
-// TCP sessions, WebSockets, streams and POST requests are in flight during each
-// push. Each filter must see them once, and they must continue or be reset as
-// [configPushSimulation.expectedSessionOutcome] specifies. Odd seeds have a
-// very short drain time. Even seeds have a drain time that outlasts the test,
-// so traffic that both configurations allow must not fail.
+// Runs with an odd seed use a very short drain time. Runs with an even seed use
+// a drain time longer than the test, so traffic that both configurations allow
+// must never fail.
 //
-// Set GOWAYPOINT_PAIRS=10000 for a long run, and GOWAYPOINT_PAIRS_FROM=1000 to
-// start at a seed other than 0. To rerun a failed seed, use -run
+// For a long run, set GOWAYPOINT_PAIRS=10000. To start at seed 1000 instead of
+// 0, set GOWAYPOINT_PAIRS_FROM=1000. To repeat a failed seed, use -run
 // TestUpdatedProxyBehavesLikeNewProxy/seed=7.
 func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 	n, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS"), "200"))
@@ -99,7 +102,7 @@ type configPushSimulation struct {
 	connectTerminateFeatures, prevConnectTerminateFeatures listenerSettings
 }
 
-// A simulatedService is one of the Services in the random configuration push
+// A serviceUnderTest is one of the Services in the random configuration push
 // test. It has an HTTP port and a TCP port, and holds the test clients that use
 // them.
 type serviceUnderTest struct {
@@ -223,9 +226,9 @@ var probeRequests = []struct{ method, path, who string }{
 	{"GET", "//a", ""}, {"GET", "/", "one"},
 }
 
-// sendProbes sends each of probeRequests with each protocol. It returns the
-// results by request. A result holds the status and the body, which shows the
-// request as the application received it.
+// sendTestRequests sends each of probeRequests with each protocol. It returns
+// the results by request. A result holds the status and the body, which shows
+// the request as the application received it.
 func (s *serviceUnderTest) sendTestRequests(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -344,7 +347,7 @@ func (x *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipInv
 	return l
 }
 
-// mutateConfigFeatures returns a random configuration to push after the
+// randomlyChangeSettings returns a random configuration to push after the
 // configuration s. The result often differs only slightly from s.
 func (x *configPushSimulation) randomlyChangeSettings(s listenerSettings) listenerSettings {
 	s = slices.Clone(s)
@@ -382,7 +385,7 @@ func (x *configPushSimulation) randomServiceConfigFeatures() (s listenerSettings
 	return s
 }
 
-// randomConnectTerminateFeatures returns a random configuration for the
+// randomConnectTerminateSettings returns a random configuration for the
 // connect_terminate listener.
 func (x *configPushSimulation) randomConnectTerminateSettings() (s listenerSettings) {
 	for i := range connectTerminateSettings {
@@ -404,8 +407,8 @@ func (x *configPushSimulation) randomConfigFeature(kind configSupportLevel) *lis
 	return all[x.rng.IntN(len(all))]
 }
 
-// buildHTTPChain returns a copy of the HTTP filter chain template with the
-// features of s added.
+// buildHTTPFilterChain returns a copy of the HTTP filter chain template with
+// the features of s added.
 func (s listenerSettings) buildHTTPFilterChain(
 	t *testing.T, template *listenerv3.FilterChain, skipInvalid bool,
 ) *listenerv3.FilterChain {

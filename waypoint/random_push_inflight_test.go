@@ -50,10 +50,10 @@ func (m *fakeMeshEnvironment) countFilterCalls() *filterCallCounts {
 	return c
 }
 
-// checkAccessFiltersRanOnce verifies that a configuration push did not run
-// access control filters again for the open session s. Each such filter that
-// was configured when s was opened must have seen s exactly once, and no other
-// such filter may have seen it. It returns an error otherwise.
+// checkPushDidNotRerunFilters returns an error if a configuration push caused
+// an access control filter to run for the already open session s. Each access
+// control filter that existed when s was opened must have run exactly once for
+// s. A filter that was added later must not have run at all.
 func (c *filterCallCounts) checkPushDidNotRerunFilters(s *echoSession) error {
 	want := map[string]int{}
 	for _, p := range s.serviceConfigWhenOpened {
@@ -79,10 +79,10 @@ const (
 	sessionMayDrain  sessionOutcome = "may drain" // The rules allow both.
 )
 
-// expectedSessionOutcome returns what the last configuration push should do to
-// an open session: leave it open, reset it, or possibly drain it. The session
-// has the given kind and belongs to the Service s. freshResult tells whether a
-// newly started waypoint with the new configuration admits the same session.
+// expectedSessionOutcome predicts whether the last push leaves a long-lived
+// session to the Service s open, resets it, or may drain it. The argument kind
+// is the type of session, such as "TCP". The argument freshResult is whether a
+// newly started waypoint with the new configuration accepts such a session.
 func (x *configPushSimulation) expectedSessionOutcome(
 	kind string, s *serviceUnderTest, freshResult sessionAdmissionResult,
 ) sessionOutcome {
@@ -122,13 +122,14 @@ func (x *configPushSimulation) expectedSessionOutcome(
 	return sessionContinues
 }
 
-// checkSessionsAfterPush verifies that each session that was open to the
-// Service during a configuration push continued or ended as expected. It then
-// opens the sessions that are missing.
+// checkSessionsAfterPush checks the long-lived sessions to one Service, such as
+// TCP connections and WebSockets, after a configuration push. Each session must
+// have stayed open or ended as expected. The method then opens a session of
+// each type that has none open, in preparation for the next push.
 //
-// The client c is connected to a newly started waypoint, for comparison.
-// existingClients holds the clients of the waypoint that received the push, by
-// session kind.
+// The client c is connected to a newly started waypoint, whose behavior is the
+// reference. The map existingClients holds one client per session type,
+// connected to the waypoint that received the push.
 func (x *configPushSimulation) checkSessionsAfterPush(
 	t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient,
 ) {
@@ -172,9 +173,10 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 	}
 }
 
-// openSession opens an echo session of the given kind to the Service, using the
-// client c. It stores the session in s.echoSessionsByKind, and returns whether
-// the waypoint admitted it.
+// openSession uses the client c to open a long-lived connection or request to
+// the Service's echo server. The argument kind selects the type, such as "TCP".
+// The session is stored in s.echoSessionsByKind. The result specifies whether
+// the waypoint accepted the session.
 func (s *serviceUnderTest) openSession(kind string, c *hboneClient, service int) sessionAdmissionResult {
 	opened, result := sessionOpenFuncsByKind[kind](c, service)
 	if s.echoSessionsByKind[kind] = opened; opened != nil {

@@ -79,18 +79,20 @@ func sendSimpleRequests(t *testing.T, c net.Conn, n int) {
 	}
 }
 
-// TestAllocationsPerRequest verifies that the proxy allocates less than once
-// per request, given an open tunnel and an established upstream connection. The
-// configuration is istiod's, with metrics, request IDs, a policy and retries.
+// TestAllocationsPerRequest verifies that the proxy's own code makes less than
+// one heap allocation per request, on an open tunnel with an established
+// upstream connection. It uses configuration from istiod, with metrics, request
+// IDs, a policy and retries.
 //
-// In addition, crypto/tls allocates once for each record that it reads. That
-// adds two allocations for a request that is alone on its connections, and more
-// if a busy machine splits messages. It adds almost none when requests arrive
-// in batches (0.4 in total on two CPUs).
+// The limits also allow for crypto/tls, which allocates once for each TLS
+// record that it reads. With one request at a time, that adds two allocations
+// per request, or more if a busy machine splits messages. With concurrent
+// requests, records are shared and it adds almost nothing (the measured total
+// is 0.4 on two CPUs).
 //
-// The client and the destination run in the same process. Their allocations are
-// measured without the proxy and subtracted. They read as many records as the
-// proxy does.
+// The test client and backend run in the same process. The test measures their
+// allocations without the proxy and subtracts them. They read the same number
+// of TLS records as the proxy.
 func TestAllocationsPerRequest(t *testing.T) {
 	m := newSampleMesh(t, disableRouteTimeouts)
 	m.startHBONEPod(podV1IP, serveSimpleResponses)

@@ -35,8 +35,8 @@ type Config struct {
 	// Secrets holds certificates by SDS name. If it is nil, [New] creates a
 	// store.
 	Secrets *identity.SecretStore
-	// Registry collects the server's metrics. If it is nil, [New] creates one
-	// with [NewRegistry].
+	// MetricsRegistry collects the server's metrics. If it is nil, [New]
+	// creates one with [NewRegistry].
 	MetricsRegistry *metrics.Registry
 	// Network is the mesh network of this proxy (the NETWORK node metadata).
 	// Peers on other networks are not looked up by address.

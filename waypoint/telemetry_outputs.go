@@ -78,8 +78,8 @@ func newTelemetryOutputs(cfg *Config, clusters *cluster.Manager) *telemetryOutpu
 }
 
 // NewRegistry creates a metrics registry for node, for use as
-// [Config.Registry]. It sets the Istio version and the CEL environment in o
-// from node.
+// [Config.MetricsRegistry]. It sets the Istio version and the CEL environment
+// in o from node.
 func NewRegistry(node *corev3.Node, o metrics.MeshOptions, log *slog.Logger) *metrics.Registry {
 	o.Version, o.CEL = node.GetMetadata().GetFields()["ISTIO_VERSION"].GetStringValue(), cel.NewEnv(node)
 	return metrics.NewRegistry(o, log)

@@ -28,12 +28,14 @@ import (
 // The tests in this file change the TLS settings for endpoints while upstream
 // connections are in use.
 
-// startTLSPod starts a test pod that serves the handler h both in plaintext and
-// over TLS with the identity id. If behindHBONE is true, the pod is reached
-// over HBONE at podV1IP. Otherwise it is reached directly at podV2IP.
+// startTLSPod starts a test backend that serves the HTTP handler h on one port,
+// both in plaintext and over TLS. Its certificate has the identity id. If
+// behindHBONE is true, the backend is reached through an HBONE tunnel at
+// podV1IP. Otherwise it is reached directly at podV2IP.
 //
-// The returned counter counts the plaintext requests that were sent after a
-// configuration push. The test marks such requests with a header named "after".
+// The result counts the plaintext requests that have a header named "after".
+// The tests add that header to requests that they send after a configuration
+// push.
 func (m *fakeMeshEnvironment) startTLSPod(id string, behindHBONE bool, h http.Handler) (plain *atomic.Int64) {
 	m.t.Helper()
 	plain = new(atomic.Int64)

@@ -38,7 +38,7 @@ func (b Backoff) withDefaults() Backoff {
 	return b
 }
 
-// beforeFirstConfig returns the backoff settings to use until the client has
+// cappedForStartup returns the backoff settings to use until the client has
 // received its first configuration. They equal b, except that delays are capped
 // at b.Waiting.
 func (b Backoff) cappedForStartup() Backoff {

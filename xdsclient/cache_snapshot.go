@@ -76,8 +76,8 @@ type TypeSnapshot struct {
 	TypeStats
 }
 
-// typeSnapshot returns a copy of the state of typeURL. The snapshot is empty if
-// the type has never been subscribed to.
+// snapshotForTypeURL returns a copy of the state of typeURL. The snapshot is
+// empty if the type has never been subscribed to.
 func (m *stateMachine) snapshotForTypeURL(typeURL string) TypeSnapshot {
 	s := m.subsByType[typeURL]
 	if s == nil {
@@ -113,8 +113,8 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	return out
 }
 
-// acceptedResource returns the accepted version of the named resource, or false
-// if there is none.
+// lastAcceptedResource returns the accepted version of the named resource, or
+// false if there is none.
 func (m *stateMachine) lastAcceptedResource(typeURL, name string) (*Resource, bool) {
 	s := m.subsByType[typeURL]
 	if s == nil || s.entries[name] == nil || s.entries[name].lastAcceptedResource == nil {
@@ -123,10 +123,11 @@ func (m *stateMachine) lastAcceptedResource(typeURL, name string) (*Resource, bo
 	return s.resourceForCallers(s.entries[name].lastAcceptedResource), true
 }
 
-// withoutDigest returns the cached resource r in the form that callers of the
-// client may see. For a type in [Config.DigestOnly], the cached Value is only a
-// SHA-256 digest, so the result is a copy with Value unset. Any other resource
-// is returned unchanged.
+// resourceForCallers prepares the cached resource r for returning to a user of
+// the client. For resource types listed in [Config.DigestOnly], the cache
+// stores a SHA-256 digest in Value instead of the resource's bytes. For those
+// types, the result is a copy of r with Value unset. For other types, it is r
+// itself.
 func (s *subscription) resourceForCallers(r *Resource) *Resource {
 	if r == nil || !s.cachesOnlyResourceHashes {
 		return r

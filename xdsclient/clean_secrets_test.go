@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// TestCleanRemovesSecrets verifies that the data that Config.Clean removes
-// reaches neither the handler nor the cache, whether the resource is accepted
-// or rejected. A resource that differs only in that data is treated as
-// unchanged.
+// TestCleanCallbackKeepsSecretsFromHandlerAndCache verifies that the data that
+// Config.Clean removes reaches neither the handler nor the cache, whether the
+// resource is accepted or rejected. A resource that differs only in that data
+// is treated as unchanged.
 func TestCleanCallbackKeepsSecretsFromHandlerAndCache(t *testing.T) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	m.sanitizeResource = func(typeURL string, value []byte) []byte {

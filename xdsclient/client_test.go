@@ -54,11 +54,11 @@ func TestBackoffDelayRange(t *testing.T) {
 	}
 }
 
-// TestReconnectsAreSpreadAfterOutage simulates a thousand clients that lose
-// istiod for five minutes. Clients that are waiting for their first
-// configuration must reconnect within two seconds, and the others within
-// thirty. Both groups must be spread out over time, and the second must stay
-// below istiod's rate limit.
+// TestReconnectsAreSpreadAfterOutage verifies that 1,000 clients do not all
+// reconnect at the same moment after a five-minute istiod outage. Clients
+// without any configuration must reconnect within two seconds. Clients that
+// have a configuration must reconnect within thirty seconds, at a rate below
+// istiod's rate limit.
 func TestReconnectsAreSpreadAfterOutage(t *testing.T) {
 	const clients, outage = 1000, 5 * time.Minute
 	for name, c := range map[string]struct {

@@ -28,7 +28,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A controlPlane is go-control-plane's delta ADS server with TLS and a token
+// A testADSServer is go-control-plane's delta ADS server with TLS and a token
 // check.
 type testADSServer struct {
 	cache  cache.SnapshotCache

@@ -9,17 +9,20 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// A framePool is the buffer pool into which gRPC reads a connection's DATA
-// frames. gRPC holds all frames of a message until the message is complete,
-// which means 3,000 frames for a listener of 45 MB. With gRPC's own pool, each
-// frame is a 16 KiB heap allocation. That causes page faults and, after one or
-// two such messages, a garbage collection in the middle of the next one.
+// A grpcFrameBufferPool is a gRPC buffer pool that makes receiving very large
+// xDS responses cheap. It allocates the buffers for consecutive HTTP/2 DATA
+// frames next to each other, so that a response can be decoded without joining
+// its frames.
 //
-// A framePool instead places frames contiguously in a large block outside the
-// Go heap, using huge pages if available, so that a message can be decoded in
-// place. A block is reused when none of its buffers is in use, and is returned
-// to the operating system after blockIdleTimeout. Short frames use a small heap
-// block, which is never released.
+// The buffers come from large regions of memory (blocks) outside the Go heap,
+// with huge pages if available. A block is reused once all its buffers are
+// free, and is returned to the operating system after blockIdleTimeout. Short
+// frames use one small block on the heap, which is never released.
+//
+// gRPC's default pool allocates 16 KiB on the heap for each frame, and a 45 MB
+// listener needs 3,000 frames at the same time. That causes page faults, and
+// after one or two such responses, a garbage collection in the middle of the
+// next.
 type grpcFrameBufferPool struct {
 	mu                    sync.Mutex
 	buffersInUse          int       // held by gRPC or a pooledResponse
@@ -57,15 +60,15 @@ type memBlock struct {
 	buffersInUse int
 }
 
-// contains reports whether the given buffer was allocated from the memory block
-// b. Every buffer's capacity extends to the end of its memory block, so it is
-// enough to check whether the two end at the same address.
+// contains reports whether the slice part was allocated from the memory region
+// b. It compares only the addresses at which the two end. That works because
+// the pool gives each slice a capacity that reaches to the end of its region.
 func (b *memBlock) contains(part []byte) bool {
 	return &part[:cap(part)][cap(part)-1] == &b.memory[len(b.memory)-1]
 }
 
-// A memBlockList holds the large blocks of a framePool, which are allocated
-// outside the Go heap.
+// A memBlockList holds the large blocks of a grpcFrameBufferPool, which are
+// allocated outside the Go heap.
 type memBlockList struct{ blocks []*memBlock }
 
 // releaseUnused unmaps the blocks that have no buffers in use and removes them
@@ -94,10 +97,13 @@ func newFramePool() *grpcFrameBufferPool {
 	return f
 }
 
-// Get implements mem.BufferPool and returns a buffer of n bytes. The buffer's
-// capacity is never 0, and extends to the end of the memory block that it was
-// allocated from. Only contiguousPrefix and memBlock.contains rely on that
-// extra capacity.
+// Get implements gRPC's mem.BufferPool. It returns a buffer of length n, cut
+// from one of the pool's large memory regions.
+//
+// The buffer's capacity is never 0, and reaches to the end of that region. The
+// pool uses the capacity to find a buffer's region and its neighbors (see
+// memBlock.contains and splitContiguousLeadingBuffers). No other code relies on
+// it.
 func (f *grpcFrameBufferPool) Get(n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -138,13 +144,14 @@ func (f *grpcFrameBufferPool) allocate(n int) *[]byte {
 	return &part
 }
 
-// readMessage returns the bytes of a received gRPC message as two slices,
-// copying as little as possible. The first slice is the part that is contiguous
-// in the pool, and the second is a copy of any remaining frames. Both are valid
-// until the caller calls the returned function, which it must do exactly once.
+// readMessage returns the bytes of a received gRPC message, copying as little
+// as possible. The message is the concatenation of b and last. The caller must
+// call free exactly once, after which both slices are invalid.
 //
-// Frames are not contiguous if the message crosses the end of a memory block,
-// or if gRPC allocated a short final frame outside the pool.
+// Usually all frames of the message are adjacent in memory, so b is the whole
+// message and last is empty. Otherwise last holds a copy of the remaining
+// frames. That happens if the message crosses the end of one of the pool's
+// memory regions, or if gRPC allocated a short final frame outside the pool.
 func (f *grpcFrameBufferPool) readMessage(message mem.BufferSlice) (b, last []byte, free func()) {
 	message.Ref()
 	b, rest := splitContiguousLeadingBuffers(message)
@@ -159,8 +166,10 @@ func (f *grpcFrameBufferPool) readMessage(message mem.BufferSlice) (b, last []by
 	return b, last, message.Free
 }
 
-// allocateAdjacentTo allocates the n bytes that directly follow b in the
-// current block. It returns nil if those bytes are not available.
+// allocateDirectlyAfter returns a buffer for the n bytes of memory directly
+// after the slice b, so that the caller can extend b without moving it. It
+// returns nil unless the pool's free space starts at the end of b and has at
+// least n bytes.
 func (f *grpcFrameBufferPool) allocateDirectlyAfter(b []byte, n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -170,8 +179,8 @@ func (f *grpcFrameBufferPool) allocateDirectlyAfter(b []byte, n int) *[]byte {
 	return f.allocate(n)
 }
 
-// contiguousPrefix returns the longest prefix of message that is contiguous in
-// memory, and the remaining buffers.
+// splitContiguousLeadingBuffers returns the longest prefix of message that is
+// contiguous in memory, and the remaining buffers.
 func splitContiguousLeadingBuffers(message mem.BufferSlice) (b []byte, rest mem.BufferSlice) {
 	for i, buffer := range message {
 		part := buffer.ReadOnlyData()
@@ -187,8 +196,8 @@ func splitContiguousLeadingBuffers(message mem.BufferSlice) (b []byte, rest mem.
 	return b, nil
 }
 
-// isAdjacent reports whether the second slice starts exactly where the first
-// ends, within the same memory block.
+// slicesAreAdjacentInMemory reports whether the second slice starts exactly
+// where the first ends, within the same memory block.
 func slicesAreAdjacentInMemory(a, b []byte) bool {
 	return len(b) > 0 && cap(a) >= len(a)+len(b) && &a[:len(a)+1][len(a)] == &b[0]
 }

@@ -2,8 +2,8 @@ package xdsclient
 
 import "golang.org/x/sys/unix"
 
-// mapMemory returns n bytes of memory outside the Go heap. The memory is valid
-// until it is passed to [unmapMemory].
+// allocOffHeapMemory returns n bytes of memory outside the Go heap. The memory
+// is valid until it is passed to [unmapMemory].
 func allocOffHeapMemory(n int) []byte {
 	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {

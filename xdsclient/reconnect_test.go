@@ -19,8 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A scriptedConnectAttempt describes one connection attempt and the wait after
-// it.
+// A reconnectTestStep describes one connection attempt and the wait after it.
 type reconnectTestStep struct {
 	// code rejects the stream. With OK, the server sends one response and then
 	// closes the stream.
@@ -64,7 +63,7 @@ func TestReconnectBackoff(t *testing.T) {
 }
 
 // startScriptedADSServer starts a plaintext ADS server and returns its address.
-// The server handles each successive stream as the next scriptedConnectAttempt
+// The server handles each successive stream as the next reconnectTestStep
 // specifies. It must run outside the synctest bubble, where a goroutine blocked
 // in Accept would stop the clock.
 func startScriptedADSServer(t *testing.T, attempts []reconnectTestStep) string {
@@ -83,10 +82,11 @@ func startScriptedADSServer(t *testing.T, attempts []reconnectTestStep) string {
 	return l.Addr().String()
 }
 
-// measureReconnectDelays runs a client against the given server address, and
-// returns how long the client waits after each of the scripted connection
-// attempts. Simulated time does not advance while the client's socket is open,
-// so the time between the ends of two attempts is exactly the wait.
+// measureReconnectDelays runs an xDS client against the server at target, and
+// returns the client's backoff delay after each connection attempt. The
+// argument attempts specifies how each attempt goes. The delays are measured
+// from the end of one attempt to the end of the next. That is exact because the
+// simulated clock does not advance while a socket is open.
 func measureReconnectDelays(t *testing.T, target string, attempts []reconnectTestStep) (waits []time.Duration) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

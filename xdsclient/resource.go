@@ -20,13 +20,13 @@ const (
 	TypeWorkload        = "type.googleapis.com/istio.workload.Workload"
 )
 
-// typesInPushOrder lists the resource types in the order in which istiod pushes
-// them. The client requests them in the same order, so that a listener never
-// precedes its clusters, and requests unlisted types last.
+// typesInPushOrder lists the xDS resource types in the order in which istiod
+// pushes them. The client subscribes in the same order, so that clusters arrive
+// before the listeners that use them. It subscribes to any other types last.
 //
-// noun is the type's name in a NACK message; "cluster" and "listener" are
-// Envoy's words, which tools and operators search for. separator is placed
-// between two rejections in that message.
+// Two fields format NACK messages. The field noun names the type, using Envoy's
+// words "cluster" and "listener" because tools and operators search for them.
+// The field separator goes between the errors of two resources.
 var typesInPushOrder = []struct{ url, short, noun, separator string }{
 	{TypeCluster, "CDS", "cluster", ", "},
 	{TypeEndpoint, "EDS", "endpoint", ", "},
@@ -126,7 +126,8 @@ func (r Rejection) String() string {
 	return r.Name + ": " + r.Field + ": " + r.Reason
 }
 
-// details returns the result of String without the leading resource name.
+// details returns the description of the rejection, as [Rejection.String] does,
+// but without the "NAME: " prefix that names the resource.
 func (r Rejection) details() string {
 	return strings.TrimPrefix(r.String(), r.Name+": ")
 }

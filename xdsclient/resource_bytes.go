@@ -16,8 +16,9 @@ const (
 	// stored as separate fields in Resource.Fields.
 	largeResourceThresholdBytes = 1 << 20
 	// maxOldFieldsToSearch is the number of the previous version's fields that
-	// reuseUnchangedFields searches for a match. If that many consecutive
-	// fields were removed, the fields after them are treated as new.
+	// storeSharingUnchangedFields searches for a match. If that many
+	// consecutive fields were removed, the fields after them are treated as
+	// new.
 	maxOldFieldsToSearch = 8
 )
 
@@ -56,9 +57,10 @@ func (r *Resource) equalsBytes(value []byte) bool {
 	return true
 }
 
-// setValue stores a copy of the serialized message in r. For a large message,
-// the fields that are unchanged from the accepted version in the given cache
-// entry are shared instead of copied. The cache entry may be nil.
+// storeSerializedMessage copies value, the serialized xDS resource, into r. The
+// argument cached is the cache entry for the resource's previous version, or
+// nil. If the resource is large, protobuf fields that are the same as in the
+// previous version share that version's memory instead of being copied.
 func (r *Resource) storeSerializedMessage(value []byte, cached *cacheEntry) {
 	if len(value) >= largeResourceThresholdBytes {
 		if cached != nil && cached.lastAcceptedResource != nil {
@@ -73,9 +75,10 @@ func (r *Resource) storeSerializedMessage(value []byte, cached *cacheEntry) {
 	}
 }
 
-// A resourceBackingArray describes the single allocation that holds the copy of
-// a large serialized xDS resource. The entire allocation stays in memory as
-// long as any protobuf field in it is in use.
+// A largeResourceAllocation describes the byte array into which a large xDS
+// resource was copied. The slices in Resource.Fields point into this array, and
+// later versions of the resource may share some of them. A single such slice
+// keeps the whole array from being garbage collected.
 type largeResourceAllocation struct {
 	sizeBytes                 int
 	containsProtoFieldAtIndex []bool // whether Fields[i] is in the allocation
@@ -94,15 +97,15 @@ func (r *Resource) copyFields(value []byte) {
 	}
 }
 
-// reuseUnchangedFields stores the given serialized message in r.Fields, with
-// one slice for each top-level protobuf field. A field that is also in the
-// previous version of the resource shares that version's memory, and other
-// fields are copied. The search for unchanged fields assumes that their order
-// is mostly the same.
+// storeSharingUnchangedFields splits value, a serialized xDS resource, into one
+// slice per top-level protobuf field, and stores the slices in r.Fields. A
+// field that also occurs in old, the previous version, reuses the memory of
+// old. Other fields are copied. The search assumes that fields mostly keep
+// their order.
 //
-// It leaves r unchanged if the message is invalid. It also does so if sharing
-// would keep the previous version's memory alive with at least half of it
-// unused.
+// The method leaves r unchanged if value is malformed. It also leaves r
+// unchanged if at most half of the old version's memory would be reused,
+// because sharing keeps all of that memory alive.
 func (r *Resource) storeSharingUnchangedFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0

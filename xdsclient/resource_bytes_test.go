@@ -20,9 +20,9 @@ func randomField(seed, n int) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, 3, protowire.BytesType), b)
 }
 
-// TestLargeValuesShareUnchangedFields verifies that a large message shares its
-// unchanged fields with the previous version, and that no version is affected
-// when the receive buffer is reused.
+// TestLargeResourceSharesMemoryWithPreviousVersion verifies that a large
+// message shares its unchanged fields with the previous version, and that no
+// version is affected when the receive buffer is reused.
 func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var parts [][]byte
@@ -89,9 +89,9 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	}
 }
 
-// TestSmallAndInvalidValuesAreCopied verifies that small values, and large ones
-// that are not valid protobuf, are copied into Value unchanged. The handler
-// needs to see an invalid value in order to reject it.
+// TestSmallOrInvalidResourcesAreStoredAsPlainCopy verifies that small values,
+// and large ones that are not valid protobuf, are copied into Value unchanged.
+// The handler needs to see an invalid value in order to reject it.
 func TestSmallOrInvalidResourcesAreStoredAsPlainCopy(t *testing.T) {
 	for _, value := range [][]byte{bytes.Repeat([]byte{0xff}, largeResourceThresholdBytes), randomField(1, 100), {}} {
 		want := bytes.Clone(value)

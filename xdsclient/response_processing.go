@@ -9,7 +9,7 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// An inflightResponse holds the state of the xDS response that is being
+// A responseBeingProcessed holds the state of the xDS response that is being
 // processed, between the calls to [stateMachine.receiveResponse] and
 // [stateMachine.finishResponse].
 type responseBeingProcessed struct {
@@ -95,10 +95,11 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 	return f.update
 }
 
-// classifyResource determines whether the received resource r is unchanged,
-// changed or malformed, and records the result in f. If the string argument is
-// not empty, the response uses r's name ambiguously, and r is rejected with
-// that string as the reason.
+// classifyResource compares r, one resource of the xDS response f, with the
+// cached version. It records in f whether r is unchanged, changed or malformed.
+// The argument ambiguous is normally empty. If the response uses the resource's
+// name ambiguously, it holds an error message, and r is rejected with that
+// message.
 func (f *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambiguous string) {
 	s := f.subscription
 	e := s.entries[r.GetName()]
@@ -167,11 +168,13 @@ func indexResourceNames(
 	return first, ambiguous
 }
 
-// finishResponse completes the xDS response that was passed to receiveResponse.
-// It caches the resources that were not rejected, records the failures with the
-// given time, and queues an ACK or NACK. The variadic arguments list the parts
-// of resources that the handler accepted but did not activate; see
-// [PartialHandler].
+// finishResponse completes the processing of the xDS response last passed to
+// receiveResponse, after the application has handled it. It caches the accepted
+// resources, records the failures with the time now, and queues an ACK or NACK.
+//
+// The argument rejected lists the resources that the application rejected. The
+// argument unapplied lists errors in resources that it accepted but could apply
+// only in part; see [PartialHandler].
 func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapplied ...Rejection) {
 	f := m.inflightResponse
 	if f == nil {
@@ -222,9 +225,11 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 	m.queueAckOrNack(f, rejected, unapplied, now)
 }
 
-// queueAckOrNack queues the reply to the xDS response f and updates the
-// counters of its resource type. The reply is an ACK if both lists of
-// rejections are empty, and a NACK otherwise.
+// queueAckOrNack queues an ACK or NACK for the xDS response f, and updates the
+// counters for its resource type. The argument rejected lists the resources
+// that were rejected. The argument unapplied lists errors in resources that
+// were accepted but only partly applied. The reply is an ACK only if both lists
+// are empty.
 func (m *stateMachine) queueAckOrNack(f *responseBeingProcessed, rejected, unapplied []Rejection, now time.Time) {
 	s, resp := f.subscription, f.response
 	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: resp.GetNonce()}
@@ -254,10 +259,11 @@ func (m *stateMachine) queueAckOrNack(f *responseBeingProcessed, rejected, unapp
 	}
 }
 
-// dropNeverAcceptedEntries removes the cache entries of resources that have
-// only ever been rejected. After a reconnect, the client does not list such
-// resources to the server, so the server would never report their removal. If
-// they still exist, the first response on the new stream includes them again.
+// forgetAlwaysRejectedResources removes the cache entries of resources that
+// have only ever been rejected. After a reconnect, the client does not list
+// such resources to the server, so the server would never report their removal.
+// If they still exist, the first response on the new stream includes them
+// again.
 func (s *subscription) forgetAlwaysRejectedResources() {
 	for name, e := range s.entries {
 		if e.lastAcceptedResource == nil {
@@ -266,8 +272,10 @@ func (s *subscription) forgetAlwaysRejectedResources() {
 	}
 }
 
-// toCachedForm returns the form in which the accepted resource r is cached: r
-// itself, or a copy whose Value is the SHA-256 digest for a digest-only type.
+// resourceOrDigestToCache returns the value to store in the client's cache for
+// the accepted resource r. That is normally r itself. For resource types listed
+// in [Config.DigestOnly], it is a copy in which a SHA-256 digest replaces the
+// resource's bytes, to save memory.
 func (s *subscription) resourceOrDigestToCache(r *Resource) *Resource {
 	if !s.cachesOnlyResourceHashes {
 		return r
@@ -276,8 +284,8 @@ func (s *subscription) resourceOrDigestToCache(r *Resource) *Resource {
 	return &Resource{TypeURL: r.TypeURL, Name: r.Name, Version: r.Version, Value: sum[:]}
 }
 
-// isUnchanged reports whether the serialized message value equals the given
-// cached resource. For a type in [Config.DigestOnly] it compares digests.
+// matchesCachedResource reports whether the serialized message value equals the
+// given cached resource. For a type in [Config.DigestOnly] it compares digests.
 func (s *subscription) matchesCachedResource(kept *Resource, value []byte) bool {
 	if s.cachesOnlyResourceHashes {
 		sum := sha256.Sum256(value)

@@ -144,9 +144,10 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 	}
 }
 
-// TestClientWaitsForSilentServer verifies that a client whose server accepts
-// the stream but never responds keeps waiting and still sends new
-// subscriptions. startClient checks that the client can be stopped.
+// TestClientWaitsForSilentServer tests a server that accepts the xDS stream but
+// never responds. The client must keep the stream open and still send new
+// subscriptions on it. The client must also shut down cleanly, which the helper
+// startClient checks.
 func TestClientWaitsForSilentServer(t *testing.T) {
 	p := newTestPKI()
 	subscribed := make(chan struct{})

@@ -9,18 +9,20 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// A stateMachine implements the client side of the delta xDS protocol without
-// I/O, clocks, goroutines or locks. Its inputs are method calls. Its outputs
-// are the requests that takeRequests returns and the updates that
-// receiveResponse returns.
+// A stateMachine implements the client side of the delta xDS protocol, without
+// I/O, clocks, goroutines or locks. The caller feeds it events through method
+// calls. takePendingXDSRequests returns the requests to send, and
+// receiveResponse returns the update to pass to the application.
 //
-//	connect, setNames, unsubscribe ──► [ subscriptions ] ── takeRequests ──► requests
+//	connect, setNames, unsubscribe ──► [ subscriptions ] ── takePendingXDSRequests ──► requests
 //	                                           ▲
 //	response ── receiveResponse ──► Update ── finishResponse(rejections)
 //
-// Between receiveResponse and finishResponse, takeRequests returns nothing, so
-// that the ACK is sent before any subscriptions that Apply made. All methods
-// must be called under one lock or from one goroutine.
+// The application may subscribe to more resources while it handles an update.
+// The ACK must be sent before those subscriptions, so takePendingXDSRequests
+// returns nothing between receiveResponse and finishResponse.
+//
+// All methods must be called under one lock or from one goroutine.
 type stateMachine struct {
 	node                        *corev3.Node
 	subsByType                  map[string]*subscription
@@ -35,10 +37,10 @@ type stateMachine struct {
 	warnings []string // messages for the Client to log
 }
 
-// newStateMachine returns an xDS protocol state machine for the given node. The
-// first list names the type URLs for which it subscribes to all resources. The
-// second names those for which it stores only the SHA-256 digest of each
-// resource.
+// newStateMachine returns a delta xDS state machine that identifies itself as
+// node. It subscribes to all resources of the type URLs in wildcard. For the
+// type URLs in digestOnly, it caches a SHA-256 digest of each resource instead
+// of the resource's bytes.
 func newStateMachine(node *corev3.Node, wildcard, digestOnly []string) *stateMachine {
 	m := &stateMachine{node: node, subsByType: make(map[string]*subscription)}
 	for _, url := range wildcard {
@@ -81,10 +83,11 @@ func (m *stateMachine) disconnect() {
 	m.streamOpen, m.pendingAcks = false, nil
 }
 
-// takeRequests returns the xDS requests to send now and marks them as sent.
-// ACKs and NACKs are first, in the order of their responses. Then there is one
-// request for each resource type whose subscription has changed. A type gets
-// two requests if a name was unsubscribed and then subscribed again.
+// takePendingXDSRequests returns the xDS requests that are ready to be sent,
+// and marks them as sent. ACKs and NACKs are first, in the order in which the
+// responses arrived. They are followed by one request for each resource type
+// whose subscribed names have changed. If a name was unsubscribed and then
+// subscribed again, its type gets two requests, one for each change.
 func (m *stateMachine) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	if !m.streamOpen || m.inflightResponse != nil {
 		return nil
@@ -131,9 +134,10 @@ func (m *stateMachine) unsubscribe(typeURL string, names []string) {
 	}
 }
 
-// addName subscribes s to name, unless the protocol treats name as a wildcard.
-// Names are taken from the configuration, and a cluster named "*" must not
-// subscribe the client to the endpoints of the whole mesh.
+// addName adds the resource name to the subscription s. It rejects "" and "*"
+// with a warning, because delta xDS treats them as a subscription to all
+// resources. Names are taken from the configuration, so otherwise a cluster
+// named "*" would subscribe the client to every endpoint in the mesh.
 func (m *stateMachine) addName(s *subscription, name string) {
 	if name == "" || name == "*" {
 		m.warnf("%s: cannot subscribe to the resource name %q, which is the wildcard in delta xDS",
@@ -143,8 +147,9 @@ func (m *stateMachine) addName(s *subscription, name string) {
 	s.add(name)
 }
 
-// namedSubscription returns the subscription for a type that is subscribed to
-// by name. It panics for a wildcard type, because that is a programming error.
+// nonWildcardSubscription returns the subscription for a type that is
+// subscribed to by name. It panics for a wildcard type, because that is a
+// programming error.
 func (m *stateMachine) nonWildcardSubscription(typeURL string) *subscription {
 	s := m.getOrCreateSubscription(typeURL)
 	if s.wildcard {

@@ -136,14 +136,16 @@ func (w *scriptRunner) runCommand(command string) {
 	}
 }
 
-// parseScriptResponse builds a response from script arguments such as "CDS
-// nonce=1 a=bytes b=bytes@version -c", which update the resources a and b and
-// remove c. The following forms produce malformed resources:
-//   - "a!" has no body
-//   - "a~x" has a body of another type
-//   - "a^x" has a ttl
-//   - "a%x" has a resource_name
-//   - "=x" has no name
+// parseScriptResponse builds a delta xDS response from the words of a test
+// script line. For example, "CDS nonce=1 a=bytes b=bytes@version -c" is a CDS
+// response that updates the resources a and b and removes c. These forms
+// produce a malformed resource:
+//
+//   - "a!": the resource has no body.
+//   - "a~x": the body has the wrong type.
+//   - "a^x": the field ttl is set.
+//   - "a%x": the field resource_name is set.
+//   - "=x": the resource has no name.
 func parseScriptResponse(t *testing.T, args []string) *discoveryv3.DeltaDiscoveryResponse {
 	url := typeURLFor(t, args[0])
 	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: url, SystemVersionInfo: "push"}

@@ -8,14 +8,18 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// A subscription holds the state of one resource type: the names that the
-// client wants, the names that the server knows about, and the resources
-// received.
+// A subscription holds the client's delta xDS state for one resource type. It
+// tracks the resource names that the client wants, the names that it has sent
+// to the server, and the resources received.
 //
-// Each wanted name is in namesKnownToServer, in toSubscribe, or in both. It is
-// in both if it was unsubscribed and subscribed again before the server was
-// notified. toUnsubscribe holds the names whose removal has not been sent yet,
-// and is a subset of namesKnownToServer.
+// These invariants hold:
+//
+//   - Each wanted name is in namesKnownToServer (already sent) or toSubscribe
+//     (not sent yet).
+//   - A name is in both only if it was unsubscribed and subscribed again before
+//     either change was sent.
+//   - toUnsubscribe holds the unsubscriptions that have not been sent yet, and
+//     is a subset of namesKnownToServer.
 type subscription struct {
 	typeURL                  string
 	wildcard                 bool
@@ -67,10 +71,10 @@ func (s *subscription) add(name string) {
 	s.toSubscribe[name] = true
 }
 
-// remove unsubscribes from the named resource and removes it from the cache. If
-// the name is subscribed again before the server has been notified, the client
-// still sends both changes. Otherwise the server would not send the resource
-// again.
+// remove unsubscribes from the named resource and deletes it from the cache.
+// The unsubscription is sent even if the caller subscribes to the name again
+// right away. Otherwise the server would assume that the client still has the
+// resource, and would not send it again.
 func (s *subscription) remove(name string) {
 	if !s.wantedNames[name] {
 		return
@@ -90,9 +94,9 @@ func (s *subscription) resetStreamState() {
 	clear(s.toUnsubscribe)
 }
 
-// takeRequests returns the requests that inform the server of the changes to
-// the subscription, and marks those changes as sent. On a new stream it returns
-// the initial request.
+// takePendingXDSRequests returns the requests that inform the server of the
+// changes to the subscription, and marks those changes as sent. On a new stream
+// it returns the initial request.
 func (s *subscription) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	if !s.initialRequestSent {
 		if !s.wildcard && len(s.wantedNames) == 0 {
@@ -133,13 +137,15 @@ func (s *subscription) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryReq
 	return out
 }
 
-// maxInitialVersionsBytes limits the size of initial_resource_versions in an
-// initial request. istiod accepts requests of up to 4 MiB and would close the
-// stream on every larger one; the versions of 100,000 workloads exceed that.
+// maxInitialVersionsBytes limits the size of the initial_resource_versions
+// field in the first request of an xDS stream. istiod closes the stream if a
+// request exceeds 4 MiB, and the versions of 100,000 workloads are larger than
+// that.
 //
-// Above the limit, the request lists no versions and the server sends all
-// resources. For a wildcard type, cached resources that are missing from the
-// first response are then treated as removed.
+// If the versions exceed the limit, the client omits all of them, and the
+// server sends every resource again. For a wildcard subscription, the client
+// then treats any cached resource that is missing from the first response as
+// removed.
 const maxInitialVersionsBytes = 2 << 20
 
 // initialRequest returns the first request for this type on a stream. The
@@ -153,7 +159,8 @@ func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
 	for name, e := range s.entries {
 		if e.lastAcceptedResource != nil {
 			versions[name] = e.lastAcceptedResource.Version
-			size += len(name) + len(e.lastAcceptedResource.Version) + 8 // 8 bytes of encoding overhead
+			// 8 bytes of encoding overhead.
+			size += len(name) + len(e.lastAcceptedResource.Version) + 8
 		}
 	}
 	s.initialVersionsOmitted = size > maxInitialVersionsBytes

@@ -46,8 +46,8 @@ func newTestPKI() *testPKI {
 
 type deltaADSServerStream = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
 
-// A scriptedServer is an ADS server that handles each delta stream by calling
-// script.
+// A scriptedADSServer is an ADS server that handles each delta stream by
+// calling script.
 type scriptedADSServer struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	script func(deltaADSServerStream) error

@@ -20,7 +20,7 @@ import (
 // With 10,000 services, adding one service makes istiod resend all clusters and
 // a listener of 45 MB, almost all of it unchanged. The client therefore
 // compares the data in place and copies only the new parts; see
-// [Resource.setValue].
+// [Resource.storeSerializedMessage].
 type pooledResponse struct {
 	discoveryv3.DeltaDiscoveryResponse
 	freeBuffers func()
@@ -33,8 +33,8 @@ func (r *pooledResponse) release() {
 	r.freeBuffers()
 }
 
-// A zeroCopyCodec wraps gRPC's protobuf codec and decodes a [pooledResponse]
-// without copying its resource values.
+// A zeroCopyProtoCodec wraps gRPC's protobuf codec and decodes a
+// [pooledResponse] without copying its resource values.
 type zeroCopyProtoCodec struct {
 	encoding.CodecV2
 	pool *grpcFrameBufferPool
@@ -68,8 +68,9 @@ const (
 )
 
 // decodeResponse decodes a serialized DeltaDiscoveryResponse into resp. The
-// message is the concatenation of the two byte slices. Resource values that lie
-// entirely within the first slice are not copied, and point into it.
+// input is raw followed by last, which may be empty. To avoid copies, the
+// resource values in resp point into raw where possible, so raw must stay
+// unchanged while resp is in use.
 func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) error {
 	// Copy the field that spans the two buffers.
 	if len(last) > 0 {
@@ -105,11 +106,12 @@ func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) 
 	return nil
 }
 
-// decodeSimpleResource decodes the serialized xDS resource raw into r without
-// copying its value. It supports only resources that consist of a name, a
-// version and a value, and returns false for any other or invalid input.
-// *typeURL holds the previous resource's type URL, so that consecutive
-// resources can share that string.
+// decodeResourceFastPath is a fast path that decodes the serialized discovery
+// Resource raw into r, without copying the resource's value. It returns false
+// if raw is malformed or has fields other than the name, version and value.
+//
+// To save allocations, *typeURL caches the type URL string of the previous
+// resource, and is reused if this resource has the same type.
 func decodeResourceFastPath(raw []byte, r *discoveryv3.Resource, typeURL *string) bool {
 	err := forEachField(raw, func(num protowire.Number, _, v []byte) error {
 		switch {

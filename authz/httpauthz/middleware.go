@@ -141,14 +141,15 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 	})
 }
 
-// Request converts r to an [authz.Request], which shares memory with r. It
-// returns an error if r is ambiguous or if Options.Identity or Options.Claims
-// fails. The caller must then deny the request.
+// Request converts the HTTP request r to an [authz.Request] for policy
+// evaluation. The result shares memory with r. Request returns an error if r is
+// ambiguous or if Options.Identity or Options.Claims fails. The caller must
+// then deny the request.
 //
-// A handler may interpret a path as a different one, such as /a%2Fb as /a/b.
-// [Options.Middleware] requires that policies allow both paths, but the result
-// of Request does not express that requirement. Request also does not normalize
-// the path of r itself.
+// Checking the result is less strict than using [Options.Middleware]. A handler
+// may decode a path such as /a%2Fb to /a/b. Middleware requires policies to
+// allow both paths, but the result of Request carries no such requirement.
+// Request also leaves the path in r unnormalized.
 func (o Options) Request(r *http.Request) (*authz.Request, error) {
 	read, err := o.parseRequest(r)
 	if err != nil {

@@ -38,9 +38,9 @@ type parsedRequest struct {
 	nextHandlerRequest      *http.Request // passed to the next handler
 }
 
-// requestsToAuthorize returns the request as it was sent, followed by one copy
-// for each other path that a handler might derive from it, such as /a/b for
-// /a%2Fb. The policies must allow all of them.
+// requestPerPathInterpretation returns the request as it was sent, followed by
+// one copy for each other path that a handler might derive from it, such as
+// /a/b for /a%2Fb. The policies must allow all of them.
 func (r *parsedRequest) requestPerPathInterpretation() []*authz.Request {
 	all := []*authz.Request{r.authzRequest}
 	for _, target := range r.alternateRequestTargets {

@@ -21,9 +21,9 @@ type pathInterpretations struct {
 	// than the original, such as /a/b for /a%2Fb. Policies must allow each of
 	// them as well. They are in the mesh's normalized form.
 	resolvedPaths []string
-	// encodingVariants lists every interpretation in every spelling that a
-	// policy might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them
-	// may be denied.
+	// percentEncodingVariants lists every interpretation in every spelling that
+	// a policy might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of
+	// them may be denied.
 	percentEncodingVariants []string
 }
 
@@ -33,10 +33,12 @@ type pathInterpretations struct {
 const maxAmbiguousPathLength = 8 << 10
 
 // derivePathInterpretations returns the paths that an HTTP handler might derive
-// from normalizedPath, for example by decoding or cleaning it. The mesh's path
-// normalization must already have been applied. derivePathInterpretations
-// returns false if the path is ambiguous and too long, or if a derived path is
-// invalid.
+// from normalizedPath by decoding or cleaning it, such as /a/b from /a%2Fb. The
+// mesh's path normalization must already have been applied.
+//
+// The function returns false if a derived path is invalid. It also returns
+// false if the path could be read in several ways and is longer than
+// maxAmbiguousPathLength.
 func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool) {
 	var r pathInterpretations
 	if isUnambiguousPath(normalizedPath) {
@@ -66,8 +68,9 @@ func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool
 	return r, true
 }
 
-// decodedPathEscaper escapes the characters of a decoded path that would
-// otherwise be read as URL syntax and that pathnorm does not escape itself.
+// percentAndQuestionMarkEscaper escapes the characters of a decoded path that
+// would otherwise be read as URL syntax and that pathnorm does not escape
+// itself.
 var percentAndQuestionMarkEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
 
 // isUnambiguousPath reports whether every handler interprets p in the same way.
@@ -86,11 +89,15 @@ func isUnreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
 }
 
-// addEncodingVariants adds to r.encodingVariants the forms in which a policy
-// might write a path: decoded, as given in the argument text, and
-// percent-encoded in the ways that applications use. Code that escapes whole
-// URLs leaves reserved characters unescaped, and code that escapes single
-// segments escapes them too. A form that equals normalizedPath is skipped.
+// addEncodingVariants appends several spellings of one path to
+// r.encodingVariants, because a policy might use any of them. The argument text
+// is the decoded path. The spellings are text itself and its percent-encoded
+// forms, such as /a b and /a%20b. A spelling that equals normalizedPath is
+// skipped.
+//
+// Reserved characters such as "@" are added both escaped and unescaped.
+// Applications escape them when encoding a single segment, but not when
+// encoding a whole URL.
 func (r *pathInterpretations) addEncodingVariants(normalizedPath, text string) {
 	add := func(s string) {
 		if s != normalizedPath && !slices.Contains(r.percentEncodingVariants, s) {

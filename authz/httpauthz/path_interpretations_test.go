@@ -66,9 +66,10 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 	}
 }
 
-// TestAllowRequiresEveryPathInterpretation verifies that an ALLOW matches the
-// normalized path, and that any interpretation that resolves to a different
-// path must be allowed as well.
+// TestAllowRequiresEveryPathInterpretation verifies that an ALLOW policy is
+// matched against the normalized request path. If a handler could decode or
+// clean that path into a different one, such as /a%2Fb into /a/b, the policy
+// must allow both paths.
 func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 	for _, c := range []struct {
 		allowed, target string
@@ -223,9 +224,10 @@ func TestRequestIsNotChanged(t *testing.T) {
 	}
 }
 
-// TestRequestPassedToNextHandler verifies which request the middleware passes
-// to the wrapped handler. It is the original request if nothing has to change.
-// Otherwise it is a copy without the parts that the policies did not evaluate.
+// TestRequestPassedToNextHandler verifies that the middleware passes an
+// ordinary request to the wrapped handler unchanged. If the request has parts
+// that policies did not check, such as a host in its URL or an h2c upgrade, the
+// handler must get a copy without those parts.
 func TestRequestPassedToNextHandler(t *testing.T) {
 	var got *http.Request
 	guarded := httpauthz.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }),

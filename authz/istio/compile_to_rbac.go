@@ -109,8 +109,9 @@ type Skipped struct {
 
 func (s Skipped) String() string { return s.Namespace + "/" + s.Name + ": " + s.Why }
 
-// A Note describes a policy that applies to the target, but not exactly as it
-// is written.
+// A Note is a warning that a policy is enforced differently from how it is
+// written. For example, a rule's HTTP fields cannot be enforced on a TCP port.
+// Namespace and Name identify the policy.
 type Note struct {
 	Namespace, Name string
 	Text            string
@@ -261,9 +262,9 @@ func (r *Rules) isDryRun(p *Policy) bool {
 	return dry
 }
 
-// getOrCreateRBAC returns the shadow rules of p if dryRun is set, and the
-// enforced rules otherwise. It creates them with the given action if they are
-// nil.
+// ensureEnforcedOrShadowRules returns the shadow rules of p if dryRun is set,
+// and the enforced rules otherwise. It creates them with the given action if
+// they are nil.
 func (p *Pair) ensureEnforcedOrShadowRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {
@@ -275,9 +276,9 @@ func (p *Pair) ensureEnforcedOrShadowRules(dryRun bool, action rbacv3.RBAC_Actio
 	return *rules
 }
 
-// translatePolicy translates each rule of p to an Envoy RBAC policy and adds it
-// to ruleSet. The name of each RBAC policy is the given prefix followed by
-// istiod's name for the rule; see Policy.rbacPolicyNameForRule.
+// translatePolicy converts each rule of the Istio policy p to an Envoy RBAC
+// policy and adds it to ruleSet. The RBAC policies are named as istiod names
+// them, such as ns[shop]-policy[cart]-rule[0], with prefix prepended.
 func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, prefix string) error {
 	if len(p.Spec.GetRules()) == 0 {
 		ruleSet.Policies[prefix+p.rbacPolicyNameForRule(0)] = neverMatchingPolicy()

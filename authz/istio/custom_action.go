@@ -95,10 +95,11 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 	return nil
 }
 
-// A customPolicyGroup holds the CUSTOM policies that share one ext_authz
-// filter. Its rules are split into enforced and dry-run rules as the policies
-// specify. istiod's special cases, such as denying requests if the provider is
-// unusable, are applied later by buildFilters.
+// An extAuthzPolicyGroup holds the rules of all AuthorizationPolicies with
+// action CUSTOM that share one ext_authz filter. Enforced rules and dry-run
+// rules are stored separately, exactly as the policies specify them. The method
+// buildFilters later applies istiod's special cases, such as denying requests
+// if the extension provider is unusable.
 type extAuthzPolicyGroup struct {
 	extensionProviderNames []string // sorted
 	enforcedAndDryRunRules Pair
@@ -112,10 +113,12 @@ func insertSorted(sorted []string, s string) []string {
 	return slices.Insert(sorted, i, s)
 }
 
-// buildFilters returns the RBAC rules and the ext_authz configuration for the
-// CUSTOM policies in g. The argument groups lists the names of all CUSTOM
-// policy groups that apply to t. buildFilters returns nil if istiod generates
-// no filter, which is the case for an HTTP extension provider on a TCP port.
+// buildFilters returns the RBAC rules and the ext_authz configuration that
+// istiod would generate for the CUSTOM policies in g. It returns nil if istiod
+// generates no filter, as for an HTTP extension provider on a TCP port.
+//
+// The argument groups names all groups of CUSTOM policies for the proxy t. It
+// is used to detect that the policies need more than one provider.
 func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
 	c := &Custom{Provider: g.extensionProviderNames[0]}
 	p := providers[c.Provider]
@@ -189,9 +192,9 @@ func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 	return out
 }
 
-// extAuthzEnableMatcher returns the metadata matcher that enables an ext_authz
-// filter. It matches if the named RBAC filter matched a policy whose key starts
-// with policyPrefix.
+// matcherThatEnablesExtAuthz returns the metadata matcher that enables an
+// ext_authz filter. It matches if the named RBAC filter matched a policy whose
+// key starts with policyPrefix.
 func matcherThatEnablesExtAuthz(filter, policyPrefix string) *matcherv3.MetadataMatcher {
 	return metadataMatcher(filter, []string{extAuthzPolicyIDMetadataKey},
 		stringValueMatcher(prefixMatcher(policyPrefix)))

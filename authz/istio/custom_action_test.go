@@ -259,10 +259,11 @@ func TestProvidersValidatedWithoutMeshHosts(t *testing.T) {
 	}
 }
 
-// TestMultipleProvidersUnusableInOlderIstio covers CUSTOM policies that name
-// different extension providers. It verifies that, before Istio 1.30, they are
-// combined into one Custom entry that has no provider and is marked as
-// unusable.
+// TestMultipleProvidersUnusableInOlderIstio covers two CUSTOM policies for one
+// workload that use different extension providers. Istio supports only one
+// provider before version 1.30. The compiled rules must therefore contain a
+// single Custom value with an empty Provider and with an error message in its
+// Bad field.
 func TestMultipleProvidersUnusableInOlderIstio(t *testing.T) {
 	target := helloworldTarget
 	target.Version = V127

@@ -16,21 +16,23 @@ const gatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
 // ignore namespace-wide policies.
 const eastWestGatewayClass = "istio-east-west"
 
-// WhoEnforces returns the proxies that enforce p, and any likely
-// misconfigurations in how p is attached. It does not validate the policy
-// itself; [Compile] does that.
+// WhoEnforces returns the proxies that enforce the policy p, such as ztunnels
+// or a waypoint. It also reports likely errors in how p is attached, such as a
+// targetRef to a missing Service. It does not validate the policy's rules; use
+// [Compile] for that.
 //
-// WhoEnforces assumes istiod's default settings. With
-// ENABLE_LAYERED_WAYPOINT_AUTHORIZATION_POLICIES, a waypoint also enforces the
-// policies that select its pod, for connections to the waypoint itself and
-// without HTTP attributes.
+// WhoEnforces assumes istiod's default settings, so it ignores
+// ENABLE_LAYERED_WAYPOINT_AUTHORIZATION_POLICIES. With that setting, a waypoint
+// also enforces policies that select its own pod. Those policies apply to
+// connections to the waypoint itself and cannot use HTTP attributes.
 func (m *Mesh) WhoEnforces(p *Policy) Enforcement { return m.Enforcements()(p) }
 
-// Enforcements returns a function that reports which proxies enforce a policy.
-// The function gives the same results as [Mesh.WhoEnforces], but is faster for
-// many policies: the mesh is indexed once, so the cost of each call depends
-// only on the objects that the policy affects. The mesh must not be modified
-// while the function is in use. The function is not safe for concurrent use.
+// Enforcements returns a faster equivalent of [Mesh.WhoEnforces] for checking
+// many policies. The mesh is indexed once, so each call visits only the objects
+// that the policy affects.
+//
+// The returned function is not safe for concurrent use. The mesh must not be
+// modified while the function is in use.
 func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 	x := m.buildIndex()
 	return func(p *Policy) Enforcement { return x.analyzePolicy(p) }
@@ -59,8 +61,8 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 	return e.enforcersAndPitfalls
 }
 
-// An enforcementQuery holds the state for determining which proxies enforce one
-// policy.
+// A policyEnforcementAnalyzer holds the state for determining which proxies
+// enforce one policy.
 type policyEnforcementAnalyzer struct {
 	mesh                 *meshIndex
 	policy               *Policy

@@ -48,10 +48,14 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 	return &m
 }
 
-// TestWhoEnforces verifies which proxies enforce each policy in
-// testdata/enforce, and that these fixtures cover every kind of [Pitfall]. Each
-// fixture starts with a description. It continues with a "mesh" section,
-// followed by pairs of a "policy" section and the expected "answer" section.
+// TestEnforcingProxiesMatchGoldenFiles runs Mesh.WhoEnforces on the fixtures in
+// testdata/enforce and checks which proxies enforce each policy. It also
+// verifies that the fixtures trigger every kind of misconfiguration warning
+// ([Pitfall]).
+//
+// A fixture file has a description, a "mesh" section, and one or more "policy"
+// sections. Each "policy" section is followed by an "answer" section with the
+// expected result.
 func TestEnforcingProxiesMatchGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/enforce/*.txt")
 	if err != nil || len(files) == 0 {

@@ -66,10 +66,11 @@ func (e *policyEnforcementAnalyzer) analyzeSelectorPolicy() {
 	e.reportWaypointsIgnoringPolicy(covered)
 }
 
-// addGatewayEnforcers records the ingress and egress gateways that enforce a
-// namespace-wide or mesh-wide policy. Such a policy applies to a gateway's pods
-// as it does to any other pod. For an ALLOW policy that restricts clients, it
-// also reports that the restriction applies to the gateway.
+// addGatewayEnforcers adds ingress and egress gateways to the list of proxies
+// that enforce a namespace-wide or mesh-wide policy. Such a policy applies to
+// gateway pods like any other pods. If it is an ALLOW policy that restricts
+// clients, addGatewayEnforcers also adds a warning that the gateway's clients
+// are restricted too.
 func (e *policyEnforcementAnalyzer) addGatewayEnforcers() {
 	for i := range e.mesh.Gateways {
 		g := &e.mesh.Gateways[i]
@@ -149,10 +150,11 @@ func (e *policyEnforcementAnalyzer) analyzeZtunnelEnforcement(workloads []*Workl
 	}
 }
 
-// reportWaypointsIgnoringPolicy reports a pitfall for services that the policy
-// appears to protect, but whose waypoint does not enforce it. The ztunnels of
-// the given workloads do enforce the policy. However, they see the waypoint as
-// the client, not the original caller.
+// reportWaypointsIgnoringPolicy adds a warning for each waypoint that is in
+// front of the given workloads but does not enforce the policy. The workloads'
+// ztunnels do enforce the policy, so their services appear to be protected.
+// However, those ztunnels see the waypoint as the client, not the original
+// caller.
 func (e *policyEnforcementAnalyzer) reportWaypointsIgnoringPolicy(workloads []*Workload) {
 	var gateways []*Gateway
 	services := map[*Gateway][]Object{}
@@ -216,9 +218,10 @@ func (e *policyEnforcementAnalyzer) reportWaypointsIgnoringPolicy(workloads []*W
 	}
 }
 
-// checkSourceRulesBehindWaypoint reports pitfalls in policy rules that test the
-// client, for workloads behind the waypoint g. The ztunnels that enforce the
-// policy for these workloads see g as the client, not the original caller.
+// warnIfWaypointHidesClient warns about policy rules that test the client's
+// identity on workloads behind the waypoint g. Such rules may not work as
+// intended, because the workloads' ztunnels see g as the client, not the
+// original caller.
 func (e *policyEnforcementAnalyzer) warnIfWaypointHidesClient(g *Gateway, workloads []*Workload) {
 	if e.isAllowPolicy() {
 		if !e.allWorkloadsAcceptGatewayTraffic(g, workloads) {
@@ -240,16 +243,16 @@ func (e *policyEnforcementAnalyzer) warnIfWaypointHidesClient(g *Gateway, worklo
 	}
 }
 
-// policyMayAllowGatewayAsClient reports whether a rule of the policy may allow
-// g as a client.
+// mayAllowTrafficFromGateway reports whether any rule of the ALLOW policy being
+// analyzed might match a connection from the gateway g to a workload's ztunnel.
 func (e *policyEnforcementAnalyzer) mayAllowTrafficFromGateway(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return !analyzeRuleForZtunnel(r, true).matchesNoConnection && ruleMayMatchTrafficFromGateway(r, e.policy.Namespace, g, true)
 	})
 }
 
-// allWorkloadsAllowGateway reports whether g is allowed as a client of every
-// one of workloads, either by this policy or by another ALLOW policy.
+// allWorkloadsAcceptGatewayTraffic reports whether g is allowed as a client of
+// every one of workloads, either by this policy or by another ALLOW policy.
 func (e *policyEnforcementAnalyzer) allWorkloadsAcceptGatewayTraffic(g *Gateway, workloads []*Workload) bool {
 	if e.mayAllowTrafficFromGateway(g) {
 		return true
@@ -262,8 +265,8 @@ func (e *policyEnforcementAnalyzer) allWorkloadsAcceptGatewayTraffic(g *Gateway,
 	return true
 }
 
-// workloadAllowsGateway reports whether some ALLOW policy for the workload w
-// allows g as a client.
+// workloadAcceptsGatewayTraffic reports whether some ALLOW policy for the
+// workload w allows g as a client.
 func (e *policyEnforcementAnalyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool {
 		return e.newAnalyzerForPolicy(p).isAllowEnforcedOnWorkload(w) && e.newAnalyzerForPolicy(p).mayAllowTrafficFromGateway(g)
@@ -289,7 +292,7 @@ func (e *policyEnforcementAnalyzer) workloadAcceptsGatewayTraffic(g *Gateway, w 
 	return false
 }
 
-// withPolicy returns a new query for policy p on the same mesh.
+// newAnalyzerForPolicy returns a new query for policy p on the same mesh.
 func (e *policyEnforcementAnalyzer) newAnalyzerForPolicy(p *Policy) *policyEnforcementAnalyzer {
 	return &policyEnforcementAnalyzer{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
 }

@@ -79,10 +79,13 @@ func (e *policyEnforcementAnalyzer) checkGatewayRef(ref *typev1beta1.PolicyTarge
 	e.analyzePolicyForWholeWaypoint(g)
 }
 
-// reportMissingTarget records that o, the object named by the policy's
-// targetRef at the given field path, was not found. If the Mesh lists only part
-// of the cluster, o is recorded as unknown. Otherwise it is reported as a
-// pitfall of the given kind.
+// reportMissingTarget records that a targetRef of the policy names an object o
+// that is not in the mesh. The argument path is the field path of that
+// targetRef.
+//
+// Normally the result is a misconfiguration warning of the given kind. If the
+// Mesh describes only part of the cluster, o may still exist, so o is only
+// recorded as unknown.
 func (e *policyEnforcementAnalyzer) reportMissingTarget(o Object, path string, kind policyMisconfigurationKind) {
 	if e.mesh.Partial {
 		e.recordMissingObject(o)
@@ -91,7 +94,7 @@ func (e *policyEnforcementAnalyzer) reportMissingTarget(o Object, path string, k
 	e.addPitfall(kind, path+".name", o)
 }
 
-// analyzeWaypointWidePolicy analyzes a policy that applies to all traffic
+// analyzePolicyForWholeWaypoint analyzes a policy that applies to all traffic
 // through the waypoint g.
 func (e *policyEnforcementAnalyzer) analyzePolicyForWholeWaypoint(g *Gateway) {
 	if g.For == "none" {
@@ -181,7 +184,7 @@ func (e *policyEnforcementAnalyzer) checkServiceWaypoint(s *Service, path string
 	e.warnIfClientsCanBypassWaypoint(s, g)
 }
 
-// reportHTTPRulesOnTCPPorts reports the rules that use HTTP attributes and
+// warnAboutL7RulesOnTCPPorts reports the rules that use HTTP attributes and
 // apply to non-HTTP ports of s, where a waypoint cannot evaluate those
 // attributes.
 func (e *policyEnforcementAnalyzer) warnAboutL7RulesOnTCPPorts(s *Service) {
@@ -202,8 +205,8 @@ func (e *policyEnforcementAnalyzer) warnAboutL7RulesOnTCPPorts(s *Service) {
 	}
 }
 
-// checkWaypointBypass reports a pitfall if clients can reach the workloads of s
-// without passing through its waypoint g.
+// warnIfClientsCanBypassWaypoint reports a pitfall if clients can reach the
+// workloads of s without passing through its waypoint g.
 func (e *policyEnforcementAnalyzer) warnIfClientsCanBypassWaypoint(s *Service, g *Gateway) {
 	if e.allowsWaypointBypass(s) {
 		e.addPitfall(pitfallWaypointBypass, "", s.Object, g.principal())
@@ -219,9 +222,9 @@ func (e *policyEnforcementAnalyzer) allowsWaypointBypass(s *Service) bool {
 	})
 }
 
-// servicesAllowingWaypointBypass returns up to maxNamesPerMessage services
-// behind the waypoint g whose workloads any client may connect to directly. The
-// result is cached.
+// servicesReachableWithoutWaypoint returns services for which clients can
+// bypass the waypoint g, because any client may connect directly to their pods.
+// It returns at most maxNamesPerMessage services and caches the result.
 func (e *policyEnforcementAnalyzer) servicesReachableWithoutWaypoint(g *Gateway) []*Service {
 	some, known := e.mesh.servicesReachableWithoutWaypoint[g]
 	if known {
@@ -238,8 +241,8 @@ func (e *policyEnforcementAnalyzer) servicesReachableWithoutWaypoint(g *Gateway)
 	return some
 }
 
-// workloadRestrictsClients reports whether ALLOW policies restrict which
-// clients may connect to the workload w. The result is cached.
+// allowPoliciesLimitWorkloadAccess reports whether ALLOW policies restrict
+// which clients may connect to the workload w. The result is cached.
 func (e *policyEnforcementAnalyzer) allowPoliciesLimitWorkloadAccess(w *Workload) bool {
 	closed, known := e.mesh.isAccessRestrictedByWorkload[w]
 	if known {

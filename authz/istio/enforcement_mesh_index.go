@@ -27,16 +27,18 @@ type meshIndex struct {
 	namespaceAcceptsGatewayTraffic   map[gatewayAndNamespaceKey]bool
 }
 
-// A gatewayAndNamespaceKey is the key of meshIndex.namespaceAllowsGatewayCache.
-// That cache records whether the namespace-wide ALLOW policies of a namespace
-// allow connections from a gateway.
+// A gatewayAndNamespaceKey is a cache key for the question "do the
+// namespace-wide ALLOW policies of this namespace allow connections from this
+// gateway?". The results are cached in
+// meshIndex.namespaceAcceptsGatewayTraffic.
 type gatewayAndNamespaceKey struct {
 	gateway   *Gateway
 	namespace string
 }
 
-// A labelIndex groups objects by namespace, and within each namespace by label.
-// Objects without labels are listed separately.
+// A labelIndex finds Kubernetes objects of type T by namespace and label. The
+// map key is the namespace. Each value indexes that namespace's objects by
+// label, and keeps a separate list of the objects without labels.
 type labelIndex[T any] map[string]*namespaceLabelIndex[T]
 
 type namespaceLabelIndex[T any] struct {

@@ -23,9 +23,10 @@ const (
 	tcpStatPrefix     = "tcp."
 )
 
-// shadowStatPrefix returns the shadow_rules_stat_prefix of the RBAC filter for
-// the rules p, which depends on the action of the dry-run rules. If there are
-// no dry-run rules, it returns the prefix for ALLOW, as istiod does.
+// rbacShadowRulesStatPrefix returns the value for the shadow_rules_stat_prefix
+// field of Envoy's RBAC filter. istiod uses one prefix for dry-run ALLOW rules
+// and another for dry-run DENY rules. If p has no dry-run rules, the result is
+// the ALLOW prefix, as in istiod.
 func (p Pair) rbacShadowRulesStatPrefix() string {
 	switch p.Shadow.GetAction().String() {
 	case "DENY":
@@ -36,9 +37,10 @@ func (p Pair) rbacShadowRulesStatPrefix() string {
 	return dryRunAllowPrefix
 }
 
-// shadowStatPrefix returns the prefix of the metadata keys under which the RBAC
-// filter passes its result to ext_authz. It is empty if the provider is
-// unusable.
+// rbacShadowRulesStatPrefix returns the shadow_rules_stat_prefix of the RBAC
+// filter for a CUSTOM policy. The RBAC filter writes its result to metadata
+// keys with this prefix, and the ext_authz filter reads them. The prefix is
+// empty if the extension provider is unusable.
 func (c *Custom) rbacShadowRulesStatPrefix() string {
 	if c.Bad != "" {
 		return ""
@@ -173,9 +175,12 @@ func toAny(m proto.Message) *anypb.Any {
 	return a
 }
 
-// Chain compiles the rules into an [authz.Chain] with one stage for each RBAC
-// filter. A stage for action CUSTOM names the provider that must be called for
-// the requests that match its Shadow set.
+// Chain compiles the rules into an [authz.Chain], which can evaluate requests.
+// Each Envoy RBAC filter becomes one element of the chain.
+//
+// An element for CUSTOM policies names an ext_authz provider and keeps its
+// rules in the field Shadow. The provider must be called for every request that
+// matches those rules.
 func (r *Rules) Chain() (authz.Chain, error) {
 	var chain authz.Chain
 	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {

@@ -43,9 +43,9 @@ func TestFiltersMarshalDeterministically(t *testing.T) {
 	}
 }
 
-// TestUnmarshalableRulesPanic verifies that caller-built rules that cannot be
-// marshaled cause a panic. They must never result in an empty filter, which
-// would allow all requests.
+// TestPanicsIfRBACRulesCannotBeMarshaled verifies that caller-built rules that
+// cannot be marshaled cause a panic. They must never result in an empty filter,
+// which would allow all requests.
 func TestPanicsIfRBACRulesCannotBeMarshaled(t *testing.T) {
 	defer func() {
 		if got := fmt.Sprint(recover()); !strings.Contains(got, "UTF-8") {

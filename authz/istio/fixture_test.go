@@ -16,8 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 )
 
-// targetSettings holds the "target" section of a fixture, which overrides the
-// default Target.
+// fixtureProxySettings holds the "target" section of a fixture, which overrides
+// the default Target.
 type fixtureProxySettings struct {
 	Version, WaypointNamespace string
 	TrustDomains               []string

@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// A Version is the istiod release whose output this package reproduces. The
-// zero value is the newest known release.
+// A Version selects an istiod release. This package generates the same
+// configuration as that release. The zero value selects the newest known
+// release.
 //
-// The first release with each change in behavior was determined from the
-// sources of every release from 1.24.0 to 1.31.0-rc.0 and of the main branch of
-// November 2026, and from the release notes up to 1.32. The output is tested,
-// policy by policy, against istiod's own builders for V124, V127 and V132.
+// Differences between releases were found by reading the source code of 1.24.0
+// through 1.31.0-rc.0, the main branch of November 2026, and the release notes
+// up to 1.32. For V124, V127 and V132, tests compare the output for each policy
+// with the output of istiod's own code.
 type Version uint16
 
 // These constants name the releases that the output is tested against (1.24.0,
@@ -68,10 +69,10 @@ func ParseVersion(s string) (Version, error) {
 	return v, nil
 }
 
-// EffectiveVersion detects an Istio version string s that is newer than all
-// releases that this package supports. In that case it returns true and the
-// name of the release that [ParseVersion] substitutes for s. EffectiveVersion
-// is meant for messages to the user.
+// EffectiveVersion reports whether the Istio version s is newer than the newest
+// release that this package supports. If so, [ParseVersion] treats s as that
+// release, and EffectiveVersion returns the release's name, such as "1.32". Use
+// it to warn the user about the substitution.
 func EffectiveVersion(s string) (known string, ok bool) {
 	v, err := ParseVersion(s)
 	if err != nil || v != V132 {
@@ -122,26 +123,28 @@ func (v Version) supportsTrustDomains() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 2))
 }
 
-// hasNamespacedGatewayRefs reports whether, in release v, a policy that targets
-// a Gateway must be in the Gateway's namespace, and a policy in the root
-// namespace may target the GatewayClass. In earlier releases, a service's
-// filter chains used only the policies in the service's namespace, and a
-// Gateway was matched by name regardless of its namespace.
+// requiresPolicyInGatewayNamespace reports whether v is Istio 1.25 or later,
+// which changed how policies attach to a Gateway.
+//
+// Since 1.25, a policy that targets a Gateway must be in the Gateway's
+// namespace, and a policy in the root namespace may target the GatewayClass.
+// Earlier releases matched a Gateway by name in any namespace. They also built
+// a service's filter chains only from policies in the service's namespace.
 func (v Version) requiresPolicyInGatewayNamespace() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 0))
 }
 
-// hasStrictPathTemplates reports whether release v requires that {**} is the
-// last wildcard in a path template, and that literal segments consist of valid
-// path characters.
+// validatesPathTemplatesStrictly reports whether release v requires that {**}
+// is the last wildcard in a path template, and that literal segments consist of
+// valid path characters.
 func (v Version) validatesPathTemplatesStrictly() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 0))
 }
 
-// escapesServiceAccountsInRegex reports whether release v escapes service
+// regexEscapesServiceAccountNames reports whether release v escapes service
 // account names when it inserts them into a regular expression
 // (CVE-2026-39350). Namespaces and principals were fixed later; see
-// escapesAllNamesInRegex.
+// escapesNamespaceAndPrincipalRegex.
 func (v Version) regexEscapesServiceAccountNames() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 9), versionFromMinorAndPatch(28, 6), versionFromMinorAndPatch(29, 2))
 }
@@ -176,37 +179,37 @@ func (v Version) supportsRequiredTokens() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(32, 0))
 }
 
-// hasSafePlaceholderJWKS reports whether release v replaces a JWKS that it
-// could not fetch with a key whose private key was discarded. In earlier
+// usesSafeKeyOnJWKSFetchFailure reports whether release v replaces a JWKS that
+// it could not fetch with a key whose private key was discarded. In earlier
 // releases, the private key was published in istiod's source code.
 func (v Version) usesSafeKeyOnJWKSFetchFailure() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 8), versionFromMinorAndPatch(28, 5), versionFromMinorAndPatch(29, 1))
 }
 
-// ignoresMethodCase reports whether release v matches methods
+// matchesHTTPMethodIgnoringCase reports whether release v matches methods
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
 func (v Version) matchesHTTPMethodIgnoringCase() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(29, 9), versionFromMinorAndPatch(30, 6), versionFromMinorAndPatch(31, 2))
 }
 
-// ignoresHostCase reports whether release v matches conditions on
+// matchesHostHeaderIgnoringCase reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
 func (v Version) matchesHostHeaderIgnoringCase() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
 }
 
-// matchesIPBlocksOnTunnelPeer reports whether release v matches ipBlocks and
+// usesHBONEClientAsSourceIP reports whether release v matches ipBlocks and
 // source.ip against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier
 // releases, an Envoy waypoint compared them with one of its internal addresses.
 func (v Version) usesHBONEClientAsSourceIP() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
 }
 
-// checksDryRunForZtunnel reports whether release v checks the dry-run
-// annotation before it sends a policy to ztunnel. Earlier releases send dry-run
-// policies, and ztunnel enforces them.
+// omitsDryRunPoliciesFromZtunnel reports whether istiod version v respects the
+// dry-run annotation on policies for ztunnel. Releases before 1.25.2 ignore the
+// annotation, so ztunnel enforces dry-run policies.
 func (v Version) omitsDryRunPoliciesFromZtunnel() bool {
 	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 2))
 }

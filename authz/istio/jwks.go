@@ -77,10 +77,13 @@ const placeholderJWKS = `{
   ]
 }`
 
-// inlineJWKS returns the key set to embed in the configuration for r: either
-// the rule's own jwks or the keys that istiod would fetch. If the fetch fails,
-// it returns placeholderJWKS and adds a note, or returns an error for releases
-// with an unsafe placeholder.
+// inlineJWKS returns the JSON Web Key Set to embed in the proxy configuration
+// for the JWT rule r. It is either the rule's jwks field or the keys that
+// istiod would fetch.
+//
+// If the fetch fails, inlineJWKS returns placeholderJWKS and adds a warning to
+// a.Notes. For older istiod releases it returns an error instead, because their
+// placeholder has a publicly known private key and lets anyone forge tokens.
 func (a *Authentication) inlineJWKS(r jwtRuleWithSourceResource, t *Target) (string, error) {
 	if keys := r.GetJwks(); keys != "" && (t.JWKSFetch == FetchByIstiod || r.GetJwksUri() == "") {
 		return keys, nil

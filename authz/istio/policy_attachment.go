@@ -21,8 +21,8 @@ var targetGroupByKind = map[string]string{
 	"Service": "", "ServiceEntry": istioGroup, "Gateway": gatewayGroup, "GatewayClass": gatewayGroup,
 }
 
-// attachablePolicy is implemented by the specs of both AuthorizationPolicy and
-// RequestAuthentication.
+// policyWithSelectorOrTargetRefs is implemented by the specs of both
+// AuthorizationPolicy and RequestAuthentication.
 type policyWithSelectorOrTargetRefs interface {
 	GetSelector() *typev1beta1.WorkloadSelector
 	GetTargetRef() *typev1beta1.PolicyTargetReference
@@ -78,7 +78,7 @@ func (t *Target) policyNotApplicableReason(kind, namespace string, p policyWithS
 	return "targets other resources"
 }
 
-// isReferencedBy reports whether ref, a targetRef of a policy in the given
+// matchesTargetRef reports whether ref, a targetRef of a policy in the given
 // namespace, refers to the target.
 func (t *Target) matchesTargetRef(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
 	switch ref.GetKind() {
@@ -99,9 +99,10 @@ func (t *Target) matchesTargetRef(ref *typev1beta1.PolicyTargetReference, namesp
 	return namespace == t.Gateway.Namespace || !t.Version.requiresPolicyInGatewayNamespace()
 }
 
-// usesPoliciesFromNamespace reports whether istiod looks in the given namespace
-// when it collects the policies of the given resource kind for t. Since 1.25,
-// istiod looks in every namespace that can contain a matching policy.
+// searchesNamespaceForPolicies reports whether istiod considers policies from
+// the given namespace when it configures the proxy t. The argument kind is the
+// resource kind, such as "AuthorizationPolicy". The result is always true since
+// Istio 1.25. Earlier releases search only some namespaces.
 func (t *Target) searchesNamespaceForPolicies(kind, namespace string) bool {
 	if t.Version.requiresPolicyInGatewayNamespace() {
 		return true

@@ -84,11 +84,13 @@ func TestWorkloadAttachment(t *testing.T) {
 	}
 }
 
-// TestGatewayAttachment verifies which policies that target a Gateway named
-// "waypoint" apply to the waypoint in namespace infra. Istio 1.24 identifies a
-// Gateway by name only. It looks for the authorization policies of a service's
-// filter chain in that service's namespace, and for all other objects in the
-// waypoint's namespace and the root namespace.
+// TestGatewayAttachment verifies when a policy with a targetRef to a Gateway
+// named "waypoint" applies to the waypoint in namespace infra.
+//
+// Istio 1.24 differs from later releases, because it matches a Gateway by name
+// only. It reads a service's authorization policies from the service's
+// namespace. It reads all other policies from the waypoint's namespace and the
+// root namespace.
 func TestGatewayAttachment(t *testing.T) {
 	const policy, tokens = "AuthorizationPolicy", "RequestAuthentication"
 	service := []Object{{Kind: "Service", Namespace: "shop", Name: "cart"}}

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// A pitfallKind identifies a common misconfiguration of an AuthorizationPolicy,
-// such as a targetRef to a missing Service. It is an index into
-// pitfallMessageTemplates.
+// A policyMisconfigurationKind identifies a common misconfiguration of an
+// AuthorizationPolicy, such as a targetRef to a missing Service. It is an index
+// into misconfigurationMessageTemplates.
 type policyMisconfigurationKind uint8
 
 // The kinds of pitfalls are ordered by severity. The first group leaves the
@@ -62,9 +62,10 @@ const (
 	pitfallKindCount // keep last
 )
 
-// pitfallMessageTemplates holds the ID and the message templates for each kind
-// of pitfall. The placeholders {0}, {1} and so on are replaced with the
-// arguments of enforcementQuery.addPitfall.
+// misconfigurationMessageTemplates holds the warning for each kind of policy
+// misconfiguration: an ID, a description and a suggested fix. In the messages,
+// {0}, {1} and so on are replaced with the arguments of
+// policyEnforcementAnalyzer.addPitfall.
 var misconfigurationMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 	pitfallServiceMissing: {"target-missing",
 		"{0} does not exist, so this policy is not enforced.",
@@ -256,8 +257,9 @@ var misconfigurationMessageTemplates = [pitfallKindCount]struct{ id, text, fix s
 		"Label Services or their namespace with istio.io/use-waypoint: {1}."},
 }
 
-// pitfallIDsBySeverity lists the distinct values of Pitfall.ID, the most severe
-// misconfiguration first. It determines the order of Enforcement.Traps.
+// misconfigurationIDsBySeverity lists the IDs of all policy misconfiguration
+// warnings, such as "target-missing", with the most severe first. The warnings
+// for a policy (Enforcement.Traps) are sorted in this order.
 var misconfigurationIDsBySeverity = func() (out []string) {
 	for _, t := range misconfigurationMessageTemplates {
 		if !slices.Contains(out, t.id) {

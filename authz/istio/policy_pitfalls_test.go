@@ -48,8 +48,9 @@ func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
 	return first
 }
 
-// formatPitfalls returns the misconfigurations in e.Traps as a space-separated
-// list, each as id or id@field.
+// formatPitfalls returns the misconfiguration warnings in e as a
+// space-separated list. Each warning is written as its ID, followed by "@" and
+// the policy field if there is one, as in "gateways-too@rules[1].when[0]".
 func formatPitfalls(e Enforcement) string {
 	var all []string
 	for _, t := range e.Traps {
@@ -140,10 +141,11 @@ func TestMisconfiguredTargetRefsAreReported(t *testing.T) {
 	}
 }
 
-// TestIngressGatewayLockoutIsReportedOnce covers a namespace-wide ALLOW policy
-// with rules on the client. Such a policy also applies to the namespace's
-// ingress gateway and locks out its clients. The test verifies that this is
-// reported exactly once.
+// TestIngressGatewayLockoutIsReportedOnce verifies that a namespace-wide ALLOW
+// policy produces exactly one warning about the namespace's ingress gateway,
+// even if several rules restrict the client's identity. The warning is needed
+// because the policy also applies to the gateway and blocks the gateway's
+// clients.
 func TestIngressGatewayLockoutIsReportedOnce(t *testing.T) {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
 	for fields, want := range map[string]string{
@@ -187,9 +189,9 @@ func TestWorkloadTrafficNeedsWorkloadWaypoint(t *testing.T) {
 	}
 }
 
-// TestBypassableWaypointIsReported verifies that a waypoint is reported as
-// bypassable unless ALLOW policies are enforced at the pods and none of their
-// rules allows every client.
+// TestBypassableWaypointIsReported verifies the warning that clients can bypass
+// a waypoint by connecting directly to pods. The warning must be omitted if
+// ALLOW policies protect the pods and none of their rules allows every client.
 func TestBypassableWaypointIsReported(t *testing.T) {
 	in := func(namespace, fields string) Policy { return parsePolicy(t, namespace, fields) }
 	closes := in("shop", cartSelector+", "+waypointSourceRulesYAML)
@@ -285,10 +287,10 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 	}
 }
 
-// TestWaypointAllowedByAnotherPolicy covers an ALLOW policy that does not list
-// the waypoint as a client. It verifies that the policy is not reported for
-// locking out the waypoint if another policy allows the waypoint on each
-// selected pod.
+// TestWaypointAllowedByAnotherPolicy verifies the warning that an ALLOW policy
+// blocks connections from the waypoint to the selected pods. There must be no
+// warning if other policies allow the waypoint to connect to each of those
+// pods.
 func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 	cart, db := parsePolicy(t, "shop", cartSelector+", "+waypointSourceRulesYAML),
 		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+waypointSourceRulesYAML)
@@ -338,7 +340,7 @@ func TestPitfallTextAbbreviatesServiceList(t *testing.T) {
 	}
 }
 
-// TestPitfallsLimitedToFourServices verifies that each kind of policy
+// TestPolicyWarningsListAtMostFourServices verifies that each kind of policy
 // misconfiguration is reported only for the first four affected services behind
 // a waypoint.
 func TestPolicyWarningsListAtMostFourServices(t *testing.T) {

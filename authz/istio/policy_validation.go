@@ -29,16 +29,17 @@ func unknownActionError(p *Policy) error {
 	return fmt.Errorf("action: invalid value %s: must be ALLOW, DENY, AUDIT or CUSTOM", p.Spec.GetAction())
 }
 
-// validatePolicy returns the errors for which istiod's admission webhook, or a
-// waypoint that receives p, would reject it. The policy's attachment is
-// validated separately. Some of the webhook's checks are omitted, because
-// accepting the policy is harmless:
+// validatePolicy returns the errors that would make istiod's admission webhook
+// or a waypoint reject the policy p. It does not check how the policy is
+// attached to workloads.
 //
-//   - DENY and CUSTOM policies without rules have no effect.
-//   - istiod ignores a dry-run annotation whose value is not a boolean, and
-//     enforces the policy.
-//   - The dry-run annotation is accepted on AUDIT policies and on CUSTOM
-//     policies, which it makes stricter (see [Custom]).
+// For the following cases, validatePolicy is more lenient than the webhook,
+// because they are harmless:
+//   - A DENY or CUSTOM policy has no rules. Such a policy has no effect.
+//   - The dry-run annotation is not a boolean. istiod ignores the annotation
+//     and enforces the policy.
+//   - An AUDIT or CUSTOM policy has the dry-run annotation. The annotation
+//     makes a CUSTOM policy stricter; see [Custom].
 func validatePolicy(p *Policy, v Version) []error {
 	c := policyValidator{version: v, wrapError: p.wrapError}
 	custom := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM
@@ -338,8 +339,8 @@ func validateTrustDomain(v string) error {
 // in RFC 3986).
 var pathSegmentRegexp = regexp.MustCompile(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
 
-// validatePath validates the path v, which may be a template. Braces are
-// allowed only as {*} or {**}, and only as a whole segment.
+// validatePathOrPathTemplate validates the path v, which may be a template.
+// Braces are allowed only as {*} or {**}, and only as a whole segment.
 func (c *policyValidator) validatePathOrPathTemplate(v string) error {
 	strict := c.version.validatesPathTemplatesStrictly()
 	path := v

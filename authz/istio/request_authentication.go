@@ -124,18 +124,18 @@ func (o *RequestAuthentication) ruleErrors(t *Target) []error {
 	return c.errs
 }
 
-// A jwtRuleWithOwner is a JWT rule together with the object that contains it
-// and its field path in that object.
+// A jwtRuleWithSourceResource is a JWT rule together with the object that
+// contains it and its field path in that object.
 type jwtRuleWithSourceResource struct {
 	*securityv1beta1.JWTRule
 	owner     *RequestAuthentication
 	fieldPath string
 }
 
-// sortedJWTRules returns the JWT rules of the given RequestAuthentications,
-// sorted by issuer. Rules with the same issuer are in the order in which istiod
-// finds them: the waypoint's namespace, the root namespace, then the namespaces
-// of the services.
+// jwtRulesSortedByIssuer returns the JWT rules of the given
+// RequestAuthentications, sorted by issuer. Rules with the same issuer are in
+// the order in which istiod finds them: the waypoint's namespace, the root
+// namespace, then the namespaces of the services.
 func (t *Target) jwtRulesSortedByIssuer(objects []*RequestAuthentication) []jwtRuleWithSourceResource {
 	namespaces := []string{t.Gateway.Namespace, t.RootNamespace}
 	for _, o := range t.Objects {
@@ -158,13 +158,14 @@ func (t *Target) jwtRulesSortedByIssuer(objects []*RequestAuthentication) []jwtR
 	return out
 }
 
-// buildConfig sets a.Config to a jwt_authn filter configuration with one
-// provider for each rule.
+// buildConfig translates the JWT rules to the configuration of Envoy's
+// jwt_authn filter and stores it in a.Config. Each rule becomes one JWT
+// provider.
 //
-// The filter accepts a request if any provider finds a valid token, or if no
-// provider finds a token at all. Providers that read the same header therefore
-// do not reject each other's tokens. If any rule requires a token, one valid
-// token is not sufficient, and the request must satisfy every rule.
+// By default, the filter accepts a request that has no token, or a token that
+// is valid for at least one provider. Two providers can therefore read the same
+// header without rejecting each other's tokens. If any rule makes its token
+// mandatory, the request must instead satisfy every rule.
 func (a *Authentication) buildConfig(rules []jwtRuleWithSourceResource, t *Target) error {
 	if len(rules) == 0 {
 		return nil

@@ -75,9 +75,10 @@ func translatePermissionCondition(
 	return f, true
 }
 
-// filterMetadataMatcher returns a matcher for a value in a filter's metadata. A
-// value of the form "[v]" matches a list that contains v, and a plain value
-// matches a string.
+// filterMetadataMatcher converts the values of a policy condition to an Envoy
+// matcher for filter metadata. The matcher succeeds if any of the values
+// matches. The value "a" matches the metadata string "a". The value "[a]"
+// matches a metadata list that contains "a".
 func filterMetadataMatcher(values []string) *matcherv3.ValueMatcher {
 	var list []*matcherv3.ValueMatcher
 	for _, v := range values {

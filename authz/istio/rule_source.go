@@ -123,8 +123,11 @@ func (t *ruleTranslator) headerPrincipalBuilder(bracketed string) func(string) (
 	}
 }
 
-// claimPrincipalBuilder returns a function that builds a principal for the JWT
-// claim at the given path. The claim may be a string or a list of strings.
+// claimPrincipalBuilder returns a function that converts a list of policy
+// values to an Envoy RBAC principal. The principal matches requests whose JWT
+// claim has one of the values. The claim may be a string or a list of strings.
+// The callback path returns the claim's name, with one element per nesting
+// level.
 func claimPrincipalBuilder(path func() ([]string, error)) func([]string) (*rbacv3.Principal, error) {
 	return func(values []string) (*rbacv3.Principal, error) {
 		names, err := path()
@@ -139,8 +142,8 @@ func fixedJWTClaimPath(names ...string) func() ([]string, error) {
 	return func() ([]string, error) { return names, nil }
 }
 
-// parseBracketedName returns the name in a string of the form "[name]". Inner
-// brackets are part of the name.
+// trimEnclosingSquareBrackets returns the name in a string of the form
+// "[name]". Inner brackets are part of the name.
 func trimEnclosingSquareBrackets(s string) (string, error) {
 	if !strings.HasPrefix(s, "[") || !strings.HasSuffix(s, "]") {
 		return "", fmt.Errorf("%q must be a name in square brackets", s)
@@ -169,11 +172,13 @@ func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error
 	}}}, nil
 }
 
-// policyValueAsRegex returns the policy value v in the form in which istiod
-// inserts it into a regular expression. If escapesValues is true, v is escaped.
-// Otherwise v is returned unchanged, as by older istiod releases, where "." and
-// "|" then act as operators (CVE-2026-39350). A note then recommends upgrading
-// to one of fixedReleases.
+// policyValueAsRegex prepares the policy value v for insertion into a regular
+// expression, in the same way as istiod. If escapesValues is true, it returns v
+// with its metacharacters escaped.
+//
+// Otherwise it returns v unchanged, as older istiod releases do, so "." and "|"
+// act as operators (CVE-2026-39350). If v contains such characters, it also
+// records a warning that recommends upgrading to one of fixedReleases.
 func (t *ruleTranslator) policyValueAsRegex(v string, escapesValues bool, fixedReleases string) string {
 	q := regexp.QuoteMeta(v)
 	if q == v || escapesValues {
@@ -188,9 +193,10 @@ func (t *ruleTranslator) policyValueAsRegex(v string, escapesValues bool, fixedR
 	return v
 }
 
-// identityPrincipal returns a principal that matches the identity v, which is
-// written without spiffe://. A suffix wildcard becomes a regular expression,
-// because the scheme has to precede it.
+// identityPrincipal returns an Envoy RBAC principal that matches the client
+// identity v, such as "cluster.local/ns/shop/sa/web". The scheme spiffe:// is
+// prepended to v. A value with a leading wildcard, such as "*/sa/web", becomes
+// a regular expression, because a suffix matcher could not check the scheme.
 func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) {
 	switch {
 	case v == "*":

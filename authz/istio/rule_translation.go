@@ -24,9 +24,10 @@ type ruleTranslator struct {
 	overlyBroadValueNotes       []string // values that match more than intended
 }
 
-// A ruleField is one attribute of a rule, with the values that it must and must
-// not have. M is the type of the generated matchers, a permission or a
-// principal.
+// A ruleField holds one field of an AuthorizationPolicy rule together with its
+// negated form, such as paths and notPaths. It also holds the functions that
+// convert the field's values to Envoy RBAC matchers. M is the matcher type: an
+// RBAC permission or an RBAC principal.
 type ruleField[M any] struct {
 	fieldPath         string // field path in the rule, for errors
 	values, notValues []string
@@ -51,8 +52,8 @@ func unsupportedFieldErrorf(format string, args ...any) error {
 	return unsupportedFieldError{fmt.Errorf(format, args...)}
 }
 
-// errRuleDropped indicates that istiod drops the whole rule. The reason has
-// already been recorded in ruleTranslator.droppedValueOrRuleReasons.
+// errIstiodDropsRule indicates that istiod drops the whole rule. The reason has
+// already been recorded in ruleTranslator.reasonsIstiodDropsRuleParts.
 var errIstiodDropsRule = errors.New("rule left out")
 
 // translateRule translates r into an RBAC policy. It returns nil and no error
@@ -137,11 +138,13 @@ func (t *ruleTranslator) dropRule(reason string) error {
 	return errIstiodDropsRule
 }
 
-// fieldMatchers translates fields into a list of matchers that must all match.
-// In a DENY, AUDIT or CUSTOM rule, a value that cannot be translated is
-// dropped, which makes the policy stricter. In an ALLOW rule, dropping the
-// value could make the policy more permissive, so the whole rule is dropped. On
-// a TCP port, all HTTP attributes are treated this way.
+// fieldMatchers converts the fields of an AuthorizationPolicy rule to Envoy
+// RBAC matchers, all of which must match.
+//
+// Some values cannot be converted, including every HTTP attribute on a TCP
+// port. A DENY, AUDIT or CUSTOM rule is converted without such values, which
+// makes the policy stricter. An ALLOW rule is dropped entirely, because
+// omitting only the value could allow more requests.
 func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M) M, not func(M) M) ([]M, error) {
 	var out []M
 	for i := range fields {
@@ -180,9 +183,10 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 	return out, nil
 }
 
-// valuesMatcher returns one matcher that matches any of values, which are the
-// values or the notValues of f. The result is empty if no value remains after
-// dropping invalid ones.
+// valuesMatcher converts a list of policy values to one Envoy RBAC matcher that
+// succeeds if any value matches. The list is either f.values or f.notValues.
+// The matcher is returned as a one-element slice. Invalid values are dropped,
+// and the slice is empty if no values remain.
 func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func([]M) M) ([]M, error) {
 	if len(values) == 0 {
 		return nil, nil
@@ -209,10 +213,11 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 	return []M{or(list)}, nil
 }
 
-// recordDroppedValue records that istiod omits the policy value at the given
-// field path because of err. It returns nil if the rest of the rule can still
-// be translated, and otherwise the error that aborts the translation of the
-// rule.
+// recordDroppedValue handles a policy value that cannot be translated and that
+// istiod would omit. The argument path is the value's field path, and err is
+// the cause. It returns nil if translation can continue without the value. It
+// returns an error if the field is unsupported, or if the whole rule must be
+// dropped because it is an ALLOW rule.
 func (t *ruleTranslator) recordDroppedValue(path string, err error) error {
 	if errors.As(err, new(unsupportedFieldError)) {
 		return fmt.Errorf("%s: %w", path, err)

@@ -185,8 +185,9 @@ func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 	}
 }
 
-// TestFilterMetadataMatcher verifies that a metadata value matches a list
-// element only if it has both brackets.
+// TestFilterMetadataMatcher verifies that the policy value "[a]" becomes a
+// matcher for a metadata list that contains "a". The incomplete forms "[a" and
+// "a]" must be matched as plain strings.
 func TestFilterMetadataMatcher(t *testing.T) {
 	for value, want := range map[string]*matcherv3.ValueMatcher{
 		"[a]": listElementMatcher(wildcardValueMatcher("a")), "[a": wildcardValueMatcher("[a"),
@@ -235,9 +236,10 @@ func TestExpandPrincipalAliases(t *testing.T) {
 	}
 }
 
-// TestRulesReducedForZtunnel verifies that ztunnel enforces a simplified form
-// of each rule, and that it does not expand trust domain aliases. An expected
-// value of "" means that the rule is dropped.
+// TestRulesReducedForZtunnel verifies which part of each policy rule is left
+// for ztunnel, which cannot evaluate HTTP attributes. It also verifies that
+// trust domain aliases are not expanded for ztunnel. An expected value of ""
+// means that the whole rule is dropped.
 func TestRulesReducedForZtunnel(t *testing.T) {
 	ztunnel := Target{
 		Workload: &Workload{Namespace: "default", Mode: Ambient}, TrustDomains: []string{"cluster.local", "old.test"},

@@ -8,11 +8,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// sourceIPField adds a matcher builder to f, a policy field that tests the
-// client's IP address, and returns f. For a request inside an HBONE tunnel, the
-// connection's peer is the proxy itself. The matcher therefore tests the
-// tunnel's client address, which the tunnel listener stores in filter state.
-// For older istiod releases, it tests the connection's peer instead.
+// sourceIPField returns a copy of f with the function that converts IP ranges
+// to Envoy RBAC principals. The policy field f tests the client's IP address.
+//
+// The principals test the HBONE tunnel's client address, which is stored in
+// filter state. The peer of the inner connection is not useful, because it is
+// the proxy itself. Older istiod releases test that peer nevertheless, and
+// sourceIPField does the same for them.
 func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
 	if t.target.Version.usesHBONEClientAsSourceIP() {
 		f.buildFieldMatchers = t.rbacPrincipalsForHBONEClientIP
@@ -30,13 +32,15 @@ func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: c}}, nil
 }
 
-// tunnelPeerPrincipals returns the RBAC principals that test the client address
-// of the HBONE tunnel against the IP ranges in f, both values and notValues.
+// rbacPrincipalsForHBONEClientIP converts the IP ranges in f.values and
+// f.notValues to Envoy RBAC principals that test the client address of the
+// HBONE tunnel.
 //
-// The address is read from filter state, and Envoy's matcher never matches if
-// it is missing, even if the matcher is inverted. To fail closed in that case,
-// ALLOW rules use "address is in the ranges", and the other actions use "not
-// (address is outside the ranges)".
+// The address is read from filter state and may be missing. Envoy's matcher
+// then never matches, even if it is inverted. The principals are written to
+// fail closed in that case. An ALLOW rule tests "the address is in the ranges",
+// which is then false. Other rules test "not (the address is outside the
+// ranges)", which is then true.
 func (t *ruleTranslator) rbacPrincipalsForHBONEClientIP(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
 	var out []*rbacv3.Principal
 	for _, side := range []struct {

@@ -30,10 +30,11 @@ func (w *Workload) IsSelectedBy(s *typev1beta1.WorkloadSelector) bool {
 	return matchesLabels(s.GetMatchLabels(), w.Labels)
 }
 
-// SelectsNobody reports whether s matches no ambient workload, regardless of
-// labels. That is the case for a selector without a matchLabels field. Note
-// that [proto.Clone] does not preserve the difference between an empty and a
-// missing matchLabels.
+// SelectsNobody reports whether the selector s is present but has a nil
+// MatchLabels map. Such a selector matches no ambient workload at all.
+//
+// An empty map differs from a nil map here, and [proto.Clone] does not preserve
+// that difference.
 func SelectsNobody(s *typev1beta1.WorkloadSelector) bool { return s != nil && s.MatchLabels == nil }
 
 // isZtunnel reports whether the target is the ztunnel of an ambient workload.
@@ -53,7 +54,7 @@ func (t *Target) workloadExclusionReason(namespace string, p policyWithSelectorO
 	return ""
 }
 
-// ztunnelExclusionReason returns the reason why istiod does not send p to
+// reasonPolicyNotSentToZtunnel returns the reason why istiod does not send p to
 // ztunnel. It returns "" if istiod sends it, or if the target is not a ztunnel.
 func (t *Target) reasonPolicyNotSentToZtunnel(p *Policy) string {
 	if !t.isZtunnel() {
@@ -69,9 +70,9 @@ func (t *Target) reasonPolicyNotSentToZtunnel(p *Policy) string {
 	return ""
 }
 
-// rulePartEnforcedByZtunnel returns the part of r that ztunnel enforces, or nil
-// if the rule matches nothing there. If ztunnel cannot evaluate some attributes
-// of r, reason names them.
+// reduceRuleForZtunnel returns the part of r that ztunnel enforces, or nil if
+// the rule matches nothing there. If ztunnel cannot evaluate some attributes of
+// r, reason names them.
 func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
 	e := analyzeRuleForZtunnel(r, allow)
 	if lost := slices.Concat(e.unsupportedL7Fields, e.fieldsIstiodSilentlyDrops); len(lost) > 0 {

@@ -16,16 +16,16 @@ import (
 // alternative of every clause to match, and an alternative that has become
 // empty matches nothing.
 
-// A ztunnelRuleConversion describes how a rule changes when istiod converts it
-// for ztunnel.
+// A ztunnelRuleCompatibility describes how a rule changes when istiod converts
+// it for ztunnel.
 type ztunnelRuleCompatibility struct {
-	// httpOnlyFields lists the fields that require HTTP. istiod drops an ALLOW
-	// rule that has any.
+	// unsupportedL7Fields lists the fields that require HTTP. istiod drops an
+	// ALLOW rule that has any.
 	unsupportedL7Fields []string
-	// silentlyDroppedFields lists the fields that istiod drops without a
+	// fieldsIstiodSilentlyDrops lists the fields that istiod drops without a
 	// warning.
 	fieldsIstiodSilentlyDrops []string
-	// neverMatches reports whether the remainder of the rule matches no
+	// matchesNoConnection reports whether the remainder of the rule matches no
 	// connection.
 	matchesNoConnection bool
 }
@@ -67,7 +67,8 @@ func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleCompa
 	return e
 }
 
-// A policyListField is the name and the values of a list field of a policy.
+// A policyFieldNameAndValues is the name and the values of a list field of a
+// policy.
 type policyFieldNameAndValues struct {
 	name   string
 	values []string
@@ -102,8 +103,8 @@ func jwtSourceFields(s *securityv1beta1.Source) []policyFieldNameAndValues {
 	}
 }
 
-// l4SourceFields returns the fields of s that ztunnel evaluates, which are
-// those that identify the client of a connection.
+// sourceFieldsZtunnelSupports returns the fields of s that ztunnel evaluates,
+// which are those that identify the client of a connection.
 func sourceFieldsZtunnelSupports(s *securityv1beta1.Source) []policyFieldNameAndValues {
 	return []policyFieldNameAndValues{
 		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()},
@@ -161,7 +162,8 @@ func sourceIPFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	return out
 }
 
-// mayMatchPorts reports whether r may match traffic to at least one of ports.
+// ruleMayMatchAnyOfPorts reports whether r may match traffic to at least one of
+// ports.
 func ruleMayMatchAnyOfPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	if len(r.GetTo()) == 0 {
 		return true
@@ -175,11 +177,13 @@ func ruleMayMatchAnyOfPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	})
 }
 
-// mayMatchGateway reports whether a ztunnel might match the policy rule r
-// against a connection from the gateway g. The argument namespace is the
-// policy's namespace, and allow is true if its action is ALLOW. The gateway's
-// IP addresses are unknown, so address fields are assumed to match in an ALLOW
-// rule and not to match in a DENY rule.
+// ruleMayMatchTrafficFromGateway reports whether the policy rule r might match
+// a connection from the gateway g, when a ztunnel evaluates the rule. The
+// arguments namespace and allow describe the rule's policy: its namespace, and
+// whether its action is ALLOW.
+//
+// The gateway's IP addresses are unknown. A test on the client's IP address is
+// assumed to succeed in an ALLOW rule and to fail in a DENY rule.
 func ruleMayMatchTrafficFromGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
 	ns, sa := g.namespaceAndServiceAccount()
 	client := peerSeenByZtunnel{ns, sa, namespace, allow}
@@ -204,7 +208,7 @@ func ruleMayMatchTrafficFromGateway(r *securityv1beta1.Rule, namespace string, g
 	})
 }
 
-// A ztunnelClient is the client of a connection as ztunnel sees it.
+// A peerSeenByZtunnel is the client of a connection as ztunnel sees it.
 type peerSeenByZtunnel struct {
 	namespace, serviceAccount string
 	policyNamespace           string // default namespace for serviceAccounts

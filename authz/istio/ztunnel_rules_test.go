@@ -8,11 +8,13 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// TestMayMatchGateway verifies which rules of a policy in namespace shop may
-// match a waypoint that runs there with the service account "waypoint". This
-// matters because ztunnel sees the waypoint as the client. The waypoint's
-// addresses are unknown, so they are assumed to match in an ALLOW rule and not
-// in a DENY rule.
+// TestMayMatchGateway verifies which policy rules can match a connection from a
+// waypoint. This matters because a destination's ztunnel sees the waypoint as
+// the client.
+//
+// The policy and the waypoint are both in namespace shop, and the waypoint's
+// service account is "waypoint". Its IP addresses are unknown, so IP tests are
+// assumed to succeed in ALLOW rules and to fail in DENY rules.
 func TestMayMatchGateway(t *testing.T) {
 	waypoint := &Gateway{Namespace: "shop", Name: "waypoint"}
 	for _, c := range []struct {

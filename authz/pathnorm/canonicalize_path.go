@@ -2,9 +2,10 @@ package pathnorm
 
 import "slices"
 
-// A pathByteClass specifies how canonicalize treats a byte of a path. The
-// classes are those of the URL library that Envoy uses, which implements the
-// path state of the WHATWG URL standard and decodes unreserved characters.
+// A pathByteClass specifies how path normalization treats one byte of a URL
+// path, for example whether the byte is percent-encoded. The classification is
+// the same as in Envoy's URL library. That library parses paths according to
+// the WHATWG URL standard and also decodes unreserved characters.
 type pathByteClass uint8
 
 const (
@@ -134,11 +135,13 @@ func canonicalize(path string) (string, bool) {
 	return string(out), ok
 }
 
-// escapeStrayPercent handles a "%" at out[percentIndex] that did not start a
-// valid escape in the input path. It prevents that "%" from forming an escape
-// with characters that were decoded after it. For example, "%%34e" becomes
-// "%254e" instead of "%4e". The slice out holds the normalized path so far, and
-// rest holds the unread input. The function returns the updated slice.
+// escapeStrayPercent prevents path decoding from creating a new percent escape.
+// For example, decoding %34 in "%%34e" would give "%4e". The function encodes
+// the first "%" as well, so that the result is "%254e".
+//
+// The slice out is the path decoded so far, and out[percentIndex] is a "%" that
+// did not start a valid escape. The string rest is the unread input. The
+// function returns the updated out.
 func escapeStrayPercent(out []byte, percentIndex int, rest string) []byte {
 	if percentIndex < 0 || percentIndex < len(out)-3 {
 		return out

@@ -118,9 +118,9 @@ func Suspicious(target string) bool {
 	return false
 }
 
-// stripDotSegmentParameters removes the parameters from literal dot segments,
-// so that "/..;x/" becomes "/../". It ignores escaped dots and "\", which are
-// interpreted only in a later step.
+// stripDotSegmentParameters removes ";" parameters from the path segments "."
+// and "..", so that "/..;x/" becomes "/../". It does not treat "%2e" as a dot
+// or "\" as a separator. A later normalization step handles those.
 func stripDotSegmentParameters(path string) string {
 	var b strings.Builder
 	for segment := range strings.SplitSeq(path, "/") {

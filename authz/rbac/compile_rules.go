@@ -39,9 +39,9 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 	return t.compile()
 }
 
-// A filterLayer distinguishes the HTTP RBAC filter from the network RBAC
-// filter. Envoy rejects header rules in the network filter, which has no access
-// to headers.
+// A httpOrNetworkFilterKind distinguishes the HTTP RBAC filter from the network
+// RBAC filter. Envoy rejects header rules in the network filter, which has no
+// access to headers.
 type httpOrNetworkFilterKind uint8
 
 const (
@@ -87,10 +87,11 @@ func (t *translatedRules) compile() (*authz.PolicySet, error) {
 	return authz.Compile(t.action, t.policies)
 }
 
-// policyNames returns the sorted, distinct names of the policies in t, which
-// are the names that a decision can report. It omits the unnamed DENY rules
-// that are generated for a matcher tree to deny requests that lack a tested
-// attribute.
+// policyNames returns the names of the policies in t, sorted and without
+// duplicates. These are the names that can appear in a decision.
+//
+// Unnamed rules are omitted. The translation of an Envoy matcher tree generates
+// such rules to deny requests that lack an attribute that the tree tests.
 func (t *translatedRules) policyNames() []string {
 	var names []string
 	for i := range t.policies {

@@ -69,12 +69,14 @@ type Filter struct {
 	alwaysSetsAccessLogHint, setsAccessLogHintOnMatch bool
 }
 
-// LogHint returns the value of Envoy's access_log_hint metadata for the
-// enforced decision d. The hint marks a request for logging, and is written
-// under [LogNamespace] and [LogKey]. The result ok reports whether the hint
-// should be written at all. Rules with action LOG always write it. A matcher
-// tree that contains a LOG action writes it whenever any of its actions is
-// reached.
+// LogHint returns the value that Envoy's RBAC filter writes to its
+// access_log_hint metadata after the enforced decision d. A true hint marks the
+// request for access logging. The metadata belongs under [LogNamespace] and
+// [LogKey].
+//
+// The result ok is false if the filter writes no hint at all. A filter with the
+// action LOG always writes a hint. A filter whose matcher tree contains a LOG
+// action writes a hint whenever the request matches any action in the tree.
 func (f *Filter) LogHint(d authz.Decision) (hint, ok bool) {
 	return d.Action == authz.Log && d.Policy != "",
 		f.alwaysSetsAccessLogHint || f.setsAccessLogHintOnMatch && d.Policy != ""
@@ -180,7 +182,7 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	return f, nil
 }
 
-// rbacRulesAndMatchers holds the fields of an RBAC filter configuration from
+// filterPolicyConfig holds the fields of an RBAC filter configuration from
 // which its policy sets are compiled.
 type filterPolicyConfig struct {
 	rules, shadowRules     *rbacv3.RBAC

@@ -246,9 +246,10 @@ func TestDelayDenyValidation(t *testing.T) {
 	}
 }
 
-// TestMatcherTreePolicyNames verifies that the action names of a matcher tree
-// are sorted and unique, and exclude the unnamed denial for a client without a
-// certificate.
+// TestMatcherTreePolicyNames verifies that Filter.EnforcedPolicies lists the
+// action names of an RBAC matcher tree, sorted and without duplicates. The
+// compiler also generates a rule with an empty name, which denies clients
+// without a certificate. That rule must not be listed.
 func TestMatcherTreePolicyNames(t *testing.T) {
 	named := func(name string) string {
 		return `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: ` + name + `}}}`

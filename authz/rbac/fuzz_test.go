@@ -74,8 +74,9 @@ func FuzzCompile(f *testing.F) {
 	})
 }
 
-// fuzzMessageKinds maps each message type that FuzzCompile generates to the
-// value of its kind argument.
+// fuzzMessageKinds assigns a number to each of the three Envoy RBAC protobuf
+// types. FuzzCompile receives this number in its argument kind, to select the
+// type of the fuzzed message.
 var fuzzMessageKinds = map[protoreflect.FullName]uint8{
 	"envoy.config.rbac.v3.RBAC": 0, "envoy.extensions.filters.http.rbac.v3.RBAC": 1,
 	"envoy.extensions.filters.network.rbac.v3.RBAC": 2,

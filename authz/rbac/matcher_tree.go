@@ -18,21 +18,21 @@ import (
 const maxMatcherDepth = 100
 
 // A matcherTreeFlattener converts an Envoy RBAC matcher tree to an ordered list
-// of rules, one for each action in the tree. Each rule requires all conditions
-// on the path from the root to its action. The first matching rule decides, and
-// a request that matches no rule is denied.
+// of rules. Each action in the tree becomes one rule, which requires all
+// conditions between the root and that action. The first matching rule decides,
+// and a request that matches no rule is denied.
 //
-// The list is equivalent to the tree because Envoy 1.40 searches the tree
-// depth-first. If a branch ends without an action, Envoy tries the next matcher
-// of a list, the next shorter prefix of a prefix map, or the next wider range
-// or domain. Then it tries on_no_match, and then it continues in the parent
-// matcher.
+// The rules are listed in the depth-first order in which Envoy 1.40 searches
+// the tree. If a branch yields no action, Envoy tries the following, in order:
+//   - the next candidate of the same matcher (the next list entry, the next
+//     shorter prefix, or the next wider IP range or domain);
+//   - the matcher's on_no_match;
+//   - the next candidate of the parent matcher.
 //
-// The list also fails closed for ambiguous attributes, such as repeated headers
-// (see package authz). A rule that allows or logs must match under every
-// interpretation of the request, whereas a rule that denies needs to match
-// under only one. An allowed request is therefore allowed under every
-// interpretation.
+// The rules fail closed for ambiguous attributes, such as a repeated header
+// (see package authz). A rule that allows or logs must match every possible
+// value. A rule that denies needs to match only one. A request is therefore
+// allowed only if every reading of it would be allowed.
 type matcherTreeFlattener struct {
 	layer          httpOrNetworkFilterKind
 	flattenedRules *translatedRules
@@ -88,8 +88,10 @@ func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, 
 	return nil
 }
 
-// addMatcherTree appends the rules for a matcher that looks up the value of an
-// input in a map.
+// addMatcherTree appends the rules for the matcher_tree field of an xDS
+// matcher. Such a matcher reads one request attribute, such as a header, and
+// looks up the value in a map to select a branch. The argument path lists the
+// conditions for reaching m from the root.
 func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, depth int) error {
 	in, err := t.translateInput(m.GetInput())
 	if err != nil {
@@ -130,9 +132,9 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 	return errors.New("tree_type: missing or unsupported type")
 }
 
-// flattenOnMatch converts m, one branch of a matcher tree, to ordered rules and
-// appends them to t.flattenedRules. The branch is a nested matcher or an
-// action. The argument path lists the conditions for reaching it.
+// appendRulesForBranch converts m, one branch of a matcher tree, to ordered
+// rules and appends them to t.flattenedRules. The branch is a nested matcher or
+// an action. The argument path lists the conditions for reaching it.
 func (t *matcherTreeFlattener) appendRulesForBranch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
@@ -166,11 +168,14 @@ func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionCon
 	return nil
 }
 
-// denyIfInputUnavailable appends an unnamed DENY rule for requests that lack an
-// attribute that the matcher tree tests, such as a client certificate. Envoy
-// stops evaluating the tree for such requests. The clause unavailable
-// identifies them, and path lists the conditions for reaching the current node.
-// The method does nothing if unavailable is nil.
+// denyIfInputUnavailable appends a rule that denies requests without the
+// attribute that a matcher tests, such as a client certificate. The rule
+// imitates Envoy, which stops evaluating the matcher tree for such requests. It
+// has no name.
+//
+// The clause unavailable matches the requests that lack the attribute; if it is
+// nil, no rule is added. The argument path lists the conditions for reaching
+// the matcher from the root of the tree.
 func (t *matcherTreeFlattener) denyIfInputUnavailable(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
 		t.addRule(authz.Deny, "", concatClauses(path, unavailable))

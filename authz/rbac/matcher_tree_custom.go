@@ -35,8 +35,9 @@ func (t *matcherTreeFlattener) addCustomMatcher(
 	return unknownExtensionError(config)
 }
 
-// An ipMatcherRange is one range of an IPMatcher, together with the index of
-// the range matcher that contains it.
+// An ipMatcherRange is one CIDR range from an xDS IPMatcher. An IPMatcher has a
+// list of entries (range_matchers), each with several ranges. The field
+// rangeMatcherIndex identifies the entry that lists this range.
 type ipMatcherRange struct {
 	prefix              netip.Prefix
 	configuredPrefixLen uint32 // as configured; may exceed the address size

@@ -16,15 +16,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A matcherInput is a request attribute that a matcher tree tests. Its
+// A matcherTreeDataInput is a request attribute that a matcher tree tests. Its
 // functions build clauses on that attribute.
 type matcherTreeDataInput struct {
-	// buildPatternClause returns a clause that matches if the attribute is
+	// clauseMatchingPattern returns a clause that matches if the attribute is
 	// present and matches the pattern. It is nil if the attribute is not a
 	// string.
 	clauseMatchingPattern func(authz.Pattern) authz.Clause
-	// buildExactValueClause returns a clause that matches if the attribute is
-	// present and equals the string.
+	// clauseMatchingExactValue returns a clause that matches if the attribute
+	// is present and equals the string.
 	clauseMatchingExactValue func(string) authz.Clause
 	// buildIPRangesClause returns a clause that matches if the attribute is
 	// present and is an IP address in one of the ranges.
@@ -32,16 +32,20 @@ type matcherTreeDataInput struct {
 	// buildMetadataClause returns the clause for a metadata input matcher. It
 	// is nil for all inputs except dynamic metadata.
 	buildMetadataClause func(*metadatav3.Metadata) (authz.Clause, error)
-	// inputUnavailableClause matches the requests for which Envoy has no data
-	// for this input and aborts the search. It is nil if that never happens.
+	// dataNotAvailableCondition matches the requests for which Envoy has no
+	// data for this input and aborts the search. It is nil if that never
+	// happens.
 	dataNotAvailableCondition authz.Clause
 }
 
-// translateInput converts ext, the configuration of a matcher tree input, to
-// the request attribute that it reads. Of the inputs that Envoy's RBAC filters
-// accept, it rejects the client's port, the network namespace and the proxy's
-// environment variables, because [authz.Request] does not provide them. It also
-// rejects CEL attributes, because CEL is not supported.
+// translateInput determines which request attribute a matcher reads, such as a
+// header or the source IP. The argument ext is the matcher's "input" extension,
+// for example an HttpRequestHeaderMatchInput.
+//
+// translateInput returns an error for some inputs that Envoy's RBAC filters
+// accept. The client's port, the network namespace and the proxy's environment
+// variables are not available in [authz.Request]. CEL attributes are not
+// supported.
 func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*matcherTreeDataInput, error) {
 	config := ext.GetTypedConfig()
 	is := func(m proto.Message) bool { return config.MessageIs(m) }
@@ -97,9 +101,11 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 	return nil, unknownExtensionError(config)
 }
 
-// newStringMatcherInput returns a matcher tree input that reads a plain string
-// attribute of the request. Its argument builds the clause that tests the
-// attribute against a pattern.
+// newStringAttributeDataInput returns a matcherTreeDataInput for a request
+// attribute whose value is a string. A matcherTreeDataInput builds the policy
+// clauses that test one attribute. The callback text returns a clause that
+// matches the attribute against a pattern. Exact and IP range tests are derived
+// from that callback.
 func newStringAttributeDataInput(text func(authz.Pattern) authz.Clause) *matcherTreeDataInput {
 	return &matcherTreeDataInput{
 		clauseMatchingPattern:    text,
@@ -158,10 +164,11 @@ func serverNameInput() *matcherTreeDataInput {
 	return in
 }
 
-// certificateInput returns a matcher tree input that reads the client
-// certificate's names of the given kind, joined by commas. For a connection
-// without TLS, Envoy stops evaluating the tree at this input and denies the
-// request.
+// certificateInput returns a matcherTreeDataInput that tests names in the
+// client's certificate. The argument names selects the URI SANs, the DNS SANs
+// or the subject. Multiple names are joined by commas before matching. If a
+// connection without TLS reaches such a test, Envoy stops evaluating the
+// matcher tree and denies the request.
 func certificateInput(names authz.CertificateNames) *matcherTreeDataInput {
 	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return &authz.Certificate{Names: names, Joined: true, Pattern: p}

@@ -22,11 +22,13 @@ type matcherTreePredicate struct {
 	dataNotAvailableCondition authz.Clause // nil if the data is always available
 }
 
-// translatePredicate converts m, a condition in an xDS matcher list, to
-// clauses. In Envoy, a condition matches, does not match, or lacks the data
-// that it tests, such as a client certificate. An "and" has the result of its
-// first operand that does not match or lacks data. An "or" can lack data only
-// if none of its operands matches.
+// translatePredicate converts the predicate m of an xDS matcher list to policy
+// clauses.
+//
+// An Envoy predicate has three possible results: true, false, or unavailable.
+// It is unavailable if the request lacks the tested data, such as a client
+// certificate. An and_matcher returns the first result of its operands that is
+// not true. An or_matcher can be unavailable only if no operand is true.
 func (t *matcherTreeFlattener) translatePredicate(
 	m *matcherv3.Matcher_MatcherList_Predicate,
 ) (matcherTreePredicate, error) {

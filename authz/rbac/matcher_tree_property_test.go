@@ -24,16 +24,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// TestFlatteningPreservesTreeSemantics compares the flattened rules with a
-// reference implementation of Envoy's tree traversal, for random trees and
-// requests. The reference handles only concrete requests, in which each
-// attribute has a single value. The test verifies two properties:
+// TestFlatteningPreservesTreeSemantics verifies that converting an RBAC matcher
+// tree to a list of rules does not change its decisions. For random trees and
+// requests, it compares the rules with a reference implementation of Envoy's
+// tree traversal.
 //
-//   - For a concrete request, the rules return the same decision and policy as
-//     the traversal.
-//   - A request with repeated headers or an unknown address is allowed only if
-//     the traversal allows every concrete interpretation of it, regardless of
-//     negations and on_no_match.
+//   - If every request attribute has a single value, both must return the same
+//     decision and policy.
+//   - A request with repeated headers or an unknown address has several
+//     readings, which the reference evaluates one by one. The rules may allow
+//     the request only if the reference allows every reading, even in trees
+//     with negations and on_no_match.
 func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 	allowed, denied, uncertainAllowed, stricter := 0, 0, 0, 0
 	for seed := range uint64(300) {
@@ -228,8 +229,8 @@ func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_M
 	return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{SinglePredicate: single}}
 }
 
-// A singleValuedRequest is a request in which every attribute has a single
-// value. A nil field is absent.
+// A requestWithoutRepeatedHeaders is a request in which every attribute has a
+// single value. A nil field is absent.
 type requestWithoutRepeatedHeaders struct {
 	headerX, headerY, sourceIP, sni, uriSANs *string
 	usesTLS                                  bool
@@ -259,8 +260,8 @@ func (p requestWithoutRepeatedHeaders) toAuthzRequest() *authz.Request {
 	return u.toAuthzRequest()
 }
 
-// An ambiguousRequest is a request whose headers may have any number of values
-// and whose address may be unknown.
+// A requestWithAmbiguousAttributes is a request whose headers may have any
+// number of values and whose address may be unknown.
 type requestWithAmbiguousAttributes struct {
 	headerXValues, headerYValues []string
 	sourceIP, sni, uriSANs       *string
@@ -305,9 +306,10 @@ func (u requestWithAmbiguousAttributes) toAuthzRequest() *authz.Request {
 	return r
 }
 
-// singleValuedInterpretations returns every unambiguous request that u may
-// represent, with a single value for each header and for the address. An
-// unknown address may be any address or, as Envoy treats it, absent.
+// singleValuedInterpretations expands u into all combinations of one value per
+// header and one source address. A repeated header contributes each of its
+// values and their comma-joined form. An unknown address contributes several
+// sample addresses, and also no address, which is how Envoy treats it.
 func (u requestWithAmbiguousAttributes) singleValuedInterpretations() []requestWithoutRepeatedHeaders {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
@@ -347,8 +349,10 @@ const (
 	resultInputUnavailable
 )
 
-// evalMatcher evaluates the matcher tree m for the request p as Envoy does. It
-// returns the name and the RBAC action of the leaf that is selected.
+// evalMatcher is the reference implementation of Envoy's matcher tree
+// traversal. It evaluates the tree m for the request p, and returns the name
+// and type (such as ALLOW) of the selected RBAC action. The result r
+// distinguishes a match, no match, and a request that lacks tested data.
 func (p requestWithoutRepeatedHeaders) evalMatcher(
 	m *xdsmatcherv3.Matcher,
 ) (name string, action rbacv3.RBAC_Action, r matchResult) {
@@ -375,10 +379,13 @@ func (p requestWithoutRepeatedHeaders) evalMatcher(
 	return "", 0, resultNoMatch
 }
 
-// onMatchBranchesInOrder returns the branches of the matcher m that Envoy would
-// try for the request p, in order, with on_no_match last. It returns nil if the
-// request lacks the attribute that m tests. For a matcher list, a nil element
-// marks a predicate whose attribute the request lacks.
+// matcherBranchesEnvoyWouldTry returns the branches (OnMatch messages) of the
+// matcher m that apply to the request p. They are in the order in which Envoy
+// tries them, ending with on_no_match.
+//
+// Two special results mean that p lacks a tested attribute. If m is a map
+// lookup, the whole result is nil. If m is a matcher list, the element for the
+// affected predicate is nil.
 func (p requestWithoutRepeatedHeaders) matcherBranchesEnvoyWouldTry(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {
@@ -516,8 +523,10 @@ func (p requestWithoutRepeatedHeaders) evaluateMatcherPredicate(m *xdsmatcherv3.
 	return resultNoMatch
 }
 
-// inputValue returns the value of the input ext for p, or nil if it is absent.
-// It returns false if the data is unavailable.
+// inputValue returns the attribute of the request p that the matcher input ext
+// selects, such as a header or the source IP. The value is nil if the attribute
+// is absent, as for a missing header. The result ok is false if Envoy would
+// report the data as unavailable and stop evaluating the matcher tree.
 func (p requestWithoutRepeatedHeaders) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
 	config, err := ext.GetTypedConfig().UnmarshalNew()
 	if err != nil {

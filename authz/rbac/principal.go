@@ -90,10 +90,13 @@ func translateFilterState(m *matcherv3.FilterStateMatcher) (authz.Clause, error)
 	return nil, errors.New("matcher: missing or unsupported type")
 }
 
-// toDirectRemoteIPClause converts c, a filter state test on the tunnel's client
-// address, into an equivalent test of [authz.DirectRemoteIP]. That form can be
-// indexed, and explanations name the address. Both forms fail closed without an
-// address, because an unknown address matches every DENY and no ALLOW.
+// toDirectRemoteIPClause rewrites a test of the HBONE client's IP address in
+// filter state as an equivalent test of [authz.DirectRemoteIP]. The new clause
+// has two advantages: the policy index can look it up, and explanations
+// identify it as an address test.
+//
+// The rewritten clause still fails closed if the address is missing, because an
+// unknown address matches every DENY rule and no ALLOW rule.
 func toDirectRemoteIPClause(c *authz.FilterStateIP) authz.Clause {
 	var in authz.Or
 	for _, r := range c.Ranges {

@@ -24,8 +24,10 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// extensionMessages lists the message types that fixtures embed in an Any. They
-// cannot be discovered through the descriptors of the enclosing messages.
+// protoTypesEmbeddedInAny lists the protobuf types that the RBAC test fixtures
+// use inside google.protobuf.Any fields. The API coverage test needs this list
+// because walking the RBAC message descriptors does not reveal which types an
+// Any can hold.
 var protoTypesEmbeddedInAny = []proto.Message{
 	&rbacv3.Action{}, &uritemplatev3.UriTemplateMatchConfig{}, &mtlsv3.Config{}, &streamv3.StdoutAuditLog{},
 	&xdsmatcherv3.IPMatcher{}, &xdsmatcherv3.ServerNameMatcher{}, &ipv3.Ip{}, &metadatav3.Metadata{},
@@ -50,21 +52,25 @@ var ignoredRBACProtoFields = map[string]string{
 	"envoy.extensions.transport_sockets.tls.v3.SubjectAltNameMatcher.oid":         "of an OTHER_NAME, which is refused",
 }
 
-// conditionallyIgnoredProtoFields lists the RBAC protobuf fields whose removal
-// changes the translated policy in some fixtures but not in others.
+// protoFieldsSometimesWithoutEffect lists the RBAC protobuf fields that have no
+// effect in some configurations. For example, the field rules is ignored if a
+// matcher is also set. The key is the field's full name, and the value
+// describes when it is ignored.
 var protoFieldsSometimesWithoutEffect = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
 	"envoy.extensions.filters.http.rbac.v3.RBAC.rules":  "beside a matcher, which takes their place",
 	"envoy.config.rbac.v3.RBAC.policies":                "beside a matcher, which takes their place",
 }
 
-// TestEveryFieldIsTranslatedOrRejected walks all messages of the RBAC API. It
-// fails for any field that is not in ignoredRBACProtoFields and that no fixture
-// shows to be translated or rejected. A field counts as translated if clearing
-// it changes the translation of a fixture. It counts as rejected if an error
-// names it and clearing it changes that error. The test therefore catches
+// TestEveryFieldIsTranslatedOrRejected verifies that no field of Envoy's RBAC
+// API is silently ignored, except those in ignoredRBACProtoFields. It catches
 // fields from new API releases, forgotten fields, and fields that are read but
 // not used.
+//
+// The test clears one field at a time in the fixtures. A field counts as
+// translated if clearing it changes the compiled result. A field counts as
+// rejected if an error names the field and clearing the field changes that
+// error.
 func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 	translated, rejected, enums := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, m := range fixtureMessages(t) {
@@ -152,9 +158,10 @@ func fixtureMessages(t *testing.T) []proto.Message {
 	return all
 }
 
-// translateForComparison converts the RBAC message m to the policies and
-// settings that package authz would compile. Tests compare the results for two
-// messages to find out whether a field has any effect.
+// compileRBACToComparableValue translates the Envoy RBAC message m to this
+// module's uncompiled policies and settings, in a form that reflect.DeepEqual
+// can compare. Tests translate a message with and without a field to detect
+// whether the field has any effect.
 func compileRBACToComparableValue(m proto.Message) (any, error) {
 	f, err := compileRBACMessage(m)
 	if err != nil {
@@ -182,7 +189,7 @@ func compileRBACToComparableValue(m proto.Message) (any, error) {
 	return []any{f, enforced, shadow}, err
 }
 
-// A messageWithClearedField is a copy of a message in which one field has been
+// A protoWithOneFieldCleared is a copy of a message in which one field has been
 // cleared.
 type protoWithOneFieldCleared struct {
 	fieldName         string

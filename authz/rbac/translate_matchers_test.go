@@ -59,8 +59,9 @@ func TestTranslationRejectsMalformedRBAC(t *testing.T) {
 }
 
 // TestTunnelPeerAddressTranslation verifies that a filter state matcher on the
-// tunnel's client becomes a test of the direct remote address, and that the
-// double negation that istiod generates for a DENY is removed.
+// HBONE client's IP address is translated to a test of authz.DirectRemoteIP.
+// For DENY policies, istiod writes "not (address is outside the range)". That
+// form must be simplified to "address is in the range".
 func TestTunnelPeerAddressTranslation(t *testing.T) {
 	state := func(key string, invert bool) string {
 		return fmt.Sprintf(

@@ -93,9 +93,10 @@ func TestUnknownFieldFoundAmongManyPolicies(t *testing.T) {
 	}
 }
 
-// TestUnknownFieldsFoundInUnsupportedMessages verifies that the search for
-// unknown fields continues past a map of scalars, and into the extension of a
-// string matcher.
+// TestUnknownFieldsFoundInUnsupportedMessages verifies that rejectUnknownFields
+// finds unknown protobuf fields in two deeply nested places. One is in a CEL
+// expression, after a map field with integer values. The other is in the custom
+// extension of a string matcher.
 func TestUnknownFieldsFoundInUnsupportedMessages(t *testing.T) {
 	cel := parseJSON(t, &rbacv3.Policy{},
 		`{"checked_condition": {"source_info": {"positions": {"1": 1}, "macro_calls": {"1": {}}}}}`)

@@ -11,14 +11,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// hasOnlyKnownFieldsFastPath reports whether rules certainly has no unknown
+// surelyHasNoUnknownProtoFields reports whether rules certainly has no unknown
 // fields. It traverses the messages that istiod generates without using
 // reflection, which would take most of the compile time for 100,000 policies.
 // It returns false for any other message. A false result is inconclusive, and
 // rejectUnknownFields then performs the full check.
 //
 // Each function below must cover every message-typed field of its message.
-// TestFastCheckCoversAllMessageFields fails if the API gains another one.
+// TestUnknownFieldCheckCoversAllNestedRBACMessages fails if the API gains
+// another one.
 func surelyHasNoUnknownProtoFields(rules *rbacv3.RBAC) bool {
 	if !hasNoUnknownFields(rules) || rules.GetAuditLoggingOptions() != nil {
 		return false
@@ -31,8 +32,8 @@ func surelyHasNoUnknownProtoFields(rules *rbacv3.RBAC) bool {
 	return true
 }
 
-// passesFastValidation reports whether rules certainly satisfies the protobuf
-// validation constraints and has no unknown fields. A false result is
+// isValidProtoWithoutReflection reports whether rules certainly satisfies the
+// protobuf validation constraints and has no unknown fields. A false result is
 // inconclusive, and the caller must then run validateProtoMessage. The function
 // performs both checks in a single pass over each policy, and checks many
 // policies in parallel. Each pass is expensive because 100,000 policies do not

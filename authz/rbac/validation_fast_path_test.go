@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// TestFastCheckCoversAllMessageFields fails if an RBAC protobuf message gains a
-// nested message field that hasOnlyKnownFieldsFastPath does not handle. That
-// function uses no reflection, so it must explicitly traverse each such field
-// or treat it as inconclusive.
+// TestUnknownFieldCheckCoversAllNestedRBACMessages fails if an RBAC protobuf
+// message gains a nested message field that surelyHasNoUnknownProtoFields does
+// not handle. That function uses no reflection, so it must explicitly traverse
+// each such field or treat it as inconclusive.
 func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 	for want, m := range map[string]proto.Message{
 		"audit_logging_options policies":                                &rbacv3.RBAC{},
@@ -47,7 +47,7 @@ func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 }
 
 // TestFastCheckFindsUnknownFields verifies that an unknown field is detected in
-// every message that hasOnlyKnownFieldsFastPath traverses.
+// every message that surelyHasNoUnknownProtoFields traverses.
 func TestFastCheckFindsUnknownFields(t *testing.T) {
 	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {
 		"permissions": [{"and_rules": {"rules": [

@@ -90,9 +90,10 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 	return packed, artifact, err
 }
 
-// A chartArtifact is a Helm chart as an OCI artifact. It implements
-// [partial.CompressedImageCore], because package mutate only builds images
-// whose configuration is that of a container.
+// A helmChartOCIArtifact packages a Helm chart for an OCI registry. It
+// implements go-containerregistry's [partial.CompressedImageCore] directly.
+// That library's mutate package cannot be used, because it builds only
+// container images, and a chart has a different kind of config blob.
 type helmChartOCIArtifact struct {
 	configBlob []byte
 	chartLayer v1.Layer

@@ -18,9 +18,13 @@ import (
 
 const modulePathPrefix = "github.com/gowaypoint/gowaypoint/"
 
-// TestStableAPIIsBackwardCompatible compares the stable packages with those of
-// each release. A release has a file in testdata that is named after its commit
-// and lists the incompatible changes that can no longer be undone.
+// TestStableAPIIsBackwardCompatible verifies that the exported API of the
+// stable packages is compatible with every earlier release.
+//
+// Each release is represented by a file testdata/COMMIT.txt, named after the
+// release's commit. The file lists known incompatible changes since that
+// release that can no longer be reverted. Any other incompatible change fails
+// the test.
 func TestStableAPIIsBackwardCompatible(t *testing.T) {
 	releases, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(releases) == 0 {

@@ -14,12 +14,13 @@ import (
 	gateway "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// An apiSchema maps the name of each message to its fields, and each field to
-// the name of its message, or to "" if it is a scalar. The fields have their
-// YAML names.
+// An apiSchema describes the structure of a configuration API.
+// schema[message][field] is the name of the field's message type, or "" if the
+// field is a scalar. Fields are named as they are in YAML.
 type apiSchema map[string]map[string]string
 
-// specMessageByKind maps each kind of resource to the message of its spec.
+// specProtoNameByResourceKind maps each kind of resource to the message of its
+// spec.
 type specProtoNameByResourceKind map[string]string
 
 // loadAPI returns the fields of the Istio and Gateway API messages, and the

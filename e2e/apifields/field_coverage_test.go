@@ -117,9 +117,10 @@ func fieldsOfFixture(t *testing.T, a apiSchema, kinds specProtoNameByResourceKin
 	return found
 }
 
-// checkFileMentionsField checks a row of testdata/fields.txt that names a file,
-// relative to the repository's root. The file must contain the API field's
-// name, or the text that follows the path in the row.
+// checkFileMentionsField verifies a row of testdata/fields.txt that cites a
+// file as evidence for an API field. The row's text has the form "PATH" or
+// "PATH TEXT", where PATH is relative to the repository root. The file must
+// contain TEXT, or the field's name if there is no TEXT.
 func checkFileMentionsField(t *testing.T, r fieldCoverageRow, field string) {
 	path, text, ok := strings.Cut(r.text, " ")
 	if !ok {

@@ -70,8 +70,9 @@ func PerformanceTargets() []PerformanceTarget {
 		},
 		{
 			// This is the highest rate of the series that Envoy sustains on one
-			// core. The limit is parity, because pauses of the machine determine
-			// this percentile, and even the TCP relay is close to Envoy.
+			// core. The limit is parity, because pauses of the machine
+			// determine this percentile, and even the TCP relay is close to
+			// Envoy.
 			Description: "P99 latency at 2,000 requests/s", ScenarioNames: []string{"open-2000"},
 			Unit: UnitRatio, Limit: 1, RelativeToEnvoy: true, NeedsSustainedRate: true,
 			NotEnforcedWithSlack: true, computeValue: ratioToEnvoy("open-2000", p99Millis),

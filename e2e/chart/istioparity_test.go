@@ -29,11 +29,13 @@ func istioSourceDir(t *testing.T) string {
 	return module.Dir
 }
 
-// istioTemplateObjects returns the Kubernetes objects that Istio's own waypoint
-// template generates, read from the expected output of Istio's tests. They are
-// for a Gateway named "namespace" in the namespace "default", on network-1.
-// Istio's test passes no Helm values to the template, so the function fills in
-// those of a default installation.
+// istioTemplateObjects returns the Kubernetes objects that istiod deploys for
+// an Envoy waypoint. It reads them from a golden file in the Istio source tree
+// at the path istio.
+//
+// The file describes a Gateway named "namespace" in the namespace "default", on
+// network-1. It was rendered without Helm values, so the function substitutes
+// the values of a default installation.
 func istioTemplateObjects(t *testing.T, istio string) ChartObjects {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istio,

@@ -9,10 +9,11 @@ import (
 	"k8s.io/pod-security-admission/policy"
 )
 
-// TestTypicalValuesMeetRestrictedStandard renders the typical sets of values in
-// testdata/people. The objects must be consistent, and Kubernetes' evaluator
-// must accept the pods under the "restricted" Pod Security Standard, which a
-// namespace may enforce. The lab also applies these sets to a real API server.
+// TestTypicalValuesMeetRestrictedStandard renders the Helm chart with each
+// example values file in testdata/people. It verifies that the rendered objects
+// are consistent with one another. It also verifies that the pods meet the
+// "restricted" Pod Security Standard, which a namespace may enforce. The tests
+// in e2e/lab apply the same values to a real API server.
 func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
 	files, err := filepath.Glob("testdata/people/*.yaml")
 	if err != nil || len(files) < 20 {

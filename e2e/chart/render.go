@@ -32,9 +32,10 @@ type RenderedChart struct {
 	Notes     string
 }
 
-// Render renders the chart in dir for the named release in namespace. values is
-// a YAML document, and "" selects the defaults. Errors from the chart's schema
-// and from the checks in its templates are returned as Helm reports them.
+// RenderHelmChart renders the chart in dir for the named release in namespace.
+// values is a YAML document, and "" selects the defaults. Errors from the
+// chart's schema and from the checks in its templates are returned as Helm
+// reports them.
 func RenderHelmChart(ctx context.Context, dir fs.FS, release, namespace, values string) (RenderedChart, error) {
 	loaded, err := loadChart(dir)
 	if err != nil {

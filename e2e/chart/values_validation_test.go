@@ -180,8 +180,9 @@ func TestDecodeRejectsInvalidManifests(t *testing.T) {
 	}
 }
 
-// TestSchemaIsStrict verifies that the schema's objects reject unknown keys,
-// and that every key under defaults can also be set on a waypoint.
+// TestSchemaIsStrict checks the Helm chart's values.schema.json. Every object
+// in the schema must reject unknown keys. Every key under "defaults" must also
+// be allowed in an entry of the "waypoints" list.
 func TestSchemaIsStrict(t *testing.T) {
 	raw, err := fs.ReadFile(charts.WaypointChartFS(), "values.schema.json")
 	if err != nil {

@@ -117,11 +117,11 @@ func newZipkinApp(t *testing.T, c *collector) tracingInstrumentation {
 	}
 }
 
-// TestSpansFormOneTrace verifies that an instrumented client, the waypoint and
-// an instrumented backend produce a single trace. The waypoint's span must be
-// the child of the client's span and the parent of the backend's span. The test
-// covers each export protocol and each transport to a collector: HBONE,
-// plaintext and TLS.
+// TestClientWaypointAndBackendSpansShareOneTrace verifies that an instrumented
+// client, the waypoint and an instrumented backend produce a single trace. The
+// waypoint's span must be the child of the client's span and the parent of the
+// backend's span. The test covers each export protocol and each transport to a
+// collector: HBONE, plaintext and TLS.
 func TestClientWaypointAndBackendSpansShareOneTrace(t *testing.T) {
 	t.Parallel()
 	var handlers sync.Map // image name to http.Handler

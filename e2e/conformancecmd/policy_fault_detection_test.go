@@ -31,7 +31,7 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// declaredManifests holds the manifests that the test passes to "waypoint
+// intendedPolicyManifests holds the manifests that the test passes to "waypoint
 // conformance" as the cluster's intended configuration. The service address is
 // the one that package e2e/internal/testmesh uses.
 const intendedPolicyManifests = baseManifests + readOnlyPolicy + denyInternalPolicy
@@ -79,8 +79,8 @@ spec:
   - to: [{operation: {paths: ["/cart/internal/*"]}}]
 `
 
-// policyFaults lists text replacements that introduce an error into the
-// policies of declaredManifests. Each simulates a waypoint that enforces
+// injectedPolicyErrors lists text replacements that introduce an error into the
+// policies of intendedPolicyManifests. Each simulates a waypoint that enforces
 // something other than the declared policies, which "waypoint conformance" must
 // detect.
 var injectedPolicyErrors = []struct{ name, old, new string }{
@@ -124,9 +124,10 @@ func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 	}
 }
 
-// TestTCPPolicyFaultsAreFound verifies that "waypoint conformance" detects
-// wrongly enforced policies on a TCP port. The command has no access to the
-// admin port here, so it cannot learn why a connection was reset.
+// TestTCPPolicyFaultsAreFound verifies that "waypoint conformance" detects a
+// waypoint that enforces a TCP policy incorrectly. The command runs without
+// access to the waypoint's admin port. It therefore sees only that a connection
+// was reset, not whether a policy denied it.
 func TestTCPPolicyFaultsAreFound(t *testing.T) {
 	const policy = `
 ---

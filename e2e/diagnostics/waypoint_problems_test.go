@@ -20,8 +20,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// TestWaypointProblemsAreReported verifies the reports for problems of the
-// waypoint itself, which persist and belong to no single request.
+// TestWaypointProblemsAreReported verifies that the waypoint reports ongoing
+// problems that are not tied to a single request. An example is a client that
+// no longer trusts the waypoint's certificate after the mesh's CA has changed.
 func TestWaypointProblemsAreReported(t *testing.T) {
 	log := &logRecorder{}
 	m := fake.Start(t, fake.Options{LogHandler: slog.NewTextHandler(log, nil)})

@@ -22,8 +22,8 @@ const (
 	maxConcurrentConns   = 16 // Envoy has a single worker
 )
 
-// A Failure is a policy set and a request for which package authz and Envoy
-// have different outcomes, and for which the difference is not one of the
+// A MismatchWithEnvoy is a policy set and a request for which package authz and
+// Envoy have different outcomes, and for which the difference is not one of the
 // documented, deliberate ones.
 type MismatchWithEnvoy struct {
 	PolicySet   *pair.FilterChainPolicies
@@ -115,9 +115,10 @@ func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 	return r, nil
 }
 
-// generatePolicySets generates and compiles the policy sets for one Envoy
-// configuration. Half are raw RBAC protobufs, and half are translated from
-// AuthorizationPolicy objects.
+// generatePolicySets returns a batch of random policy sets to load into Envoy
+// together, and the same sets compiled by package authz. Half of the sets are
+// generated directly as Envoy RBAC protobufs. The other half are translated
+// from random AuthorizationPolicies.
 func generatePolicySets(seed, load uint64, network bool) ([]*pair.FilterChainPolicies, []*pair.CompiledPolicySet, error) {
 	var sets []*pair.FilterChainPolicies
 	var compiled []*pair.CompiledPolicySet

@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
 )
 
-// rejectedBy identifies the implementations that reject a configuration.
+// implementationsRejectingConfig identifies the implementations that reject a
+// configuration.
 type implementationsRejectingConfig uint8
 
 const (
@@ -76,9 +77,12 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 	}
 }
 
-// envoyAccepts reports whether Envoy accepts s, and returns the reason if it
-// does not. Envoy rate-limits the logging of some rejections, so a set that has
-// not loaded within the time that any valid set needs also counts as rejected.
+// envoyAccepts loads the policy set s into a real Envoy and reports whether
+// Envoy accepts it. If not, it also returns the reason.
+//
+// Envoy does not log every rejection, because it rate-limits those messages. A
+// set that has not loaded after one second, which is enough for any valid set,
+// therefore also counts as rejected.
 func envoyAccepts(t *testing.T, s *pair.FilterChainPolicies) (bool, string) {
 	t.Helper()
 	e := sharedEnvoy(t)

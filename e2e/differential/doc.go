@@ -21,10 +21,10 @@
 // # Accepted differences
 //
 // authz is safer than Envoy in a few documented cases
-// ([oracle.DeviationNames]). A disagreement is accepted only if the oracle
-// without exceptions matches Envoy exactly and the oracle with all exceptions
-// matches authz exactly, including policy names and shadow results. An
-// exception therefore cannot hide another difference, and each use of one is
+// ([oracle.EnvoyDeviationDescriptions]). A disagreement is accepted only if the
+// oracle without exceptions matches Envoy exactly and the oracle with all
+// exceptions matches authz exactly, including policy names and shadow results.
+// An exception therefore cannot hide another difference, and each use of one is
 // counted. Any other disagreement fails the test, is minimized, and is printed
 // as a fixture for authz/rbac.
 //

@@ -61,7 +61,7 @@ func (f *MismatchWithEnvoy) FormatFixture(listenPort uint16) string {
 
 // ShrinkTCP reduces the policy set and request of a failed TCP comparison to
 // the smallest ones it finds for which package authz and Envoy still differ.
-// Unlike [Failure.Shrink], it starts a new Envoy for each round.
+// Unlike [MismatchWithEnvoy.Shrink], it starts a new Envoy for each round.
 func (f *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {

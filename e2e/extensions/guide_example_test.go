@@ -16,8 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// namedCodeBlock matches a Markdown code block that has a file name after its
-// language.
+// markdownFileBlockPattern matches a Markdown code block that has a file name
+// after its language.
 var markdownFileBlockPattern = regexp.MustCompile("(?ms)^```[a-z]+ ([a-z.]+)$\n(.*?)^```$")
 
 // TestGuideExampleRunsInDemo verifies that the first program in the extensions

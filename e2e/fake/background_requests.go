@@ -9,10 +9,10 @@ import (
 // the "meanwhile" option sends in the background.
 const maxBackgroundRequests = 20000
 
-// startBackgroundRequests starts sending the request r on a separate client and
-// returns immediately, so that the test file continues with its next line. It
-// handles request lines with the option "meanwhile" (repeat until the test
-// ends) or "aside" (send once).
+// startBackgroundRequests sends the request r from a new client in a goroutine,
+// so that the test script can continue with its next line. The request's line
+// in the script has one of two options. With "meanwhile", the request is
+// repeated until the test ends. With "aside", it is sent once.
 func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
 	if x.stopBackgroundCh == nil {
 		x.stopBackgroundCh = make(chan struct{})

@@ -18,15 +18,14 @@ import (
 // networks can reach that pod only through a gateway.
 const networkLabel = "topology.istio.io/network"
 
-// serveEastWestGateway simulates Istio's ambient east-west gateway for the
-// network of pod p. It accepts a waypoint's CONNECT request for a service's
-// host name and relays the tunnel to the HBONE port of one of the service's
-// pods on that network. The relayed bytes are encrypted for the destination
-// pod.
+// serveEastWestGateway runs a fake Istio ambient east-west gateway as the pod
+// p, accepting connections on l. For each HBONE CONNECT from the waypoint, it
+// looks up the requested service and relays the tunnel to one of its pods on
+// the network of p. The gateway cannot read the relayed bytes, which are
+// encrypted for the destination pod.
 //
-// A real gateway would send a request that has not passed a waypoint to the
-// service's local waypoint. This gateway has no local waypoint and rejects such
-// requests.
+// The fake rejects traffic that has not passed through a waypoint yet. A real
+// gateway would forward such traffic to a waypoint on its own network.
 func serveEastWestGateway(p *Pod, l net.Listener) {
 	id, err := p.mesh.ca.Issue(p.Namespace, p.ServiceAccount)
 	if err != nil {
@@ -59,8 +58,9 @@ func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusServiceUnavailable)
 }
 
-// networkQualifiedAddress returns address qualified by network, as a key of
-// Mesh.loopbackByVirtualAddr. The empty network is the waypoint's.
+// networkQualifiedAddress returns "network/address", the key format of
+// Mesh.loopbackByVirtualAddr. For the waypoint's own network, whose name is "",
+// it returns only address.
 func networkQualifiedAddress(network, address string) string {
 	return strings.TrimPrefix(network+"/"+address, "/")
 }

@@ -120,16 +120,18 @@ type fixtureRequest struct {
 	expectedOutcomes             []expectedRequestOutcome
 }
 
-// An expectation is one expected outcome of a request line, such as pod=NAME.
+// An expectedRequestOutcome is one assertion about the outcome of a request in
+// a test script. For example, pod=NAME asserts which pod received the request.
 type expectedRequestOutcome struct {
 	outcomeField     string // "status", "pod", "header NAME", etc.
 	isSubstringMatch bool   // written with ~ instead of =
 	wantValue        string
 }
 
-// envoyExpectation returns the expectation that replaces all others when the
-// line runs against a real Envoy. It returns nil if the same expectations apply
-// to both proxies.
+// envoyExpectation returns the result that this test script request must have
+// when the script runs against Envoy instead of gowaypoint. The script
+// specifies it as envoy="...", and it replaces all other expected results.
+// envoyExpectation returns nil if both proxies must behave the same.
 func (r *fixtureRequest) envoyExpectation() (*expectedRequestOutcome, error) {
 	for _, e := range r.expectedOutcomes {
 		if e.outcomeField == "envoy" {

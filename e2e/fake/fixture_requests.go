@@ -244,10 +244,12 @@ type readResult struct {
 	err   error
 }
 
-// readN returns the next n bytes. If reading fails first, it returns the
-// remaining bytes and the error. If the bytes do not arrive within limit, it
-// returns "" and no error. A read that outlasts limit stays pending for the
-// next call, so that reads are never concurrent.
+// readN reads the next n bytes from the TCP connection, waiting at most for the
+// duration limit. On a timeout, it returns "" and a nil error. On a read error,
+// it returns the bytes received so far and the error.
+//
+// After a timeout, the underlying Read keeps running, and the next call uses
+// its result. There is therefore never more than one Read in progress.
 func (s *tcpSession) readN(n int, limit time.Duration) (string, error) {
 	late := time.After(limit)
 	for len(s.unreadBytes) < n && s.readErr == nil {

@@ -316,8 +316,8 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 	return problems, logs
 }
 
-// expectations returns the expectations of r that apply to the proxy under
-// test, which is either gowaypoint or Envoy.
+// expectationsForProxyUnderTest returns the expectations of r that apply to the
+// proxy under test, which is either gowaypoint or Envoy.
 func (r *fixtureRequest) expectationsForProxyUnderTest() []expectedRequestOutcome {
 	if other, err := r.envoyExpectation(); isTestingRealEnvoy() && other != nil && err == nil {
 		return []expectedRequestOutcome{*other}

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// A policyAttribute is an attribute that an AuthorizationPolicy can match. It
-// has one value that matches requests from the pod sleep and one that does not.
+// An authzPolicyFieldCase is an attribute that an AuthorizationPolicy can
+// match. It has one value that matches requests from the pod sleep and one that
+// does not.
 type authzPolicyFieldCase struct {
 	// name is the policy field or, if it contains brackets or a dot, the key of
 	// a condition.
@@ -20,7 +21,7 @@ type authzPolicyFieldCase struct {
 	matchingValue, nonMatchingValue string // YAML lists; VIP is the service address
 	httpOnly                        bool   // applies only to HTTP requests
 	tlsOnly                         bool   // applies only to TLS connections
-	// addrMatchedBehindGateway specifies which address matchingValue covers
+	// matchesPeerOrForwardedIP specifies which address matchingValue covers
 	// when a gateway forwards a client's request: "peer" for the pod's address,
 	// or "client" for the address in x-forwarded-for.
 	matchesPeerOrForwardedIP string
@@ -105,7 +106,8 @@ var trafficKinds = []struct {
 	{"HTTP/1.1", 80, false}, {"HTTP/2", 81, true}, {"gateway", 80, false}, {"TCP", 90, false}, {"TLS", 443, false},
 }
 
-// A serviceWithPolicy is a Service with a single policy on one attribute.
+// A serviceWithSingleFieldPolicy is a Service with a single policy on one
+// attribute.
 type serviceWithSingleFieldPolicy struct {
 	authzPolicyFieldCase
 	// isDenyPolicy selects the action DENY. negated selects the not-form of the

@@ -20,14 +20,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// TestProxyPathDecisionsMatchMesh verifies the authorization decisions that
-// package proxypath predicts for each proxy that a request passes through. It
-// compares them with those of a waypoint that a real istiod has configured, and
-// with the rules that istiod sends to the destination pod's ztunnel.
+// TestProxyPathDecisionsMatchMesh verifies that the offline policy evaluator in
+// package proxypath agrees with a running mesh. The prediction for the waypoint
+// is compared with the responses of a waypoint that a real istiod has
+// configured. The prediction for the destination's ztunnel is compared with the
+// rules that istiod sends to ztunnel.
 //
-// The policies are generated: some target the Service, and some select its
-// pods. Fixed policies apply to all traffic through the waypoint, to all
-// waypoints, and to all pods in the namespace.
+// Each Service gets generated policies that target either the Service or its
+// pods. In addition, fixed policies target the waypoint, all waypoints, and all
+// pods in the namespace.
 func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	t.Parallel()
 	const services = 24

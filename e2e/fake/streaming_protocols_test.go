@@ -87,10 +87,14 @@ func TestGRPCInterop(t *testing.T) {
 	}
 }
 
-// checkSleepingServerTimeout is a more lenient version of gRPC's sleeping
-// server test, which requires the client's own timer to fire. The server has
-// the same deadline and resets the stream. The client may see that reset first,
-// because its timer can be a millisecond late.
+// checkGRPCDeadlineOnSlowServer verifies that a gRPC stream to a server that
+// never responds fails at its deadline. It replaces the gRPC interop test
+// timeout_on_sleeping_server, which requires the client's own timer to cancel
+// the call.
+//
+// This version also accepts a stream reset from the server, which has the same
+// deadline. The reset can arrive first, because the client's timer can be a
+// millisecond late.
 func checkGRPCDeadlineOnSlowServer(ctx context.Context, t *testing.T, c testgrpc.TestServiceClient) {
 	t.Helper()
 	deadline := time.Now().Add(time.Millisecond)

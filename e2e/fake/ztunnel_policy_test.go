@@ -174,10 +174,13 @@ func randomPolicySpec(r *rand.Rand) string {
 	return b.String()
 }
 
-// ztunnelMatches reports whether the policy a matches the connection q, as in
-// ztunnel's src/rbac.rs. The policy matches if, for some rule, every clause has
-// a non-empty match that the connection satisfies. A policy without rules
-// matches nothing.
+// ztunnelMatches reports whether a ztunnel authorization policy matches the
+// connection q. It follows ztunnel's src/rbac.rs.
+//
+// A policy has three levels. At least one of its Groups must match, so a policy
+// without groups matches nothing. A group matches if all of its Rules do. A
+// rule matches if it has no Matches, or if the connection satisfies one
+// non-empty Match.
 func ztunnelMatches(a *security.Authorization, q *query.Query) bool {
 	return slices.ContainsFunc(a.GetGroups(), func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.GetRules(), func(clause *security.Rules) bool {

@@ -48,10 +48,12 @@ func clientConnScenario(timing faultInjectionPhase) faultScenario {
 	}
 }
 
-// partialRequestScenario returns a test scenario in which the client sends only
-// the beginning of a request, given as prefix. The injected fault determines
-// how the client continues. It either stops, slowly sends the remaining bytes
-// in the argument rest, or sends the malformed bytes in the argument invalid.
+// partialRequestScenario returns a test scenario in which the client sends the
+// start of a request, prefix, and then misbehaves. Depending on the fault under
+// test, the client does one of the following:
+//   - It stops sending.
+//   - It sends the remainder of the request, rest, very slowly.
+//   - It sends the malformed bytes in invalid.
 func partialRequestScenario(prefix, rest, invalid string) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()

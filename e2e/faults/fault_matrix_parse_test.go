@@ -12,10 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A faultCase is one row of the fault injection table in cells.md. It specifies
-// which peer of the waypoint fails, when it fails (such as on connect or during
-// the response) and how. It also holds the result that a client must see, and
-// how soon.
+// A faultCase is one fault injection test, parsed from a row of the table in
+// cells.md. It names the failing component, the moment of the failure (such as
+// on connect or during the response) and the kind of failure. It also holds the
+// result that the client must get, with a minimum and maximum time.
 type faultCase struct {
 	faultyPeerName, phaseAtFault, faultKind string
 	wantClientResult                        string // the result that the client must see
@@ -26,7 +26,7 @@ func (c faultCase) String() string {
 	return c.faultyPeerName + ", " + c.phaseAtFault + ", " + c.faultKind
 }
 
-// maxDelayCountedAsImmediate is the longest delay that counts as immediate. It
+// immediateResponseThreshold is the longest delay that counts as immediate. It
 // is shorter than any of the waypoint's timeouts.
 const immediateResponseThreshold = 1500 * time.Millisecond
 

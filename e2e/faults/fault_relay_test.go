@@ -26,7 +26,8 @@ const (
 
 var allFaults = []string{faultRefused, faultReset, faultClose, faultUnresponsive, faultSlow, faultGarbageData}
 
-// A faultTiming is the point in a connection's life at which a fault occurs.
+// A faultInjectionPhase is the point in a connection's life at which a fault
+// occurs.
 type faultInjectionPhase int
 
 const (
@@ -46,8 +47,9 @@ const midBodyFaultOffsetBytes = 8 << 10
 type faultRelay struct {
 	addr       string                   // listen address
 	dialTarget func() (net.Conn, error) // connects to the relay's target
-	// targetIsWaypoint is true if the relay's target is the waypoint rather
-	// than a peer. Faults then affect the data that a client sends.
+	// sitsBetweenClientAndWaypoint is true if the relay's target is the
+	// waypoint rather than a peer. Faults then affect the data that a client
+	// sends.
 	sitsBetweenClientAndWaypoint bool
 
 	mu sync.Mutex

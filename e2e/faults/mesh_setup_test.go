@@ -144,9 +144,10 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	return s
 }
 
-// loopbackNetworkCount is the number of networks allocated so far. Each
-// faultTestMesh gets a separate loopback network, in a range that depends on
-// the process ID and lies above the benchmark's range.
+// loopbackNetworkCount counts the loopback subnets that this process has
+// assigned to test meshes, so that each faultTestMesh gets a different one. The
+// address range also depends on the process ID, and is above the range that the
+// benchmarks use.
 var loopbackNetworkCount atomic.Int32
 
 func newLoopbackNetwork() string {
@@ -170,8 +171,10 @@ func (s *faultTestMesh) startLocalRelay(to func() (net.Conn, error)) *faultRelay
 	return s.startRelay(fmt.Sprint("127.0.0.1:", ports[0]), to)
 }
 
-// startPod starts the named pod behind a relay at the pod's address. If the pod
-// has no dedicated server, it uses the application at appAddr.
+// startPod starts the test pod with the given name. A TCP relay that can inject
+// faults listens on the pod's address and forwards connections to the pod's
+// server. If podSpecs defines no server for the pod, the shared application at
+// appAddr is used.
 func (s *faultTestMesh) startPod(name, network, appAddr string) {
 	p := podSpecs[name]
 	ip := fmt.Sprint(network, ".", p.number)

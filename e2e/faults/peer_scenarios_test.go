@@ -16,9 +16,10 @@ import (
 // ended and the waypoint has recovered.
 type faultScenario func(t *testing.T, s *faultTestMesh, fault string) clientOutcome
 
-// A faultyPeer is something that the waypoint waits for and that the tests make
-// fail, such as an endpoint or istiod. It has one test scenario for each moment
-// at which the fault can occur, such as on connect or during the response.
+// A failingWaypointDependency is something that the waypoint waits for and that
+// the tests make fail, such as an endpoint or istiod. It has one test scenario
+// for each moment at which the fault can occur, such as on connect or during
+// the response.
 type failingWaypointDependency struct {
 	meshOptions
 	scenariosByMomentOfFailure map[string]faultScenario

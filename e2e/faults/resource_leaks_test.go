@@ -86,9 +86,13 @@ func (s *faultTestMesh) idleResourceUsage(t *testing.T) resourceUsage {
 	return h
 }
 
-// checkNoLeaks fails the test if the waypoint's goroutines, file descriptors or
-// memory stay above the given baseline. Until its upstream connections are
-// dropped, the waypoint may have one extra connection to each pod.
+// checkNoLeaks closes the clients and fails the test if the waypoint's
+// goroutine count, file descriptor count or memory use does not return to
+// baseline.
+//
+// The check has two phases. At first, the waypoint may keep one pooled upstream
+// connection per pod. After those connections have been dropped, no extra file
+// descriptors are allowed.
 func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 	t.Helper()
 	s.clientPool.Close()

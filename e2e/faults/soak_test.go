@@ -90,8 +90,9 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// runLoadCycle has eight clients send requests to all services while one pod
-// has the given fault. It returns the number of requests after the clients have
+// runLoadCycle runs one round of the soak test and returns the number of
+// requests sent. It injects the given fault into one pod while eight clients
+// send requests to all services. It returns after the clients have
 // disconnected.
 func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 	t.Helper()
@@ -159,11 +160,11 @@ func (s *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3.
 	return out
 }
 
-// estimateResourceGrowth estimates how much one kind of resource usage, such as
-// the goroutine count, has risen from the first sample to the last. The
-// function metricOf extracts that quantity from a sample. The estimate uses the
-// median slope over all pairs of samples, so that isolated spikes from
-// in-flight work have no effect.
+// estimateUsageGrowthByMedianSlope estimates how much one kind of resource
+// usage, such as the goroutine count, has risen from the first sample to the
+// last. The function metricOf extracts that quantity from a sample. The
+// estimate uses the median slope over all pairs of samples, so that isolated
+// spikes from in-flight work have no effect.
 func estimateUsageGrowthByMedianSlope(samples []resourceUsage, metricOf func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {

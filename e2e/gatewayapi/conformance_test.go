@@ -56,7 +56,8 @@ func TestMain(m *testing.M) {
 // Gateway API conformance suite.
 const waypointName = "namespace"
 
-// TestConformance runs the mesh profiles with the same steps as
+// TestConformance runs the service mesh tests of the Kubernetes Gateway API
+// conformance suite against the waypoint. It follows the same steps as
 // TestGatewayConformance in Istio's tests/integration/ambient.
 func TestConformance(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)

@@ -27,9 +27,10 @@ func supportedFeatures() []features.FeatureName {
 		features.SupportMeshConsumerRoute).UnsortedList()
 }
 
-// backendManifests returns the manifests of two backend namespaces and their
-// Deployments. The suite waits for these namespaces, although only its gateway
-// manifests define them.
+// backendManifests returns the YAML for the app and web backend namespaces and
+// their Deployments, extracted from the Gateway API conformance suite's base
+// manifests. The suite always waits for these namespaces, but defines them only
+// in its manifests for gateway tests.
 func backendManifests(t *testing.T) string {
 	text, err := fs.ReadFile(conformance.Manifests, "base/manifests.yaml")
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the generated part of the corpus and the expected refusals")
 
-// A namedFieldValues is a list of test values for one AuthorizationPolicy
+// A policyFieldTestCase is a list of test values for one AuthorizationPolicy
 // field. Its name becomes part of the name of the policy that is generated from
 // it.
 type policyFieldTestCase struct {
@@ -20,8 +20,8 @@ type policyFieldTestCase struct {
 	fieldValues []string
 }
 
-// namedSingleValues converts a list of alternating names and values to a list
-// of namedFieldValues that each hold one value.
+// casesFromNameValuePairs converts a list of alternating names and values to a
+// list of policyFieldTestCase that each hold one value.
 func casesFromNameValuePairs(pairs ...string) []policyFieldTestCase {
 	var out []policyFieldTestCase
 	for i := 0; i < len(pairs); i += 2 {
@@ -224,9 +224,9 @@ var pathTestValues = slices.Concat(stringFieldTestValues("/reviews/1", "/ratings
 	{"templates-and-others", []string{"/reviews/{*}", "/ratings/*", "*.html", "/exact"}},
 })
 
-// policyRuleFields lists the AuthorizationPolicy fields under from.source and
-// to.operation for which test policies are generated. The policies for each
-// field are written to a separate YAML file.
+// sourceAndOperationFieldsToTest lists the AuthorizationPolicy fields under
+// from.source and to.operation for which test policies are generated. The
+// policies for each field are written to a separate YAML file.
 var sourceAndOperationFieldsToTest = []struct {
 	file, about, side, field string
 	forms                    []policyFieldTestCase
@@ -344,8 +344,8 @@ func (f policyFieldTestCase) toYAML() string {
 	return "[" + strings.Join(quoted, ", ") + "]"
 }
 
-// fieldNegationFormats lists the formats for using a field in its positive
-// form, its negated form, or both.
+// positiveAndNegatedFieldTemplates lists the formats for using a field in its
+// positive form, its negated form, or both.
 var positiveAndNegatedFieldTemplates = []struct{ name, format string }{
 	{"", "%[1]s: %[3]s"},
 	{"-not", "%[2]s: %[3]s"},
@@ -405,9 +405,9 @@ func generatePolicyCorpus() map[string]string {
 	return out
 }
 
-// TestGenerated verifies that the generated corpus files are up to date. They
-// are committed, so that people can read them and other tests can use them
-// directly.
+// TestGeneratedPolicyCorpusIsUpToDate verifies that the generated corpus files
+// are up to date. They are committed, so that people can read them and other
+// tests can use them directly.
 func TestGeneratedPolicyCorpusIsUpToDate(t *testing.T) {
 	for name, want := range generatePolicyCorpus() {
 		file := filepath.Join("testdata", "corpus", name)

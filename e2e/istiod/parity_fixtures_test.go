@@ -114,9 +114,10 @@ func loadPolicyCorpus(t testing.TB) []*SamplePolicy {
 	return entries
 }
 
-// validationDifferences collects the policy objects on whose validity istiod
-// and package authz/istio disagree. It stores the reason for each rejection,
-// grouped by the section of the golden file in which it is listed.
+// validationDifferences collects the test policies that istiod accepts and
+// package authz/istio rejects, or the reverse, for comparison with a golden
+// file. The map is keyed first by the heading of the file's section and then by
+// policy. Its values are the error messages.
 type validationDifferences struct {
 	goldenFile             string
 	reasonsByReportSection map[string]map[string]string

@@ -10,16 +10,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
 )
 
-// TestParity compares the output of istiod and authz/istio for the corpus, on
-// each Istio release. It covers:
+// TestParity verifies that package authz/istio generates the same Envoy filters
+// as istiod, for each supported Istio release. It uses a collection of test
+// policies in three ways:
+//   - Each policy is compiled alone, with different trust domains and extension
+//     providers. If its attachment matters, it is also compiled for different
+//     filter chains.
+//   - Policies that istiod's webhook rejects must also be rejected by
+//     authz/istio. Their output is also compared with the webhook disabled.
+//   - A few thousand random combinations of policies are compiled together.
 //
-//   - each object by itself, in meshes with different trust domains and
-//     providers, and on different chains if attachment matters;
-//   - the objects that istiod's webhook rejects, which authz/istio must reject
-//     too, and the output for them if the webhook is absent;
-//   - a few thousand random combinations of objects.
-//
-// Objects that only one side accepts are listed in testdata/differences.
+// Policies that only one implementation accepts are listed in
+// testdata/differences.
 func TestParity(t *testing.T) {
 	entries := loadPolicyCorpus(t)
 	for _, release := range Releases {
@@ -74,10 +76,10 @@ func istiodResponses(t *testing.T, release Release, requests ...*builder.Request
 	return out
 }
 
-// singlePolicyCases returns test cases with one policy object each. A policy
-// that depends on mesh settings is tested with every mesh configuration. A
-// policy for which the choice of target matters is tested on every waypoint
-// filter chain.
+// singlePolicyCases returns the test cases that compile one policy at a time.
+// By default, a policy gets one case. If it depends on mesh settings such as
+// trust domains, it gets a case for each test mesh. If it tests how targets are
+// selected, it gets a case for each kind of waypoint filter chain.
 func singlePolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 	t.Helper()
 	all := testMeshes(t)
@@ -180,9 +182,10 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 	return out
 }
 
-// checkIstiodRejections verifies that istiod rejects exactly those test
-// policies that are expected to be invalid. If package authz/istio accepts a
-// policy that istiod rejects, the policy is added to differences.
+// checkIstiodRejections verifies that istiod's validation rejects the test
+// policies that are expected to be invalid, and no others. For each rejected
+// policy that package authz/istio accepts, it records the disagreement in
+// differences.
 func checkIstiodRejections(
 	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationDifferences,
 ) {
@@ -214,7 +217,7 @@ func checkIstiodRejections(
 	}
 }
 
-// recentIstioFeatureSubstrings lists YAML fragments that indicate a feature
+// yamlSnippetsOlderIstioRejects lists YAML fragments that indicate a feature
 // that older Istio releases reject. These features are newer fields and
 // conditions, a GatewayClass target, and a JWT rule without an issuer.
 var yamlSnippetsOlderIstioRejects = []string{
@@ -227,10 +230,12 @@ func usesFeatureOlderIstioRejects(e *SamplePolicy) bool {
 	})
 }
 
-// compareFilterChains fails the test if istiod and package authz/istio generate
-// different filter chains. It skips the test cases whose policies istiod
-// rejects. An error from authz/istio is added to differences, or fails the test
-// if differences is nil.
+// compareFilterChains verifies that package authz/istio generates the same
+// filters as istiod for each test case in q. The argument response holds
+// istiod's output. Cases with a policy that istiod rejects are skipped.
+//
+// If authz/istio returns an error for a case, the disagreement is recorded in
+// differences. If differences is nil, the test fails instead.
 func compareFilterChains(
 	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationDifferences,
 ) {

@@ -15,7 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A CorpusEntry is one AuthorizationPolicy or RequestAuthentication from the
+// A SamplePolicy is one AuthorizationPolicy or RequestAuthentication from the
 // corpus, which is the set of sample policies in testdata/corpus.
 type SamplePolicy struct {
 	// FileBaseName is the name of the entry's file without its extension.
@@ -32,7 +32,8 @@ type SamplePolicy struct {
 
 func (e *SamplePolicy) String() string { return e.Namespace + "/" + e.Name }
 
-// ReadCorpus reads the objects from all YAML files in dir, in file name order.
+// ReadSamplePolicies reads the objects from all YAML files in dir, in file name
+// order.
 func ReadSamplePolicies(dir string) ([]*SamplePolicy, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.yaml"))
 	if err != nil {

@@ -58,7 +58,7 @@ func newMeshSettings(m MeshSettings, providers string) (*MeshSettings, error) {
 	return &m, nil
 }
 
-// A WaypointChain identifies a filter chain of a waypoint.
+// A WaypointFilterChainID identifies a filter chain of a waypoint.
 type WaypointFilterChainID struct {
 	Name    string
 	Gateway builder.Gateway
@@ -144,8 +144,8 @@ func fetchJWKS(uri string) (string, error) {
 	return string(body), err
 }
 
-// buildFilterChain returns the filters that package istio generates for the
-// test case c and version v.
+// generateFiltersWithoutIstiod returns the filters that package istio generates
+// for the test case c and version v.
 func (q *testCaseBatch) generateFiltersWithoutIstiod(c *TestCase, v istio.Version) (builder.Chain, error) {
 	var policies []istio.Policy
 	var tokens []istio.RequestAuthentication
@@ -205,8 +205,8 @@ func (q *testCaseBatch) policyNames(c *TestCase) []string {
 	return out
 }
 
-// describeCase returns the settings and the objects of the test case c, for
-// failure messages.
+// describeCase formats the test case c for a failure message. The text includes
+// the names of the case's mesh and filter chain, and the YAML of its policies.
 func (q *testCaseBatch) describeCase(c *TestCase) string {
 	var texts []string
 	for _, i := range c.PolicyCorpusIndexes {

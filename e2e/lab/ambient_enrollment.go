@@ -51,7 +51,7 @@ type ztunnelRegistry struct {
 	tunnelClientListersByPodIP map[string]func() ([]string, error)
 }
 
-// A MeshClient opens connections into the mesh on behalf of a pod.
+// A PodMeshDialer opens connections into the mesh on behalf of a pod.
 type PodMeshDialer interface {
 	// Connect opens a connection to authority, an IP:port, as an application in
 	// the pod would.
@@ -232,7 +232,7 @@ func (l *Lab) MeshRoutedClient(ctx context.Context, namespace, name string) (Pod
 		nil
 }
 
-// A meshRoutedClient is a [MeshClient] that routes connections according to
+// A meshRoutedClient is a [PodMeshDialer] that routes connections according to
 // istiod's configuration.
 type meshRoutedClient struct{ *ztun.Outbound }
 

@@ -61,10 +61,11 @@ spec:
   rules: [{to: [{operation: {methods: [POST]}}]}]
 `
 
-// testCommandsKeepPolicyEnforced runs the CLI commands that move a Service's
-// traffic between waypoints, in orders that make no sense. Meanwhile, a client
-// continuously sends requests that an authorization policy denies. A command
-// may fail, but none of these requests may be allowed.
+// testPolicyEnforcedInAnyCLICommandOrder verifies that no sequence of rollout
+// commands lets a request bypass an authorization policy. It runs the commands
+// that move a Service between waypoints in deliberately wrong orders.
+// Meanwhile, a client keeps sending requests that the policy denies. The
+// commands may fail, but no request may be allowed.
 func (s *meshTest) testPolicyEnforcedInAnyCLICommandOrder(ctx context.Context, t *testing.T) {
 	s.applyManifestsWithCleanup(ctx, t, strings.ReplaceAll(ordersNamespaceYAML, "IMAGE", HelloV1Image))
 	if _, err := s.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {

@@ -292,16 +292,16 @@ func (s *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 	t.Logf("%d lines in %d access logs, %d errors", requests, len(files), errors)
 }
 
-// hasBenignResponseFlags reports whether the response flags of an access log
-// entry with the given status code indicate no error. These flags are expected:
-//
-//   - DC and DR occur when a client leaves a WebSocket or a gRPC stream. A gRPC
-//     client causes one or the other depending on whether its RST_STREAM is
-//     sent before the connection closes.
-//   - UC with status 101 occurs when a server closes a WebSocket after the
-//     client did. Envoy logs the same.
-//   - DPE with status 400 is caused by the malformed requests that `waypoint
-//     conformance` sends.
+// hasBenignResponseFlags reports whether an access log entry's Envoy response
+// flags are harmless in this test, given the entry's status code. In addition
+// to "-" (no flags), it accepts the following:
+//   - DC (downstream connection closed) and DR (downstream reset) occur when a
+//     client leaves a WebSocket or a gRPC stream. For gRPC, the flag depends on
+//     whether the client sends RST_STREAM before it closes the connection.
+//   - UC (upstream connection closed) with status 101 occurs when a server
+//     closes a WebSocket after the client did. Envoy logs the same.
+//   - DPE (downstream protocol error) with status 400 is caused by the
+//     malformed requests that `waypoint conformance` sends.
 func hasBenignResponseFlags(code, flags string) bool {
 	return flags == "-" || flags == "DC" || flags == "DR" || code == "101" && flags == "UC" ||
 		code == "400" && flags == "DPE"

@@ -95,11 +95,12 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	}
 }
 
-// runCommandsFromOtherDocs runs the documented commands that need a cluster,
-// from every page other than docs/getting-started/kubernetes.md. They run
-// against the waypoint that the getting-started guide has created. It skips
-// guideCommands, which that guide has already run, and returns the number of
-// commands run.
+// runCommandsFromOtherDocs tests the documentation's example commands that need
+// a cluster, and returns how many it ran.
+//
+// It must run after the commands of docs/getting-started/kubernetes.md, because
+// it uses the waypoint that they create. It skips that page. It also skips the
+// commands in guideCommands, which have already been run for that page.
 func (s *meshTest) runCommandsFromOtherDocs(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {

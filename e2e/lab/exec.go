@@ -35,9 +35,9 @@ func (l *Lab) Exec(ctx context.Context, namespace, pod string, argv ...string) (
 	return out.String(), nil
 }
 
-// Shell runs line in bash, with kubectl, istioctl and waypoint on the PATH, and
-// returns the combined output. If line fails, the error carries the exit status
-// of the failed command. The timeout is two minutes.
+// RunShellCommand runs line in bash, with kubectl, istioctl and waypoint on the
+// PATH, and returns the combined output. If line fails, the error carries the
+// exit status of the failed command. The timeout is two minutes.
 func (l *Lab) RunShellCommand(ctx context.Context, line string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()

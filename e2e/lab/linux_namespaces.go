@@ -38,10 +38,10 @@ const envArtifactsDir = "GOWAYPOINT_LAB_ARTIFACTS"
 // Linux namespaces.
 const stateDir = "/run/lab"
 
-// A Program is a Go executable that a test puts in its custom container images.
-// It is built in the test's module with the same flags as in build.sh, so that
-// it reuses Istio's packages from the build cache. It may need the machine's C
-// library; see [runner.SharedLibraries].
+// A GoBinaryForTestImage is a Go executable that a test puts in its custom
+// container images. It is built in the test's module with the same flags as in
+// build.sh, so that it reuses Istio's packages from the build cache. It may
+// need the machine's C library; see [runner.SharedLibrariesNeededBy].
 type GoBinaryForTestImage struct {
 	Name          string // file name of the binary
 	GoPackagePath string

@@ -246,9 +246,9 @@ func mustSendHello(t *testing.T, client *http.Client, method string) helloRespon
 	return a
 }
 
-// waitForHTTPStatus repeats a request until the response has the given status.
-// A change takes time to propagate from the API server through istiod to the
-// waypoint.
+// retryRequestUntilStatus repeats a request until the response has the given
+// status. A change takes time to propagate from the API server through istiod
+// to the waypoint.
 func (s *meshTest) retryRequestUntilStatus(t *testing.T, client *http.Client, method string, status int) {
 	t.Helper()
 	eventually(t, 30*time.Second, func() error {

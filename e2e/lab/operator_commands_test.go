@@ -33,8 +33,8 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: viewer}
 subjects: [{kind: User, name: viewer}]
 `
 
-// A commandRunner runs subcommands of the waypoint CLI against the Kubernetes
-// namespace "store".
+// A waypointCLIRunner runs subcommands of the waypoint CLI against the
+// Kubernetes namespace "store".
 type waypointCLIRunner struct {
 	*meshTest
 	meshClient PodMeshDialer
@@ -46,7 +46,8 @@ type waypointCLIRunner struct {
 func (o *waypointCLIRunner) run(ctx context.Context, t *testing.T, command, exitCode string, texts ...string) string {
 	t.Helper()
 	began := time.Now()
-	out, _ := o.RunShellCommand(ctx, command+`; echo "exit code $?."`) // The last line has the result.
+	// The last line has the result.
+	out, _ := o.RunShellCommand(ctx, command+`; echo "exit code $?."`)
 	t.Logf("%.1fs %s\n%s", time.Since(began).Seconds(), command, lastBytes(out, 1500))
 	for _, want := range append(texts, "exit code "+exitCode+".") {
 		if !strings.Contains(out, want) {

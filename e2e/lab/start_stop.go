@@ -31,8 +31,8 @@ const (
 	HelloV2Image      = "gowaypoint.lab/helloworld:v2"
 )
 
-// Options configures the test cluster that [StartWith] starts. The tests in
-// this package use the zero value.
+// Options configures the test cluster that [StartClusterWithOptions] starts.
+// The tests in this package use the zero value.
 type Options struct {
 	// ExtraImages holds the images that pods can use in addition to the lab's
 	// default images.
@@ -70,15 +70,15 @@ type Lab struct {
 }
 
 // Start starts a single-node Kubernetes and Istio test cluster with default
-// options. See [StartWith].
+// options. See [StartClusterWithOptions].
 func Start(ctx context.Context, logf func(format string, args ...any)) (*Lab, error) {
 	return StartClusterWithOptions(ctx, Options{}, logf)
 }
 
-// StartWith starts a single-node Kubernetes and Istio test cluster, which takes
-// about 20 seconds on two cores. It must be called at most once per process,
-// from a test that [Main] runs. If it returns an error, nothing is left
-// running.
+// StartClusterWithOptions starts a single-node Kubernetes and Istio test
+// cluster, which takes about 20 seconds on two cores. It must be called at most
+// once per process, from a test that [Main] runs. If it returns an error,
+// nothing is left running.
 func StartClusterWithOptions(ctx context.Context, options Options, logf func(format string, args ...any)) (lab *Lab, err error) {
 	tools := os.Getenv(envToolsDir)
 	if tools == "" {

@@ -51,8 +51,9 @@ func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 	})
 }
 
-// captureTraffic redirects a pod's outbound connections into the mesh, and
-// applies the L4 policies to inbound connections from outside the mesh.
+// redirectPodTrafficIntoMesh redirects a pod's outbound connections into the
+// mesh, and applies the L4 policies to inbound connections from outside the
+// mesh.
 func (l *Lab) redirectPodTrafficIntoMesh(sandbox *runner.Sandbox, identity *ztun.Identity) (release func(), err error) {
 	if err := sandbox.Do(func() error { return ztun.CaptureTraffic(podSubnet.Addr()) }); err != nil {
 		return nil, err

@@ -55,7 +55,7 @@ func (l *Lab) checkZtunnelsConnected(ctx context.Context, pods ...string) error 
 	return nil
 }
 
-// A realZtunnelClient is a [MeshClient] for a pod whose connections a real
+// A realZtunnelClient is a [PodMeshDialer] for a pod whose connections a real
 // ztunnel intercepts.
 type realZtunnelClient struct{ sandbox *runner.Sandbox }
 

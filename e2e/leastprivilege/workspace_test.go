@@ -30,7 +30,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// A workspace is a user's working directory together with a Prometheus server.
+// A workDirWithPrometheus is a user's working directory together with a
+// Prometheus server.
 type workDirWithPrometheus struct {
 	t                   *testing.T
 	dir, waypointBinary string

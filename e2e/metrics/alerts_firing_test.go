@@ -250,10 +250,13 @@ type scrapedSample struct {
 	isCounter bool
 }
 
-// evaluateAlerts reports, for each alert in the Helm chart, whether it fires
-// during twelve simulated minutes. The two arguments are an earlier and a later
-// scrape. Gauges keep their values from the later scrape. At each step,
-// counters grow by the difference between the two scrapes.
+// evaluateAlerts runs the Helm chart's Prometheus alert rules on twelve minutes
+// of simulated metrics. It returns a map from each alert's name to whether the
+// alert fired.
+//
+// The metrics are extrapolated from two real scrapes, before and after. A gauge
+// stays at its value in after. A counter increases at every simulated scrape by
+// its difference between before and after.
 func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[string]bool {
 	t.Helper()
 	db, err := tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)

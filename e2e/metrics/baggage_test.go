@@ -52,12 +52,13 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	}
 }
 
-// TestTLSBaggageFilterDoesNotFailClosed verifies that the proxy does not fail
-// closed on the filter that istiod adds for
-// AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. That setting applies when the
-// connection inside a tunnel uses TLS. It makes the proxy trust the baggage
-// header from the endpoint's ztunnel, so that metrics can name an endpoint that
-// is missing from workload discovery.
+// TestTLSBaggageFilterDoesNotFailClosed verifies that requests still succeed
+// when istiod runs with AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. With that
+// setting, istiod adds a filter, which the proxy must not treat as unsupported.
+//
+// The setting affects tunnels that carry TLS. It makes the proxy trust the
+// baggage header from the endpoint's ztunnel. Metrics can then identify an
+// endpoint that is missing from workload discovery.
 func TestTLSBaggageFilterDoesNotFailClosed(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	test.SetForTest(t, &features.EnableAmbientMultiNetwork, true)

@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// configChanges are applied while requests are being sent. None of them affects
-// istio_requests_total for echo-v1.
+// manifestsAppliedDuringTraffic are applied while requests are being sent. None
+// of them affects istio_requests_total for echo-v1.
 var manifestsAppliedDuringTraffic = []string{`
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry

@@ -105,10 +105,13 @@ func TestOpenMetricsHasTheSameSeries(t *testing.T) {
 }
 
 // TestPrometheusRecognizesCounterTypes verifies that Prometheus's scraper
-// records every counter as a counter, even if its name lacks the _total suffix.
-// The OpenTelemetry collector uses that scraper and looks up a metric's type by
-// its name, and then by the name without _total. It turns a metric with a
-// missing or unknown type into a gauge.
+// records the type "counter" for every counter, even if its name does not end
+// in _total.
+//
+// This matters for the OpenTelemetry Collector, which uses the same scraper.
+// The Collector looks up a metric's type by its full name and then by its name
+// without _total. If the type is missing or unknown, it imports the metric as a
+// gauge.
 func TestPrometheusRecognizesCounterTypes(t *testing.T) {
 	m := startMeshAndSendTraffic(t)
 	a := startAdmin(t, m)

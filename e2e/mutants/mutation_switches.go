@@ -75,7 +75,7 @@ type codeInsertion struct {
 	replacementOperator string
 }
 
-// runtimeSwitchInsertion returns the code to insert around the mutated syntax
+// codeToToggleAtRunTime returns the code to insert around the mutated syntax
 // node. With that code, the mutation takes effect only when mutation number n
 // is enabled at run time.
 func (f mutation) codeToToggleAtRunTime(n int) codeInsertion {
@@ -190,10 +190,13 @@ func (f *sourceFile) sourceWithInsertions(wraps []codeInsertion) []byte {
 	return append(out, f.src[done:]...)
 }
 
-// filesWithMutationSwitches returns the package's source files, by path,
-// rewritten so that each mutation can be enabled at run time. It also returns
-// the number that enables each mutation. A mutation gets no number if the
-// rewritten code would not compile, as in the length of an array.
+// filesWithMutationSwitches instruments the package for mutation testing. It
+// rewrites the source so that one binary contains all mutations, each of which
+// can be turned on at run time by its number.
+//
+// The result files maps each file path to its rewritten source, and numbers
+// maps each mutation to its number. A mutation is omitted if it cannot be
+// selected at run time, as in a constant array length.
 func (s *sourcePackage) filesWithMutationSwitches(
 	mutations []mutation,
 ) (files map[string][]byte, numbers map[mutation]int, err error) {

@@ -34,10 +34,10 @@ func writeModule(t *testing.T, dir string, files map[string][]byte) {
 	}
 }
 
-// TestEachMutationCanBeEnabledAtRunTime verifies the program's output with each
-// mutation's switch turned on. testdata/faults.txt holds the program, followed
-// by every possible mutation with its kind, the mutated line and the expected
-// output.
+// TestEachMutationCanBeEnabledAtRunTime instruments a sample program for
+// mutation testing and runs it once with each mutation enabled. The program is
+// in testdata/faults.txt. The rest of that file lists each mutation's kind, the
+// mutated line, and the output that the program must print.
 func TestEachMutationCanBeEnabledAtRunTime(t *testing.T) {
 	text, err := os.ReadFile("testdata/faults.txt")
 	if err != nil {

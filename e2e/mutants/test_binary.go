@@ -25,23 +25,26 @@ type mutantTestBinary struct {
 	idByMutation map[mutation]int
 	tests        []*unmutatedTestRun // fastest first
 
-	// lastKillingTestByFile maps each *sourceFile to the test that detected the
-	// most recent mutation in that file.
+	// lastTestToCatchMutationByFile maps each *sourceFile to the test that
+	// detected the most recent mutation in that file.
 	lastTestToCatchMutationByFile sync.Map
 }
 
-// A baselineTest is one test of a mutantTestBinary, with the results of running
-// it without a mutation.
+// A unmutatedTestRun records one test function's run on the unmodified code,
+// before mutation testing. It holds the test's duration and the mutations whose
+// code the test executes.
 type unmutatedTestRun struct {
 	name               string
 	duration           time.Duration
 	coveredMutationIDs map[int]bool // by switch number
 }
 
-// buildMutantTestBinary compiles the tests of the package s into dir. It runs
-// each test once to determine which mutated code the test executes. It returns
-// an error if a test fails without a mutation, because that test would appear
-// to detect every mutation.
+// buildMutantTestBinary builds a test binary for the package s in dir, with all
+// mutations compiled in but disabled. It then runs each test once to record
+// which mutations' code the test executes.
+//
+// It returns an error if a test fails in that run, because such a test would
+// appear to detect every mutation.
 func (m *goModule) buildMutantTestBinary(
 	ctx context.Context, s *sourcePackage, mutations []mutation, dir string, jobs int,
 ) (*mutantTestBinary, error) {

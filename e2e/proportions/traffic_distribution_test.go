@@ -94,7 +94,8 @@ func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 	})
 }
 
-// configureCases adds the routes and clusters of all test cases to r.
+// addRoutesAndClustersForTestCases adds the routes and clusters of all test
+// cases to r.
 func addRoutesAndClustersForTestCases(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources, b *backendSet) {
 	var routes []any
 	addRoute := func(name string, fields, actionFields jsonObject) {

@@ -22,8 +22,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A floodAttack is an HTTP/2 denial-of-service test that repeats one step, such
-// as opening and resetting a stream, until the proxy closes the connection.
+// A http2FloodTestCase is an HTTP/2 denial-of-service test that repeats one
+// step, such as opening and resetting a stream, until the proxy closes the
+// connection.
 type http2FloodTestCase struct {
 	name string
 	// setup, if non-nil, is called once. Then step is called repeatedly, with i
@@ -265,8 +266,10 @@ func runFlood(t *testing.T, c net.Conn, a http2FloodTestCase, number int64) (sen
 	return sent, received, goAway
 }
 
-// requestCountingBackend returns a pod application that behaves as described at
-// [backendWithRequestCallback] and counts the requests in onRequest.
+// requestCountingBackend returns a connection handler for a test backend that
+// counts its requests in onRequest. The backend responds immediately to
+// /bystander, which is not counted. It sends an endless body for /endless, and
+// never responds to other paths.
 func requestCountingBackend(onRequest *atomic.Int64) func(net.Conn) {
 	return backendWithRequestCallback(func(*http.Request) { onRequest.Add(1) })
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// earlyDataWait is how long a pod waits to confirm that no premature data
-// arrives.
+// timeToWatchForPrematureData is how long a pod waits to confirm that no
+// premature data arrives.
 const timeToWatchForPrematureData = 200 * time.Millisecond
 
 // TestEarlyDataWaitsForUpgrade verifies that data sent after an upgrade request

@@ -43,13 +43,13 @@ var (
 	}}
 )
 
-// TestH2specOnTheHBONEPort runs every h2spec case, including the strict ones,
-// on the HBONE port.
+// TestH2specOnTheHBONEPort runs the h2spec HTTP/2 conformance suite, including
+// its strict tests, against the waypoint's HBONE port.
 //
-// That port has a route only for CONNECT, which h2spec does not send. Its
-// requests would get a 404 without a body before they are complete. Nine cases
-// need a response body or a request that is still in flight, so the test adds a
-// route to the service.
+// That port normally routes only CONNECT requests, which h2spec does not send.
+// Every h2spec request would therefore get an immediate 404 without a body.
+// Nine h2spec tests need a response body or a request that stays open, so this
+// test adds a route to the backend service.
 func TestH2specOnTheHBONEPort(t *testing.T) {
 	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.21", serveHello, func(r *testmesh.XDSResources) {
 		removeRBACFilters(r)
@@ -87,9 +87,9 @@ func TestH2specInsideATunnel(t *testing.T) {
 	runHTTP2ConformanceCases(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelH2specExceptions)
 }
 
-// runH2spec runs each h2spec case on a separate connection. It does not use
-// h2spec's runner, which prints to standard output and exits the process if it
-// cannot connect.
+// runHTTP2ConformanceCases runs each h2spec case on a separate connection. It
+// does not use h2spec's runner, which prints to standard output and exits the
+// process if it cannot connect.
 func runHTTP2ConformanceCases(t *testing.T, c *config.Config, exceptions []h2specException) {
 	c.Path, c.Timeout, c.MaxHeaderLen, c.Strict = "/", 3*time.Second, 4000, true
 	count, seen := 0, map[string]bool{}

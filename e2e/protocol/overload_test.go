@@ -183,9 +183,9 @@ func (n *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel 
 	return err
 }
 
-// dialLowMemoryConn opens an HBONE connection that uses little memory in the
-// test process. Its tunnels have a receive window of 16 KiB, whereas ztunnel
-// uses 4 MiB.
+// dialHBONEWithSmallReceiveWindow opens an HBONE connection that uses little
+// memory in the test process. Its tunnels have a receive window of 16 KiB,
+// whereas ztunnel uses 4 MiB.
 func (n *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
 	raw, err := n.dialTLS()
 	if err != nil {

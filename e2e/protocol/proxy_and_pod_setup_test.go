@@ -29,10 +29,13 @@ type proxyTestEnv struct {
 	proxy          proxyproc.Proxy
 }
 
-// startProxyAndPod starts a pod and a proxy. The argument network is the first
-// three octets of their IPv4 addresses: the pod gets .2 and the proxy gets .3.
-// The app function serves the connections to the pod's port. The RBAC filters
-// are removed, because the behavior under test precedes authorization.
+// startProxyAndPod starts a backend pod and a proxy of the kind s. The callback
+// app handles each connection to the pod. The argument network is an IPv4
+// prefix such as "127.11.21"; the pod's address ends in .2 and the proxy's in
+// .3.
+//
+// The proxy has no RBAC filters, because these tests cover protocol handling
+// that happens before authorization.
 func startProxyAndPod(t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn)) *proxyTestEnv {
 	t.Helper()
 	return startEnvWithConfigEdit(t, s, network, app, removeRBACFilters)

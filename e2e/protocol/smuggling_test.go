@@ -44,7 +44,8 @@ type caseFile struct {
 	// encodeInput converts the ">" lines of a case into the bytes to send. The
 	// path argument is the unique path of the case, "/case-N/".
 	encodeInput func(t *testing.T, source, path string) []byte
-	// roundTrip sends b on c and returns the result lines for the responses.
+	// sendAndDescribeResponses sends b on c and returns the result lines for
+	// the responses.
 	sendAndDescribeResponses func(c *net.TCPConn, b []byte) []string
 	minCaseCount             int // a file with fewer cases fails the test
 }
@@ -142,8 +143,9 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	}
 }
 
-// parallelUnlessUpdating marks t as parallel, because these tests mostly wait.
-// With -update the tests run sequentially, because they write the same files.
+// parallelUnlessUpdatingGoldens marks t as parallel, because these tests mostly
+// wait. With -update the tests run sequentially, because they write the same
+// files.
 func (x *caseFile) parallelUnlessUpdatingGoldens(t *testing.T) {
 	if !*update {
 		t.Parallel()
@@ -339,8 +341,9 @@ func (t *recordingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// bytesConsumed returns the number of recorded bytes that the caller has
-// already read from the given bufio.Reader, which must wrap t.
+// bytesConsumed returns the current read offset in the recorded stream. It is
+// the number of bytes read from t, minus the bytes that are still unread in
+// buffered. The bufio.Reader buffered must read from t.
 func (t *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
 	return len(t.recorded) - buffered.Buffered()
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// maxResetsBeforeAccept is the number of streams that may be reset before a
-// server built on Rust's h2, such as ztunnel, has accepted them. One more reset
-// makes the server close the connection, and with it the tunnels of all
-// clients.
+// ztunnelUnacceptedStreamResetLimit is the number of streams that may be reset
+// before a server built on Rust's h2, such as ztunnel, has accepted them. One
+// more reset makes the server close the connection, and with it the tunnels of
+// all clients.
 const ztunnelUnacceptedStreamResetLimit = 20
 
 // TestEarlyResetsStayWithinZtunnelLimit has a client cancel requests before the
@@ -65,10 +65,13 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	t.Logf("%d tunnels, at most %d unseen", tunnelCount.Load(), maxPendingResets.Load())
 }
 
-// countResetsBeforeAccept serves CONNECT requests on c like Rust's h2, which
-// reads all buffered frames before it accepts new streams. It adds the number
-// of streams to tunnelCount, and stores in maxPendingResets the highest number
-// of streams that were reset before being accepted.
+// serveLikeZtunnelCountingResets runs a fake HBONE server on c that imitates
+// Rust's h2 library: it reads all available frames before it accepts new
+// streams. A client can therefore reset a stream that the server has not
+// accepted yet.
+//
+// The function stores in maxPendingResets the largest number of such streams at
+// any one time. It adds the total number of streams to tunnelCount.
 func serveLikeZtunnelCountingResets(c net.Conn, tunnelCount, maxPendingResets *atomic.Int64) {
 	defer func() { _ = c.Close() }() // best-effort cleanup
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {

@@ -118,8 +118,8 @@ func (n *proxyTestEnv) dialHBONE() *hbonepeer.Conn {
 }
 
 // A clientTunnel adapts a tunnel of the hbonepeer test client to
-// [message.Conn], so that the same helpers work on it and on the tunnels from
-// openLowMemoryTunnel.
+// [message.TransportConn], so that the same helpers work on it and on the
+// tunnels from openLowMemoryTunnel.
 type clientTunnel struct{ hbonepeer.Tunnel }
 
 func (t clientTunnel) Reset(code message.ResetCode) { t.Stream.Reset(http2.ErrCode(code)) }

@@ -76,10 +76,11 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 	}
 }
 
-// TestUnreadDownloadsDoNotStallKeepAliveClients verifies that keep-alive
-// clients make progress on a connection that also carries unread downloads. The
-// clients keep going past the point at which ztunnel first grants their tunnels
-// more flow-control credit.
+// TestUnreadDownloadsDoNotStallKeepAliveClients opens several tunnels on one
+// HBONE connection. Some clients start large downloads and never read them. The
+// other clients send many keep-alive requests, which must not stall. They send
+// enough requests that their tunnels need a flow-control window update from
+// ztunnel.
 func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	const clients, requests, late = 8, 5000, time.Second
 	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.47", newTransferBackend(t))

@@ -105,12 +105,13 @@ type testWaypoint struct {
 	goroutines          sync.WaitGroup
 }
 
-// ForNewRequest implements [exchange.ChainResolver]. It returns the test
-// waypoint's only filter chain.
+// ChainForNewRequest returns the filter chain for a new request, which is
+// always the test waypoint's only chain. It implements
+// [exchange.FilterChainResolver].
 func (w *testWaypoint) ChainForNewRequest() *compiled.Chain { return w.compiledFilterChain }
 
-// Current implements [exchange.ChainResolver]. It returns the test waypoint's
-// only filter chain, which never changes.
+// Current implements [exchange.FilterChainResolver]. It returns the test
+// waypoint's only filter chain, which never changes.
 func (w *testWaypoint) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
 	return w.compiledFilterChain, recheck.Decision{}
 }

@@ -51,9 +51,10 @@ var (
 	curlPattern = regexp.MustCompile(`^curl (?:-X ([A-Z]+) )?http://127\.0\.0\.1:8080(/\S*) +# (\d+)`)
 )
 
-// TestDocumentedCommandsAreTested verifies that every command in the
-// documentation is run by some test. It runs "waypoint demo" itself and sends
-// the curl requests that follow to that demo.
+// TestDocumentedCommandsAreTested verifies that every example command in the
+// documentation is covered by some test. This test itself covers the "waypoint
+// demo" examples. It starts each demo and then runs the curl commands that the
+// page shows for it.
 func TestDocumentedCommandsAreTested(t *testing.T) {
 	policy, err := os.ReadFile("../demo/default/policy.yaml")
 	if err != nil {

@@ -17,8 +17,8 @@ const gcMemoryLimitFraction = 0.9
 // because Kubernetes can resize a pod in place.
 const memoryPollInterval = 10 * time.Second
 
-// containerMemory tracks the container's memory limit and derives the garbage
-// collector's limit from it.
+// containerMemoryLimitTracker tracks the container's memory limit and derives
+// the garbage collector's limit from it.
 type containerMemoryLimitTracker struct {
 	readLimit func() (bytes uint64, err error)
 	log       *slog.Logger

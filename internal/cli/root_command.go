@@ -85,8 +85,9 @@ func addPreRunHook(c *cobra.Command, f func()) {
 // exit with code 2.
 type usageError struct{ error }
 
-// An exitCode is an error that makes the process exit with that code without
-// printing a message. A command returns it after printing its own result.
+// A silentExitError is an error that makes the process exit with that code
+// without printing a message. A command returns it after printing its own
+// result.
 type silentExitError int
 
 func (c silentExitError) Error() string { return fmt.Sprintf("exit %d", int(c)) }

@@ -60,9 +60,9 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 	return base, nil
 }
 
-// withConnectedReplicas connects to the replicas of the selected waypoint,
-// calls action with them, and then disconnects. An interrupt or a closed output
-// pipe is not an error.
+// connectToWaypointPodsAndRun connects to the replicas of the selected
+// waypoint, calls action with them, and then disconnects. An interrupt or a
+// closed output pipe is not an error.
 func (f *waypointSelectionFlags) connectToWaypointPodsAndRun(
 	c *cobra.Command, args []string, action func(context.Context, *replicas.Set) error,
 ) error {

@@ -97,10 +97,10 @@ func (s *runningDemo) warnAboutPlugins() {
 	}
 }
 
-// unackedXDSResource describes an xDS resource whose current version the
-// waypoint has not yet acknowledged. It returns "" if the waypoint is up to
-// date, and an error if the waypoint has rejected a resource since the last
-// update.
+// unackedXDSResource checks whether the demo's waypoint has received the latest
+// clusters, endpoints and listeners. If so, it returns "". Otherwise it returns
+// a description of one resource that is still outdated or missing. It returns
+// an error if the waypoint has rejected the latest xDS update.
 func (s *runningDemo) unackedXDSResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
 		snap := s.waypointServer.XDSClient().Snapshot(t)

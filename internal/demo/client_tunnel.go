@@ -11,9 +11,12 @@ import (
 )
 
 // A clientTunnel is an HBONE tunnel that carries the user's demo requests to
-// the waypoint. If it is closed while its request is canceled, it resets the
-// stream, as ztunnel does when its client disconnects. A normal close would not
-// cancel an HTTP/1.1 request, because the waypoint treats it as a half-close.
+// the waypoint.
+//
+// If the current request has been canceled, closing the tunnel resets its
+// HTTP/2 stream, as ztunnel does when a client disconnects. A normal close
+// would not cancel an HTTP/1.1 request, because the waypoint would see only a
+// half-close.
 type clientTunnel struct {
 	net.Conn
 	requestBeingForwarded atomic.Pointer[http.Request] // in flight, or nil
@@ -27,9 +30,9 @@ func (t *clientTunnel) Close() error {
 	return t.Conn.Close()
 }
 
-// trackTunnel returns a context to use when forwarding r. With that context,
-// the clientTunnel that carries r can detect that r was canceled. Call the
-// returned function when the request has finished.
+// contextLinkingRequestToTunnel returns a context to use when forwarding r.
+// With that context, the clientTunnel that carries r can detect that r was
+// canceled. Call the returned function when the request has finished.
 func contextLinkingRequestToTunnel(r *http.Request) (ctx context.Context, done func()) {
 	var current atomic.Pointer[clientTunnel]
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {

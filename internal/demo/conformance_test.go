@@ -141,10 +141,12 @@ func (s *runningDemo) runConformance(t *testing.T, plan *conformance.TestRequest
 	return results
 }
 
-// TestConformanceOnTCPPorts verifies the conformance check for non-HTTP
-// connections. If a port denies every client, as the Service "closed" does, a
-// client cannot distinguish a denial from a Service without pods, so the check
-// relies on the waypoint's admin port.
+// TestConformanceOnTCPPorts runs the "waypoint conformance" checks against TCP
+// ports in the demo mesh.
+//
+// One of the Services, named "closed", denies every client. A client sees the
+// same connection reset as for a Service without pods. The checks must
+// therefore use the waypoint's admin port to confirm the denial.
 func TestConformanceOnTCPPorts(t *testing.T) {
 	s := startConformanceDemo(t)
 	plan := conformancePlan(t,

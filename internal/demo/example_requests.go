@@ -55,8 +55,9 @@ type exampleRequestFinder struct {
 	port    uint16
 }
 
-// maxExampleCandidates limits the search for example requests, which delays the
-// demo's startup.
+// maxExampleCandidates is the maximum number of requests that the demo
+// generates when it looks for example requests to show the user. The limit
+// keeps the demo's startup fast.
 const maxExampleCandidates = 2000
 
 // findRequest returns an example request from clientPod. The policies allow the

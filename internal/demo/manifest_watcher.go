@@ -64,9 +64,9 @@ func watchManifests(root string, changed chan<- struct{}) (stop func(), err erro
 	return func() { _ = w.Close() }, nil
 }
 
-// addWatches adds the directory root and its non-hidden subdirectories to w. If
-// root is a file, it watches the parent directory instead, because editors
-// replace files.
+// watchDirectoryTree adds the directory root and its non-hidden subdirectories
+// to w. If root is a file, it watches the parent directory instead, because
+// editors replace files.
 func watchDirectoryTree(w *fsnotify.Watcher, root string) error {
 	if info, err := os.Stat(root); err != nil || !info.IsDir() {
 		return errors.Join(err, w.Add(filepath.Dir(root)))

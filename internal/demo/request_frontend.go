@@ -45,7 +45,8 @@ type frontend struct {
 	transports map[clientPodAndHTTPVersion]*http.Transport
 }
 
-// A transportKey identifies the transport for one client pod and HTTP version.
+// A clientPodAndHTTPVersion identifies the transport for one client pod and
+// HTTP version.
 type clientPodAndHTTPVersion struct {
 	clientPodIP    netip.Addr
 	serviceAccount manifests.ServiceAccount
@@ -274,9 +275,10 @@ func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, 
 	return s, port, nil
 }
 
-// defaultServiceName returns the Service, as name.namespace, for requests that
-// do not name one. It is the first Service that a policy targets, or else the
-// first Service. The user's Services take precedence over the built-in ones.
+// defaultServiceName returns the Service, as "name.namespace", that receives
+// demo requests without an explicit destination. It is the first Service that a
+// policy targets, or the first Service if no policy targets one. The demo's
+// built-in Services are considered only if the user defined none.
 func defaultServiceName(m *manifests.Mesh) string {
 	all := slices.DeleteFunc(slices.Clone(m.Services), func(s *manifests.Service) bool { return s.BuiltIn })
 	if len(all) == 0 {

@@ -164,8 +164,9 @@ func (l *requestLog) notifyWatchers(x *loggedRequest) {
 	}
 }
 
-// watch returns a channel that receives a record for each demo request, once
-// the request has been matched with its access log entry or has failed.
+// subscribeToCompletedRequests returns a channel that receives a record for
+// each demo request, once the request has been matched with its access log
+// entry or has failed.
 func (l *requestLog) subscribeToCompletedRequests() chan *loggedRequest {
 	c := make(chan *loggedRequest, 1000)
 	l.mu.Lock()

@@ -1,8 +1,9 @@
 package demo
 
-// A scenarioStep is one step of "waypoint demo --once": a set of manifests, and
-// the requests to send while they are active. The manifests are the default
-// ones, minus omittedManifestFile, plus extraManifestFiles.
+// A scenarioStep is one step of the scripted walkthrough that "waypoint demo
+// --once" runs. The step applies a set of manifests and then sends its
+// requests. The set consists of the demo's default manifests, without
+// omittedManifestFile and with extraManifestFiles added.
 type scenarioStep struct {
 	title               string
 	omittedManifestFile string
@@ -21,8 +22,8 @@ type scriptedRequest struct {
 
 	wantStatus int
 	wantBody   string
-	// bodyVariesByBackend is true if wantBody is only one of several responses
-	// that load balancing can produce.
+	// responseDependsOnLoadBalancing is true if wantBody is only one of several
+	// responses that load balancing can produce.
 	responseDependsOnLoadBalancing bool
 	wantResponseCodeDetails        string
 }

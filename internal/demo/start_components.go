@@ -61,8 +61,8 @@ type Options struct {
 	// Version is the version of this binary, which is passed to the waypoint's
 	// bootstrap.
 	Version string
-	// AdminSources returns the data sources for the admin endpoints, as in
-	// "waypoint proxy".
+	// NewAdminDataSources returns the data sources for the admin endpoints, as
+	// in "waypoint proxy".
 	NewAdminDataSources func(
 		s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
 	) admin.DataSources

@@ -57,9 +57,10 @@ func directResponseYAML(id, host string, status int) string {
 		fmt.Sprintf("hosts: [%q], http: [{directResponse: {status: %d}}]", host, status))
 }
 
-// TestUnsupportedManifestsFailClosed verifies that the demo does not allow a
-// request merely because it skips a manifest that it cannot simulate. Status
-// 400 means that the Service cannot be called.
+// TestUnsupportedManifestsFailClosed covers manifests that the demo cannot
+// simulate, such as a policy for a second waypoint. Ignoring such a manifest
+// must not cause a request to be allowed. In the test cases, status 400 means
+// that the demo does not let the user call the Service at all.
 func TestUnsupportedManifestsFailClosed(t *testing.T) {
 	const (
 		hello     = "helloworld.default.svc.cluster.local"
@@ -269,9 +270,10 @@ func TestVirtualServiceFaultsAndNames(t *testing.T) {
 	}
 }
 
-// TestCanceledRequestResetsTunnel verifies that the waypoint cancels a request
-// when its HTTP/1.1 client disconnects. After an orderly close, it would keep
-// waiting for the response for a second.
+// TestCanceledRequestResetsTunnel verifies that a backend request is canceled
+// promptly when the demo's HTTP/1.1 client disconnects. That requires the demo
+// to reset the HBONE tunnel. If it closed the tunnel normally, the waypoint
+// would wait another second for the response.
 func TestCanceledRequestResetsTunnel(t *testing.T) {
 	cancels, waited := make(chan context.CancelFunc, 1), make(chan time.Duration, 1)
 	backend := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

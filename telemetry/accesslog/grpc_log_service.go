@@ -94,9 +94,9 @@ func (s *Services) compileALSSink(
 	return &alsSink{queue: queue, config: config, customTags: tags, isTCP: tcp}, nil
 }
 
-// An alsStream manages the gRPC stream to one access log service. The protocol
-// has no acknowledgments. If the service crashes, the entries that it had not
-// yet read are therefore lost but counted as sent, as in Envoy.
+// A grpcAccessLogStream manages the gRPC stream to one access log service. The
+// protocol has no acknowledgments. If the service crashes, the entries that it
+// had not yet read are therefore lost but counted as sent, as in Envoy.
 type grpcAccessLogStream struct {
 	remoteService *httpservice.Remote
 	node          *corev3.Node
@@ -162,10 +162,13 @@ func (o *grpcAccessLogStream) send(ctx context.Context, batch []proto.Message) e
 
 var errStreamClosed = errors.New("log service closed the stream")
 
-// discardIfClosed discards the gRPC stream if the access log service has closed
-// it since the last batch. Send would detect that only one batch later. If the
-// service closed the stream to reject the entries, discardIfClosed returns its
-// status as an error.
+// discardIfClosed checks, before a batch is sent, whether the access log
+// service has closed the gRPC stream. If so, it discards the stream so that a
+// new one is opened. Without this check, Send would notice the closure only one
+// batch later.
+//
+// It returns an error if the service's status shows that it rejected the log
+// entries.
 func (o *grpcAccessLogStream) discardIfClosed() error {
 	if o.stream == nil {
 		return nil

@@ -12,9 +12,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// An attributeFunc returns the named attribute of a CEL variable such as
-// request. v is nil if the current record has no value for the attribute. known
-// is false if the variable has no attribute with that name.
+// An attributeFunc looks up one attribute of a CEL variable. For example, the
+// function for the variable request returns request.path when name is "path".
+//
+// The result known is false if the variable has no such attribute. If the
+// attribute exists but has no value for the current request, known is true and
+// v is nil.
 type attributeFunc func(a *activation, name string) (v ref.Val, known bool)
 
 func optionalString(s string, ok bool) (ref.Val, bool) {

@@ -100,10 +100,12 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 	}
 }
 
-// checkAttribute checks a field selection such as request.path, given as
-// operand and name. If the proxy never provides that attribute, it is added to
-// c.unavailableAttributes. The result reports whether operand is a variable
-// with a fixed set of attributes.
+// checkAttribute checks whether the proxy supports a CEL attribute such as
+// request.path, where operand is "request" and name is "path". It adds an
+// unsupported attribute to c.unavailableAttributes.
+//
+// It returns false without checking if operand is not a built-in variable with
+// a fixed set of attributes, for example if it is one of locals.
 func (c *exprChecker) checkAttribute(operand ast.Expr, name string, locals []string) bool {
 	if operand.Kind() != ast.IdentKind || slices.Contains(locals, operand.AsIdent()) {
 		return false
@@ -128,9 +130,9 @@ func isStandardType(name string) bool {
 	return false
 }
 
-// isKnownFunction reports whether name is a function of the CEL standard
-// library, one of Envoy's regex functions, or an operator that the planner
-// implements itself.
+// isKnownFunction reports whether a CEL expression may call the function name.
+// The known functions are the CEL standard library, Envoy's regex functions,
+// and the operators that are built into the CEL interpreter, such as && and ==.
 func isKnownFunction(name string) bool {
 	switch name {
 	case operators.LogicalAnd, operators.LogicalOr, operators.Conditional, operators.Equals, operators.NotEquals,

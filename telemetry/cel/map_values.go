@@ -16,8 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A mapSource provides the entries of a [lazyMap], and computes each value on
-// demand.
+// A lazyMapEntryProvider provides the entries of a [lazilyEvaluatedMap], and
+// computes each value on demand.
 type lazyMapEntryProvider interface {
 	find(key string) ref.Val // returns nil if key is absent
 	// keys returns the keys that comprehensions iterate over. As in Envoy, a
@@ -25,7 +25,8 @@ type lazyMapEntryProvider interface {
 	keys() []string
 }
 
-// A lazyMap is a CEL map whose values are computed on demand by a [mapSource].
+// A lazilyEvaluatedMap is a CEL map whose values are computed on demand by a
+// [lazyMapEntryProvider].
 type lazilyEvaluatedMap struct{ lazyMapEntryProvider }
 
 func (m lazilyEvaluatedMap) Find(key ref.Val) (ref.Val, bool) {
@@ -55,8 +56,8 @@ func (m lazilyEvaluatedMap) Iterator() traits.Iterator {
 	return types.DefaultTypeAdapter.NativeToValue(m.keys()).(traits.Iterable).Iterator()
 }
 
-// A structConverter is a [mapSource] that can return its full contents as a
-// protobuf struct, so that %TYPED_CEL% can print them.
+// A structConverter is a [lazyMapEntryProvider] that can return its full
+// contents as a protobuf struct, so that %TYPED_CEL% can print them.
 type structConverter interface{ toStruct() *structpb.Struct }
 
 func (m lazilyEvaluatedMap) ConvertToNative(t reflect.Type) (any, error) {
@@ -82,8 +83,9 @@ func (m lazilyEvaluatedMap) Equal(ref.Val) ref.Val { return types.False }
 func (m lazilyEvaluatedMap) Type() ref.Type        { return types.MapType }
 func (m lazilyEvaluatedMap) Value() any            { return m }
 
-// An attributeMap provides the fields of a CEL variable with a fixed set of
-// attributes, such as request or response. It implements [mapSource].
+// A variableAttributeProvider provides the fields of a CEL variable with a
+// fixed set of attributes, such as request or response. It implements
+// [lazyMapEntryProvider].
 type variableAttributeProvider struct {
 	activation   *activation
 	getAttribute attributeFunc
@@ -96,7 +98,8 @@ func (g variableAttributeProvider) find(key string) ref.Val {
 
 func (g variableAttributeProvider) keys() []string { return nil }
 
-// A headerMap is the [mapSource] for a block of HTTP headers or trailers.
+// A headerMap is the [lazyMapEntryProvider] for a block of HTTP headers or
+// trailers.
 type headerMap struct {
 	headers   telemetry.Headers
 	getHeader func(name string) (string, bool)
@@ -133,7 +136,8 @@ func (h *headerMap) toStruct() *structpb.Struct {
 	return s
 }
 
-// A metadataMap is the [mapSource] for an envoy.config.core.v3.Metadata.
+// A metadataMap is the [lazyMapEntryProvider] for an
+// envoy.config.core.v3.Metadata.
 type metadataMap struct {
 	record *telemetry.Record
 	source telemetry.MetadataSource
@@ -159,8 +163,10 @@ func (m metadataMap) toStruct() *structpb.Struct {
 	return s
 }
 
-// A metadataNamespaceMap is the [mapSource] for the filter_metadata field of a
-// Metadata, which maps each namespace to its struct.
+// A metadataNamespaceMap exposes Envoy's filter_metadata to CEL expressions as
+// a map. Each key is a metadata namespace, such as a filter name, and each
+// value is the struct stored under it. The type implements
+// [lazyMapEntryProvider].
 type metadataNamespaceMap metadataMap
 
 func (n metadataNamespaceMap) find(key string) ref.Val {
@@ -190,8 +196,8 @@ func (n metadataNamespaceMap) toStruct() *structpb.Struct {
 	return s
 }
 
-// A filterStateMap is the [mapSource] for filter state. It exposes peer objects
-// as maps and all other objects as bytes.
+// A filterStateMap is the [lazyMapEntryProvider] for filter state. It exposes
+// peer objects as maps and all other objects as bytes.
 type filterStateMap struct{ record *telemetry.Record }
 
 func (s filterStateMap) find(key string) ref.Val {
@@ -210,7 +216,8 @@ func (s filterStateMap) find(key string) ref.Val {
 
 func (s filterStateMap) keys() []string { return nil }
 
-// A peerMap is the [mapSource] for the metadata of a peer workload.
+// A peerMetadataMap is the [lazyMapEntryProvider] for the metadata of a peer
+// workload.
 type peerMetadataMap struct{ peer *telemetry.Peer }
 
 func (m peerMetadataMap) find(key string) ref.Val {
@@ -231,8 +238,8 @@ func (m peerMetadataMap) keys() []string { return nil }
 
 func (m peerMetadataMap) toStruct() *structpb.Struct { return m.peer.Struct() }
 
-// A labelMap is the [mapSource] for the labels of a peer workload. Only the
-// labels that can be derived from [telemetry.Peer] are present.
+// A labelMap is the [lazyMapEntryProvider] for the labels of a peer workload.
+// Only the labels that can be derived from [telemetry.Peer] are present.
 type labelMap peerMetadataMap
 
 func (l labelMap) find(key string) ref.Val {
@@ -255,10 +262,10 @@ func (l labelMap) find(key string) ref.Val {
 
 func (l labelMap) keys() []string { return nil }
 
-// A labelValue is a CEL string that holds the value of a workload label and
-// also supports the field ".value". Up to Istio 1.24, labels were key-value
-// objects, so existing Telemetry resources contain expressions such as
-// labels['app'].value.
+// A workloadLabelString is a CEL string that holds the value of a workload
+// label and also supports the field ".value". Up to Istio 1.24, labels were
+// key-value objects, so existing Telemetry resources contain expressions such
+// as labels['app'].value.
 type workloadLabelString struct{ types.String }
 
 // Get implements traits.Indexer to support the field ".value".
@@ -269,8 +276,9 @@ func (l workloadLabelString) Get(key ref.Val) ref.Val {
 	return types.NewErr("no such key: %v", key)
 }
 
-// A staticMap is a [mapSource] with precomputed values. It takes the place of a
-// protobuf message, such as the Envoy node, whose fields CEL expressions read.
+// A staticMap is a [lazyMapEntryProvider] with precomputed values. It takes the
+// place of a protobuf message, such as the Envoy node, whose fields CEL
+// expressions read.
 type staticMap map[string]ref.Val
 
 func (o staticMap) find(key string) ref.Val { return o[key] }

@@ -160,7 +160,7 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 	}
 }
 
-// takePendingItems removes and returns the spans or log entries that are
+// dequeueAllForSending removes and returns the spans or log entries that are
 // waiting to be sent, and reports whether the queue has been stopped. They
 // still count toward the queue's size limit until releaseBufferSpace is called.
 func (q *Queue[T]) dequeueAllForSending() (list []queuedItem[T], closed bool) {
@@ -181,9 +181,9 @@ func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	return dropped
 }
 
-// stopIfEmpty reports whether the sending goroutine may exit, and if so, marks
-// it as stopped. It returns false if new items were queued while the goroutine
-// was closing the connection to the collector.
+// markSenderStoppedIfEmpty reports whether the sending goroutine may exit, and
+// if so, marks it as stopped. It returns false if new items were queued while
+// the goroutine was closing the connection to the collector.
 func (q *Queue[T]) markSenderStoppedIfEmpty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -241,9 +241,9 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 	q.mu.Unlock()
 }
 
-// onRetry is called after each failed attempt that will be retried. It logs the
-// failure, and any items that were dropped because the queue filled up in the
-// meantime.
+// logFailureBeforeRetry is called after each failed attempt that will be
+// retried. It logs the failure, and any items that were dropped because the
+// queue filled up in the meantime.
 func (q *Queue[T]) logFailureBeforeRetry(err error) {
 	q.opts.Losses.Waits(err)
 	if dropped := q.releaseBufferSpace(Load{}); dropped > 0 {

@@ -33,9 +33,9 @@ type LossLogger struct {
 	lastErr       error
 }
 
-// Waits records that sending a batch of spans or log entries failed with err
-// and will be retried. It logs a warning, unless the problem has already been
-// reported or the previous such warning was logged within the [Quiet] interval.
+// Waits logs a warning that sending a batch of spans or log entries failed with
+// err and will be retried. It logs at most once per collector outage, and at
+// most once per [Quiet] interval.
 func (l *LossLogger) Waits(err error) {
 	if now := time.Now(); !l.deliveryFailing && now.Sub(l.lastRetryLogTime) >= Quiet {
 		l.Log.Warn("failed to send "+l.What+" to "+l.Where+"; retrying", "error", err)
@@ -43,12 +43,12 @@ func (l *LossLogger) Waits(err error) {
 	}
 }
 
-// Add records that n spans or log entries were lost because of err.
-// [LossLogger.Tell] or [LossLogger.End] logs the loss later.
+// Add counts n spans or log entries as lost because of err. It does not log the
+// loss; the next call to [LossLogger.Tell] or [LossLogger.End] does.
 //
-// If n is 0 and err is non-nil, err is a warning from a collector that accepted
-// every item; see [Rejected]. Add logs such a warning at most once per [Quiet]
-// interval.
+// As a special case, n may be 0 with a non-nil err. This means that the
+// collector accepted every item but returned a warning; see [Rejected]. Add
+// logs such warnings itself, at most once per [Quiet] interval.
 func (l *LossLogger) Add(n uint64, err error) {
 	if n > 0 {
 		l.lostItemCount, l.lastErr = l.lostItemCount+n, err
@@ -58,10 +58,12 @@ func (l *LossLogger) Add(n uint64, err error) {
 	}
 }
 
-// Tell logs how many spans or log entries have been lost, at most once per
-// [Quiet] interval. Pass true for accepted if the collector has just accepted a
-// batch. In that case Tell also logs that the collector has recovered, provided
-// that a problem was logged earlier and all losses have been logged.
+// Tell logs the number of spans or log entries that have been lost, but at most
+// once per [Quiet] interval.
+//
+// The argument accepted must be true if the collector has just accepted a
+// batch. If an outage was logged earlier and no losses remain to be logged,
+// Tell then logs that the collector has recovered.
 func (l *LossLogger) Tell(accepted bool) {
 	switch {
 	case l.lostItemCount > 0 && time.Since(l.lastLossLogTime) >= Quiet:

@@ -117,9 +117,10 @@ func TestPermanentErrorIsNotRetried(t *testing.T) {
 	}
 }
 
-// TestTimeoutGrowsForSlowCollector verifies that a collector that needs six
-// seconds per batch, with a timeout of five, receives the first batch twice and
-// the others once.
+// TestTimeoutGrowsForSlowCollector verifies that the Sender increases its
+// timeout after a request times out. The collector needs six seconds per batch,
+// and the initial timeout is five. The first batch must therefore be sent
+// twice, and each later batch only once.
 func TestTimeoutGrowsForSlowCollector(t *testing.T) {
 	s := &Sender{Timeout: 5 * time.Second}
 	slow := func(ctx context.Context, _ int) error {

@@ -74,9 +74,9 @@ type Failure struct {
 	Has []string `json:"has,omitempty"`
 }
 
-// A Phase identifies where a request that timed out spent most of its time. It
-// is used only for delays that the upstream endpoint did not cause, such as an
-// injected fault delay.
+// A Phase names the step of request processing that caused a timeout, when the
+// upstream endpoint was not the cause. For example, the request may have spent
+// most of its time in an injected fault delay.
 type Phase string
 
 // The values of [Failure.Phase].

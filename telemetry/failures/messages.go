@@ -343,8 +343,9 @@ func (f *Failure) describeTimeoutSetting() string {
 	return f.textOrFallback("the timeout", f.Setting) + f.settingLocation()
 }
 
-// describeProtocolSetting returns a phrase that names the setting that declares
-// the application's protocol.
+// describeProtocolSetting returns a phrase for troubleshooting hints that
+// points to the Service port's protocol setting. The phrase has the form "the
+// name or appProtocol of port 80 in SERVICE".
 func (f *Failure) describeProtocolSetting() string {
 	if f.Service.Port == 0 {
 		return "the name or appProtocol of the port in " + f.Service.nameWithoutPort()
@@ -385,9 +386,10 @@ func (f *Failure) routeResourceName() string {
 	return f.Rule.String()
 }
 
-// allRouteResourceNames returns the names of the routing resources in f.Rule
-// and f.Others, joined by "and". It is used when none of their rules matched
-// the request.
+// allRouteResourceNames lists the VirtualServices and HTTPRoutes that were
+// searched for a matching route, joined by "and". It is used in the error
+// message for a request that matched no route. The resources are those in
+// f.Rule and f.Others.
 func (f *Failure) allRouteResourceNames() string {
 	names := []string{f.Rule.String()}
 	for _, o := range f.Others {
@@ -435,9 +437,10 @@ func (f *Failure) formatSettingNameForMessage() string {
 	return " (" + f.Setting + f.settingLocation() + ")"
 }
 
-// settingLocation returns a phrase such as " in the request headers" that names
-// the place where f.Setting is configured. It returns "" if the place is
-// unknown or f.Setting already includes it.
+// settingLocation returns a phrase for an error message that states where to
+// change f.Setting, the setting that caused the failure, such as a timeout. An
+// example is " in an EnvoyFilter or ProxyConfig". The result is "" if the
+// location is unknown or if f.Setting already mentions it.
 func (f *Failure) settingLocation() string {
 	switch {
 	case strings.HasPrefix(f.Setting, "connectionPool."):

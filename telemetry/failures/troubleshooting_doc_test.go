@@ -108,7 +108,8 @@ func formatMessageBlock(reason, hint string) string {
 	return wordWrapLogField("reason", reason) + wordWrapLogField("look_at", hint)
 }
 
-// wrapField formats a named log field and wraps its value at word boundaries.
+// wordWrapLogField formats a named log field and wraps its value at word
+// boundaries.
 func wordWrapLogField(name, text string) string {
 	const width = 130
 	var b strings.Builder

@@ -72,9 +72,9 @@ func (o *Options) requestOptionalTelemetryData(d telemetry.Details) {
 // use.
 type Format struct {
 	operators []operator
-	// prefixedOperators is an optimized form of ops in which each operator is
-	// paired with the literal text before it. tail is the literal text after
-	// the last operator.
+	// literalAndOperatorSequence is an optimized form of ops in which each
+	// operator is paired with the literal text before it. tail is the literal
+	// text after the last operator.
 	literalAndOperatorSequence []literalThenOperator
 	trailingText               string
 	soleOperatorAsJSON         operator // JSON form of a single-operator format
@@ -83,12 +83,13 @@ type Format struct {
 	omitEmpty                  bool
 }
 
-// A prefixedOperator is an access log format operator, such as %RESPONSE_CODE%,
-// together with the literal text that precedes it in the format string.
+// A literalThenOperator is an access log format operator, such as
+// %RESPONSE_CODE%, together with the literal text that precedes it in the
+// format string.
 type literalThenOperator struct {
 	literalPrefix string
-	// getString, if non-nil, is used instead of op, which saves one call per
-	// step.
+	// fastPathStringGetter, if non-nil, is used instead of op, which saves one
+	// call per step.
 	fastPathStringGetter stringGetter
 	appendOperatorValue  operator
 }
@@ -166,14 +167,16 @@ func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 	return append(dst, f.trailingText...)
 }
 
-// Value formats r for use as a header value or span tag. ok is false if the
-// format consists only of operators whose values are absent; the caller then
-// omits the header or tag instead of setting it to "-". A constant format
-// always has a value.
+// Value expands the format string for the request r, for use as a header value
+// or span tag.
 //
-// If only some values are absent, they are printed as by [Format.Append].
-// Header values and span tags are compiled with [Options.OmitEmpty], as in
-// Envoy.
+// The result ok is false if the format consists only of operators, such as
+// %REQ(x-id)%, and none of them has a value for r. The caller should then omit
+// the header or tag instead of setting it to "-". For a format without
+// operators, ok is always true.
+//
+// If only some operators lack a value, they are printed as in [Format.Append].
+// To match Envoy, compile header values and span tags with [Options.OmitEmpty].
 func (f *Format) Value(r *telemetry.Record) (s string, ok bool) {
 	if f.isConst {
 		return f.constantOutput, true
@@ -190,9 +193,10 @@ func (f *Format) Value(r *telemetry.Record) (s string, ok bool) {
 // would escape to the heap, because operators are called indirectly.
 var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// AppendValue appends the formatted header value or span tag for r to dst. ok
-// is false if the format consists only of operators whose values are absent.
-// See [Format.Value].
+// AppendValue is like [Format.Value], but appends the expanded format string to
+// dst and returns the extended buffer. The result ok is false if the format
+// consists only of operators, such as %REQ(x-id)%, and none of them has a value
+// for the request r.
 func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bool) {
 	if f.isConst {
 		return append(dst, f.constantOutput...), true

@@ -353,9 +353,9 @@ func BenchmarkText(b *testing.B) {
 	}
 }
 
-// TestPartialSkipsInvalidOperators verifies that with Options.Partial an
-// invalid operator affects only its own column, and the rest of the line is
-// still printed.
+// TestPartialOptionLogsLineDespiteInvalidOperator verifies that with
+// Options.Partial an invalid operator affects only its own column, and the rest
+// of the line is still printed.
 func TestPartialOptionLogsLineDespiteInvalidOperator(t *testing.T) {
 	var notes []string
 	f, err := Compile(`100% of %REQ(:METHOD)% [%NO_SUCH%] %req(:path)% %REQ% %PROTOCOL%%%%`,

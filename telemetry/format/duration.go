@@ -67,12 +67,12 @@ func compileCommonDuration(p formatToken, o Options) (operator, error) {
 	return durationOperator(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
 }
 
-// appendAbsent implements an access log operator that never has a value. It
-// returns dst unchanged.
+// alwaysAbsentLogOperator implements an access log operator that never has a
+// value. It returns dst unchanged.
 func alwaysAbsentLogOperator(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
 
-// appendZero is an operator that always prints 0. It is used for counters of
-// events that cannot occur in this proxy.
+// alwaysZeroLogOperator is an operator that always prints 0. It is used for
+// counters of events that cannot occur in this proxy.
 func alwaysZeroLogOperator(dst []byte, _ *record) ([]byte, valueKind) {
 	return append(dst, '0'), kindRawJSON
 }

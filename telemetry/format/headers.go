@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A headerLookup returns the first value of one particular header. It accepts
-// any Headers, including nil.
+// A firstHeaderValueFunc returns the first value of one particular header. It
+// accepts any Headers, including nil.
 type firstHeaderValueFunc = func(telemetry.Headers) (value string, ok bool)
 
 func (o *Options) newHeaderLookup(name string) firstHeaderValueFunc {

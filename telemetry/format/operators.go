@@ -22,7 +22,7 @@ type compiledCommand struct {
 	// textOperator is used in text formats, and in JSON values that also
 	// contain other text.
 	textOperator operator
-	// jsonOperator is used when the command is the entire JSON value.
+	// appendAsWholeJSONValue is used when the command is the entire JSON value.
 	appendAsWholeJSONValue operator
 	// getString is a faster equivalent of textOperator for a command that
 	// prints a string unchanged. It is nil for other commands.
@@ -53,10 +53,11 @@ func (v stringGetter) toTruncatingLogOperators(maxBytes int) compiledCommand {
 	return b
 }
 
-// textAndJSONCommandBuilders holds the compile functions of the access log
-// operators whose output depends on where they are used. They print one form in
-// text and another when they are the entire value of a JSON key. These
-// functions apply the :LENGTH limit themselves.
+// textAndJSONCommandBuilders maps the names of some access log operators to the
+// functions that compile them. These operators have two output forms. One is
+// used in text, and the other when the operator is the entire value of a JSON
+// field. The functions must apply the operator's :LENGTH truncation suffix
+// themselves.
 var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiledCommand, error){
 	"UPSTREAM_LOCAL_PORT":  upstreamPortOperatorBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
 	"UPSTREAM_REMOTE_PORT": upstreamPortOperatorBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),
@@ -224,9 +225,10 @@ func appendUint(dst []byte, v uint64) []byte {
 	return strconv.AppendUint(dst, v, 10)
 }
 
-// stringFieldGetterByCommand maps each access log operator that has no argument
-// and prints a string field of the telemetry record, such as %PROTOCOL%, to the
-// getter for that field. An empty string is treated as absent.
+// stringFieldGetterByCommand lists the simple access log operators that have no
+// argument and print one string, such as %PROTOCOL%. It maps each operator's
+// name to a function that reads the string from the request's telemetry.Record.
+// An empty string counts as no value.
 var stringFieldGetterByCommand = map[string]stringGetter{
 	"PROTOCOL":          func(r *record) (string, bool) { return presentIfNonEmpty(string(r.Protocol)) },
 	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return presentIfNonEmpty(string(r.UpstreamProtocol)) },
@@ -387,14 +389,14 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_PEER_IP_SAN":  upstreamCertOperator(certIPSANs),
 }
 
-// connectionCloseTypeOperator returns an access log operator that prints how a
-// connection was closed. It prints "Normal" if hasValue returns true, and has
-// no value otherwise.
+// connectionCloseTypeOperator returns an access log operator for the type of
+// connection close. The operator prints "Normal" if hasValue returns true for
+// the request, and has no value otherwise.
 //
-// No other close type is known when the line is written. For an HTTP request,
-// the connections are still open. For a TCP session, the proxy itself closes
-// the upstream connection, and it does not know how the client closed its
-// connection.
+// It never prints other types, such as a reset, because they are not known when
+// the log line is written. After an HTTP request, the connections are still
+// open. After a TCP session, the proxy closes the upstream connection itself
+// and does not know how the client closed its side.
 func connectionCloseTypeOperator(hasValue func(*record) bool) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		if !hasValue(r) {

@@ -62,10 +62,11 @@ func compileQueryParams(p formatToken, _ Options) (operator, error) {
 	}, nil
 }
 
-// appendPartlyPercentDecoded appends s to dst and percent-decodes only
-// unambiguous characters: letters, digits and most punctuation. A percent sign
-// followed by two characters that are not a valid hexadecimal number is
-// dropped. This matches Envoy.
+// appendPercentDecodingSafeChars appends s to dst, decoding percent escapes in
+// the same limited way as Envoy. Escapes for letters, digits and most
+// punctuation are decoded. Escapes for spaces, control characters, non-ASCII
+// bytes and the characters "<>\^{|} are not. If a "%" is followed by two
+// characters that are not hexadecimal digits, the "%" is dropped.
 func appendPercentDecodingSafeChars(dst []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if s[i] != '%' || i+2 >= len(s) {

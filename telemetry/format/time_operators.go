@@ -47,7 +47,7 @@ func startTime(r *record) (time.Time, bool) { return r.Start, true }
 
 func logEmitTime(*record) (time.Time, bool) { return time.Now(), true }
 
-// A timestampCache formats times in the default format,
+// A cachingTimestampFormatter formats times in the default format,
 // 2006-01-02T15:04:05.000Z. It caches the string for the most recent second,
 // because a busy log has thousands of lines per second. It is safe for
 // concurrent use.

@@ -62,9 +62,12 @@ func NewDecisions(now func() time.Time) *Decisions {
 	return &Decisions{now: now, seriesByLabels: map[DecisionLabels]*decisionSeries{}}
 }
 
-// Use returns a decision counter for each of the given label sets, and creates
-// its Prometheus series if necessary. The series are exported at least until
-// the caller calls the returned function, which it must do exactly once.
+// Use returns the counters of authorization decisions for the given label sets,
+// in the same order. It creates the Prometheus time series that do not exist
+// yet.
+//
+// Call release exactly once when the counters are no longer needed. The time
+// series are not removed before that call.
 func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -144,8 +147,8 @@ func (l *DecisionLabels) Result() string {
 	return "denied"
 }
 
-// Enforcement returns the value of the enforcement label, "enforced" or
-// "dry_run".
+// Enforcement returns the value of the metric label "enforcement". It is
+// "dry_run" for a decision of a dry-run policy, and "enforced" otherwise.
 func (l *DecisionLabels) Enforcement() string {
 	if l.DryRun {
 		return "dry_run"

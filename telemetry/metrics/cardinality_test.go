@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// clientServiceRecords returns one record for each combination of a client and
-// a service.
+// recordsForEachClientAndService returns one record for each combination of a
+// client and a service.
 func recordsForEachClientAndService(clients, services int) []telemetry.Record {
 	out := make([]telemetry.Record, 0, clients*services)
 	peers := make([]*telemetry.Peer, clients)

@@ -97,7 +97,7 @@ func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
 	return n
 }
 
-// A customSeriesSet holds the series of all custom metrics.
+// A customMetricSeriesStore holds the series of all custom metrics.
 type customMetricSeriesStore struct {
 	mu     sync.Mutex
 	series map[customMetricNameAndLabels]*customMetricTimeSeries

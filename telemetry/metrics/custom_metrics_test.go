@@ -80,8 +80,9 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	}
 }
 
-// singleValueHeaders is a fake set of HTTP headers that has exactly one header.
-// The header's name is empty, and the string is its value.
+// singleValueHeaders is a minimal fake of HTTP headers. Iterating over it
+// yields one header, whose name is "" and whose value is the string itself. Get
+// never finds a header.
 type singleValueHeaders string
 
 func (h singleValueHeaders) Get(string) (string, bool)             { return "", false }

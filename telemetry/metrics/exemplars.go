@@ -20,10 +20,11 @@ type exemplar struct {
 // histogram.
 type bucketExemplars []atomic.Pointer[exemplar]
 
-// maxExemplars limits the number of exemplars across all series. At about 150
-// bytes each they use less than 2 MB, whatever the sampling rate. At the limit,
-// existing exemplars are still replaced by newer ones, but no further bucket
-// gets one.
+// maxExemplars is the maximum number of OpenMetrics exemplars that are stored
+// for all histogram buckets together. Each uses about 150 bytes, so the total
+// stays below 2 MB at any trace sampling rate. Once the limit is reached, a
+// bucket that has an exemplar can still replace it, but other buckets do not
+// get one.
 const maxExemplars = 10_000
 
 // recordExemplar links the latency histogram c to the trace of request r. The

@@ -104,7 +104,8 @@ func (e *seriesCacheEntry) markUsed(now int64) {
 	e.timeSeriesGroup.markUsed(now)
 }
 
-// NewMesh returns a Mesh that has no series yet.
+// NewMesh returns an empty store for Istio's standard metrics, such as
+// istio_requests_total. Options that are not set in o get their default values.
 func NewMesh(o MeshOptions) *Mesh {
 	if o.Idle <= 0 {
 		o.Idle = 25 * time.Hour
@@ -176,9 +177,9 @@ func (m *Mesh) Chain(c *stats.PluginConfig) (chain *Chain, unsupported []string)
 	return &Chain{meshMetrics: m, config: p, reportingInterval: interval}, unsupported
 }
 
-// ReportingInterval returns how often the caller should update the metrics for
-// the bytes of open TCP connections and the messages of open gRPC streams. Zero
-// means that the metrics are updated only when the connection or stream ends.
+// ReportingInterval returns how often to update the byte counters of an open
+// TCP connection and the message counters of an open gRPC stream. Zero means
+// that they are updated only once, when the connection or stream ends.
 func (c *Chain) ReportingInterval() time.Duration { return c.reportingInterval }
 
 // ObserveHTTP records one completed HTTP or gRPC request.
@@ -195,10 +196,13 @@ func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 	c.observeCustomMetrics(r)
 }
 
-// ObserveMessages records the numbers of gRPC request and response messages
-// since the previous call for the same stream. Call it every
-// [Chain.ReportingInterval] and at the end of a gRPC request. v is the result
-// of [Chain.Values] for the stream.
+// ObserveMessages adds to the gRPC message counters for the stream that r
+// describes. The arguments requests and responses are the numbers of messages
+// since the previous call for that stream. The argument v holds the stream's
+// custom label values, as returned by [Chain.Values].
+//
+// Call ObserveMessages once per [Chain.ReportingInterval], and again when the
+// stream ends.
 func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, responses uint64) {
 	d, _ := r.Duration.Get()
 	s := c.getOrCreateTimeSeries(r, v, seriesKindGRPCMessages, 0, 0, 0, d)
@@ -233,10 +237,12 @@ type Connection struct {
 	filterChainMetrics                       *Chain
 }
 
-// OpenTCP records that a TCP connection was opened and returns a Connection for
-// further reports. As in Istio, the labels are fixed at this point. Call it as
-// soon as both peers are known, or when the connection ends if that happens
-// first.
+// OpenTCP counts the TCP connection that r describes as opened. Use the
+// returned Connection to report its bytes and its close.
+//
+// As in Istio, the connection's metric labels are computed now and do not
+// change. Call OpenTCP as soon as the source and destination workloads are
+// known, or when the connection ends if they never are.
 func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
 	s := c.getOrCreateTimeSeries(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
 	s.openConns.Add(1)
@@ -270,10 +276,10 @@ func (t *Connection) Close(r *telemetry.Record) {
 	t.filterChainMetrics.observeCustomMetrics(r)
 }
 
-// findSeries returns the time series in which the request or connection r is
-// counted, and creates it if necessary. For a cached series, it compares one
-// key or acquires one read lock. It does not allocate unless the configuration
-// has CEL expressions.
+// getOrCreateTimeSeries returns the time series in which the request or
+// connection r is counted, and creates it if necessary. For a cached series, it
+// compares one key or acquires one read lock. It does not allocate unless the
+// configuration has CEL expressions.
 func (c *Chain) getOrCreateTimeSeries(
 	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags,
 	d time.Duration,
@@ -322,15 +328,16 @@ func (k *seriesKey) shardIndex() uint64 {
 	return (h * 0x9e3779b97f4a7c15) >> 58 // Fibonacci hashing; keep the top six bits
 }
 
-// findOrCreateSeries returns the time series for a cache key k that missed the
-// cache, and caches the result. A new key can have the same labels as an
-// existing series, for example after a peer object was replaced; that series is
-// then reused. Otherwise a series is created. At the MaxSeries limit, the
-// shared overflow series is returned instead.
+// findOrCreateSeries handles a miss in the time series cache. It returns the
+// series for the cache key k and adds it to the cache.
 //
-// When there are more distinct keys than the cache can hold, many requests
-// reach this function, so finding an existing series needs only the read lock
-// on m.mu.
+// Different keys can yield the same labels, for example after a workload's
+// metadata object was replaced. If a series with those labels exists, it is
+// reused. Otherwise a new series is created, or the shared overflow series is
+// returned if MaxSeries has been reached.
+//
+// Finding an existing series needs only the read lock on m.mu, because misses
+// are frequent when there are more keys than the cache can hold.
 func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *timeSeriesGroup {
 	// Compute the ID before locking, because that takes longer than the rest of
 	// this function.
@@ -369,17 +376,21 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 	return s
 }
 
-// idleTimeoutSeconds returns how long the series for k is kept without being
-// used, in seconds.
+// idleTimeoutSeconds returns how many seconds the time series for k may go
+// unused before it is removed. It is the timeout from the key's stats
+// configuration, or MeshOptions.Idle by default.
 func (k *seriesKey) idleTimeoutSeconds(m *Mesh) int64 {
 	return int64(cmp.Or(k.config.seriesIdleTimeout, m.opts.Idle) / time.Second)
 }
 
-// existingSeriesLocked looks up the time series with the labels id without
-// modifying anything. At the MaxSeries limit, it may return the shared overflow
-// series instead. It returns nil if the caller must acquire the write lock to
-// create a series, change its idle timeout or remove idle series. The caller
-// must hold m.mu for reading.
+// existingSeriesLocked is the read-only fast path for finding the time series
+// with the labels in id. If there is no such series and MaxSeries has been
+// reached, it may return the shared overflow series. The caller must hold m.mu
+// for reading.
+//
+// It returns nil if the caller must retry with the write lock. That is the case
+// if a series must be created, its idle timeout has changed, or a scan for idle
+// series is due.
 func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *timeSeriesGroup {
 	since := m.opts.Now().Sub(m.lastIdleSweepTime)
 	s := m.seriesByLabels[id]
@@ -394,12 +405,12 @@ func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *timeSeriesGroup 
 	return s
 }
 
-// cacheSeries adds a cache entry that maps the key k to the time series s. The
-// caller must hold m.mu, so that idle series cannot be removed concurrently.
+// cacheSeries stores the time series s in the lookup cache under the key k. The
+// caller must hold m.mu, so that s cannot be removed as idle in the meantime.
 //
-// Peers can be replaced faster than keys expire, so a full cache shard evicts
-// an arbitrary key. The evicted key's series is kept and can still be found by
-// its labels.
+// If the cache shard is full, an arbitrary key is evicted. That can happen when
+// workloads change faster than their keys expire. Eviction does not remove the
+// key's series, which can still be found by its labels.
 func (m *Mesh) cacheSeries(k seriesKey, s *timeSeriesGroup, now int64) {
 	s.markUsed(max(now, m.opts.Now().Unix()))
 	k.destinationName = strings.Clone(k.destinationName) // may point into the request's headers
@@ -418,9 +429,10 @@ func (m *Mesh) cacheSeries(k seriesKey, s *timeSeriesGroup, now int64) {
 	sd.entries[k] = e
 }
 
-// computeSeriesID returns the exported labels that identify the time series for
-// the request or connection r. It renders the labels of each metric that k.kind
-// includes, with the overrides of k.config applied.
+// computeSeriesID computes the Prometheus labels for the request or connection
+// r, and returns them as the ID of a time series. There is one label string for
+// each metric of the type in k.kind, such as HTTP or TCP. The label overrides
+// from the stats configuration k.config are applied.
 func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 	labels := peerLabels(r, k.config.useHostHeaderFallback)
 	switch k.kind {
@@ -467,10 +479,10 @@ func (m *Mesh) getOrCreateMetricValueLocked(id metricAndLabelsKey) *labeledMetri
 	return c
 }
 
-// overflowSeriesLocked returns the series that counts the requests beyond the
-// MaxSeries limit, and counts the overflow. The series does not identify the
-// peers, but it keeps the totals correct. The caller must hold m.mu for
-// writing.
+// overflowSeriesLocked returns the catch-all time series that is used once
+// MaxSeries has been reached, and increments the overflow counter. Its workload
+// labels are "unknown", but it keeps the total request counts correct. The
+// caller must hold m.mu for writing.
 func (m *Mesh) overflowSeriesLocked(k seriesKey) *timeSeriesGroup {
 	if m.seriesOverflowCount.Add(1) == 1 {
 		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one "+
@@ -497,18 +509,19 @@ func (m *Mesh) forEachCacheShard(f func(*seriesCacheShard)) {
 	}
 }
 
-// maxCacheKeysPerSeries limits the size of the time series cache to this many
-// keys per allowed series. With the default MaxSeries this permits 100,000
-// keys, which use 30 MB.
+// seriesCacheSizeMultiplier determines the capacity of the time series lookup
+// cache, which is seriesCacheSizeMultiplier * MaxSeries keys. With the default
+// MaxSeries, that is 100,000 keys, or 30 MB.
 const seriesCacheSizeMultiplier = 10
 
-// sweepIntervalAtSeriesLimit is the minimum interval between scans for idle
-// time series while the MaxSeries limit is reached.
+// sweepIntervalAtSeriesLimit applies when the number of time series has reached
+// MaxSeries. A request that needs a new series then triggers a scan that
+// removes idle series, but at most once per this interval.
 const sweepIntervalAtSeriesLimit = idleSeriesSweepInterval / 6
 
-// idleSeriesSweepInterval is the minimum interval between the scans for idle
-// time series that Prometheus scrapes trigger. It is short enough that a series
-// outlives its idle timeout by at most a tenth of that timeout.
+// idleSeriesSweepInterval limits how often Prometheus scrapes trigger a scan
+// that removes idle time series. The interval is at most a tenth of a series'
+// idle timeout, so a series is not removed much later than its timeout.
 const idleSeriesSweepInterval = time.Minute
 
 // highCardinalityIdleTimeout is how long an unused series is kept while there
@@ -517,8 +530,10 @@ const idleSeriesSweepInterval = time.Minute
 // last samples.
 const highCardinalityIdleTimeout = 10 * time.Minute
 
-// unlimitedIdleTime is passed to removeIdleSeriesLocked as maxIdle to remove
-// only the time series that have exceeded their configured idle timeout.
+// unlimitedIdleTime is the maximum duration. Passing it to
+// removeIdleSeriesLocked disables that function's additional limit on idle
+// time. Each time series is then removed only after its configured idle
+// timeout.
 const unlimitedIdleTime time.Duration = math.MaxInt64
 
 func (m *Mesh) sweepIdleSeries(now time.Time) {
@@ -533,24 +548,24 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 	}
 }
 
-// removeIdleSeriesLocked removes the time series that have been unused for
-// longer than maxIdle or their configured idle timeout, whichever is shorter.
-// The caller must hold m.mu for writing.
+// removeIdleSeriesLocked removes each time series that has been unused for
+// longer than maxIdle or its configured idle timeout, whichever is shorter. The
+// caller must hold m.mu for writing.
 //
-// Concurrent requests lose no counts. A request that finds a series in a cache
-// shard's map marks the series as used while it holds the shard's lock. If it
-// does so before this function visits the shard, the series is kept. Otherwise
-// the cache entry has been removed, and the request waits in findOrCreateSeries
-// until this function returns.
+// It also removes cache entries that have not been used since the previous
+// call. Entries are removed sooner than series because each keeps its stats
+// configuration in memory.
 //
-// A request that finds a series through a shard's lastFoundEntry holds no lock.
-// It marks the series as used and then checks the deleted flag. This function
-// sets the deleted flag and then checks for use again. At least one of the two
-// sees the other's write.
-//
-// Cache entries are removed sooner than series, as soon as they go unused
-// between two calls, because they keep the configuration that they were built
-// from in memory.
+// A concurrent request never updates a removed series. It can find a series in
+// two ways:
+//   - Through a cache shard's map. The request marks the series as used while
+//     it holds the shard's lock. If that happens before this function visits
+//     the shard, the series is kept. If it happens later, the entry is gone,
+//     and the request waits in findOrCreateSeries until this function returns.
+//   - Through a shard's lastFoundEntry, without a lock. The request marks the
+//     series as used and then checks its deleted flag. This function sets the
+//     deleted flag and then checks for use again. At least one side sees the
+//     other's write.
 func (m *Mesh) removeIdleSeriesLocked(now time.Time, maxIdle time.Duration) {
 	m.lastIdleSweepTime = now
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)

@@ -386,9 +386,10 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 	}
 }
 
-// TestRemovedSeriesInCacheIsIgnored simulates a delayed request that puts an
-// already removed time series back into the cache's lastFoundEntry field. The
-// next request must be counted in a series that is exported.
+// TestRequestIsNotCountedInRemovedCachedTimeSeries simulates a race between a
+// request and the removal of idle time series, which leaves a removed series in
+// the lookup cache. It verifies that the next request ignores that stale entry
+// and is counted in an exported series.
 func TestRequestIsNotCountedInRemovedCachedTimeSeries(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)

@@ -15,9 +15,10 @@ type statsExpression struct {
 	program          *cel.Program
 }
 
-// A celExpressionList holds the CEL expressions of one istio.stats
-// configuration. Each is evaluated once per request or connection, and the
-// results help select the time series to update.
+// A celExpressionList holds the CEL expressions that one istio.stats
+// configuration uses for custom labels and match conditions. Each expression is
+// evaluated once per request or connection. The results are part of the key for
+// finding the time series to update.
 type celExpressionList []statsExpression
 
 // matchConditionTrueValue is the string that [celExpressionList.evaluate]
@@ -29,10 +30,11 @@ const matchConditionTrueValue = "true"
 // limit. Names, hosts and paths that make useful labels are shorter.
 const maxLabelValueBytes = 256
 
-// add compiles the CEL expression source and appends it to the list, unless the
-// list already contains it. It returns the expression's index. For a newly
-// added expression, it also returns the attributes in it that the proxy never
-// provides.
+// add returns the index of the CEL expression source in the list. If the
+// expression is not in the list yet, add compiles and appends it. In that case,
+// the result unavailable lists the attributes that the expression uses but the
+// proxy does not support. Set condition if the expression is a match condition
+// rather than a label value.
 func (e *celExpressionList) add(
 	source string, condition bool, env *cel.Env,
 ) (index int, unavailable []string, err error) {

@@ -20,18 +20,19 @@ func wantsOpenMetrics(h http.Header) bool {
 	return f.FormatType() == expfmt.TypeOpenMetrics
 }
 
-// An openMetricsWriter converts the Prometheus text format to OpenMetrics as it
-// is written. Samples pass through unchanged, including their names and le
-// labels, so queries work the same whichever format Prometheus scraped.
+// An openMetricsWriter is an io.Writer that converts the Prometheus text format
+// to OpenMetrics. Sample lines are not changed, including their names and "le"
+// labels, so queries work with either format.
 //
-// OpenMetrics 1.0 requires counter names to end in _total. Envoy's counter
-// names do not, and dashboards depend on those names. They are declared as
-// counters anyway. Prometheus accepts that, as does the OpenTelemetry
-// Collector, which scrapes with Prometheus's code, whereas a metric of unknown
-// type would be imported as a gauge.
+// OpenMetrics 1.0 requires counter names to end in _total. Envoy's counters do
+// not, and cannot be renamed because dashboards use them. The writer declares
+// them as counters anyway, which Prometheus and the OpenTelemetry Collector
+// accept. If their type were "unknown", the Collector would import them as
+// gauges.
 //
-// A counter keeps _total in its family name if the name would otherwise collide
-// with a gauge, as go_memstats_alloc_bytes_total would.
+// The suffix _total is normally removed from a counter's metric family name. It
+// is kept if the shorter name belongs to a gauge, as with
+// go_memstats_alloc_bytes_total.
 type openMetricsWriter struct {
 	w               io.Writer
 	seenFamilies    map[string]bool // family names already written
@@ -82,9 +83,10 @@ func (o *openMetricsWriter) convertLine(line []byte) {
 	}
 }
 
-// writeFamilyHeader appends a family's HELP and TYPE lines to the output.
-// declared is the name and type from a TYPE line. Unlike the text format,
-// OpenMetrics requires quotes in the help string to be escaped.
+// writeFamilyHeader appends the OpenMetrics HELP and TYPE lines for one metric
+// to the output. The argument declared is the text after "# TYPE " in the
+// Prometheus input, such as "requests_total counter". Quotes in the help text
+// are escaped, as OpenMetrics requires.
 func (o *openMetricsWriter) writeFamilyHeader(declared []byte) {
 	name, kind, _ := bytes.Cut(declared, []byte(" "))
 	written := name

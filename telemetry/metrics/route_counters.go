@@ -12,12 +12,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Routes counts requests by route, but only while a client such as "waypoint
-// top" is polling the admin port. At other times, a request costs only one
-// atomic load, which is why these counters are not regular metrics.
+// Routes holds per-route request counters for live views such as "waypoint
+// top". Counting starts at the first call to [Routes.Snapshot] and stops 30
+// seconds after the last call. While counting is off, a request costs only one
+// atomic load, which regular metrics could not achieve.
 //
-// The zero value starts counting at the first call to [Routes.Snapshot] and
-// stops 30 seconds after the last one. All methods are safe for concurrent use.
+// The zero value is ready to use, and all methods are safe for concurrent use.
 // [Routes.On] and [Routes.Snapshot] may be called on a nil *Routes.
 type Routes struct {
 	countingEnabled atomic.Bool

@@ -60,7 +60,7 @@ type statsConfig struct {
 	// overrideRules[i] holds the overrides for standard metric i, in
 	// configuration order.
 	overrideRules [numStandardMetrics][]metricOverrideRule
-	// firstMetricWithSameLabels[i] is the first metric that has the same
+	// metricIndexToCopyLabelsFrom[i] is the first metric that has the same
 	// default labels and the same rules as metric i. Most metrics have no
 	// rules.
 	metricIndexToCopyLabelsFrom [numStandardMetrics]int
@@ -88,8 +88,8 @@ const noMatchExprIndex = -1
 // expression.
 type labelOverride struct {
 	name, value string
-	// exprIndex is the index of the expression in the celExpressionList. If it
-	// is noLabelExprIndex, the label is set to value.
+	// celValueExprIndex is the index of the expression in the
+	// celExpressionList. If it is noLabelExprIndex, the label is set to value.
 	celValueExprIndex int
 }
 
@@ -149,8 +149,10 @@ var defaultStatsConfig = func() *statsConfig {
 	return p
 }()
 
-// groupEquivalentMetrics fills in p.firstMetricWithSameLabels, so that labels
-// are rendered only once for all metrics that have identical override rules.
+// findMetricsWithIdenticalLabels finds the metrics that always have identical
+// labels because they have the same override rules. For each metric, it stores
+// the first such metric in p.firstMetricWithSameLabels. Labels then need to be
+// formatted only once per group.
 func (p *statsConfig) findMetricsWithIdenticalLabels() {
 	for _, metrics := range metricIndexesBySeriesKind {
 		for _, metric := range metrics {
@@ -251,17 +253,19 @@ func parseCELStringLiteral(expr string) (string, bool) {
 	return body, true
 }
 
-// conditionMatches reports whether the rule's match condition is true for a
-// request or connection. The argument values holds the results of the stats
-// configuration's CEL expressions for that request or connection.
+// conditionMatches reports whether the metric override r applies to a request
+// or connection. It does if r has no CEL match condition, or if the condition
+// is true. The argument values holds the precomputed results of all CEL
+// expressions in the stats configuration.
 func (r *metricOverrideRule) conditionMatches(values []string) bool {
 	return r.celConditionIndex == noMatchExprIndex ||
 		r.celConditionIndex < len(values) && values[r.celConditionIndex] == matchConditionTrueValue
 }
 
-// isMetricDropped reports whether one of a metric's override rules drops the
-// metric for a request or connection. The argument values holds the results of
-// the stats configuration's CEL expressions for it.
+// isMetricDropped reports whether a metric must not be recorded for a request
+// or connection. That is the case if one of the metric's overrides in rules
+// drops the metric and its match condition is met. The argument values holds
+// the precomputed results of the CEL expressions in the stats configuration.
 func isMetricDropped(rules []metricOverrideRule, values []string) bool {
 	return slices.ContainsFunc(rules, func(r metricOverrideRule) bool {
 		return r.dropsMetric && r.conditionMatches(values)
@@ -324,7 +328,8 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 	return renderLabels(out)
 }
 
-// A labelChange is the combined effect of a metric's rules on one label.
+// A metricLabelSetOrRemoval is the combined effect of a metric's rules on one
+// label.
 type metricLabelSetOrRemoval struct {
 	labelPair
 	removesLabel bool

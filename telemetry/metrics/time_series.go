@@ -19,18 +19,19 @@ const (
 	numSeriesKinds
 )
 
-// metricsByKind lists the metrics of each series kind, with counters before
-// histograms.
+// metricIndexesBySeriesKind lists the metrics of each series kind, with
+// counters before histograms.
 var metricIndexesBySeriesKind = [numSeriesKinds][]int{
 	seriesKindHTTP:         {metricRequestsTotal, metricRequestDuration, metricRequestBytes, metricResponseBytes},
 	seriesKindGRPCMessages: {metricRequestMessages, metricResponseMessages},
 	seriesKindTCP:          {metricTCPConnsOpened, metricTCPConnsClosed, metricTCPSentBytes, metricTCPReceivedBytes},
 }
 
-// A seriesKey is the comparable key under which a series is cached. It holds
-// the inputs from which the labels are computed, by pointer where possible.
-// Peers, services and configurations are immutable, so a pointer identifies
-// their contents.
+// A seriesKey is the map key for finding a request's time series without
+// formatting its labels. It holds the data from which the labels are computed,
+// such as the source and destination workloads and the response code.
+// Workloads, services and configurations are immutable, so they are compared by
+// pointer.
 type seriesKey struct {
 	config                      *statsConfig
 	sourcePeer, destinationPeer *telemetry.Peer
@@ -47,10 +48,12 @@ type seriesKey struct {
 	isGRPC, isMTLS      bool
 }
 
-// A seriesID identifies a series by the exported labels of each of its metrics.
-// Requests that differ only in labels that the configuration removes from all
-// metrics therefore share a series. A configuration change that does not affect
-// the labels continues the existing series.
+// A seriesID identifies a group of time series by their final Prometheus
+// labels, with one label string per metric. The labels are those after the
+// configured overrides. If the configuration removes a label from all metrics,
+// requests that differ only in that label get the same ID. A configuration
+// change that leaves the labels unchanged also keeps the ID, so the counters
+// continue.
 type seriesID struct {
 	kind                   seriesKind
 	renderedLabelsByMetric [4]string // droppedMetricMarker for a dropped metric
@@ -60,9 +63,9 @@ type seriesID struct {
 // the configuration drops. renderLabels never produces this string.
 const droppedMetricMarker = "dropped"
 
-// A series holds the values of a group of metrics, such as the HTTP request
-// metrics, for all requests or connections that have the same labels. It is
-// removed after it has been unused for its idle timeout.
+// A timeSeriesGroup holds the values of a group of metrics, such as the HTTP
+// request metrics, for all requests or connections that have the same labels.
+// It is removed after it has been unused for its idle timeout.
 type timeSeriesGroup struct {
 	metricValues [4]*labeledMetricValue
 	isOverflow   bool        // counts requests beyond MaxSeries
@@ -73,18 +76,21 @@ type timeSeriesGroup struct {
 	idleTimeoutSeconds  int64        // idle timeout; guarded by Mesh.mu
 }
 
-// A metricValueID identifies a [labeledMetricValue] as Prometheus does, by its
-// metric and labels.
+// A metricAndLabelsKey identifies a [labeledMetricValue] as Prometheus does, by
+// its metric and labels.
 type metricAndLabelsKey struct {
 	metricIndex    int
 	renderedLabels string // as returned by renderLabels
 }
 
-// A labeledMetricValue holds the value of one metric for one set of labels,
-// which is one time series as Prometheus sees it. Several [series] values share
-// a labeledMetricValue if they differ only in labels that this metric does not
-// have, for example after a configuration change. The labeledMetricValue is
-// kept as long as any of them, so its value never decreases.
+// A labeledMetricValue is one Prometheus time series: the counter or histogram
+// of one metric for one set of labels.
+//
+// It is reference-counted, because several [series] structs can share it. For
+// example, if response_code is removed from only this metric, requests with
+// status 200 and 404 have different series structs but the same
+// labeledMetricValue. It is kept until the last of them expires, so its value
+// never decreases.
 type labeledMetricValue struct {
 	histogram                          // a counter uses only the sum
 	metricAndLabels metricAndLabelsKey // not exported if labels is droppedMetricMarker

@@ -19,9 +19,11 @@ func statsConfigWith(metrics ...*stats.MetricConfig) *stats.PluginConfig {
 	}
 }
 
-// TestCountersNeverDecrease verifies that a counter shared by several kinds of
-// requests does not decrease when one kind expires. Prometheus would treat a
-// decrease as a restart, and rate() would show all past requests as one spike.
+// TestCountersNeverDecrease covers a counter without the response_code label,
+// which therefore counts both 200 and 404 responses. The counter must not
+// decrease when the series for 404 responses expire as idle. Prometheus would
+// treat a decrease as a restart, and rate() would show all past requests as one
+// spike.
 func TestCountersNeverDecrease(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
@@ -71,9 +73,10 @@ func TestCountersNeverDecrease(t *testing.T) {
 	}
 }
 
-// TestRarelyUsedSeriesIsKept verifies that the series of a client that sends
-// one request per day persists, so that increase() shows its requests. The
-// series expires after ten minutes only if there are many series.
+// TestRarelyUsedSeriesIsKept verifies that a time series survives if it is
+// updated only once per day, so that PromQL's increase() shows those requests.
+// The shorter idle timeout of ten minutes must apply only when there are many
+// series.
 func TestRarelyUsedSeriesIsKept(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, MaxSeries: 2})

@@ -6,8 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
-// TestCheckRejectsStatusThatMatchesNothing verifies that Check accepts only the
-// spellings of a status code or class that Match understands.
+// TestFilterValidationRejectsMalformedStatusCode verifies that Check accepts
+// only the spellings of a status code or class that Match understands.
 func TestFilterValidationRejectsMalformedStatusCode(t *testing.T) {
 	for status, valid := range map[string]bool{
 		"100": true, "599": true, "1xx": true, "5XX": true,

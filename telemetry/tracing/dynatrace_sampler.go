@@ -25,16 +25,19 @@ func rootSpanLimit(s *corev3.TypedExtensionConfig) uint32 {
 	return cmp.Or(c.GetRootSpansPerMinute(), defaultRootSpansPerMinute)
 }
 
-// A rootSpanLimiter limits the number of new traces per minute by counting the
-// requests that could start one. The zero value is ready to use and is safe for
-// concurrent use.
+// A rootSpanLimiter limits how many new traces the proxy starts per minute. It
+// counts the requests in the current minute that could start a trace, and
+// samples fewer of them as the count grows. The zero value is ready to use and
+// is safe for concurrent use.
 type rootSpanLimiter struct{ currentMinute, requestCount atomic.Int64 }
 
-// shouldSample reports whether a request should start a sampled trace. The
-// sampling rate halves after every perMinute/2 requests, and returns to 100%
-// each minute. That keeps the number of new traces per minute near or below
-// perMinute. The argument random holds random bits from the trace ID, and its
-// low bits decide which requests are sampled.
+// shouldSample reports whether a request should start a new sampled trace. It
+// keeps the number of new traces per minute near or below perMinute.
+//
+// In each minute, the first perMinute/2 requests are all sampled. Half of the
+// next perMinute/2 requests are sampled, then a quarter, and so on. The low
+// bits of the argument random, which is derived from the trace ID, select which
+// requests those are.
 func (r *rootSpanLimiter) shouldSample(perMinute uint32, now time.Time, random uint64) bool {
 	minute := now.Unix() / 60
 	if last := r.currentMinute.Load(); last != minute && r.currentMinute.CompareAndSwap(last, minute) {

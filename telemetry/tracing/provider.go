@@ -121,8 +121,8 @@ func newSpanQueue(
 
 const spanBatchSize = 100 // spans per batch, about 100 KiB
 
-// A sharedExporter is a reference-counted queue of spans for one collector. All
-// tracers with the same tracing provider configuration share it.
+// A refCountedSpanExporter is a reference-counted queue of spans for one
+// collector. All tracers with the same tracing provider configuration share it.
 type refCountedSpanExporter struct {
 	*delivery.Queue[finishedSpan]
 	configKey           string

@@ -51,21 +51,21 @@ type Tracer struct {
 	rootSpansPerMinute uint32 // 0 means no limit
 }
 
-// Tracer creates the tracer for an HTTP connection manager from its tracing
-// configuration c and its request ID configuration id. If c is nil, it returns
-// a nil *Tracer.
+// Tracer creates the tracer for an Envoy HTTP connection manager. The argument
+// c is the manager's tracing configuration, and id is its request ID
+// configuration. If c is nil, the tracer is nil.
 //
-// The result unsupported describes each setting that has no effect. The error
-// names an invalid field or an unsupported tracing provider, such as a
-// collector type that is not implemented. If only the provider configuration
-// has an error, a tracer is still returned. That tracer creates no spans, but
-// makes the sampling decision for upstream services. Provider errors are also
-// logged, as are the unsupported settings of a configuration that has a
-// provider.
+// The result unsupported lists the settings that are ignored. The error reports
+// an invalid field or an unsupported tracing provider. Provider errors are also
+// logged. Ignored settings are logged if c has a provider.
 //
-// Tracers with the same provider configuration share an exporter, which stops
-// after the last of them has been garbage collected. A request that outlives
-// its configuration therefore still exports its span.
+// If only the provider is invalid, Tracer returns both a tracer and the error.
+// That tracer creates no spans, but still makes the sampling decision for
+// upstream services.
+//
+// Tracers with the same provider configuration share one span exporter. The
+// exporter runs until all of those tracers have been garbage collected, so a
+// request can export its span even after a configuration update.
 func (p *Provider) Tracer(
 	c *hcmv3.HttpConnectionManager_Tracing, id RequestIDConfig,
 ) (t *Tracer, unsupported []string, err error) {
@@ -407,11 +407,12 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 	t.exporter.Put(f)
 }
 
-// maxRetainedHeaderBytes limits the header memory that a queued span keeps
-// alive. A span's tags are substrings of the request and response headers. If
-// either set of headers is larger than this, the span copies its strings so
-// that the headers can be garbage collected. Keeping smaller headers alive
-// costs at most about 12 MiB for all queued spans.
+// maxRetainedHeaderBytes is the header size above which a span copies its tag
+// values before it is queued for export. Tag values are substrings of the
+// request and response headers, so without a copy the span keeps all those
+// headers in memory. The limit applies separately to the request and the
+// response. With this limit, all queued spans together retain at most about 12
+// MiB of headers.
 const maxRetainedHeaderBytes = 4 << 10
 
 // cloneStrings replaces the strings in f that may point into HTTP headers with

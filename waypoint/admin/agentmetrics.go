@@ -54,9 +54,9 @@ func (s *Server) collectCertExpiry(emit promfunc.EmitFunc) {
 	}
 }
 
-// NewCSRObserver registers pilot-agent's CA request metrics with agent, and
-// returns a function that records one request. The function must not be called
-// concurrently. The metrics are num_outgoing_requests,
+// NewCertRequestMetricsRecorder registers pilot-agent's CA request metrics with
+// agent, and returns a function that records one request. The function must not
+// be called concurrently. The metrics are num_outgoing_requests,
 // num_failed_outgoing_requests, num_outgoing_retries, and outgoing_latency,
 // which is the total latency in milliseconds.
 func NewCertRequestMetricsRecorder(agent prometheus.Registerer) func(latency time.Duration, err error) {

@@ -89,8 +89,8 @@ func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 	d.writeIndented(b, prefix)
 }
 
-// encodedRepeatedFields holds the serialized elements of a message's repeated
-// fields, by field number.
+// serializedElementsByProtoField holds the serialized elements of a message's
+// repeated fields, by field number.
 type serializedElementsByProtoField map[protowire.Number][][]byte
 
 // writeLargeAny writes a large google.protobuf.Any as JSON. To limit memory
@@ -157,8 +157,9 @@ func (d *configDumpWriter) writeJSONObject(
 	d.writeString("\n" + prefix + "}")
 }
 
-// writeField writes the value of the field fd of m by marshaling a message that
-// contains only that field.
+// writeField writes the JSON value of the field fd in the message m, indented
+// with prefix. protojson can marshal only whole messages, so writeField
+// marshals a copy of m with just that field and extracts the value.
 func (d *configDumpWriter) writeField(m protoreflect.Message, fd protoreflect.FieldDescriptor, prefix string) {
 	only := m.New()
 	only.Set(fd, m.Get(fd))

@@ -30,8 +30,8 @@ type Proxy interface {
 	Clusters() *cluster.Manager
 	MetricsRegistry() *metrics.Registry
 
-	// CompiledConfig returns the active configuration. SupportReport returns
-	// the report of unsupported configuration.
+	// CompiledConfig returns the active configuration. UnsupportedConfigReport
+	// returns the report of unsupported configuration.
 	CompiledConfig() *compiled.Config
 	UnsupportedConfigReport() *config.UnsupportedConfigReport
 	// Problems returns the current problems of the proxy itself. FailureLog

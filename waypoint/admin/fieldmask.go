@@ -65,10 +65,13 @@ func (m fieldMask) trimMessage(msg protoreflect.Message) {
 	})
 }
 
-// trimResource clears the fields of msg, an element of a config dump section,
-// that m does not select. A path may continue into the resource's Any, as in
-// resource=dynamic_active_clusters&mask=cluster.name. It returns false if m is
-// not valid for msg.
+// trimResource applies the "mask" query parameter of /config_dump to one
+// resource entry, msg. It clears every field that the mask m does not select,
+// and returns false if the mask is invalid for msg.
+//
+// A mask path can select fields inside an Any. For example, in
+// resource=dynamic_active_clusters&mask=cluster.name, the field cluster is an
+// Any.
 func (m fieldMask) trimResource(msg protoreflect.Message) bool {
 	outer := fieldMask{}
 	for name, inner := range m {

@@ -24,8 +24,8 @@ var logLevels = []logLevel{
 	{"error", slog.LevelError}, {"critical", slog.LevelError + 4}, {"off", math.MaxInt32},
 }
 
-// loggerNames lists Envoy's loggers. istioctl checks that a name is in this
-// list before it sets the level.
+// envoyLoggerNames lists Envoy's loggers. istioctl checks that a name is in
+// this list before it sets the level.
 var envoyLoggerNames = strings.Fields(
 	`admin alternate_protocols_cache assert aws backtrace basic_auth cache_filter client compression
 	config conn_handler connection credential_injector decompression dns dynamic_forward_proxy envoy_bug
@@ -61,7 +61,7 @@ func newLoggerLevels(out *slog.LevelVar) *loggerLevels {
 	return l
 }
 
-// A levelChange sets the level of one logger, or of all loggers if logger is
+// A logLevelChange sets the level of one logger, or of all loggers if logger is
 // empty.
 type logLevelChange struct{ logger, level string }
 

@@ -19,14 +19,14 @@ func (s *Server) prometheusHandler() http.Handler {
 	})
 }
 
-// withSeriesFilter wraps a Prometheus metrics handler to support the "filter"
-// query parameter. The parameter is a regular expression. A time series is
-// returned only if the expression matches part of its "name{labels}" text.
-// Envoy matches against dotted stat names instead, but Istio's metrics have no
-// such names in gowaypoint.
+// withSeriesFilter wraps a Prometheus metrics handler to support Envoy's
+// "filter" query parameter, a regular expression. Only time series whose
+// "name{labels}" text contains a match are returned. Envoy matches its dotted
+// stat names instead, but Istio's metrics have no such names in gowaypoint.
 //
-// Envoy's other query parameters are ignored. They would change nothing,
-// because gowaypoint has no unused series and no text readouts.
+// Envoy's other query parameters, such as usedonly and text_readouts, are
+// ignored. They would have no effect, because gowaypoint has neither unused
+// series nor string-valued stats.
 func withSeriesFilter(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch keep, ok := parseFilterParam(w, r); {
@@ -74,7 +74,9 @@ type seriesFilterWriter struct {
 	prevLineWasSeries   bool   // the previous line was a series
 }
 
-// Write filters b, which may end in the middle of a line.
+// Write forwards the lines in b that pass the series filter to the underlying
+// ResponseWriter. An incomplete last line is buffered until a later call
+// completes it.
 func (f *seriesFilterWriter) Write(b []byte) (int, error) {
 	for part := range bytes.Lines(b) {
 		if f.partialLine = append(f.partialLine, part...); part[len(part)-1] != '\n' {

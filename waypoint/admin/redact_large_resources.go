@@ -13,8 +13,8 @@ import (
 // Services is 45 MB serialized, and a waypoint's memory limit is 1 GiB.
 const largeMessageThresholdBytes = 1 << 20
 
-// hasMultipleProtoFields reports whether the serialized message raw has more
-// than one field, and so can be split.
+// wireMessageHasMultipleFields reports whether the serialized message raw has
+// more than one field, and so can be split.
 func wireMessageHasMultipleFields(raw []byte) bool {
 	_, _, n := protowire.ConsumeField(raw)
 	return n > 0 && n < len(raw)

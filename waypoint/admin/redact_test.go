@@ -91,8 +91,10 @@ func TestRedactKeepsResourceWithoutSecrets(t *testing.T) {
 	}
 }
 
-// TestDumpToleratesMalformedExtension verifies that malformed bytes of a known
-// type hide only that resource's extensions, and do not break the dump.
+// TestDumpToleratesMalformedExtension covers a cluster whose transport socket
+// has a known type but invalid bytes. The config dump must still succeed and
+// show the cluster. Only the extensions in that cluster may be replaced with an
+// "undecoded" placeholder.
 func TestDumpToleratesMalformedExtension(t *testing.T) {
 	broken := mustAny(t, clusterWithTransportSocket(&anypb.Any{
 		TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff},

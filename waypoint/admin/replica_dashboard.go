@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// ReplicaSource provides the data of all pods of a waypoint to a [Dashboard].
-// Its methods are called concurrently.
+// AllReplicasDataSource provides the data of all pods of a waypoint to a
+// [NewMultiReplicaUIHandler]. Its methods are called concurrently.
 type AllReplicasDataSource interface {
 	// WaypointName returns the waypoint's name.
 	WaypointName() string
@@ -25,8 +25,9 @@ type AllReplicasDataSource interface {
 	Tap(ctx context.Context, filter url.Values, emit func(*TapStreamMessage) error, report func(*IncludedAndMissingReplicas)) error
 }
 
-// ReplicaCoverage describes how many of a waypoint's pods contributed to an
-// admin response that combines data from all pods, and which pods are missing.
+// IncludedAndMissingReplicas describes how many of a waypoint's pods
+// contributed to an admin response that combines data from all pods, and which
+// pods are missing.
 type IncludedAndMissingReplicas struct {
 	IncludedPodCount int                          `json:"covered"`
 	TotalPodCount    int                          `json:"total"`
@@ -36,8 +37,8 @@ type IncludedAndMissingReplicas struct {
 	PodListError string `json:"error,omitempty"`
 }
 
-// MissingReplica names a waypoint pod whose data is missing from a combined
-// admin response, and gives the reason.
+// ReplicaMissingFromResponse names a waypoint pod whose data is missing from a
+// combined admin response, and gives the reason.
 type ReplicaMissingFromResponse struct {
 	Pod    string `json:"pod"`
 	Reason string `json:"reason"`
@@ -56,9 +57,10 @@ func (c *IncludedAndMissingReplicas) String() string {
 	return strings.Join(lines, "\n")
 }
 
-// Dashboard returns a handler that serves the admin UI with the merged data of
-// all replicas. It serves only the read-only endpoints that the UI uses. Like
-// the admin port, it rejects requests from other hosts and other sites.
+// NewMultiReplicaUIHandler returns a handler that serves the admin UI with the
+// merged data of all replicas. It serves only the read-only endpoints that the
+// UI uses. Like the admin port, it rejects requests from other hosts and other
+// sites.
 func NewMultiReplicaUIHandler(replicas AllReplicasDataSource) http.Handler {
 	d := dashboard{replicas}
 	pages := []adminEndpoint{

@@ -37,12 +37,13 @@ type Server struct {
 	optionalStatsMatcher optionalEnvoyStatsMatcher
 	// healthcheckFailed is set by POST /healthcheck/fail.
 	healthcheckFailed atomic.Bool
-	// lastReadinessLogMessage is the last message logged about a readiness
-	// probe. startupDuration is the time that the proxy took to become ready,
-	// or nil until then.
+	// lastLoggedReadinessProbeMessage is the last message logged about a
+	// readiness probe. startupDuration is the time that the proxy took to
+	// become ready, or nil until then.
 	lastLoggedReadinessProbeMessage atomic.Value
 	startupDuration                 atomic.Pointer[time.Duration]
-	// firstReadyProbeOnce runs at the kubelet's first successful probe.
+	// onFirstSuccessfulReadinessProbe runs at the kubelet's first successful
+	// probe.
 	onFirstSuccessfulReadinessProbe sync.Once
 
 	adminPort, statusPort, healthPort, prometheusPort portServer

@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-// A statsMatcher selects the optional statistics that are enabled by the
-// sidecar.istio.io/statsInclusion* annotations or by
+// An optionalEnvoyStatsMatcher selects the optional statistics that are enabled
+// by the sidecar.istio.io/statsInclusion* annotations or by
 // ProxyConfig.proxyStatsMatcher. By default Istio exports no per-cluster or
 // per-listener Envoy statistics, because with thousands of Services they would
 // dominate a scrape.
@@ -45,10 +45,11 @@ func (list optionalEnvoyStatsMatcher) matches(name string) bool {
 	return slices.ContainsFunc(list, func(p envoyStatNamePattern) bool { return p.matches(name) })
 }
 
-// reportUnmatchedPatterns returns a report for each stats inclusion pattern
-// that matches no statistic. It checks each pattern against both the statistics
-// that are already registered (stats) and the optional ones that a pattern
-// could enable (candidates).
+// reportUnmatchedPatterns returns a warning for each of the user's stats
+// inclusion patterns that matches no statistic and so has no effect. The
+// patterns are checked against stats, the statistics that are already
+// registered, and against candidates, the optional statistics that a pattern
+// can enable.
 func (list optionalEnvoyStatsMatcher) reportUnmatchedPatterns(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {
@@ -93,10 +94,11 @@ func (s *Server) registerOptionalStats() {
 }
 
 // envoyStatName returns Envoy's dotted name for a cluster or listener
-// statistic, by filling the cluster name or listener address in values into the
-// name template. Stats inclusion patterns are matched against this name. A
-// cluster name is followed by a semicolon, as in the stat names that istiod
-// sets.
+// statistic, which is the name that stats inclusion patterns match. It replaces
+// the placeholder in template with values[0], the cluster name or listener
+// address. As in istiod's stat names, a semicolon is appended to a cluster
+// name. For example, "cluster.{cluster_name}.upstream_cx_total" becomes
+// "cluster.NAME;.upstream_cx_total".
 func envoyStatName(template string, values []string) string {
 	if rest, ok := strings.CutPrefix(template, "cluster.{cluster_name}"); ok {
 		return "cluster." + values[0] + ";" + rest

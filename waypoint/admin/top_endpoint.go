@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// A TopSnapshot is the response of /top. It holds cumulative totals, and
-// "waypoint top" shows the difference between two snapshots. Envoy has no such
-// endpoint.
+// A TopEndpointResponse is the response of /top. It holds cumulative totals,
+// and "waypoint top" shows the difference between two snapshots. Envoy has no
+// such endpoint.
 type TopEndpointResponse struct {
 	// NodeID is the xDS node ID, which contains the pod's name and namespace.
 	NodeID string `json:"node"`
@@ -26,8 +26,8 @@ type TopEndpointResponse struct {
 	// CallerCounts are the counts by caller and Service, for the same period as
 	// Routes.
 	CallerCounts []metrics.CallerCounts `json:"callers,omitempty"`
-	// App404And429Counts count the 404 and 429 responses that came from
-	// applications. They are not failures.
+	// Backend404And429ResponseCounts count the 404 and 429 responses that came
+	// from applications. They are not failures.
 	Backend404And429ResponseCounts []diagnosis.FailureCount `json:"application_responses,omitempty"`
 	// FailureCounts counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.

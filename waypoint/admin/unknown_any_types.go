@@ -16,15 +16,16 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// A fallbackTypeResolver resolves Any types for protojson, which would
-// otherwise fail on an unknown type. A type that is not linked in resolves to a
-// placeholder that accepts any bytes and is shown as
+// A fallbackTypeResolver lets protojson marshal Any messages whose type is not
+// linked into the binary, which would otherwise be an error. Such a message is
+// shown as its size and hash:
 //
 //	{"@type": "type.googleapis.com/...", "undecoded_bytes": 17, "undecoded_sha256": "9f86d0..."}
 //
-// This is enough to compare two proxies. The content is not shown, because it
-// cannot be redacted field by field. No proto has fields with these names, so a
-// reader that knows the type skips them.
+// The hash is enough to compare the configuration of two proxies. The content
+// is omitted because it may contain secrets that cannot be redacted without
+// knowing the type. No real protobuf type has the two undecoded fields, so a
+// tool that knows the type skips them.
 type fallbackTypeResolver struct {
 	*protoregistry.Types
 	// allowedTypePrefixes lists the prefixes of the message names to decode. If
@@ -32,8 +33,8 @@ type fallbackTypeResolver struct {
 	allowedTypePrefixes []string
 }
 
-// fallbackTypeAllowlists lets the config dump succeed even if a nested Any
-// cannot be decoded. Each element lists the protobuf type name prefixes to
+// anyTypePrefixesPerDecodeAttempt lets the config dump succeed even if a nested
+// Any cannot be decoded. Each element lists the protobuf type name prefixes to
 // decode, and JSON encoding tries the elements in order until one works. The
 // first allows all types, the second allows xDS resources without their
 // extensions, and the last allows only the admin API's own messages.
@@ -50,8 +51,8 @@ func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.Message
 	return placeholderForUnknownProtoType(), nil
 }
 
-// unknownAnyPlaceholderType returns the placeholder message type. It is created
-// on first use, because most proxies never need it.
+// placeholderForUnknownProtoType returns the placeholder message type. It is
+// created on first use, because most proxies never need it.
 var placeholderForUnknownProtoType = sync.OnceValue(func() protoreflect.MessageType {
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("undecoded.proto"), Package: proto.String("waypoint.admin"), Syntax: proto.String("proto3"),
@@ -84,9 +85,9 @@ func (t undecodedMessageType) New() protoreflect.Message {
 	return unknownProtoPlaceholder{t.MessageType.New()}
 }
 
-// An undecodedMessage replaces a protobuf message of unknown type in the config
-// dump. Unmarshaling any bytes into it records only their size and SHA-256
-// digest.
+// An unknownProtoPlaceholder replaces a protobuf message of unknown type in the
+// config dump. Unmarshaling any bytes into it records only their size and
+// SHA-256 digest.
 type unknownProtoPlaceholder struct{ protoreflect.Message }
 
 func (u unknownProtoPlaceholder) ProtoReflect() protoreflect.Message   { return u }

@@ -14,11 +14,13 @@ import (
 // jsonIndent is one level of indentation in Envoy's JSON output.
 const jsonIndent = " "
 
-// marshalProtoJSON returns the JSON of m with the original proto field names,
-// which Kiali expects. An Any of unknown type is summarized; see
-// [fallbackTypeResolver]. If an Any of a known type fails to decode,
-// marshalProtoJSON retries while decoding fewer types, so that one malformed
-// extension cannot break the dump.
+// marshalProtoJSON marshals m to JSON for the config dump. It uses the
+// snake_case proto field names, which Kiali expects. An Any of an unknown type
+// is shown as its size and hash; see [fallbackTypeResolver].
+//
+// If an Any of a known type is malformed, marshalProtoJSON tries again and
+// treats more types as unknown. One malformed extension therefore cannot make
+// the whole dump fail.
 func marshalProtoJSON(m proto.Message) (b []byte, err error) {
 	for _, depth := range anyTypePrefixesPerDecodeAttempt {
 		b, err = protojson.MarshalOptions{

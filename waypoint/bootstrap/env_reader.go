@@ -73,10 +73,10 @@ func (e envReader) varsWithPrefix(prefix string) map[string]string {
 	return out
 }
 
-// unsupportedEnvVars lists the environment variables that Istio's agent reads
-// and gowaypoint does not. Each entry gives a harmless value, with which
-// gowaypoint behaves like the agent. A variable that is set to any other value
-// is reported as unsupported.
+// unsupportedEnvVars lists the environment variables that Istio's pilot-agent
+// reads but gowaypoint ignores. The field harmless is the one value of a
+// variable for which ignoring it makes no difference. The proxy reports any
+// other value as unsupported configuration.
 var unsupportedEnvVars = map[string]struct {
 	harmless string
 	warn     bool

@@ -77,10 +77,11 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
 }
 
-// readDynamicDNSAddressRules reads the settings that restrict the IP addresses
-// that a dynamic DNS cluster may dial for a host name that a client chose.
-// These are the allowed ranges in GOWAYPOINT_DYNAMIC_DNS_ALLOW, and the node's
-// address in HOST_IP, which istiod adds to the pod's environment.
+// readDynamicDNSAddressRules reads the environment variables that limit which
+// IP addresses a dynamic DNS cluster may dial. Such a cluster resolves host
+// names that clients choose. GOWAYPOINT_DYNAMIC_DNS_ALLOW lists the allowed
+// ranges. HOST_IP is the node's address, which istiod adds to the pod's
+// environment.
 func (b *Bootstrap) readDynamicDNSAddressRules(env envReader) {
 	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
 		b.NodeIP = a.Unmap()

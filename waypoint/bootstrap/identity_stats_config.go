@@ -132,7 +132,7 @@ type StatsConfig struct {
 	LocalhostOnly bool
 }
 
-// StatsInclusion holds patterns that select Envoy statistics by name.
+// EnvoyStatNamePatterns holds patterns that select Envoy statistics by name.
 type EnvoyStatNamePatterns struct {
 	Prefixes, Suffixes []string
 	Regexps            []string // must match the whole name

@@ -50,7 +50,8 @@ type Bootstrap struct {
 	Discovery DiscoveryConfig
 	Identity  identity.SourceConfig
 	// ExtraTrustAnchors holds the PEM root certificates from
-	// ProxyConfig.caCertificatesPem, for identity.Store.SetExtraTrustAnchors.
+	// ProxyConfig.caCertificatesPem, for
+	// identity.SecretStore.SetExtraTrustAnchors.
 	ExtraTrustAnchors []string
 	// CertFileDebounce is the value for
 	// identity.StoreOptions.FileReloadDebounce (FILE_DEBOUNCE_DURATION, default

@@ -261,9 +261,11 @@ func TestLoadReadsGowaypointEnvVars(t *testing.T) {
 	}
 }
 
-// TestMaxConnectionsSettingPrecedence verifies that the downstream connection
-// limit is read from each of the three settings that can specify it, and that
-// the newest setting takes precedence.
+// TestMaxConnectionsSettingPrecedence verifies the precedence of the three
+// settings for the downstream connection limit. From highest to lowest, they
+// are ProxyConfig's connectionSettings,
+// ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS, and the runtime value
+// overload.global_downstream_max_connections.
 func TestMaxConnectionsSettingPrecedence(t *testing.T) {
 	const (
 		setting = `"connectionSettings":{"globalDownstreamConnectionLimit":7}`
@@ -327,8 +329,9 @@ func TestLoadParsesTrustedGateways(t *testing.T) {
 	}
 }
 
-// TestWasmFetchSettings verifies that an invalid blocked range is reported and
-// that the other ranges stay blocked.
+// TestWasmFetchSettings verifies how the environment variables for downloading
+// Wasm modules are parsed. An invalid entry in BLOCKED_CIDRS_IN_WASM_FETCH must
+// be reported, and the valid entries must still apply.
 func TestWasmFetchSettings(t *testing.T) {
 	b := loadWithEnv(t, "BLOCKED_CIDRS_IN_WASM_FETCH=10.0.0.0/8, typo,fd00::/8")
 	reported := slices.ContainsFunc(b.UnsupportedSettings, func(r SettingReport) bool {

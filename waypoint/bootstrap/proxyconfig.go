@@ -133,10 +133,10 @@ func reportUnknownFields(js []byte, d protoreflect.MessageDescriptor, source, pa
 	}
 }
 
-// proxyConfigFieldSupport describes how each ProxyConfig field is handled. An
-// empty reason means that the proxy or istiod applies the field. Otherwise it
-// explains why the field has no effect. A test requires an entry for every
-// field.
+// proxyConfigFieldSupport records, for each field of Istio's ProxyConfig,
+// whether the field takes effect. If the entry's reason is empty, the proxy or
+// istiod applies the field. Otherwise the reason explains why the field is
+// ignored. A test requires an entry for every field.
 var proxyConfigFieldSupport = map[string]struct {
 	reason string
 	warn   bool

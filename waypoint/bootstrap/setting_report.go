@@ -8,8 +8,8 @@ type SettingReport struct {
 	Setting string `json:"setting"`
 	Value   string `json:"value"` // truncated if it is long
 	Reason  string `json:"why"`
-	// Warn is true if the difference affects traffic, policy or secrets, and
-	// should be logged as a warning rather than as information.
+	// ShouldLogAsWarning is true if the difference affects traffic, policy or
+	// secrets, and should be logged as a warning rather than as information.
 	ShouldLogAsWarning bool `json:"loud"`
 }
 

@@ -36,7 +36,7 @@ const (
 	legacyLocalityLabel         = "istio-locality"
 )
 
-// EnvAllowNoGatewayName is the environment variable that downgrades
+// EnvAllowMissingGatewayName is the environment variable that downgrades
 // [ErrNoGatewayName] to a warning.
 const EnvAllowMissingGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
 

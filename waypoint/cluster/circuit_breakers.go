@@ -181,11 +181,11 @@ func (c *Cluster) waitForConnection(
 	}
 }
 
-// wakePendingRequest wakes one request that is waiting for a connection,
-// because the host h has free capacity again. If no request is waiting, it
-// costs only an atomic load of PendingRequestsActive. It cannot miss a request,
-// because a request increments that counter before it checks for capacity
-// again.
+// wakePendingRequest wakes one request that is waiting for an upstream
+// connection. It is called when the host h has free capacity again. If no
+// request is waiting, the only cost is an atomic load of the counter
+// PendingRequestsActive. No wakeup is lost, because a request increments the
+// counter before its last check for capacity.
 func (c *Cluster) wakePendingRequest(h *Host) {
 	if c.Stats.PendingRequestsActive.Load() > 0 {
 		c.pendingRequests.wakeOldestForHost(h)

@@ -52,7 +52,7 @@ type Options struct {
 // from any goroutine.
 type Manager struct {
 	opts          Options
-	hboneConnPool *HTTP2Pool // HBONE connections, keyed by poolKeyForConnectionLayers
+	hboneConnPool *HTTP2Pool // HBONE connections, keyed by poolKeyForAddressTLSAndTunnels
 
 	mu                       sync.Mutex
 	lastUpstreamConnID       atomic.Uint64                // counts connections to endpoints

@@ -17,7 +17,7 @@ type Cluster struct {
 	manager                 *Manager
 	snapshot                atomic.Pointer[configAndHostsSnapshot]
 	livenessCheckRegistered atomic.Bool // registered with the livenessChecker
-	// hostToTestForRecovery is an unresponsive host that receives the next
+	// unresponsiveHostToTryNext is an unresponsive host that receives the next
 	// request, to test whether it has recovered. See recoveryProbe.
 	unresponsiveHostToTryNext atomic.Pointer[Host]
 
@@ -39,9 +39,9 @@ type Cluster struct {
 	pendingRequests     pendingRequestQueue
 
 	activeDials atomic.Int64 // connection attempts in progress
-	// slowDialThresholdTicks is the number of liveness ticks that a dial may
-	// take before its host is considered unreachable. Zero means the default of
-	// one second.
+	// dialTicksUntilHostUnreachable is the number of liveness ticks that a dial
+	// may take before its host is considered unreachable. Zero means the
+	// default of one second.
 	dialTicksUntilHostUnreachable    atomic.Int32
 	requestTotalsAtLastLivenessCheck struct { // sums over all hosts
 		requestCounts
@@ -76,8 +76,9 @@ type Stats struct {
 	EjectionsOverflow atomic.Uint64
 }
 
-// A clusterSnapshot holds a cluster's configuration and its hosts, as the load
-// balancer reads them. An update replaces the whole snapshot atomically.
+// A configAndHostsSnapshot holds a cluster's configuration and its hosts, as
+// the load balancer reads them. An update replaces the whole snapshot
+// atomically.
 type configAndHostsSnapshot struct {
 	cfg *compiled.Cluster
 	// hosts lists all hosts in configuration order. levels groups the usable

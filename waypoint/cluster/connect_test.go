@@ -116,10 +116,9 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 	}
 }
 
-// TestClusterOptionsSetReuseConstraint covers the cluster options that tie
-// upstream connections to a server name or client address. It verifies that
-// each option by itself yields a [ConnReuseConstraint] with only the fields
-// that the option needs.
+// TestClusterOptionsSetReuseConstraint tests cluster options, such as auto_sni,
+// that reserve an upstream connection for one server name or client address.
+// Each option must set only the fields of [SNIAndClientPoolKey] that it needs.
 func TestClusterOptionsSetReuseConstraint(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
@@ -248,7 +247,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	})
 }
 
-// TestProxyOriginatedRequestsSkipUnreachableHost verifies that requests and
+// TestProxysOwnRequestsFailOverFromUnreachableHost verifies that requests and
 // connections that the proxy originates pick another host when one is
 // unreachable, without reporting a failure to outlier detection.
 func TestProxysOwnRequestsFailOverFromUnreachableHost(t *testing.T) {
@@ -374,9 +373,10 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	})
 }
 
-// TestPendingQueueWakeOrder verifies that free capacity at a host wakes a
-// request that waits for that host, or else the first request, and never the
-// same request twice.
+// TestPendingQueueWakeOrder verifies which queued request is woken when a host
+// has free capacity. The oldest request waiting for that host comes first. If
+// there is none, the oldest request for any host is woken. No request is woken
+// twice.
 func TestPendingQueueWakeOrder(t *testing.T) {
 	a, b, other := &Host{}, &Host{}, &Host{}
 	q := &pendingRequestQueue{}

@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A ConnReuseConstraint restricts the reuse of an upstream connection to
+// A SNIAndClientPoolKey restricts the reuse of an upstream connection to
 // requests for the same TLS server name or from the same client address. A
-// request may use only a pooled connection whose ConnReuseConstraint equals its
-// own. For most clusters the ConnReuseConstraint is nil, and all requests share
+// request may use only a pooled connection whose SNIAndClientPoolKey equals its
+// own. For most clusters the SNIAndClientPoolKey is nil, and all requests share
 // connections.
 type SNIAndClientPoolKey struct {
 	// ServerName is the host name that the client requested, in lowercase and
@@ -29,8 +29,8 @@ type SNIAndClientPoolKey struct {
 	ClientAddr, LocalAddr netip.AddrPort
 }
 
-// ReuseConstraintForRequest returns the server name and client address that an
-// upstream connection must have in order to carry the HTTP request q. It
+// SNIAndClientPoolKeyForRequest returns the server name and client address that
+// an upstream connection must have in order to carry the HTTP request q. It
 // returns nil if all requests to the cluster share connections.
 //
 // The server name is the value of the header named by override_auto_sni_header
@@ -50,11 +50,13 @@ func (c *Cluster) SNIAndClientPoolKeyForRequest(q *message.Head, client, local n
 	return newConnReuseConstraint(cfg, authority, client, local)
 }
 
-// ReuseConstraintForTCPSession returns the [ConnReuseConstraint] for a TCP
-// session, or nil if the cluster's connections are not tied to a server name or
-// client. A session has no authority, so the service's host name is used as the
-// server name. Envoy neither sends nor verifies a name in this case, so with
-// the system roots it accepts any valid certificate.
+// SNIAndClientPoolKeyForTCP returns the TLS server name and client address to
+// use for the upstream connection of a proxied TCP connection. It returns nil
+// if the cluster needs neither.
+//
+// TCP has no Host header, so the server name is the Service's host name. Envoy
+// neither sends nor verifies a server name in this case. With the system root
+// CAs, Envoy therefore accepts any valid certificate.
 func (c *Cluster) SNIAndClientPoolKeyForTCP(client, local netip.AddrPort) *SNIAndClientPoolKey {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
@@ -105,7 +107,7 @@ func (b *SNIAndClientPoolKey) clone() *SNIAndClientPoolKey {
 	return &own
 }
 
-// sameReuseConstraint reports whether a and b have the same TLS server name
+// canShareUpstreamConn reports whether a and b have the same TLS server name
 // settings and client addresses. If so, requests with these constraints may
 // share an upstream connection.
 func canShareUpstreamConn(a, b *SNIAndClientPoolKey) bool {
@@ -132,8 +134,9 @@ func (b *SNIAndClientPoolKey) poolKey() string {
 	return key
 }
 
-// tlsOptions returns the server names to send and verify in the TLS handshake
-// with an endpoint that has the given hostname.
+// tlsOptions returns the options for a TLS handshake with the endpoint named
+// hostname. They include the SNI to send and the name to expect in the
+// certificate, if b requires them. b may be nil.
 func (b *SNIAndClientPoolKey) tlsOptions(hostname string) identity.PerConnectionTLSOptions {
 	o := identity.PerConnectionTLSOptions{HostName: hostname}
 	if b != nil && b.SendSNI {
@@ -148,10 +151,11 @@ func (b *SNIAndClientPoolKey) tlsOptions(hostname string) identity.PerConnection
 // proxyProtocolV2Signature is the start of a version 2 PROXY protocol header.
 const proxyProtocolV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 
-// proxyProtocolHeader returns the PROXY protocol header that passes the
-// downstream addresses in b to an endpoint (HAProxy's "The PROXY protocol", 2.1
-// and 2.2). If b has no client, as on connections that the proxy opens for
-// itself, the header carries no addresses.
+// proxyProtocolHeader returns a PROXY protocol header of version v that
+// contains the client and local addresses in b. If b is nil or lacks an
+// address, the header contains no addresses. That is the case for connections
+// that the proxy opens for itself. See HAProxy's "The PROXY protocol", sections
+// 2.1 and 2.2.
 func proxyProtocolHeader(v compiled.ProxyProtocol, b *SNIAndClientPoolKey) []byte {
 	if b == nil || !b.ClientAddr.IsValid() || !b.LocalAddr.IsValid() {
 		if v == compiled.ProxyV1 {

@@ -150,10 +150,11 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 	}
 }
 
-// TestIdleDedicatedConnectionsAreLimited verifies the limit on idle upstream
-// connections that are reserved for one server name or client address. Without
-// it, a client that uses a new name or connection for each request could
-// exhaust the memory of the proxy or the endpoint.
+// TestIdlePerSNIOrPerClientConnectionsAreLimited verifies that the proxy keeps
+// only a limited number of idle upstream connections that are reserved for one
+// server name or client address. Otherwise a client could exhaust the memory of
+// the proxy or the endpoint by using a new server name or connection for each
+// request.
 func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 	one, _ := startHTTP1Backend(t)
 	release := make(chan struct{})
@@ -258,7 +259,7 @@ func TestProxyProtocolHeader(t *testing.T) {
 	}
 }
 
-// TestEqualReuseConstraintsSharePoolKey verifies that two [ConnReuseConstraint]
+// TestEqualReuseConstraintsSharePoolKey verifies that two [SNIAndClientPoolKey]
 // values are equal exactly if their pool keys are. The HTTP/1.1 pool compares
 // the values and the HTTP/2 pool compares the keys, so both must agree on which
 // requests share a connection.

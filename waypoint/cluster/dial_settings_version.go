@@ -10,24 +10,24 @@ import (
 // or without verifying the server's name, carries no new request, whether it
 // was idle or busy at the time of the change. Its current requests may finish,
 // unless TLS to the endpoint has been enabled or tightened. See
-// [ConnSettingsVersion.AllowsLongLivedStreams].
+// [ConnSettingsVersion.MeetsCurrentTLSRequirements].
 
-// A ConnSettingsVersion records which version of a host's connection settings,
-// such as its TLS configuration, was used to open a connection. The version
-// number increases each time these settings change.
+// A HostDialConfigVersion records which version of a host's connection
+// settings, such as its TLS configuration, was used to open a connection. The
+// version number increases each time these settings change.
 type HostDialConfigVersion struct {
 	upstreamHost      *Host
 	versionAtDialTime uint32
 }
 
-// ConnSettingsVersion returns the current version of the host's connection
+// CurrentDialConfigVersion returns the current version of the host's connection
 // settings, such as its TLS configuration. Call it before dialing, so that a
 // later change to the settings can be detected.
 func (h *Host) CurrentDialConfigVersion() HostDialConfigVersion {
 	return HostDialConfigVersion{h, h.dialConfigVersion.Load()}
 }
 
-// AllowsLongLivedStreams reports whether a long-lived stream, such as a
+// MeetsCurrentTLSRequirements reports whether a long-lived stream, such as a
 // WebSocket or a TCP session, may continue on a connection that was opened with
 // the settings version w. It returns false if TLS to the endpoint has since
 // been enabled or made stricter.
@@ -35,7 +35,7 @@ func (w HostDialConfigVersion) MeetsCurrentTLSRequirements() bool {
 	return w.upstreamHost == nil || w.versionAtDialTime >= w.upstreamHost.configVersionWhenTLSTightened.Load()
 }
 
-// isCurrent reports whether w is still the latest version of the host's
+// isLatestVersion reports whether w is still the latest version of the host's
 // connection settings, such as its TLS configuration.
 func (w HostDialConfigVersion) isLatestVersion() bool {
 	return w.versionAtDialTime == w.upstreamHost.dialConfigVersion.Load()
@@ -62,12 +62,14 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.closeIdleConnsLocked()
 }
 
-// isTLSStricterAfterUpdate reports whether an update makes TLS to an endpoint
-// stricter. That is the case if the update adds TLS, changes its settings, or
-// starts to verify the server's name (sanCheckAdded). oldHops and newHops list
-// the connection layers before and after the update, and only the innermost
-// layer is compared. It returns false if TLS was removed, because there is then
-// nothing to protect.
+// updateTightensUpstreamTLS reports whether a configuration update adds or
+// changes TLS to an endpoint. Starting to verify the server's name
+// (sanCheckAdded) counts as a change. Removing TLS does not count, because
+// there is then nothing to protect.
+//
+// oldHops and newHops are the steps that establish a connection before and
+// after the update. Only the last step, which reaches the endpoint itself, is
+// compared.
 func updateTightensUpstreamTLS(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
 	key := endpointTLSKey(newHops)
 	return key != "" && (sanCheckAdded || key != endpointTLSKey(oldHops))
@@ -80,10 +82,10 @@ func endpointTLSKey(hops []compiled.Hop) string {
 	return ""
 }
 
-// closeForReplacement closes a host because a configuration update replaces it
-// with a new Host for the same endpoint. The boolean argument is true if the
-// update enabled TLS to the endpoint or made it stricter. Long-lived streams to
-// the old host, such as WebSockets, must then end.
+// closeForReplacement closes h when a configuration update creates a new Host
+// for the same endpoint. The argument tightened must be true if the update
+// enabled TLS to the endpoint or made TLS stricter. In that case, long-lived
+// streams to h, such as WebSockets, must also end.
 func (h *Host) closeForReplacement(tightened bool) {
 	if tightened {
 		h.configVersionWhenTLSTightened.Store(h.dialConfigVersion.Add(1))

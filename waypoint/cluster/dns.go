@@ -71,9 +71,10 @@ func (r *dnsRefresher) stop() {
 	}
 }
 
-// refreshLoop repeatedly resolves the DNS name at index i of the cluster's
-// configuration, until ctx is canceled. It calls the function firstLookup after
-// each lookup and on return, so that function must be idempotent.
+// refreshLoop keeps the endpoints for the cluster's i-th DNS name up to date,
+// by resolving the name repeatedly until ctx is canceled. The callback
+// firstLookup signals that the first lookup is over. It must be idempotent,
+// because refreshLoop calls it after every lookup and again on return.
 func (r *dnsRefresher) refreshLoop(ctx context.Context, c *Cluster, i int, firstLookup func()) {
 	defer firstLookup()
 	n := &r.cfg.Names[i]

@@ -268,9 +268,10 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 	})
 }
 
-// TestResolverConfirmsNotFoundPerFamily verifies that each requested address
-// family is queried again before a name is reported as not found, because
-// package net may have ignored a failed query.
+// TestDNSRetriesEachIPFamilyBeforeReportingNotFound verifies that the resolver
+// repeats each requested query (A, AAAA or both) before it reports that a name
+// does not exist. The repetition is needed because Go's package net may have
+// ignored a failed query.
 func TestDNSRetriesEachIPFamilyBeforeReportingNotFound(t *testing.T) {
 	for network, want := range map[string][2]int32{"ip": {2, 2}, "ip4": {2, 0}, "ip6": {0, 2}} {
 		r := startDNSServer(t, false)

@@ -29,11 +29,11 @@ func pickAddressOrError(c *Cluster, name string) string {
 	return h.DisplayName()
 }
 
-// TestDynamicDNSRefreshTiming verifies how long a DNS lookup result is cached:
-// for its TTL, but at least for the minimum refresh interval, or for the
-// regular refresh interval if it has no TTL. A result that has only just
-// expired is still used during the new lookup. Later requests wait for the
-// lookup.
+// TestDynamicDNSRefreshTiming verifies how long a DNS result is cached. A
+// result is cached for its TTL or the minimum refresh interval, whichever is
+// longer. Without a TTL, the regular refresh interval applies. A request that
+// arrives just after expiry uses the old result and starts a new lookup. A
+// request that arrives much later waits for the new lookup.
 func TestDynamicDNSRefreshTiming(t *testing.T) {
 	for ttl, holds := range map[time.Duration]time.Duration{
 		30 * time.Second: 30 * time.Second, time.Second: 5 * time.Second, 0: time.Minute,

@@ -172,9 +172,9 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 	})
 }
 
-// TestBogusNamesDoNotLockOutRealOnes verifies that the cache stays within
-// max_hosts, still admits real names, and never evicts a name with an active
-// request.
+// TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes verifies that the cache stays
+// within max_hosts, still admits real names, and never evicts a name with an
+// active request.
 func TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes(t *testing.T) {
 	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
 	c := newWildcardCluster(t, z, Options{}, nil)
@@ -247,9 +247,10 @@ func (d *recordingDialer) DialContext(_ context.Context, _, address string) (net
 	return c, nil
 }
 
-// TestDialPolicyBlocksLocalAddresses verifies that a client's DNS name cannot
-// connect to addresses that only the proxy can reach, unless they are
-// explicitly allowed. Of several addresses, the first reachable one is used.
+// TestDialPolicyBlocksLocalAddresses verifies that the proxy does not dial a
+// local address, such as 127.0.0.1, when a client requests a host name that
+// resolves to it. Explicitly allowed ranges are exempt. If a name has several
+// addresses, the proxy uses the first one that it may dial.
 func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
 	own := DialPolicy{
 		ForbiddenLocalAddrs: []netip.Addr{netip.MustParseAddr("10.0.0.9")},

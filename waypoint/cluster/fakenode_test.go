@@ -42,7 +42,8 @@ type fakeKubernetesNode struct {
 	tunnels              []*fakeNodeTunnelToPod
 }
 
-// A podTunnel is a tunnel to a pod, as seen by the fakeKubernetesNode.
+// A fakeNodeTunnelToPod is a tunnel to a pod, as seen by the
+// fakeKubernetesNode.
 type fakeNodeTunnelToPod struct {
 	message.TransportConn
 	connectRequest     message.Head // the CONNECT request

@@ -123,8 +123,8 @@ func sendTunnelRequest(s message.Stream, t *compiled.ConnectRequest) error {
 }
 
 // An http1Tunnel is a tunnel through a forward proxy over HTTP/1.1. It
-// implements [message.Conn] by writing to the request body and reading from the
-// response body.
+// implements [message.TransportConn] by writing to the request body and reading
+// from the response body.
 type http1Tunnel struct {
 	message.Stream
 	conn message.TransportConn

@@ -31,9 +31,10 @@ type googleGRPCCluster struct {
 	timeSinceLastUse time.Duration
 }
 
-// googleGRPCClusterTTL is how long the proxy keeps an unused cluster that it
-// created for a filter's google_grpc address. The cluster must expire because
-// the filter may have been removed. Its DNS name is refreshed until then.
+// unusedGoogleGRPCClusterTimeout is how long the proxy keeps an unused cluster
+// that it created for a filter's google_grpc address. The cluster must expire
+// because the filter may have been removed. Its DNS name is refreshed until
+// then.
 const unusedGoogleGRPCClusterTimeout = 5 * time.Minute
 
 // GoogleGRPCCluster returns the cluster for a server that the configuration
@@ -78,8 +79,8 @@ func (t GoogleGRPCTarget) clusterConfig(name string) *compiled.Cluster {
 }
 
 // removeIdleConnsAndClusters closes idle connections and removes the clusters
-// that have been unused for googleGRPCClusterTTL. It is called once per
-// interval.
+// that have been unused for unusedGoogleGRPCClusterTimeout. It is called once
+// per interval.
 func (d *googleGRPCClusterSet) removeIdleConnsAndClusters(now time.Time, interval time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -84,8 +84,9 @@ func TestUnfinishedRequestEndsItsConnection(t *testing.T) {
 	})
 }
 
-// TestIdleConnectionsAreClosed verifies that idle connections are closed early
-// rather than late, because endpoints also close idle connections.
+// TestIdleConnectionsAreClosed verifies that an idle upstream connection is
+// closed no later than its idle timeout. Closing it a few seconds sooner is
+// preferable to closing it late, because endpoints have idle timeouts too.
 func TestIdleConnectionsAreClosed(t *testing.T) {
 	for _, c := range []struct {
 		idle time.Duration
@@ -114,10 +115,10 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// TestOnlyShortIdleTimeoutsUseFastSweep verifies that only clusters with a
-// short idle timeout are checked for idle connections every second. The
-// frequent check must stop when the timeout becomes long or the cluster is
-// removed.
+// TestIdleConnsCheckedEverySecondOnlyForShortTimeouts verifies that only
+// clusters with a short idle timeout are checked for idle connections every
+// second. The frequent check must stop when the timeout becomes long or the
+// cluster is removed.
 func TestIdleConnsCheckedEverySecondOnlyForShortTimeouts(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeKubernetesNode, _ *Host) {
 		for _, idle := range []time.Duration{0, maxIdleTimeoutForFastSweep, maxIdleTimeoutForFastSweep + 1, 1} {
@@ -135,7 +136,7 @@ func TestIdleConnsCheckedEverySecondOnlyForShortTimeouts(t *testing.T) {
 	})
 }
 
-// An enlargedReceiveWindowConn simulates a tunnel whose receive window has
+// A fakeTunnelWithEnlargedH2Window simulates a tunnel whose receive window has
 // grown for a large body.
 type fakeTunnelWithEnlargedH2Window struct{ message.TransportConn }
 
@@ -400,7 +401,7 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 	}
 }
 
-// TestOldestDedicatedConnectionIsEvicted covers idle connections that are
+// TestOldestPerSNIConnectionIsClosedAtLimit covers idle connections that are
 // reserved for one server name or client address. It verifies that the oldest
 // one is closed when the limit on such connections or max_connections is
 // reached.

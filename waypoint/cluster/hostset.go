@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A hostSet is a set of hosts from which the load balancer picks. A weighted
-// pick takes only a few steps even in a large set, and needs no lock.
+// A loadBalancerHostSet is a set of hosts from which the load balancer picks. A
+// weighted pick takes only a few steps even in a large set, and needs no lock.
 type loadBalancerHostSet struct {
 	hosts             []*Host
 	totalWeight       uint64
@@ -17,7 +17,8 @@ type loadBalancerHostSet struct {
 	// newestHostAddedAt is the time at which the most recent host joined the
 	// cluster.
 	newestHostAddedAt time.Time
-	// loadReportWeights is set only if the cluster balances by load reports.
+	// weightsFromORCAReports is set only if the cluster balances by load
+	// reports.
 	weightsFromORCAReports *loadReportWeightCache
 }
 
@@ -66,10 +67,10 @@ func (g *loadBalancerHostSet) pickWeightedRoundRobin(n uint64) *Host {
 	return g.hostAtCumulativeWeight(bits.Rem64(high, low, turns) * g.weightGCD)
 }
 
-// coprimeRoundRobinStride returns the step size with which weighted round robin
-// moves through a cycle of n positions. The step is coprime to n, so every
-// position is visited once per cycle. It is close to n divided by the golden
-// ratio, which keeps consecutive positions far apart.
+// weightedRoundRobinStepSize returns the step size with which weighted round
+// robin moves through a cycle of n positions. The step is coprime to n, so
+// every position is visited once per cycle. It is close to n divided by the
+// golden ratio, which keeps consecutive positions far apart.
 func weightedRoundRobinStepSize(n uint64) uint64 {
 	s := max(uint64(float64(n)*0.6180339887498949), 1)
 	for gcd(s, n) != 1 {

@@ -26,8 +26,8 @@ const maxStreamsPerConn = 100
 type HTTP2Pool struct {
 	manager *Manager
 
-	// maxConnGroups is the number of groups at which creating another one
-	// evicts an idle group. Zero means no limit.
+	// maxDestinationsBeforeEviction is the number of groups at which creating
+	// another one evicts an idle group. Zero means no limit.
 	maxDestinationsBeforeEviction int
 
 	mu                   sync.Mutex
@@ -51,28 +51,27 @@ type pooledHTTP2Conn struct {
 	connTelemetry *telemetry.UpstreamConn
 }
 
-// maxExcessStreamResets limits how many more streams may be reset than
-// completed on one upstream HTTP/2 connection. Beyond the limit, the pool opens
-// no new streams on the connection. Streams that are already open may still be
-// reset.
+// maxExcessStreamResets is the limit on reset streams minus completed streams
+// for one upstream HTTP/2 connection. Above the limit, the pool opens no new
+// streams on the connection. Streams that are already open may still be reset.
 //
-// Servers close a connection that has too many resets, which fails all requests
-// on it (CVE-2023-44487; the limit is 500 in Envoy and in this proxy). A client
-// that constantly cancels requests must not be able to cause that on a shared
-// connection.
+// The limit stops a client that keeps canceling requests from breaking a shared
+// connection. Servers defend against HTTP/2 Rapid Reset (CVE-2023-44487) by
+// closing a connection with too many resets, which fails all of its requests.
+// Envoy and this proxy do so at 500.
 const maxExcessStreamResets = 200
 
-// A streamResetTracker estimates how close an upstream HTTP/2 connection is to
-// the server's limit on stream resets. It counts as a server such as package h2
-// does: each stream that the proxy resets adds one, and each completed stream
-// subtracts one.
+// An excessStreamResetTracker estimates how close an upstream HTTP/2 connection
+// is to being closed by the server for too many stream resets. The count goes
+// up by one for each stream that the proxy resets, and down by one for each
+// completed stream. The server in package h2 counts the same way.
 type excessStreamResetTracker struct {
 	resetStreams, completedStreams int64 // totals at the last check
 	resetsMinusCompletedStreams    int64
 	exceededResetLimit             bool // exceeded maxExcessStreamResets; now draining
 }
 
-// updateAndCheckResetLimit records the new totals of reset and completed
+// recordAndReportTooManyResets records the new totals of reset and completed
 // streams, and reports whether resets exceed completions by more than
 // maxExcessStreamResets.
 func (w *excessStreamResetTracker) recordAndReportTooManyResets(resets, completed int64) bool {
@@ -246,8 +245,9 @@ func (p *HTTP2Pool) openStream(
 	}
 }
 
-// evictIdleGroupLocked shuts down the connections of one pool key that has no
-// open streams, pending dials or waiting callers. The caller must hold p.mu.
+// evictOneIdleDestinationLocked finds one unused pool key and shuts down all of
+// its connections. A key is unused if it has no open streams, no dials in
+// progress and no waiting callers. The caller must hold p.mu.
 func (p *HTTP2Pool) evictOneIdleDestinationLocked() {
 	for key, g := range p.connGroupsByPoolKey {
 		busy := g.pendingDials > 0 || len(g.callersWaitingForConn) > 0
@@ -327,9 +327,10 @@ func (p *HTTP2Pool) drain() {
 	}
 }
 
-// drainGracePeriod is how long streams may continue on a drained upstream
-// connection. It equals the default idle timeout of one hour. Streams that are
-// still open by then belong to abandoned tunnels.
+// drainGracePeriod is how long open streams may continue after an upstream
+// connection starts draining. The value equals the default idle timeout of one
+// hour. A stream that is still open after that time is assumed to be an
+// abandoned tunnel.
 const drainGracePeriod = time.Hour
 
 // close closes all connections immediately and prevents new ones.
@@ -366,8 +367,9 @@ type pingState struct {
 	ticksSincePing            int
 }
 
-// isStalled reports whether the peer has sent nothing for one second since the
-// PING. A stalled connection gets no new streams.
+// noDataForOneSecondSincePing reports whether an upstream HTTP/2 connection has
+// received no data for at least one second after the proxy sent a PING. The
+// pool opens no new streams on a stalled connection.
 func (p *pingState) noDataForOneSecondSincePing() bool {
 	return p.ticksSincePing >= livenessTicksPerSecond
 }
@@ -400,9 +402,10 @@ func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	return g.allConnsHaveUnackedPings()
 }
 
-// allConnsHaveUnackedPings reports whether the pool has connections with the
-// given key, and none of them has received any data in the second or more since
-// it was sent a PING.
+// allConnsUnresponsiveToPing reports whether all pooled connections for key are
+// stalled. A connection is stalled if it has received no data for at least one
+// second after the proxy sent a PING. The result is false if there are no
+// connections for key.
 func (p *HTTP2Pool) allConnsUnresponsiveToPing(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

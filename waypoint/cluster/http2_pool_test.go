@@ -140,9 +140,10 @@ func (f *fakeKubernetesNode) newSlowDialFunc(
 	}, count
 }
 
-// TestCallersShareAPendingDial verifies that callers wait for a connection that
-// is being dialed, up to its capacity, and that a failed dial fails only the
-// caller that started it.
+// TestCallersShareAPendingDial verifies that concurrent callers wait for an
+// HTTP/2 dial in progress instead of dialing again. A second dial starts only
+// if the callers need more streams than one connection allows. If a dial fails,
+// only the caller that started it gets the error.
 func TestCallersShareAPendingDial(t *testing.T) {
 	for _, c := range []struct {
 		callers, failures int

@@ -39,10 +39,11 @@ type ringEntry struct {
 	host *Host
 }
 
-// newHashRing builds a RING_HASH ring with at least the given number of
-// entries. The argument shares gives each host's fraction of the entries. The
-// ring is enlarged as needed so that the smallest fraction is a whole number of
-// entries.
+// newHashRing builds the ring for RING_HASH load balancing. The argument size
+// is the minimum number of ring entries. The argument shares lists the hosts,
+// each with the fraction of the entries that it should get. The ring grows
+// beyond size if needed, so that the host with the smallest fraction gets a
+// whole number of entries.
 func newHashRing(shares []normalizedHostWeight, size uint64) hashRing {
 	minFraction := 1.0
 	for _, s := range shares {

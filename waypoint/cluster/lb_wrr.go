@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// hostLoadWeight holds the weight derived from a host's ORCA load reports.
-// Times are in Unix nanoseconds, and 0 means never.
+// hostWeightFromORCAReports holds the weight derived from a host's ORCA load
+// reports. Times are in Unix nanoseconds, and 0 means never.
 type hostWeightFromORCAReports struct {
 	weight        atomic.Uint32
 	firstReportAt atomic.Int64 // start of the current series of reports
@@ -60,8 +60,9 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 	return uint32(min(max(rate/utilization, 1), math.MaxUint32))
 }
 
-// weightIfUsable returns the host's reported weight. It returns false if the
-// host is still in its blackout period or its last report has expired.
+// weightUnlessBlackoutOrExpired returns the host's reported weight. It returns
+// false if the host is still in its blackout period or its last report has
+// expired.
 func (r *hostWeightFromORCAReports) weightUnlessBlackoutOrExpired(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
 	since := r.firstReportAt.Load()
 	switch {
@@ -75,18 +76,21 @@ func (r *hostWeightFromORCAReports) weightUnlessBlackoutOrExpired(now int64, cfg
 }
 
 // loadReportWeightCache caches the load-based weights of the hosts in a
-// hostSet. The first pick after nextUpdateAt recomputes them.
+// loadBalancerHostSet. The first pick after nextRecomputeUnixNano recomputes
+// them.
 type loadReportWeightCache struct {
 	nextRecomputeUnixNano atomic.Int64
 	weights               atomic.Pointer[[]uint16] // in host order; nil if all are equal
 }
 
-// pickByLoadReportWeight picks a host in proportion to the weights derived from
-// ORCA load reports. It uses the scheduler of gRPC's weighted_round_robin (gRFC
-// A58), which visits the hosts in turn and skips some visits. A host with half
-// the highest weight, for example, is picked on every second visit. The host
-// with the highest weight is never skipped, so a pick examines each host at
-// most once.
+// pickByLoadReportWeight picks a host by weighted round robin, with weights
+// derived from the hosts' ORCA load reports.
+//
+// The algorithm is that of gRPC's weighted_round_robin (gRFC A58). It cycles
+// through the hosts and skips some turns of the hosts with lower weights. For
+// example, a host with half the highest weight is skipped every second turn.
+// The host with the highest weight is never skipped, so one call examines each
+// host at most once.
 func (l *loadBalancerHostSet) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
 	if due := l.weightsFromORCAReports.nextRecomputeUnixNano.Load(); now >= due &&
@@ -110,9 +114,10 @@ func (l *loadBalancerHostSet) pickByLoadReportWeight(counter *atomic.Uint64, cfg
 	}
 }
 
-// computeLoadWeights returns the hosts' weights, scaled so that the highest is
-// math.MaxUint16. As in Envoy, hosts without a valid report get the median. It
-// returns nil if all weights are equal.
+// computeLoadWeights returns a load balancing weight for each host, based on
+// the ORCA load reports that the hosts sent. The weights are scaled so that the
+// highest is math.MaxUint16. As in Envoy, a host without a valid load report
+// gets the median weight. The result is nil if all weights are equal.
 func computeLoadWeights(hosts []*Host, now int64, cfg *compiled.LoadReportConfig) *[]uint16 {
 	all := make([]uint32, len(hosts)) // 0 if the host has no valid report
 	known := make([]uint32, 0, len(hosts))

@@ -10,14 +10,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// Liveness describes whether an endpoint responds. An endpoint can be down
-// because its node has died and Kubernetes has not noticed yet, or because its
-// process hangs. Requests avoid such an endpoint until it recovers, provided
-// that the configuration allows this and another endpoint can serve them.
+// Liveness is the proxy's view of whether an endpoint is up. An endpoint is
+// down if, for example, its process hangs, or its node has died and Kubernetes
+// has not noticed yet. The load balancer avoids an endpoint that is down, if
+// the configuration allows this and another endpoint is available.
 //
-// A single slow request never marks an endpoint as down. liveness_check.go
-// defines the evidence that is required, and recovery_probe.go how recovery is
-// detected.
+// A single slow request never marks an endpoint as down. See liveness_check.go
+// for the rules that do, and recovery_probe.go for how recovery is detected.
 type Liveness int32
 
 // The liveness states of an endpoint.
@@ -53,8 +52,8 @@ var ErrHostUnreachable = errors.New("endpoint is unresponsive and other endpoint
 // one request in a thousand reaches this limit.
 const MaxHostReselections = 10
 
-// livenessState holds the data with which the proxy detects that one host has
-// stopped responding, and later that it has recovered.
+// hostLivenessTracker holds the data with which the proxy detects that one host
+// has stopped responding, and later that it has recovered.
 type hostLivenessTracker struct {
 	currentState              atomic.Int32
 	excludedFromLoadBalancing atomic.Bool // changed while holding Cluster.mu
@@ -70,12 +69,12 @@ type hostLivenessTracker struct {
 // Liveness returns the host's current liveness state.
 func (h *Host) Liveness() Liveness { return Liveness(h.liveness.currentState.Load()) }
 
-// IsSkippedByLB reports whether the load balancer skips the host because it is
-// unreachable or unresponsive.
+// IsExcludedFromLoadBalancing reports whether the load balancer skips the host
+// because it is unreachable or unresponsive.
 func (h *Host) IsExcludedFromLoadBalancing() bool { return h.liveness.excludedFromLoadBalancing.Load() }
 
-// MarkAlive records that the host sent a response or a reset, which shows the
-// liveness check that it is alive.
+// RecordResponseForLivenessCheck records that the host sent a response or a
+// reset, which shows the liveness check that it is alive.
 func (h *Host) RecordResponseForLivenessCheck() {
 	h.totalRequestsWhenLastResponded.Store(h.Stats.RequestsTotal.Load())
 }
@@ -87,15 +86,15 @@ func (h *Host) shouldSkipDial() bool {
 	return h.IsExcludedFromLoadBalancing() && h.Liveness() == Unreachable
 }
 
-// A livenessChange pairs a host with the new liveness state that the periodic
-// liveness check has determined for it.
+// A livenessChange records that the periodic check of endpoints has found a
+// host to be in a new state: responsive, unresponsive or unreachable.
 type livenessChange struct {
 	*Host
 	newState Liveness
 }
 
-// applyLivenessChanges sets the new liveness state of each host in changes. It
-// rebuilds the load balancer's priority levels only once, because a zone
+// updateHostLivenessStates sets the new liveness state of each host in changes.
+// It rebuilds the load balancer's priority levels only once, because a zone
 // failure can affect a thousand hosts.
 func (c *Cluster) updateHostLivenessStates(changes []livenessChange) {
 	if len(changes) == 0 {
@@ -134,8 +133,8 @@ func (c *Cluster) updateHostLivenessStates(changes []livenessChange) {
 	}
 }
 
-// markHostsSkippedByLB decides which of the unreachable or unresponsive hosts
-// the load balancer skips. By default, it skips all of them.
+// excludeDownHostsFromLoadBalancing decides which of the unreachable or
+// unresponsive hosts the load balancer skips. By default, it skips all of them.
 //
 // The argument ejected is the number of hosts that outlier detection has
 // ejected. If max_ejection_percent is set explicitly, it limits the sum of the
@@ -190,8 +189,9 @@ func (l *dialTracker) beginAttempt(cancel func(), redialed bool) *dialAttempt {
 	return c
 }
 
-// endAttempt removes the attempt c and returns the cause of its cancellation,
-// if any. timedOut indicates that the attempt failed without a response.
+// endAttempt stops tracking the finished connection attempt c. It returns the
+// reason why c was canceled, or nil if c was not canceled. The caller sets
+// timedOut if the attempt failed without any response from the host.
 func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -200,10 +200,10 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	return c.cancelCause
 }
 
-// incrementAttemptAges adds one tick of the liveness check (250 ms) to the age
-// of each pending connection attempt. It reports whether the host looks
-// unreachable: an attempt has been pending for more than graceTicks, or has
-// failed without a response since the last tick.
+// incrementAttemptAges adds one 250 ms tick to the age of each dial in
+// progress, and reports whether the host looks unreachable. The host looks
+// unreachable if a dial is more than graceTicks old, or if a dial has timed out
+// since the previous call.
 func (l *dialTracker) incrementAttemptAges(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -215,9 +215,10 @@ func (l *dialTracker) incrementAttemptAges(graceTicks int) (unreachable bool) {
 	return unreachable
 }
 
-// cancelAll cancels the host's pending connection attempts with the given
-// cause. If the cause is errTunnelStalled, it skips attempts that are already
-// second tries, so that each caller dials again at most once.
+// cancelAll cancels all dials in progress to the host, with the given cause.
+// The cause errTunnelStalled makes the caller of a dial try again. With that
+// cause, a dial that is itself such a retry is not canceled, so each caller
+// retries at most once.
 func (l *dialTracker) cancelAll(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,9 +11,9 @@ import (
 // The liveness check detects hosts that are down. While a cluster has requests
 // in flight, it examines the cluster's hosts on every tick, four times a
 // second, using counters that are maintained anyway. The only extra work per
-// request is a call to Host.MarkAlive. Time is measured in ticks, so that a
-// process that was paused or starved of CPU does not mistake its own delay for
-// a failure of the hosts.
+// request is a call to Host.RecordResponseForLivenessCheck. Time is measured in
+// ticks, so that a process that was paused or starved of CPU does not mistake
+// its own delay for a failure of the hosts.
 //
 // A host is considered down in any of these cases:
 //   - A connection attempt (SYN, TLS or CONNECT) has been pending for more than
@@ -119,7 +119,7 @@ func (f requestCounts) sub(g requestCounts) requestCounts {
 	return requestCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
 }
 
-// A livenessObservation holds a host's request counters and PING state from
+// A hostLivenessHistory holds a host's request counters and PING state from
 // earlier runs of the periodic liveness check. Each run compares the host's
 // current counters with them to detect that the host has stopped responding.
 type hostLivenessHistory struct {
@@ -134,8 +134,9 @@ type hostLivenessHistory struct {
 	// Responded between the last two ticks.
 	respondedBetweenLastTwoChecks bool
 	ticksSinceResponse            int
-	// responseGraceTicks is the minimum ticksSinceResponse before the host can
-	// be marked as unresponsive. Zero means the default of one second.
+	// checksBeforeMarkingUnresponsive is the minimum ticksSinceResponse before
+	// the host can be marked as unresponsive. Zero means the default of one
+	// second.
 	checksBeforeMarkingUnresponsive  int
 	requestCountsBeforeHostWentQuiet struct { // counters one tick before the last response
 		own, all        requestCounts
@@ -143,8 +144,8 @@ type hostLivenessHistory struct {
 	}
 	hboneConnsIgnorePings bool // its tunnel connections ignore PINGs
 	ticksWithoutResponse  int  // ticks with requests but no response
-	// nextPingTick is the value of ticksWithoutResponse after which a PING is
-	// sent or its result is checked.
+	// noResponseTicksBeforeNextPing is the value of ticksWithoutResponse after
+	// which a PING is sent or its result is checked.
 	noResponseTicksBeforeNextPing int
 	pingSent                      bool // the PING's result is not checked yet
 }
@@ -203,10 +204,11 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	return keepWatching
 }
 
-// halveLivenessGracePeriods gradually restores the default thresholds for
-// marking a host as down. The liveness check raises these thresholds when hosts
-// turn out to be slow rather than down. This method halves the raised
-// thresholds for responses and dials, and is called once a minute.
+// decayRaisedHostDownThresholds halves the extra time that slow hosts get to
+// accept a connection or respond before they are marked as down. The cluster
+// grants extra time when a host that seemed down turns out to be only slow. The
+// method is called once a minute, so the limits gradually return to their
+// defaults.
 func (c *Cluster) decayRaisedHostDownThresholds(v *configAndHostsSnapshot) {
 	if n := c.dialTicksUntilHostUnreachable.Load(); n > 0 {
 		c.dialTicksUntilHostUnreachable.Store(n / 2)
@@ -253,13 +255,15 @@ func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) Liveness 
 	return Responsive
 }
 
-// isUnresponsive reports whether the host h appears to be hung. All requests
-// sent to h since its last response must still be waiting. In addition, the
-// other hosts must respond so often that this silence is very unlikely to be a
-// coincidence.
+// isUnresponsive reports whether the host h appears to be hung. Two conditions
+// must hold. First, h has received several requests since its last response and
+// has responded to none. Second, the cluster's other hosts responded to so many
+// of their requests in the same period that slow requests are a very unlikely
+// explanation.
 func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.previousObservation
-	old := e.requestTotalsAtRecentChecks[livenessTicksPerSecond] // only requests at least a second old
+	// Only requests at least a second old.
+	old := e.requestTotalsAtRecentChecks[livenessTicksPerSecond]
 	if old < e.totalRequestsWhenLastResponded+minRequestsWithoutResponse || e.ticksSinceResponse < e.checksBeforeMarkingUnresponsive {
 		return false
 	}

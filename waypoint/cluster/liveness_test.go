@@ -289,8 +289,9 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 	})
 }
 
-// TestHostsRecoverTogetherAfterOutage verifies that the first host to recover
-// from a total outage does not carry all the traffic for long.
+// TestHostsRecoverTogetherAfterOutage verifies that all hosts return to service
+// at about the same time after all of them were down. Otherwise the first host
+// to recover would receive all the traffic for a long time.
 func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 	withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
 		for _, h := range c.Hosts() {

@@ -183,16 +183,17 @@ func (c *Cluster) pickHostByLBPolicy(v *configAndHostsSnapshot, p *PickContext, 
 	return h
 }
 
-// maxSlowStartRepicks limits how many times the load balancer picks another
-// host for one request because of slow start. Slow start reduces a new host's
-// traffic by randomly discarding picks of that host. If all hosts are in slow
-// start, one request in five reaches the limit and uses the last host picked.
+// maxHostRepicksDuringSlowStart limits how often slow start makes the load
+// balancer choose again for one request. To reduce a new host's traffic, the
+// load balancer randomly skips that host and chooses again. At the limit, the
+// request uses the last host chosen. If all hosts are in slow start, this
+// happens to one request in five.
 const maxHostRepicksDuringSlowStart = 16
 
 // slowStartFactor returns the fraction of its normal traffic that the host h
-// should currently receive under the slow start settings s. The load balancer
-// keeps a pick of h with this probability, which scales the host's weight by
-// the same factor.
+// should receive now, under the slow start settings s. When the load balancer
+// selects h, it uses h with this probability and otherwise selects again. The
+// effect is the same as multiplying the host's weight by the fraction.
 func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
 	age := time.Since(h.createdAt)
 	if age >= s.Window {

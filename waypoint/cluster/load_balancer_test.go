@@ -145,8 +145,10 @@ func TestLeastRequestByWeight(t *testing.T) {
 	}
 }
 
-// TestLeastRequestInLargeCluster verifies that weights and active requests each
-// apply exactly once when a large cluster is sampled.
+// TestLeastRequestInLargeCluster verifies that LEAST_REQUEST load balancing
+// over 200 hosts gives each host traffic in proportion to weight / (active
+// requests + 1). In a cluster this large, the load balancer compares only a
+// random subset of the hosts, which must not distort the proportions.
 func TestLeastRequestInLargeCluster(t *testing.T) {
 	all := makeEndpoints(200)
 	for _, e := range all[:100] {
@@ -364,9 +366,10 @@ func TestSuccessResetsGatewayErrorCount(t *testing.T) {
 	})
 }
 
-// TestFailurePercentageIsPerInterval verifies that each interval is counted
-// separately, as are responses and connections. Ejected hosts and hosts without
-// requests do not count toward the minimum number of hosts.
+// TestFailurePercentageIsPerInterval verifies how outlier detection computes a
+// host's failure percentage. The counts restart in each interval. Responses and
+// connection attempts are counted separately. Ejected hosts and hosts without
+// requests do not count toward failure_percentage_minimum_hosts.
 func TestFailurePercentageIsPerInterval(t *testing.T) {
 	o := testOutlierConfig()
 	o.Consecutive5xx, o.ConsecutiveLocalOriginFailure, o.SplitLocalOrigin, o.MaxEjectionPercent, o.BaseEjectionTime = 0,

@@ -43,9 +43,9 @@ func TestEjectedHostsAreSkippedImmediately(t *testing.T) {
 	}
 }
 
-// TestLargeClusterRebuildsLevelsAfterDelay verifies that the health of a
-// priority level, which controls failover, is updated shortly after a batch of
-// ejections.
+// TestPriorityHealthUpdatesShortlyAfterMassEjection verifies that the health of
+// a priority level, which controls failover, is updated shortly after a batch
+// of ejections.
 func TestPriorityHealthUpdatesShortlyAfterMassEjection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := newEjectableCluster(2000, compiled.LeastRequest)

@@ -9,11 +9,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// An OutlierOutcome is the result of a request, or of connecting a TCP session,
-// as seen by outlier detection.
+// An OutlierDetectionResult is the result of a request, or of connecting a TCP
+// session, as seen by outlier detection.
 type OutlierDetectionResult uint8
 
-// These are the values of [OutlierOutcome]. OutcomeSucceeded,
+// These are the values of [OutlierDetectionResult]. OutcomeSucceeded,
 // OutcomeServerError and OutcomeGatewayError describe a response from the
 // endpoint. The others describe connection events that the proxy observed,
 // which Envoy calls local origin events.
@@ -81,8 +81,9 @@ type outlierState struct {
 	ejectedUntil       time.Time
 }
 
-// ReportOutcome reports the outcome of a request to outlier detection. It is
-// cheap for successful requests and may be called from any goroutine.
+// ReportToOutlierDetection reports the outcome of a request to outlier
+// detection. It is cheap for successful requests and may be called from any
+// goroutine.
 //
 // The rules match Envoy's:
 //   - Consecutive failures of one kind eject the host, with the enforcement
@@ -244,10 +245,10 @@ func (s *outlierState) uneject() {
 	resetCounter(&s.consecutiveLocalFailures)
 }
 
-// checkOutliers returns hosts to service whose ejection has expired, and ejects
-// hosts whose failure percentage is too high. It runs once per interval for as
-// long as any host is ejected, was ejected recently, or had requests that count
-// toward the failure percentage.
+// checkOutliers performs the periodic part of outlier detection. It ends the
+// ejections that have expired, and ejects hosts whose failure percentage is too
+// high. It schedules itself again for the next interval if any host is ejected,
+// was ejected recently, or had requests counted for the failure percentage.
 func (c *Cluster) checkOutliers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -321,9 +322,10 @@ func (h *Host) recordFailurePercentageSample(o OutlierDetectionResult) {
 	}
 }
 
-// ejectByFailurePercentage ejects the hosts whose failure percentage in the
-// past interval reached the threshold, and sets *changed if it ejected any. It
-// reports whether the interval had any requests.
+// ejectByFailurePercentage ejects each host whose percentage of failed requests
+// reached the threshold in the past outlier detection interval. It sets
+// *changed to true if it ejects a host. The result busy is true if any host had
+// requests in the interval.
 func (c *Cluster) ejectByFailurePercentage(v *configAndHostsSnapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := v.cfg.Outlier.FailurePercentage
 	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responseCounts },

@@ -72,9 +72,10 @@ func TestHighFailurePercentageEjectsHost(t *testing.T) {
 	}
 }
 
-// TestLocalOriginFailurePercentage verifies that connection failures have a
-// separate percentage when local-origin errors are split, and that
-// max_ejection_percent still applies.
+// TestLocalOriginFailurePercentage tests outlier detection with
+// split_external_local_origin_errors. It verifies that connection failures get
+// their own failure percentage, separate from error responses. It also verifies
+// that max_ejection_percent still applies.
 func TestLocalOriginFailurePercentage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewManager(Options{})

@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// A priorityLevel holds the hosts of a cluster that have the same load
+// A lbPriorityLevel holds the hosts of a cluster that have the same load
 // balancing priority, together with their health totals.
 type lbPriorityLevel struct {
 	loadBalancerHostSet     // usable hosts; all hosts in panic mode
@@ -129,9 +129,10 @@ func setCapacityAndPanicMode(levels []lbPriorityLevel, panicThreshold float64) {
 	}
 }
 
-// splitByLocality groups the level's usable hosts by locality. Localities with
-// no weight or no usable host get no traffic. If that excludes all localities,
-// as when none has a weight, the level is not split.
+// splitByLocality groups the usable hosts with the given priority by locality,
+// for locality-weighted load balancing. A locality gets no traffic if it has no
+// weight or no usable host. If no locality remains, for example because none
+// has a weight, the hosts stay in a single group.
 func (l *lbPriorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 	index := map[compiled.Locality]int{}
 	var all []localityHosts
@@ -208,7 +209,8 @@ func (l *lbPriorityLevel) pickLocality() *loadBalancerHostSet {
 		}
 		x -= l.localities[i].effectiveWeight
 	}
-	return &l.localities[len(l.localities)-1].loadBalancerHostSet // reached only through rounding errors
+	// Reached only through rounding errors.
+	return &l.localities[len(l.localities)-1].loadBalancerHostSet
 }
 
 // In a cluster of at least largeClusterSize hosts, the load balancer's priority
@@ -222,9 +224,10 @@ const (
 	priorityLevelRebuildDelay = 100 * time.Millisecond
 )
 
-// onEjectedLocked updates the priority levels after a host was ejected. It
-// rebuilds them immediately in a small cluster, and after
-// priorityLevelRebuildDelay in a large one. The caller must hold c.mu.
+// onEjectedLocked rebuilds the load balancer's per-priority host lists after
+// outlier detection has ejected a host. A small cluster is rebuilt immediately,
+// and a large cluster after priorityLevelRebuildDelay. The caller must hold
+// c.mu.
 func (c *Cluster) onEjectedLocked(v *configAndHostsSnapshot) {
 	if n := c.pendingEjections.Add(1); len(v.hosts) < largeClusterSize {
 		c.rebuildPriorityLevelsLocked()

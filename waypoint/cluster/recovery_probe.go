@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A recoveryProbe periodically checks whether a host that is down has
+// A hostRecoveryProbe periodically checks whether a host that is down has
 // recovered. It runs at most one probe at a time.
 //
 // An [Unreachable] host is probed by opening a connection, including any TLS
@@ -22,7 +22,7 @@ type hostRecoveryProbe struct {
 	// ticksUntilNextProbe counts down to the next probe, and backoffTicks is
 	// the delay between that probe and the one after it.
 	ticksUntilNextProbe, backoffTicks int
-	// livenessAfterConnect is the state to which the host returns when it
+	// hostStateIfConnectSucceeds is the state to which the host returns when it
 	// accepts a connection. That is not always Responsive, because a hung
 	// process accepts connections until its backlog is full.
 	hostStateIfConnectSucceeds Liveness
@@ -83,12 +83,13 @@ func (p *hostRecoveryProbe) probeIfDue(h *Host) {
 	}()
 }
 
-// resetBackoff makes the next recovery probe for this host run on the next tick
-// of the liveness check. It is called when another host of the cluster
-// recovers. This host may have recovered too, and the other host should not
-// carry all the traffic in the meantime. A probe that is still dialing is
+// resetBackoff makes the proxy dial this unreachable host again on the next 250
+// ms tick, to check whether the host is back. A check that is still dialing is
 // canceled, because the kernel may wait for seconds before it retransmits the
 // SYN.
+//
+// resetBackoff is called when another host of the cluster recovers. This host
+// has possibly recovered too, and should take its share of the traffic soon.
 func (p *hostRecoveryProbe) resetBackoff() {
 	if p.backoffTicks > minProbeBackoffTicks {
 		p.ticksUntilNextProbe, p.backoffTicks = 1, minProbeBackoffTicks
@@ -107,11 +108,13 @@ func (h *Host) recordConnectSuccess() {
 	}
 }
 
-// probeConnect reports whether the host responds to a connection attempt. If
-// the attempt takes a second or more, it dials again to find out whether the
-// network path was interrupted or is always slow. If the path is always slow,
-// it increases the time that the cluster's dials may take before their host
-// counts as unreachable. That extra time decays later.
+// probeConnect dials the host and reports whether the host responded.
+//
+// If the dial takes a second or more, probeConnect dials once more to
+// distinguish a brief outage from a slow network. If the second dial is slow
+// too, it raises the cluster's limit on how long a dial may take before the
+// host is marked as unreachable. The limit later returns gradually to its
+// default.
 func (h *Host) probeConnect() bool {
 	c := h.cluster
 	for retried := false; ; retried = true {

@@ -81,8 +81,8 @@ func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (n
 	return c, nil
 }
 
-// takeDialsAndLog returns the times at which the first endpoint was dialed and
-// the log output, both since the previous call.
+// dialTimesAndLogSinceLastCall returns the times at which the first endpoint
+// was dialed and the log output, both since the previous call.
 func (w *livenessFixture) dialTimesAndLogSinceLastCall() (dialed, log string) {
 	synctest.Wait()
 	w.mu.Lock()
@@ -110,8 +110,8 @@ func completeRequest(h *Host) {
 	h.EndRequest()
 }
 
-// TestDialErrorsThatMarkHostUnreachable verifies that a failed dial marks a
-// host as unreachable only if the host did not respond at all.
+// TestDialMarksHostUnreachableOnlyIfNoResponse verifies that a failed dial
+// marks a host as unreachable only if the host did not respond at all.
 func TestDialMarksHostUnreachableOnlyIfNoResponse(t *testing.T) {
 	for err, unreachable := range map[error]bool{
 		syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false,
@@ -172,8 +172,10 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 	}
 }
 
-// TestProbesOneAtATime verifies that probes do not overlap, and that a
-// long-pending probe is restarted when another endpoint recovers.
+// TestProbesOneAtATime tests the background dials that check whether an
+// unreachable endpoint is back. Only one such dial per endpoint may be in
+// progress. A dial that has been pending for long must be restarted when
+// another endpoint recovers.
 func TestProbesOneAtATime(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
 		w.setDialResult(time.Hour, nil)
@@ -230,9 +232,11 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 	})
 }
 
-// TestHostRecoversAtConnectionLimit verifies that a response restores an
-// endpoint if max_connections prevents a probe, and that a request waiting for
-// a connection to it picks another host.
+// TestHostRecoversAtConnectionLimit tests an unreachable endpoint in a cluster
+// that has reached max_connections. The proxy cannot open a connection to check
+// the endpoint, so a response on an existing connection must mark the endpoint
+// as up again. Until then, a request for a new connection to the endpoint must
+// fail with ErrHostUnreachable, so that it can use another host.
 func TestHostRecoversAtConnectionLimit(t *testing.T) {
 	for limit, back := range map[uint32]bool{1: true, 9: false} {
 		withLivenessFixture(t, compiled.Cluster{
@@ -275,10 +279,10 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 		})
 }
 
-// simulateRequestsWithoutResponse simulates a hung endpoint next to a healthy
-// one. The first argument is the number of requests that the first endpoint
-// receives and never responds to. The other two are the numbers of requests
-// that the healthy endpoint has responded to and still has waiting.
+// simulateRequestsWithoutResponse simulates traffic to one hung host and one
+// healthy host. For example, the arguments (5, 100, 2) leave 5 requests pending
+// on the hung host. On the healthy host, they complete 100 requests and leave 2
+// pending.
 func (w *livenessFixture) simulateRequestsWithoutResponse(requests, responded, waiting int) {
 	w.healthyHost.BeginRequest() // so that the check observes both hosts
 	time.Sleep(2 * time.Second)
@@ -294,9 +298,11 @@ func (w *livenessFixture) simulateRequestsWithoutResponse(requests, responded, w
 	}
 }
 
-// TestThresholdForMarkingHostUnresponsive verifies that an endpoint is marked
-// as unresponsive when the probability that it ignored all its requests by
-// coincidence is below one in a million.
+// TestThresholdForMarkingHostUnresponsive verifies how many requests must be
+// stuck on an endpoint before it is marked as unresponsive. The number depends
+// on how reliably the other endpoint responds. The probability that a healthy
+// endpoint would have that many slow requests in a row must be below one in a
+// million.
 func TestThresholdForMarkingHostUnresponsive(t *testing.T) {
 	for _, c := range []struct {
 		policy                       compiled.LBPolicy
@@ -325,9 +331,11 @@ func TestThresholdForMarkingHostUnresponsive(t *testing.T) {
 	}
 }
 
-// TestUnresponsiveHostGetsTrialRequests verifies that an unresponsive endpoint
-// receives a client's request every eight seconds, or a minute later while a
-// request is pending there. A response restores it.
+// TestUnresponsiveHostGetsPeriodicRequestToTestRecovery verifies that the load
+// balancer sends one client request to an unresponsive endpoint every eight
+// seconds, to check whether it has recovered. If an earlier request is still
+// pending on the endpoint, the interval is one minute longer. A response marks
+// the endpoint as responsive again.
 func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 	for waits, want := range map[bool]string{
 		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s",
@@ -361,9 +369,9 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 	}
 }
 
-// TestSlowEndpointGetsMoreTime verifies that an endpoint that was marked as
-// unresponsive, but was only slow, gets more time on each later occasion, up to
-// five seconds.
+// TestSlowEndpointGetsMoreTime tests an endpoint that is repeatedly marked as
+// unresponsive and then responds after all. Each time, the proxy must wait
+// longer for a response before it marks the endpoint again, up to five seconds.
 func TestSlowEndpointGetsMoreTime(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		var took []time.Duration
@@ -390,9 +398,9 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 	})
 }
 
-// TestPingBackoffDuringIdleSession verifies that the connection of an idle
-// session is pinged at increasing intervals, and that a response stops the
-// PINGs.
+// TestPingBackoffDuringIdleSession verifies that the proxy sends HTTP/2 PINGs
+// at increasing intervals while a tunnel is open but the endpoint sends
+// nothing. The PINGs must stop when the endpoint responds.
 func TestPingBackoffDuringIdleSession(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		h.BeginRequest()
@@ -423,9 +431,10 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 	})
 }
 
-// TestUnreachableHostClosesIdleConnections verifies that idle connections to a
-// dead node are closed, because they would not work even after a new node
-// replaced it.
+// TestUnreachableHostClosesIdleConnections verifies that the proxy closes its
+// idle connections to a host when the host becomes unreachable. If the host's
+// Kubernetes node has died, those connections are useless even after the node
+// is replaced.
 func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		f.checkRequestUsesConn(h, nil, "1")
@@ -452,7 +461,8 @@ func TestMarkAvoidedHosts(t *testing.T) {
 	} {
 		hosts, ejected := newWeightedHostSet(1, 1, 1, 1).hosts, 0
 		for i, h := range hosts {
-			h.liveness.excludedFromLoadBalancing.Store(i%2 == 0) // the previous value must not matter
+			// The previous value must not matter.
+			h.liveness.excludedFromLoadBalancing.Store(i%2 == 0)
 			if c.hosts[i] == 's' || c.hosts[i] == 'b' {
 				h.liveness.currentState.Store(int32(Unresponsive))
 			}

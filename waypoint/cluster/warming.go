@@ -14,9 +14,10 @@ type warmingState struct {
 	deadline time.Time
 }
 
-// nextWarmingState returns the cluster's warming state after the configuration
-// cfg is applied, or nil if the cluster is not waiting for its first endpoints.
-// The argument last is the current warming state.
+// warmingStateAfterConfigUpdate returns the state of the cluster's wait for its
+// first endpoints (warming) under the new configuration cfg. It returns nil if
+// the cluster need not wait. The argument last is the wait in progress, or nil.
+// A wait in progress keeps its deadline.
 func (c *Cluster) warmingStateAfterConfigUpdate(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
 	case cfg.Warm || c.manager.opts.ClusterWarmingTimeout == 0:

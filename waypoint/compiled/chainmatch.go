@@ -90,9 +90,8 @@ func (r *AddressTable) ForEach(f func(netip.Prefix, *PortMatch)) {
 	}
 }
 
-// A PortMatch is the step of filter chain selection that matches the
-// destination port. It maps each port to a [ProtocolMatch], which selects the
-// chain.
+// A PortMatch selects filter chains by destination port. It maps each port to a
+// [ProtocolMatch], which then selects one chain by the detected protocol.
 type PortMatch struct {
 	Ports map[uint16]*ProtocolMatch
 	// AnyPort is used for ports that are not in Ports. Attached workloads use
@@ -100,8 +99,9 @@ type PortMatch struct {
 	AnyPort *ProtocolMatch
 }
 
-// A ProtocolMatch is a leaf of a filter chain matcher. It holds either a single
-// chain or one chain per sniffed protocol.
+// A ProtocolMatch selects a filter chain by the protocol detected on the
+// connection, such as HTTP/1.1 or h2c. If the protocol does not matter, it
+// holds a single chain. It is the last step of filter chain matching.
 type ProtocolMatch struct {
 	// Chain is non-nil if the protocol does not affect the choice.
 	Chain *Chain
@@ -131,10 +131,10 @@ func (m *ProtocolMatch) ForProtocol(s SniffedProtocol) *Chain {
 	return cmp.Or(m.Chain, sniffed[s], m.Default)
 }
 
-// Lookup returns the filter chains that can serve a tunnel with the given
-// CONNECT authority and local address. The detected protocol then selects one
-// of them. Lookup tries the authority first if the listener matches
-// authorities, and then the address. It returns nil if no chain matches.
+// Lookup returns the candidate filter chains, one per protocol, for an HBONE
+// tunnel with the given CONNECT authority and destination address (local). If
+// the listener matches on authorities, the authority is tried before the
+// address. The result is nil if no chain matches.
 func (d *InternalListener) Lookup(authority string, local netip.AddrPort) *ProtocolMatch {
 	if d.Authorities != nil {
 		if m := d.Authorities[authority].lookupPort(local.Port()); m != nil {

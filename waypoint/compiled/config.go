@@ -37,9 +37,10 @@ type Config struct {
 	WarmingChains map[*Chain]*Chain
 }
 
-// ServingChain returns the filter chain that currently serves the traffic of
-// the chain c. While c is waiting for resources such as a Wasm module, that is
-// the previous version of c. Otherwise it is c itself. c may be nil.
+// ServingChain returns the version of the filter chain c that should serve
+// traffic now. That is normally c itself. While c is still waiting for a
+// resource such as a Wasm module, the result is the previous version of c. The
+// argument c may be nil.
 func (p *Config) ServingChain(c *Chain) *Chain {
 	if previous := p.WarmingChains[c]; previous != nil {
 		return previous
@@ -57,7 +58,9 @@ type PendingResource struct {
 	Slow bool
 }
 
-// A Listener is a listener that binds a port (connect_terminate).
+// A Listener is a compiled xDS listener that accepts connections on a socket,
+// as opposed to an internal listener. In a waypoint, this is Istio's HBONE
+// listener, connect_terminate.
 type Listener struct {
 	Name      string
 	Addresses []netip.AddrPort
@@ -261,8 +264,10 @@ type Filter struct {
 	IsRecheckStage bool
 }
 
-// NewFilter wraps the HTTP filter f in a [Filter], and sets Responder and
-// Finisher if f implements those interfaces.
+// NewFilter wraps the HTTP filter f in a [Filter]. It checks once for two
+// optional interfaces of f: [filter.ResponseHeaderFilter], which processes
+// response headers, and [filter.RequestEndObserver], which is called when a
+// request ends.
 func NewFilter(f filter.HTTPFilter) Filter {
 	out := Filter{HTTPFilter: f}
 	out.Responder, _ = f.(filter.ResponseHeaderFilter)

@@ -55,10 +55,9 @@ type ConnectionLifetime struct {
 	MaxRequests uint32
 }
 
-// OrDefault returns l if it limits the connection's duration or request count,
-// and otherwise returns the default limits in its argument. Fields of the two
-// values are never mixed, so a limit always keeps the jitter configured with
-// it.
+// OrDefault returns defaults if l sets neither a maximum duration nor a maximum
+// request count. Otherwise it returns l. The two values are never merged, so a
+// limit always keeps the jitter that was configured with it.
 func (l ConnectionLifetime) OrDefault(defaults ConnectionLifetime) ConnectionLifetime {
 	if l.Duration == 0 && l.MaxRequests == 0 {
 		return defaults
@@ -66,8 +65,9 @@ func (l ConnectionLifetime) OrDefault(defaults ConnectionLifetime) ConnectionLif
 	return l
 }
 
-// JitteredLimits returns the maximum duration and request count for one
-// connection, both extended by the same random jitter.
+// JitteredLimits returns the maximum duration and the maximum request count for
+// one connection. Each call increases both configured limits by the same random
+// percentage, between 0 and l.Jitter.
 func (l ConnectionLifetime) JitteredLimits() (time.Duration, uint32) {
 	if l.Jitter <= 0 {
 		return l.Duration, l.MaxRequests

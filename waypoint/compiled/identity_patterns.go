@@ -2,11 +2,11 @@ package compiled
 
 import "strings"
 
-// IdentityPatterns is a list of workload identities in the syntax of
-// AuthorizationPolicy principals, such as
-// "cluster.local/ns/ingress/sa/gateway". A pattern may begin or end with "*",
-// or be just "*". A nil list matches every client, including clients without an
-// identity.
+// IdentityPatterns is a list of patterns that match client identities. The
+// syntax is that of principals in an AuthorizationPolicy, for example
+// "cluster.local/ns/ingress/sa/gateway". A pattern may begin or end with the
+// wildcard "*", or be just "*". A nil list matches every client, even a client
+// without an identity.
 type IdentityPatterns []string
 
 // Matches reports whether identity, a URI that starts with spiffe://, matches

@@ -15,19 +15,19 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A ResourceValidator validates serialized xDS resources and reports the errors
-// for which Envoy would reject them. It remembers which parts of a resource,
-// such as filter chains, it has found valid, and skips them next time. With
-// 10,000 Services, one listener has 10,000 chains that differ mainly in their
-// routes, and a push usually changes only one.
+// A ResourceValidator checks serialized xDS resources for the errors that would
+// make Envoy reject them. It is not safe for concurrent use.
 //
-// Parts are cached by a hash of their bytes (maphash with a per-process seed),
-// and a part with a cached hash is not validated again. This is safe because
-// only the trusted control plane sends parts, and at most 2^18 of 2^64 hashes
-// are cached. The compiler, by contrast, compares bytes before it reuses a
-// part.
+// To be fast, it caches which parts of a resource, such as filter chains, are
+// valid, and does not check those parts again. With 10,000 Services, one
+// listener has 10,000 filter chains that differ mainly in their routes. A push
+// usually changes only one chain.
 //
-// A ResourceValidator is not safe for concurrent use.
+// The cache stores only a hash of each part (maphash with a per-process seed),
+// so a hash collision would skip validation. The risk is acceptable because
+// only the trusted control plane sends resources, and the cache holds at most
+// 2^18 of the 2^64 possible hashes. The compiler's own cache compares the
+// actual bytes.
 type ResourceValidator struct {
 	hashSeed maphash.Seed
 	// recentValidConfigHashes and olderValidConfigHashes are the two
@@ -126,7 +126,8 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 // compiler makes only those chains fail closed, so that the other chains become
 // active.
 func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
-	if r.SerializedTopLevelFields != nil && typeURL != TypeListener { // normally only listeners are large
+	// Normally only listeners are large.
+	if r.SerializedTopLevelFields != nil && typeURL != TypeListener {
 		r = Resource{Serialized: bytes.Join(r.SerializedTopLevelFields, nil)}
 	}
 	v := &validationErrorCollector{needsDeepValidationByType: c.needsDeepValidationByType}
@@ -152,9 +153,10 @@ func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource
 	return r, nil
 }
 
-// checkMessage decodes the serialized xDS resource raw and validates all of it,
-// adding errors to v. Only the validation of its nested extension
-// configurations uses the cache.
+// decodeAndValidate decodes the serialized xDS resource raw and validates it.
+// Validation errors are added to v. The returned error reports an unsupported
+// type or a decoding failure. Nested extension configurations that are cached
+// as valid are skipped, and everything else is checked in full.
 func (c *ResourceValidator) decodeAndValidate(v *validationErrorCollector, typeURL, name string, raw []byte) error {
 	m := NewProtoForTypeURL(typeURL)
 	if m == nil {
@@ -210,10 +212,10 @@ func (c *ResourceValidator) hashChainName(chain []byte) uint64 {
 	return maphash.Bytes(c.hashSeed, name)
 }
 
-// checkChain validates the serialized filter chain raw, which is at index i of
-// its listener. h is the chain's hash, which the caller did not find in the
-// cache of valid chains. checkChain returns the chain's errors instead of
-// adding them to v.
+// validateFilterChain validates the serialized filter chain raw and returns its
+// errors, without adding them to v. The argument i is the chain's index in its
+// listener, for error messages. If the chain is valid, its hash h is added to
+// the cache of valid chains.
 func (c *ResourceValidator) validateFilterChain(v *validationErrorCollector, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {
@@ -258,10 +260,10 @@ func (c *ResourceValidator) checkCluster(v *validationErrorCollector, name strin
 	return nil
 }
 
-// checkExtension validates the extension configuration in the given Any and
-// adds errors to v. It skips the parts that are cached as valid. It returns
-// false if it could not check the extension this way, in which case the caller
-// must validate it without the cache.
+// checkExtension validates the extension configuration a, such as a filter's
+// typed_config, and adds errors to v. It skips the parts that an earlier call
+// found valid. It returns false if it cannot split the configuration into
+// cacheable parts. The caller must then validate the whole configuration.
 func (c *ResourceValidator) checkExtension(v *validationErrorCollector, a *anypb.Any) bool {
 	switch messageNameFromURL(a.GetTypeUrl()) {
 	case typeHCM:
@@ -274,9 +276,10 @@ func (c *ResourceValidator) checkExtension(v *validationErrorCollector, a *anypb
 	return true
 }
 
-// checkHCM validates an http_connection_manager. If the manager without its
-// routes is known to be valid, only the routes are validated. It returns false
-// if the manager is malformed or has no inline routes.
+// checkHCM validates the HttpConnectionManager in a, and adds errors to v. If
+// all settings other than the routes were found valid earlier, only the routes
+// are validated. checkHCM returns false, and validates nothing, if the message
+// is malformed or has no inline route_config.
 func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) bool {
 	if _, _, err := c.extractFieldsByNumber(a.GetValue(), hcmRouteFieldNumbers); err != nil {
 		return false
@@ -294,7 +297,7 @@ func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) 
 	return true
 }
 
-// checkIPMatcher validates the serialized IPMatcher in the given Any one IP
+// isValidIPMatcher validates the serialized IPMatcher in the given Any one IP
 // range at a time, and skips the ranges that are cached as valid. It returns
 // true if the whole matcher is valid. Otherwise the caller must validate the
 // matcher without the cache, which yields precise error messages.

@@ -29,8 +29,8 @@ const (
 // resources.
 type chainWarmingState struct {
 	startedAt time.Time
-	// previousChain serves until the chain is warm. It is nil if the chain is
-	// new or its previous version failed closed.
+	// chainServingUntilWarm serves until the chain is warm. It is nil if the
+	// chain is new or its previous version failed closed.
 	chainServingUntilWarm *compiled.Chain
 }
 

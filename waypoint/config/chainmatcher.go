@@ -17,16 +17,17 @@ import (
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 )
 
-// A matcherCompiler compiles a filter_chain_matcher into the lookup tables of
-// an internal listener. Matchers must be nested in the order authority,
-// address, port, protocol, and any level may be absent. A matcher in another
-// order, or with another input, cannot be represented, and the traffic that it
-// would decide fails closed.
+// A matcherCompiler compiles an internal listener's filter_chain_matcher into
+// lookup tables.
 //
-// The semantics are those of xds.type.matcher.v3. If a nested matcher does not
-// match, its parent does not match either, and the parent's on_no_match
-// applies. The longest matching prefix is tried first. If it yields no match,
-// the next shorter prefix is tried, unless that prefix is exclusive.
+// The matcher may use four inputs, each optional, nested in this order:
+// authority, address, port, protocol. Any other input or order is unsupported,
+// and the affected traffic fails closed.
+//
+// Matching follows xds.type.matcher.v3. If a nested matcher finds no match, its
+// parent's on_no_match applies. IP prefixes are tried from longest to shortest
+// until one yields a match. A shorter prefix that is marked exclusive is not
+// used as a fallback.
 type matcherCompiler struct {
 	*configCompilation
 	listener            *compiledListener               // owner of the matcher
@@ -34,8 +35,8 @@ type matcherCompiler struct {
 	hasUniqueChainNames bool                            // no two chains have the same name
 	decoder             *protoAnyDecoder
 	listenerBeingBuilt  *compiled.InternalListener
-	// matcherLeafErrors describes the leaves that cannot be represented or that
-	// name a missing chain.
+	// chainSelectionErrors describes the leaves that cannot be represented or
+	// that name a missing chain.
 	chainSelectionErrors []string
 	// chainRefs records the chain names that were resolved.
 	chainRefs []filterChainRef
@@ -44,8 +45,8 @@ type matcherCompiler struct {
 	// ipRanges collects those of this compilation.
 	prevIPRanges previousListenerIndex[compiledIPRange]
 	ipRanges     []*compiledIPRange
-	// fieldUsage covers the IPMatcher, which is skipped when the listener's
-	// fields are counted.
+	// ipMatcherFieldStats covers the IPMatcher, which is skipped when the
+	// listener's fields are counted.
 	ipMatcherFieldStats []*xdsFieldSupportStats
 }
 
@@ -174,9 +175,10 @@ func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
 	return p, nil
 }
 
-// compilePorts compiles the part of a filter_chain_matcher that matches the
-// destination port. That part is nested in an authority or address match. If it
-// has an unsupported form, the result selects a filter chain that fails closed.
+// compilePorts compiles the destination port level of a filter_chain_matcher.
+// The argument onMatch is the branch taken after the authority or address has
+// matched. If onMatch is unsupported, the result selects a filter chain that
+// fails closed.
 func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
 	t, in, err := m.nestedMatcherTree(onMatch)
 	if err != nil {
@@ -251,8 +253,10 @@ func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *
 	return out
 }
 
-// resolveAction returns the filter chain that the action in onMatch names. If
-// there is no such chain, it returns a chain that fails closed.
+// resolveAction returns the filter chain selected by onMatch, a leaf of a
+// filter_chain_matcher. The leaf's action holds the name of the chain. If the
+// listener has no chain with that name, resolveAction returns a chain that
+// fails closed.
 func (m *matcherCompiler) resolveAction(onMatch *matcherv3.Matcher_OnMatch) *compiled.Chain {
 	a := onMatch.GetAction()
 	if a == nil {
@@ -286,9 +290,9 @@ func (m *matcherCompiler) newMatchThatFailsClosed(err error) *compiled.ProtocolM
 	return &compiled.ProtocolMatch{Chain: m.failClosedChain("", err)}
 }
 
-// mergePorts combines two port matches. The result selects the filter chain of
-// the first match, and falls back to the second match where the first selects
-// none.
+// mergePorts merges two tables that select a filter chain by destination port.
+// The merged table uses the chain from a. For ports and protocols for which a
+// has no chain, it uses the chain from b.
 func mergePorts(a, b *compiled.PortMatch) *compiled.PortMatch {
 	if a == nil || b == nil || a == b {
 		return cmp.Or(a, b)

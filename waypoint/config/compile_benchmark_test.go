@@ -97,11 +97,11 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 	return l, chains, err
 }
 
-// splitIntoRawFields splits the serialized resource r into its top-level
-// protobuf fields and stores them in SerializedFields, as the xDS client does
-// for a large resource. The map sharedFields holds the fields of earlier calls,
-// so that equal fields share their memory. A malformed resource is returned
-// unchanged.
+// splitIntoRawFields returns the serialized resource r as one byte slice per
+// top-level protobuf field, in Resource.SerializedTopLevelFields. The xDS
+// client delivers large resources in this form. The map sharedFields interns
+// the slices across calls, so equal fields share memory. If r is malformed, it
+// is returned unchanged.
 func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Serialized; len(raw) > 0; {

@@ -10,18 +10,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A compileCache holds the compiled listeners and clusters of the last
-// configuration. Each is reused if neither its serialized resource nor any
-// resource that it depends on has changed, so the cost of a push is
-// proportional to the change.
+// A compiledResourceCache holds the compiled listeners and clusters of the
+// previous configuration, so that a push recompiles only the ones that changed.
+// An entry is reused if its own xDS resource and all resources that it depends
+// on are unchanged.
 //
-// There are few listeners, so all of them are checked whenever a change
-// concerns listeners. There are many clusters, so
-// [resourceGraph.clustersToRecompile] selects the ones to check.
+// Listeners are few, so all of them are checked after any change that affects a
+// listener. Clusters are many, so only those returned by
+// [configCompilation.clustersToRecompile] are checked.
 type compiledResourceCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
-	// resolvedInternalListeners of the last compilation.
+	// internalListenersByName of the last compilation.
 	previousInternalListeners map[string]resolvedInternalListener
 	// Clusters that lead to an internal listener.
 	internalListenerClusters map[string]*compiled.Cluster
@@ -32,7 +32,7 @@ type compiledResourceCache struct {
 	secretRefCounts map[SecretRef]int
 
 	clustersByEDSName map[string][]string // cluster names by assignment name
-	// wasSubscribedByEDSName holds the assignments whose use may have changed
+	// previousEDSSubscriptions holds the assignments whose use may have changed
 	// since the last call to [Compiler.EDSChanges], and whether each was in use
 	// at that time.
 	previousEDSSubscriptions map[string]bool
@@ -58,16 +58,17 @@ func computeDigest(b []byte) (d contentDigest) {
 	return d
 }
 
-// compileDependencies records the other xDS resources and internal listeners on
-// which a compiled filter chain or cluster depends. The compiled result can be
-// reused as long as they are unchanged.
+// resourceDependencies lists the xDS resources and internal listeners that the
+// compiler looked up while it compiled one filter chain or cluster. The
+// compiled chain or cluster can be reused until one of these dependencies
+// changes.
 type resourceDependencies struct {
 	resourceLookups         []xdsResourceDependency
 	internalListenersUsed   []internalListenerDependency
 	resourcesFiltersWaitFor []*filter.AwaitedResource
 }
 
-// A recordedResourceLookup records the result of looking up a resource, which
+// A xdsResourceDependency records the result of looking up a resource, which
 // may not have existed.
 type xdsResourceDependency struct {
 	typeURL, name      string
@@ -75,17 +76,19 @@ type xdsResourceDependency struct {
 	serializedResource []byte
 }
 
-// A recordedListenerLookup records the result of looking up an internal
-// listener by name.
+// An internalListenerDependency records that the compiler looked up an internal
+// listener by name, and which listener it found. A later push repeats the
+// lookup to detect whether the listener has changed.
 type internalListenerDependency struct {
 	listenerName string
 	resolvedInternalListener
 }
 
-// A resolvedInternalListener describes how an internal listener handles a
-// connection. Its compiledInternalListener field is set if the listener selects
-// a filter chain, and its forwarder field if the listener forwards the
-// connection into a tunnel. Both are nil if the listener does not exist.
+// A resolvedInternalListener is the result of looking up an Envoy internal
+// listener by name. The field chainSelectingListener is set if the listener
+// serves connections with its own filter chains. The field forwarder is set if
+// the listener sends them into a CONNECT tunnel, as connect_originate does.
+// Both are nil if the listener does not exist.
 type resolvedInternalListener struct {
 	chainSelectingListener *compiled.InternalListener
 	tunnelingListener      *tunnelingListener
@@ -118,10 +121,12 @@ func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalLis
 	return inputs.resolvedInternalListener
 }
 
-// dependenciesUnchanged reports whether the xDS resources and internal
-// listeners that a compiled filter chain or cluster depends on are all
-// unchanged. It also points the recorded dependencies at the newest copy of
-// each resource's bytes, so that older copies can be freed.
+// dependenciesUnchanged reports whether a compiled filter chain or cluster can
+// be reused. That is the case if all xDS resources and internal listeners
+// listed in the argument inputs are unchanged.
+//
+// As a side effect, it makes inputs refer to the latest copy of each unchanged
+// resource, so that older copies can be garbage collected.
 func (g *configCompilation) dependenciesUnchanged(inputs *resourceDependencies) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]

@@ -11,8 +11,8 @@ import (
 )
 
 // TestIncrementalCompileMatchesFreshCompile verifies that after any sequence of
-// changes, both Compile and CompileChanged produce the same result as a new
-// compiler.
+// changes, both Compile and CompileIncrementally produce the same result as a
+// new compiler.
 func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	base := loadSampleResources(t)
 	r := rand.New(rand.NewPCG(1, 2))
@@ -65,7 +65,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 }
 
 // checkProblemReportIsComplete verifies that the abridged report from
-// [Compiler.ProblemsOnlyReport] includes every configuration problem that the
+// [Compiler.ReportConfigProblems] includes every configuration problem that the
 // full report lists.
 func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	t.Helper()

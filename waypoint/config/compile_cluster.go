@@ -19,7 +19,7 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 )
 
-// defaultConnectTimeout is Envoy's default connect_timeout. A waypoint's
+// defaultClusterConnectTimeout is Envoy's default connect_timeout. A waypoint's
 // built-in clusters do not set one.
 const defaultClusterConnectTimeout = 5 * time.Second
 
@@ -37,9 +37,9 @@ type compiledCluster struct {
 	endpointCache map[contentDigest]compiledEndpoint
 }
 
-// A clusterSettings is the compiled form of an xDS Cluster resource without its
-// endpoints. It is recompiled only when the Cluster resource changes, and is
-// immutable.
+// A compiledClusterSettings is the compiled form of an xDS Cluster resource
+// without its endpoints. It is recompiled only when the Cluster resource
+// changes, and is immutable.
 type compiledClusterSettings struct {
 	// clusterTemplate is copied for each assignment, and its endpoints,
 	// internal listener, DNS names and original destination are then filled in.
@@ -53,8 +53,8 @@ type compiledClusterSettings struct {
 	secrets                []SecretRef
 	xdsFieldStats          []*xdsFieldSupportStats
 	reportNotes            []string
-	// lastGoodVersionState is non-nil if this is an older version, kept because
-	// the newest one cannot be applied.
+	// lastGoodFallback is non-nil if this is an older version, kept because the
+	// newest one cannot be applied.
 	lastGoodFallback *clusterVersionFallback
 	// securitySettingsFailedToCompile is true if the settings that secure
 	// upstream connections could not be compiled.
@@ -104,10 +104,10 @@ func (g *configCompilation) compileCluster(name string) *compiled.Cluster {
 	return out
 }
 
-// updateCachedClusterSettings returns the compiler's cache entry for the named
-// cluster. It first recompiles the cluster's settings, excluding endpoints,
-// from the resource r if r has changed or the cluster has stopped waiting for
-// secrets.
+// updateCachedClusterSettings brings the compiler's cache entry for the named
+// cluster up to date and returns the entry. It recompiles the cluster's
+// settings, but not its endpoints, in two cases: the xDS resource r has
+// changed, or a wait for the cluster's TLS secrets has ended.
 func (g *configCompilation) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
 	raw, old := r.Serialized, g.clusters[name]
 	if old == nil {
@@ -120,9 +120,10 @@ func (g *configCompilation) updateCachedClusterSettings(name string, r Resource)
 	return g.storeCluster(name, raw, g.newestOrLastGoodCluster(old.settingsWithoutEndpoints, g.compileClusterSettings(name, raw)))
 }
 
-// compileClusterSettings compiles the serialized Cluster raw without its
-// endpoints. Clusters that differ only in [clusterSpecificFieldNumbers] share
-// one compilation of the remaining fields.
+// compileClusterSettings compiles the serialized xDS Cluster raw, except for
+// its endpoints. Many clusters differ only in a few fields such as the name
+// (see [clusterSpecificFieldNumbers]). The settings that such clusters have in
+// common are compiled only once.
 func (g *configCompilation) compileClusterSettings(name string, raw []byte) *compiledClusterSettings {
 	failed := func(err error) *compiledClusterSettings {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
@@ -160,17 +161,17 @@ func (g *configCompilation) compileClusterSettings(name string, raw []byte) *com
 	return b
 }
 
-// clusterSpecificFieldNumbers lists the fields of an xDS Cluster, such as its
-// name, that differ for every cluster. All other fields are often identical,
-// for example among Services without a DestinationRule, and are then compiled
-// only once.
+// clusterSpecificFieldNumbers lists the protobuf field numbers of the xDS
+// Cluster fields that differ from cluster to cluster, such as the name. The
+// remaining fields are often identical, for example for all Services without a
+// DestinationRule. The compiler compiles identical remaining fields only once.
 var clusterSpecificFieldNumbers = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
 	"load_assignment", "metadata")
 
-// compileSharedClusterSettings compiles the settings of the cluster c that many
-// clusters have in common, which are all fields except
-// [clusterSpecificFieldNumbers]. Any error makes the whole cluster fail closed,
-// and requests to it receive a 503.
+// compileCommonClusterFields compiles the fields of c that are often identical
+// across clusters, such as timeouts and load balancing. It skips per-cluster
+// fields such as the name (see [clusterSpecificFieldNumbers]). After any error,
+// the whole cluster fails closed, and requests to it get a 503.
 func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *compiledClusterSettings {
 	b := &compiledClusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
 	out := &b.clusterTemplate
@@ -227,9 +228,10 @@ func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *comp
 	return b
 }
 
-// withClusterSpecificFields completes the shared cluster settings b for the
-// cluster c. It returns a copy of b with the name of c and the other fields
-// listed in [clusterSpecificFieldNumbers] filled in.
+// copyForCluster returns a copy of b with the name, metadata and endpoint
+// source of the cluster c filled in. The receiver b holds only the settings
+// that many clusters have in common. See [clusterSpecificFieldNumbers] for the
+// fields that come from c.
 func (b *compiledClusterSettings) copyForCluster(c *clusterv3.Cluster) *compiledClusterSettings {
 	clone := *b
 	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),
@@ -274,8 +276,8 @@ func (b *compiledClusterSettings) setType(d *protoAnyDecoder, c *clusterv3.Clust
 	return nil
 }
 
-// setServiceMetadata records, for telemetry, the Service that istiod names in
-// the cluster metadata m.
+// setServiceNameForTelemetry records, for telemetry, the Service that istiod
+// names in the cluster metadata m.
 func (b *compiledClusterSettings) setServiceNameForTelemetry(m *corev3.Metadata) {
 	istio := m.GetFilterMetadata()["istio"].GetFields()
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {

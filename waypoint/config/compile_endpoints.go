@@ -153,13 +153,16 @@ func healthFromXDSStatus(h corev3.HealthStatus) compiled.Health {
 	return compiled.Healthy
 }
 
-// resolveEndpoint determines how ep is reached and records it in the cluster:
-//   - An internal listener that selects chains becomes the cluster's internal
-//     listener.
-//   - A tunnel forwarder whose destination depends on the tunnel makes it an
-//     original destination cluster.
-//   - A host name is added to the cluster's DNS names.
-//   - Any other endpoint is appended to the cluster's Endpoints.
+// resolveEndpoint adds the xDS endpoint lb to the cluster being compiled. The
+// argument ep is its partly compiled form. The effect depends on the endpoint's
+// address:
+//
+//   - An internal listener with its own filter chains becomes the cluster's
+//     destination.
+//   - An internal listener that opens a CONNECT tunnel, without a fixed
+//     destination, makes the cluster an original destination cluster.
+//   - A host name is added to the names that the cluster resolves with DNS.
+//   - Any other address is appended to the cluster's Endpoints.
 func (l *endpointBuilder) resolveEndpoint(ep *compiled.Endpoint, lb *endpointv3.LbEndpoint) error {
 	t := l.clusterSettings.socketForEndpoint(lb)
 	if t.configErr != nil {
@@ -231,10 +234,11 @@ func (l *endpointBuilder) addHBONEEndpoint(
 	return nil
 }
 
-// forwardToOriginalDst returns the dialing settings for a cluster whose only
-// endpoint is an internal listener and has no destination address, such as
-// Istio's "encap" cluster. The listener p tunnels each connection to the
-// original destination of the client's request.
+// forwardToOriginalDst returns the settings for a cluster that tunnels each
+// connection to the client's original destination, such as Istio's "encap"
+// cluster. The only endpoint of such a cluster is the internal listener p,
+// which opens the CONNECT tunnel. The argument t is the cluster's transport
+// socket.
 func forwardToOriginalDst(p *tunnelingListener, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
 		h, err := p.computeConnectionLayers(internalConnectionAttributes{

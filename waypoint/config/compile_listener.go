@@ -19,7 +19,7 @@ import (
 
 // A compiledListener is a compiled xDS Listener with its filter chains. An
 // internal listener that only sends connections into a CONNECT tunnel has a
-// [tunnelForwarder] instead of chains.
+// [tunnelingListener] instead of chains.
 type compiledListener struct {
 	serializedProtoChunks [][]byte // the serialized Listener
 	chains                []*compiledFilterChain
@@ -40,9 +40,10 @@ type compiledListener struct {
 	wasPreviouslyValid bool // an earlier version did not fail closed
 }
 
-// configErr returns the reason why the listener as a whole fails closed, or
-// nil. It ignores errors in individual filter chains, and errors in the cluster
-// to which a tunneling listener forwards.
+// configErr returns the configuration error that makes the whole listener fail
+// closed, or nil if there is none. Errors in individual filter chains are not
+// included. For a listener that opens CONNECT tunnels, errors in its upstream
+// cluster are not included either.
 func (l *compiledListener) configErr() error {
 	switch {
 	case l.tunnelingBeforeClusterLookup != nil:
@@ -99,9 +100,9 @@ type listenerCompiler struct {
 	result, previousListener *compiledListener
 }
 
-// tryCompileTunnelForwarder compiles a listener with a single filter chain as a
-// [tunnelForwarder], an internal listener that sends every connection into a
-// CONNECT tunnel. It returns false if the listener is of another kind.
+// compileIfTunnelingListener compiles a listener with a single filter chain as
+// a [tunnelingListener], an internal listener that sends every connection into
+// a CONNECT tunnel. It returns false if the listener is of another kind.
 func (c *listenerCompiler) compileIfTunnelingListener(chain *serializedFilterChain) bool {
 	fc, err := decodeChain(chain.messageBytes())
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.protoAnyDecoder) {

@@ -9,11 +9,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// TestEveryCompiledSettingIsUsed verifies that supported xDS settings are not
-// compiled and then ignored. The field support table, fields.txt, names the Go
-// struct field in which each setting is stored, and that field must be read
-// outside package config. A name that follows " + " in the table must also be
-// read outside its own package. An assignment does not count as a read.
+// TestEveryCompiledXDSSettingIsReadAtRuntime verifies that the proxy actually
+// uses each xDS setting that it compiles.
+//
+// For each supported xDS field, the file fields.txt names the Go struct field
+// that stores the setting. Some code outside package config must read that Go
+// field, and assignments do not count. If the entry has the form "a + b", b
+// must also be used outside its own package.
 func TestEveryCompiledXDSSettingIsReadAtRuntime(t *testing.T) {
 	l := getPackageIndex(t)
 	read := func(where string, hook bool) bool {

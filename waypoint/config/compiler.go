@@ -40,8 +40,8 @@ type Options struct {
 	// EnableFilterChainWarming makes a chain wait for resources that have not
 	// arrived yet. If it is false, such a chain fails closed immediately.
 	EnableFilterChainWarming bool
-	// Baggage describes this proxy to upstream proxies when a filter is
-	// configured to send it. See peermetadata.Baggage.
+	// LocalPeerBaggageHeader describes this proxy to upstream proxies when a
+	// filter is configured to send it. See peermetadata.Baggage.
 	LocalPeerBaggageHeader string
 }
 
@@ -84,7 +84,7 @@ func New(o Options) *Compiler {
 	}
 }
 
-// ResourceChanges maps a type URL to the names of the resources that were
+// ChangedResourceNames maps a type URL to the names of the resources that were
 // added, changed or removed.
 type ChangedResourceNames map[string][]string
 
@@ -100,7 +100,7 @@ func (c ChangedResourceNames) Len() int {
 // Compile compiles the xDS resources res, and returns the resulting Config and
 // a report of unsupported settings. It never fails; a listener, filter chain or
 // cluster that cannot be compiled fails closed instead. Compile examines every
-// resource to detect changes. [Compiler.CompileChanged] avoids that cost.
+// resource to detect changes. [Compiler.CompileIncrementally] avoids that cost.
 func (c *Compiler) Compile(res Resources) (*compiled.Config, *UnsupportedConfigReport) {
 	all := ChangedResourceNames{ // all current and previous resources
 		TypeListener: slices.AppendSeq(slices.Collect(maps.Keys(res.Listeners)), maps.Keys(c.listeners)),
@@ -109,8 +109,9 @@ func (c *Compiler) Compile(res Resources) (*compiled.Config, *UnsupportedConfigR
 	return c.CompileIncrementally(res, all), c.Report()
 }
 
-// CompileChanged is like [Compiler.Compile], but examines only the resources in
-// changed. All other resources must be the same as in the previous compilation.
+// CompileIncrementally is like [Compiler.Compile], but examines only the
+// resources in changed. All other resources must be the same as in the previous
+// compilation.
 func (c *Compiler) CompileIncrementally(res Resources, changed ChangedResourceNames) *compiled.Config {
 	g := c.newResourceGraph(&res)
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
@@ -138,12 +139,12 @@ func (c *Compiler) CompileIncrementally(res Resources, changed ChangedResourceNa
 	return p
 }
 
-// PossiblyChangedClusters returns the names of the clusters that the last
+// RecompiledClusterNames returns the names of the clusters that the last
 // compilation may have added, changed or removed. All other clusters are the
 // same as in the previous Config.
 func (c *Compiler) RecompiledClusterNames() []string { return c.changedClusterNames }
 
-// A resourceGraph holds the state of one compilation: the resources, which
+// A configCompilation holds the state of one compilation: the resources, which
 // refer to one another by name, and the references resolved so far.
 type configCompilation struct {
 	*Compiler

@@ -39,12 +39,13 @@ type decodedAny struct {
 	Message proto.Message
 }
 
-// An anyDecoder decodes protobuf Any messages and caches the results while one
-// filter chain, listener or cluster is compiled. The compiler and the code that
-// reports unsupported fields therefore see the same decoded messages.
+// A protoAnyDecoder decodes protobuf Any messages and caches the results. One
+// decoder is used for the compilation of one filter chain, listener or cluster.
+// The cache ensures that the later search for unsupported fields examines the
+// same messages that the compiler used.
 type protoAnyDecoder struct {
 	cache map[*anypb.Any]decodedAny
-	// excludedFromFieldUsage holds the Anys that the field counter must skip,
+	// skipWhenCountingFields holds the Anys that the field counter must skip,
 	// because their content is counted separately.
 	skipWhenCountingFields map[*anypb.Any]bool
 }
@@ -53,8 +54,8 @@ func newAnyDecoder() *protoAnyDecoder {
 	return &protoAnyDecoder{cache: map[*anypb.Any]decodedAny{}, skipWhenCountingFields: map[*anypb.Any]bool{}}
 }
 
-// excludeFromFieldUsage excludes the given Any when the xDS fields in use are
-// counted for the report of unsupported configuration.
+// excludeFromXDSFieldCounts marks the Any message a so that the search for
+// unsupported xDS fields skips its contents.
 func (d *protoAnyDecoder) excludeFromXDSFieldCounts(a *anypb.Any) { d.skipWhenCountingFields[a] = true }
 
 // unpack decodes the given Any, unwrapping a TypedStruct, and caches the
@@ -95,11 +96,13 @@ func decodeAny(a *anypb.Any) (decodedAny, error) {
 	return e, nil
 }
 
-// decodeTypedStruct converts the value of a TypedStruct into the message type
-// that typeURL names, as Envoy does. It returns the Struct unconverted in two
-// cases: if that type is not compiled into the binary, or if the field support
-// table (fields.txt) lists the type as a struct. The second rule keeps the
-// meaning of a configuration independent of which Go packages are linked in.
+// decodeTypedStruct converts value, the contents of an xDS TypedStruct, to the
+// protobuf message type named by typeURL, as Envoy does.
+//
+// The Struct is returned unconverted if the message type is not linked into the
+// binary. It is also returned unconverted if fields.txt, the table of supported
+// xDS fields, lists the type as "struct:". That entry ensures that linking in
+// another Go package cannot change how a configuration is interpreted.
 func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, error) {
 	e := decodedAny{TypeName: messageNameFromURL(typeURL)}
 	if value == nil {
@@ -125,9 +128,9 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 // messageNameFromURL returns the message name of a type URL.
 func messageNameFromURL(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
 
-// decodeAs decodes the given Any and returns its message, which must be of type
-// T. If the Any is nil, it returns the last argument, which should be an empty
-// T.
+// decodeAs decodes the Any message a as a T. It returns an error if a holds
+// another type. The argument want should be an empty T, and is returned if a is
+// nil.
 func decodeAs[T proto.Message](d *protoAnyDecoder, a *anypb.Any, want T) (T, error) {
 	if a == nil {
 		return want, nil

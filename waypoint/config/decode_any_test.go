@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// TestTypedStructIgnoresLinkedMessageType verifies that a filter configured by
-// a Struct receives a Struct even if a message of the same name is linked in.
-// go-control-plane's contrib packages, which istiod links, define such a
-// message.
+// TestTypedStructStaysStructEvenIfProtoTypeIsRegistered verifies that a filter
+// configured by a Struct receives a Struct even if a message of the same name
+// is linked in. go-control-plane's contrib packages, which istiod links, define
+// such a message.
 func TestTypedStructStaysStructEvenIfProtoTypeIsRegistered(t *testing.T) {
 	const name = "envoy.tcp.metadataexchange.config.MetadataExchange"
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{

@@ -58,9 +58,10 @@ func (c *filterChainCompiler) compileWithMatcher(
 	return f, nil
 }
 
-// filterTypeString returns the type name to record for an HTTP filter with the
-// configuration e. The compiler stores it in c.configTypeByFilterName, and
-// later uses it to compile the filter's per-route configuration.
+// filterTypeString returns the protobuf type name of the HTTP filter
+// configuration e. For a filter wrapped in ExtensionWithMatcher, it returns the
+// inner type's name with a prefix. The compiler later uses the name to decide
+// how to compile the filter's per-route configuration.
 func (c *filterChainCompiler) filterTypeString(e decodedAny) string {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {
@@ -137,8 +138,8 @@ func (c *filterChainCompiler) compileExecuteAction(
 	return action, nil
 }
 
-// appendInnerFilter compiles a filter inside an ExtensionWithMatcher and
-// appends it to list, unless it has no effect.
+// appendFilterNestedInMatcher compiles a filter inside an ExtensionWithMatcher
+// and appends it to list, unless it has no effect.
 func (c *filterChainCompiler) appendFilterNestedInMatcher(
 	list []filter.HTTPFilter, name string, packed *anypb.Any, h *compiled.HTTPManager,
 ) ([]filter.HTTPFilter, error) {

@@ -20,8 +20,8 @@ import (
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 )
 
-// A compiledChain is a compiled filter chain, together with the state needed to
-// reuse it and to report on it.
+// A compiledFilterChain is a compiled filter chain, together with the state
+// needed to reuse it and to report on it.
 type compiledFilterChain struct {
 	// The first fields are read for each of up to 10,000 chains on every push,
 	// so they are kept adjacent.
@@ -30,7 +30,7 @@ type compiledFilterChain struct {
 	serializedChain     []byte
 	dependencies        resourceDependencies // the ECDS and RDS resources it uses
 	runtimeChain        *compiled.Chain
-	hasErrorsOrWarnings bool // see [subresourceStatus.hasProblems]
+	hasErrorsOrWarnings bool // see [configCompileStatus.hasErrorsOrWarnings]
 
 	name                string
 	tls                 *compiled.ServerTLS
@@ -50,29 +50,29 @@ type compiledFilterChain struct {
 	warmingState       *chainWarmingState         // non-nil while it waits for pendingResources
 }
 
-// A chainCompiler holds the state for compiling one filter chain.
+// A filterChainCompiler holds the state for compiling one filter chain.
 type filterChainCompiler struct {
 	*protoAnyDecoder
 	dependencyRecorder *dependencyRecorder
 	chainBeingBuilt    *compiledFilterChain
 	errs               []error
-	// referencedConfigMessages holds messages from other resources whose fields
+	// referencedXDSMessages holds messages from other resources whose fields
 	// are counted as part of this chain.
 	referencedXDSMessages []proto.Message
-	// sniForwardProxyPort is the port of the sni_dynamic_forward_proxy filter,
-	// or 0 if the chain has none.
+	// sniDynamicForwardProxyPort is the port of the sni_dynamic_forward_proxy
+	// filter, or 0 if the chain has none.
 	sniDynamicForwardProxyPort uint16
 	// configTypeByFilterName maps the name of each HTTP filter to its
 	// configuration type, for compiling per-route configuration.
 	configTypeByFilterName map[string]string
 	// disabledFilters names the filters that run only where a route enables
-	// them. routeToggledFilters names the filters that some route enables or
+	// them. filtersToggledByRoutes names the filters that some route enables or
 	// disables.
 	disabledFilters        []string
 	filtersToggledByRoutes map[string]bool
-	// recheckPlanEntries has one element for each compiled HTTP filter.
+	// filterRecheckInfos has one element for each compiled HTTP filter.
 	filterRecheckInfos []filterRecheckInfo
-	// perRouteFilterNames holds the names of the filters that a route
+	// filtersWithPerRouteConfig holds the names of the filters that a route
 	// configures.
 	filtersWithPerRouteConfig map[string]bool
 }
@@ -138,7 +138,8 @@ func (g *configCompilation) compileChain(fc *listenerv3.FilterChain) *compiledFi
 func (c *compiledFilterChain) failClosed(err error) {
 	c.runtimeChain.ConfigErr, c.runtimeChain.TCP, c.runtimeChain.NetworkFilters, c.runtimeChain.NetworkPlan = err,
 		nil, nil, nil
-	// The manager is this chain's own copy; see [chainCompiler.compileHCM].
+	// The manager is this chain's own copy; see
+	// [filterChainCompiler.compileHCM].
 	if h := c.runtimeChain.HTTP; h != nil {
 		h.Filters, h.RecheckPlan, h.Routes = nil, nil, nil
 	}
@@ -166,10 +167,11 @@ func (c *filterChainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 	}
 }
 
-// rejectProtocolFilterMetadataUse makes the filter chain fail closed if a
-// network filter reads the dynamic metadata of a preceding ZooKeeper or MongoDB
-// proxy filter. gowaypoint does not parse those protocols, so a DENY rule on
-// that metadata would never match.
+// failIfReadsMongoOrZKMetadata makes the filter chain fail closed if a network
+// filter in fs reads dynamic metadata from an earlier zookeeper_proxy or
+// mongo_proxy filter. gowaypoint does not parse those protocols and never sets
+// that metadata. A DENY rule that depends on the metadata would therefore never
+// match.
 func (c *filterChainCompiler) failIfReadsMongoOrZKMetadata(fs []*listenerv3.Filter) {
 	for i, f := range fs {
 		var namespace string
@@ -229,8 +231,9 @@ func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, 
 	return c.compileNetworkFilter(f.GetName(), where, e, packed)
 }
 
-// compileNetworkFilter compiles a non-terminal network filter and appends it to
-// the chain.
+// compileNetworkFilter compiles a network filter that precedes the chain's
+// final filter, such as RBAC, and appends it to the chain. The arguments e and
+// packed are the filter's configuration in decoded and serialized form.
 func (c *filterChainCompiler) compileNetworkFilter(name, where string, e decodedAny, packed *anypb.Any) error {
 	k := c.dependencyRecorder.opt.FilterRegistry.Network[e.TypeName]
 	if k.New == nil && canSkipUnimplementedFilter(e.TypeName) {

@@ -10,20 +10,21 @@ import (
 
 const typeHCM = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 
-// hcmRouteFieldNumbers are the http_connection_manager fields that differ
-// between Services. istiod gives all Services on a port the same filters,
-// tracing and options, unless a policy targets one of them.
+// hcmRouteFieldNumbers lists the protobuf field numbers of the
+// HttpConnectionManager fields that hold routes. Usually only these fields
+// differ between Services. istiod gives all Services on a port the same
+// filters, tracing and options, unless a policy targets one Service.
 var hcmRouteFieldNumbers = protoFieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
 
-// A sharedCompileCache avoids compiling the same settings repeatedly within one
-// compilation. It holds the HTTP connection manager and cluster settings that
-// several filter chains or clusters have in common, keyed by their serialized
-// bytes. Each compilation starts with an empty cache, so no entry outlives the
-// chains and clusters that use it.
+// A commonSettingsCache avoids compiling the same settings repeatedly within
+// one compilation. It holds the HTTP connection manager and cluster settings
+// that several filter chains or clusters have in common, keyed by their
+// serialized bytes. Each compilation starts with an empty cache, so no entry
+// outlives the chains and clusters that use it.
 type commonSettingsCache struct {
-	// hcmCompilers holds each distinct http_connection_manager, compiled
-	// without its routes. All chains with that manager share its filters,
-	// loggers and tracer.
+	// compiledHCMsByConfig holds each distinct http_connection_manager,
+	// compiled without its routes. All chains with that manager share its
+	// filters, loggers and tracer.
 	compiledHCMsByConfig map[string]*filterChainCompiler
 	clusters             map[string]*compiledClusterSettings
 	protoFieldSplitter
@@ -33,10 +34,10 @@ func newSharedCompileCache() *commonSettingsCache {
 	return &commonSettingsCache{compiledHCMsByConfig: map[string]*filterChainCompiler{}, clusters: map[string]*compiledClusterSettings{}}
 }
 
-// compileHCM compiles the serialized http_connection_manager raw for the
-// current filter chain. Chains with the same settings share the compilation of
-// everything except the routes. Each chain gets a copy of that result with its
-// own routes added.
+// compileHCM compiles the serialized HttpConnectionManager raw into the current
+// filter chain. Many chains differ only in their routes, so all other settings
+// are compiled once and cached. Each chain gets a copy of the cached result,
+// plus its own routes.
 func (c *filterChainCompiler) compileHCM(raw []byte) {
 	routeBytes, rest, err := c.dependencyRecorder.commonSettingsCache.extractFieldsByNumber(raw, hcmRouteFieldNumbers)
 	if err != nil {
@@ -73,10 +74,10 @@ func (c *filterChainCompiler) compileHCM(raw []byte) {
 	c.referencedXDSMessages = append(c.referencedXDSMessages, routes)
 }
 
-// compileSharedHCM compiles a serialized http_connection_manager that has no
-// routes, so that several filter chains can share the result. It returns a new
-// chainCompiler that holds the compiled manager, its errors and notes, and the
-// counts of the xDS fields that it sets.
+// compileHCMWithoutRoutes compiles raw, a serialized HttpConnectionManager with
+// the routes removed. Several filter chains can share the result. The result is
+// a new filterChainCompiler that holds the compiled settings, any errors and
+// warnings, and a count of the xDS fields that are set.
 func (c *filterChainCompiler) compileHCMWithoutRoutes(raw []byte) *filterChainCompiler {
 	x := &filterChainCompiler{
 		protoAnyDecoder: newAnyDecoder(), dependencyRecorder: &dependencyRecorder{configCompilation: c.dependencyRecorder.configCompilation},

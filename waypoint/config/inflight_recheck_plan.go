@@ -16,8 +16,10 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 )
 
-// A filterRecheckRole specifies how a change to a filter affects in-flight
-// requests. See package recheck.
+// A filterAccessControlRole classifies a filter by its effect on access: the
+// filter can deny requests, can change request attributes that later filters
+// read, or does neither. When a push changes the filter, the class determines
+// whether in-flight requests are affected. See package recheck.
 type filterAccessControlRole uint8
 
 const (
@@ -34,8 +36,11 @@ const (
 	filterRolePassive
 )
 
-// recheckRoleForType returns the role of a filter by the type of its
-// configuration.
+// accessControlRoleOfFilterType classifies the filter with the given protobuf
+// configuration type. The filter either can deny requests, changes request
+// attributes, or has no effect on access. An unlisted type is assumed to deny
+// requests. The class determines whether a change to the filter affects
+// in-flight requests.
 func accessControlRoleOfFilterType(configType string) filterAccessControlRole {
 	switch configType {
 	case "envoy.extensions.filters.http.decompressor.v3.Decompressor",
@@ -70,18 +75,22 @@ func accessControlRoleOfFilterType(configType string) filterAccessControlRole {
 	return filterRoleAccessControl
 }
 
-// A recheckPlanEntry describes one compiled filter for a
-// [recheck.AccessFilters], which determines how a configuration change affects
-// in-flight requests.
+// A filterRecheckInfo holds the facts about one filter that decide whether
+// in-flight requests may continue after a configuration change. These include a
+// hash of the filter's configuration, and whether the filter can deny or modify
+// requests. The entries of a chain are collected in a
+// [recheck.AccessControlFilters].
 type filterRecheckInfo struct {
 	filterConfigHash  recheck.FilterConfigHash
 	accessControlRole filterAccessControlRole
 	rbacPolicy        filter.ReevaluablePolicy // nil unless the filter can be evaluated again
 }
 
-// newRecheckPlanEntry returns the recheck plan entry for the filter f, which
-// was compiled from the decoded configuration e. The argument packed is the
-// serialized form of e.
+// newFilterRecheckInfo classifies the filter f by whether it can deny or modify
+// requests, and hashes its configuration if it can. After a push, the proxy
+// uses the result to decide whether in-flight requests may continue. The
+// arguments e and packed are the filter's configuration in decoded and
+// serialized form.
 func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterRecheckInfo {
 	entry := filterRecheckInfo{accessControlRole: accessControlRoleOfFilterType(e.TypeName)}
 	if _, ok := f.(filter.NeverDeniesAccess); ok {
@@ -108,10 +117,10 @@ func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterRecheckI
 	return entry
 }
 
-// addToPlan adds the filter to p, the list of filters that in-flight requests
-// are compared against after a configuration change. It reports whether the
-// filter is one that can reject or modify requests, as opposed to a passive
-// one.
+// addToAccessFilters adds the filter that e describes to p. After a
+// configuration change, the proxy compares the old and new p to decide whether
+// in-flight requests may continue. The result is true if the filter was added
+// as one that can reject requests or change their attributes.
 func (e filterRecheckInfo) addToAccessFilters(p *recheck.AccessControlFilters) (isStage bool) {
 	if e.rbacPolicy != nil {
 		p.AddRBACFilter(e.filterConfigHash, e.rbacPolicy)
@@ -126,15 +135,16 @@ func (e filterRecheckInfo) addToAccessFilters(p *recheck.AccessControlFilters) (
 	return e.accessControlRole != filterRolePassive
 }
 
-// addRoutesToRecheckPlan adds per-route filter settings to h.RecheckPlan, the
-// list of filters that decides whether in-flight requests may continue after a
-// configuration push. It does nothing unless a route configures or disables a
-// filter. It must run before applyPerRouteFilterToggles replaces the filters.
+// addRouteConfigToAccessFilters makes changes to per-route filter settings
+// apply to in-flight requests. It includes those settings in h.RecheckPlan, the
+// list of filters that is compared before and after a push. It does nothing
+// unless a route configures or disables a filter. It must run before
+// applyPerRouteFilterToggles replaces the filters.
 //
-// An in-flight request is not routed again after a push, so a change to a
-// filter's per-route settings counts as a change to the filter. For the same
-// reason, an RBAC filter with per-route settings cannot be evaluated again, and
-// is treated like any other access control filter.
+// The proxy does not route an in-flight request again after a push. Any change
+// to a filter's per-route settings therefore counts as a change to the whole
+// filter. For the same reason, an RBAC filter with per-route settings is not
+// evaluated again, and is treated like any other access control filter.
 func (c *filterChainCompiler) addRouteConfigToAccessFilters(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
 	if len(c.disabledFilters) == 0 && len(c.filtersWithPerRouteConfig) == 0 {
 		return
@@ -156,11 +166,12 @@ func (c *filterChainCompiler) addRouteConfigToAccessFilters(h *compiled.HTTPMana
 	}
 }
 
-// filterKeyWithPerRouteConfig returns a hash that identifies the named filter's
-// whole configuration, so that a change to it can be detected. It combines key,
-// the hash of the filter's own configuration, with the filter's per-route
-// settings in rc and the conditions of those routes. Routes that do not mention
-// the filter do not affect the result.
+// hashFilterAndPerRouteConfig returns a hash of the named filter's
+// configuration including its per-route settings, for detecting changes. The
+// argument key is the hash without per-route settings, and off is true if the
+// filter is disabled by default. The hash covers each route in rc that
+// configures the filter, including the route's match conditions. Other routes
+// do not affect it.
 func hashFilterAndPerRouteConfig(
 	key recheck.FilterConfigHash, name string, off bool, rc *routev3.RouteConfiguration,
 ) recheck.FilterConfigHash {

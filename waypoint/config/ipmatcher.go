@@ -97,8 +97,9 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 	return prefixMatches, failed
 }
 
-// reuseOrCompileRange returns the compiled form of the serialized range raw. It
-// reuses the previous compilation's result if that is still correct.
+// compileIPRangeCached compiles raw, one serialized entry of an IP matcher that
+// maps CIDR ranges to filter chains. If the entry and the chains that it refers
+// to are unchanged since the previous push, the previous result is reused.
 func (m *matcherCompiler) compileIPRangeCached(raw []byte) *compiledIPRange {
 	r := m.prevIPRanges.findByKey(raw)
 	if r == nil || !m.stillSelectsSameChains(r) {
@@ -109,8 +110,9 @@ func (m *matcherCompiler) compileIPRangeCached(raw []byte) *compiledIPRange {
 	return r
 }
 
-// chainRefsUnchanged reports whether the chain names in r still resolve to the
-// same chains.
+// stillSelectsSameChains reports whether the IP matcher entry r, compiled for
+// an earlier push, can be reused. That is the case if each filter chain name in
+// r still refers to the same compiled chain.
 func (m *matcherCompiler) stillSelectsSameChains(r *compiledIPRange) bool {
 	for _, l := range r.chainRefs {
 		// If the chain is still in the listener and names are unique, its name
@@ -147,9 +149,11 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	return r
 }
 
-// buildExactAddressTable is the fast path of [buildAddressTable] for single
-// addresses, which istiod sends for Services. It returns nil if prefixMatches
-// contains a wider prefix or a duplicate address.
+// buildExactAddressTable builds the table that selects filter chains by
+// destination IP address, for the common case that each prefix is a single
+// address. istiod sends such prefixes for Services. If prefixMatches has a
+// wider prefix or a duplicate address, the result is nil, and
+// [buildAddressTable] handles the general case.
 func buildExactAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	out := compiled.NewAddressTable(len(prefixMatches))
 	for _, r := range prefixMatches {
@@ -161,9 +165,9 @@ func buildExactAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.
 }
 
 // buildAddressTable builds the table that selects filter chains by destination
-// IP address. If the entry for a prefix selects no chain, the lookup falls back
-// to the shorter, non-exclusive prefixes that contain it, and finally to the
-// argument fallback.
+// IP address, using the longest matching prefix. If that prefix selects no
+// chain, the lookup tries the shorter matching prefixes, except those with the
+// xDS field exclusive set. The argument fallback is tried last.
 func buildAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	if out := buildExactAddressTable(prefixMatches, fallback); out != nil {
 		return out

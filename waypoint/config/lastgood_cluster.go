@@ -30,26 +30,26 @@ import (
 // (initial_fetch_timeout).
 const secretWaitTimeout = 15 * time.Second
 
-// lastGoodClusterState records why a cluster uses its last good version instead
-// of the newest one.
+// clusterVersionFallback records why a cluster uses its last good version
+// instead of the newest one.
 type clusterVersionFallback struct {
 	newestVersionErr       error
 	secretsOfActiveVersion []SecretRef // needed by the active version
 	// awaitedSecrets is set if the newest version is valid and becomes active
 	// once these secrets arrive.
 	awaitedSecrets []SecretRef
-	// secretWaitDeadline is when the newest version becomes active even without
+	// tlsSecretsDeadline is when the newest version becomes active even without
 	// its secrets. Zero means never.
 	tlsSecretsDeadline time.Time
 }
 
-// isSecretWaitExpired reports whether the cluster has waited too long for its
-// TLS secrets. Its newest version then becomes active without them.
+// timedOutWaitingForSecrets reports whether the cluster has waited too long for
+// its TLS secrets. Its newest version then becomes active without them.
 func (h *clusterVersionFallback) timedOutWaitingForSecrets() bool {
 	return !h.tlsSecretsDeadline.IsZero() && !time.Now().Before(h.tlsSecretsDeadline)
 }
 
-// selectClusterVersion decides which version of a cluster to activate. It
+// newestOrLastGoodCluster decides which version of a cluster to activate. It
 // normally returns the newest version, b. It keeps the previous version if that
 // one is usable and b is unsupported or is missing TLS secrets.
 func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledClusterSettings) *compiledClusterSettings {
@@ -91,9 +91,9 @@ func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledCluster
 	return &out
 }
 
-// copySecuritySettingsFrom replaces the upstream security settings of b with
-// those of newest. It returns false if the settings of newest could not be
-// compiled.
+// copySecuritySettingsFrom copies the upstream TLS, SNI and PROXY protocol
+// settings from newest, the latest version of a cluster, into b. It returns
+// false and leaves b unchanged if those settings failed to compile in newest.
 func (b *compiledClusterSettings) copySecuritySettingsFrom(newest *compiledClusterSettings) bool {
 	if newest.securitySettingsFailedToCompile {
 		return false
@@ -142,8 +142,8 @@ func (b *compiledClusterSettings) securitySettingsKey() string {
 	return s.String()
 }
 
-// activeSecrets returns the secrets that the active version of the cluster
-// needs.
+// secretsOfActiveVersion returns the secrets that the active version of the
+// cluster needs.
 func (b *compiledClusterSettings) secretsOfActiveVersion() []SecretRef {
 	if b.lastGoodFallback != nil {
 		return b.lastGoodFallback.secretsOfActiveVersion

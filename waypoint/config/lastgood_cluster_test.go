@@ -196,9 +196,10 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 	})
 }
 
-// innermostTLSSecretNames returns the names of the TLS secrets that the
-// innermost connection layer of the sample cluster's first endpoint needs. It
-// returns nil if that layer is not TLS.
+// firstEndpointTLSSecretNames returns the names of the secrets used for TLS to
+// the first endpoint of the helloworld test cluster in p. It ignores the TLS of
+// an enclosing HBONE tunnel, and returns nil if the connection to the endpoint
+// itself has no TLS.
 func firstEndpointTLSSecretNames(p *compiled.Config) []string {
 	hops := p.Clusters[helloworldClusterName].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {
@@ -207,9 +208,10 @@ func firstEndpointTLSSecretNames(p *compiled.Config) []string {
 	return nil
 }
 
-// TestSecretWaitTimesOut verifies that a change of security settings waits for
-// its secret only as long as Envoy would. If only the client certificate
-// changes, the old certificate stays in use without a deadline.
+// TestSecretWaitTimesOut tests a cluster update whose new TLS settings need a
+// secret that never arrives. The update must take effect after the same timeout
+// as in Envoy. If the update changes only the client certificate, there is no
+// timeout, and the old certificate stays in use.
 func TestSecretWaitTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := fakeOptions()
@@ -254,8 +256,8 @@ func TestSecretWaitTimesOut(t *testing.T) {
 	})
 }
 
-// TestLastGoodClusterUsesNewestTLS verifies that a cluster that keeps its last
-// good version still adopts the newest security settings.
+// TestClusterKeptAtOldVersionStillGetsNewTLSSettings verifies that a cluster
+// that keeps its last good version still adopts the newest security settings.
 func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 	c, res := New(fakeOptions()), loadSampleResources(t)
 	c.Compile(res)

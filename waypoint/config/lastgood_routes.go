@@ -34,9 +34,11 @@ import (
 // A cluster keeps its previous version while its newest version is unsupported.
 // See lastgood_cluster.go.
 
-// applyRouteFallbackAndWarming completes the newly compiled filter chain ch: it
-// falls back to the last valid routes if necessary, and starts warming. The
-// argument last is the previous version of the chain, or nil.
+// fallBackToLastGoodRoutesAndWarm performs the last two steps for the newly
+// compiled filter chain ch. If ch is invalid, it tries to keep serving with the
+// last valid routes. If ch needs a resource that has not arrived, it marks ch
+// as waiting (warming). The argument last is the previous version of the chain,
+// or nil.
 func (g *configCompilation) fallBackToLastGoodRoutesAndWarm(ch, last *compiledFilterChain) {
 	if last != nil {
 		if ch.failedValidation {
@@ -54,14 +56,16 @@ func (g *configCompilation) fallBackToLastGoodRoutesAndWarm(ch, last *compiledFi
 // invalid.
 type lastGoodRoutes struct {
 	config *routev3.RouteConfiguration
-	// fallbackReason is why the last valid routes are in use. It is nil if they
-	// are not, and the chain fails closed.
+	// newestRoutesErr is why the last valid routes are in use. It is nil if
+	// they are not, and the chain fails closed.
 	newestRoutesErr error
 }
 
-// applyLastGoodRoutes recompiles the invalid filter chain ch with its last
-// valid routes, if that is safe. The argument last is the previous chain with
-// the same name.
+// applyLastGoodRoutes tries to repair the invalid filter chain ch by
+// recompiling it with its last valid routes. It leaves ch invalid if the error
+// is outside the routes, or if the new routes have changes that
+// [configCompilation.revertInvalidRoutes] cannot undo. The argument last is the
+// previous chain with the same name.
 func (g *configCompilation) applyLastGoodRoutes(ch, last *compiledFilterChain) {
 	good := last.lastGoodRoutes.routeConfigOrNil()
 	if !last.failedValidation {
@@ -116,13 +120,16 @@ func decodeChainAndHCM(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnec
 	return fc, m
 }
 
-// revertInvalidRoutes tries to build a safe route configuration from a new one
-// that has invalid routes. If an invalid route differs from a route in the old
-// configuration only in its match, the old route is used. If an invalid route
-// is new and only forwards requests, it is dropped.
+// revertInvalidRoutes returns a copy of the new route configuration with its
+// invalid routes undone:
 //
-// The result may differ from the old configuration only by added routes with
-// direct responses. If that is not possible, revertInvalidRoutes returns nil.
+//   - If only the match of a route changed and became invalid, the old route is
+//     restored.
+//   - If an added route is invalid and only forwards requests, it is dropped.
+//
+// The result must equal the old configuration, apart from added routes that
+// send a direct response. If any other difference remains, revertInvalidRoutes
+// returns nil.
 func (g *configCompilation) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	if len(old.GetVirtualHosts()) != len(new.GetVirtualHosts()) {
 		return nil

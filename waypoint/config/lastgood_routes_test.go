@@ -53,8 +53,9 @@ func (p *pushSimulator) editHCM(chain string, change func(*hcmv3.HttpConnectionM
 	}
 }
 
-// compile validates and compiles the resources as a push does. It returns the
-// chains by name, and the report.
+// compile validates and compiles the simulator's current xDS resources, as the
+// proxy does after a push. It returns the compiled filter chains by name, and
+// the compiler's report of invalid or unsupported configuration.
 func (p *pushSimulator) compile() (map[string]*compiled.Chain, *UnsupportedConfigReport) {
 	p.t.Helper()
 	for name, r := range p.resources.Listeners {
@@ -125,11 +126,11 @@ func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
 	return r
 }
 
-// TestPushResultIsIndependentOfPreviousConfig verifies that a push produces the
-// same configuration as a new waypoint would, regardless of the previous one. A
-// filter that is not known to be harmless makes its Service fail closed, and an
-// unsupported route fails only the requests that match it. Other Services are
-// updated, and istiod is notified.
+// TestPushResultIsIndependentOfPreviousConfig verifies that a running waypoint
+// and a newly started one handle unsupported configuration in the same way. An
+// unsupported filter makes its Service fail closed, unless the filter is known
+// to be harmless. An unsupported route fails only the requests that match it.
+// The push still updates other Services, and istiod is notified of the error.
 func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 	typo := newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo"))
 	const none, some, all = "nobody is served", "a route refuses", "all are served"
@@ -201,11 +202,11 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 	}
 }
 
-// TestInvalidRouteKeepsLastGoodRoutes verifies that a route with an invalid
-// regular expression neither breaks working routes nor allows more requests.
-// The previous routes keep serving, together with new direct responses and new
-// policies. If anything else about the routes changed, the Service fails
-// closed, as it would in a new waypoint.
+// TestInvalidRouteKeepsLastGoodRoutes tests a push that contains a route with
+// an invalid regular expression. The previous routes must keep serving, and no
+// additional requests may be allowed. New direct responses and new policies in
+// the same push still apply. If the push changes the routes in any other way,
+// the Service must fail closed, as it would in a newly started waypoint.
 func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 	replaced := func(m *hcmv3.HttpConnectionManager) {
 		m.GetRouteConfig().VirtualHosts[0].Routes[0].Match = invalidRegexMatch

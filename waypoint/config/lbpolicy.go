@@ -73,9 +73,10 @@ func unsupportedLBPolicyWarning(field string, policy any) string {
 	return fmt.Sprintf("%s: %v is not supported; using LEAST_REQUEST", field, policy)
 }
 
-// compileLBPolicyList applies the first supported policy in p to lb, as Envoy
-// does. A skipped policy is reported in notes, because Envoy might support it.
-// nested is true if p is the endpoint picking policy of a wrr_locality policy.
+// compileLBPolicyList compiles the first supported load balancing policy in the
+// list p into lb, as Envoy does. It returns warnings about skipped policies,
+// because Envoy might have supported and used them. The argument nested is true
+// if p is the endpoint_picking_policy of a wrr_locality policy.
 func (d *protoAnyDecoder) compileLBPolicyList(
 	lb *compiled.LBConfig, p *clusterv3.LoadBalancingPolicy, nested bool,
 ) (notes []string) {

@@ -57,10 +57,10 @@ func (d *protoAnyDecoder) compileListenerFilter(out *compiled.InternalListener, 
 
 const numPorts = 1 << 16
 
-// disabledPorts returns the destination ports on which a listener filter is
-// disabled, which are those that match its filter_disabled predicate p. The
-// predicate's result can change only at the boundary of a port range, so it is
-// evaluated only there.
+// portsWithListenerFilterDisabled returns the set of destination ports that
+// match p, the filter_disabled predicate of a listener filter. Instead of
+// testing every port, it evaluates p only at the start and end of each port
+// range in p, because the result cannot change in between.
 func portsWithListenerFilterDisabled(p *listenerv3.ListenerFilterChainMatchPredicate) (out compiled.PortSet, err error) {
 	if p == nil {
 		return nil, nil

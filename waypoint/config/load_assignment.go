@@ -32,15 +32,15 @@ var (
 	lbEndpointDescriptor   = (&endpointv3.LbEndpoint{}).ProtoReflect().Descriptor()
 )
 
-// A lazyLoadAssignment is a ClusterLoadAssignment whose endpoints have not been
-// decoded. In the embedded message, each locality that has endpoints holds one
-// empty placeholder instead.
+// A lazyLoadAssignment is a partly decoded ClusterLoadAssignment. Its endpoints
+// stay in serialized form in the field endpoints. In the embedded message, a
+// single empty LbEndpoint replaces the endpoints of each locality that has any.
 type lazyLoadAssignment struct {
 	*endpointv3.ClusterLoadAssignment
 	endpoints []serializedLbEndpoint
 }
 
-// A serializedEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
+// A serializedLbEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
 type serializedLbEndpoint struct {
 	protoBytes              []byte
 	localityIndex           int
@@ -132,10 +132,10 @@ func sortByteRanges(b []byte, parts [][2]int) {
 	}
 }
 
-// takeLazyLoadAssignment returns the ClusterLoadAssignment in r with its
-// endpoints split off but not yet decoded. The first call reuses the result
-// that a [ResourceValidator] stored during validation, if any. Later calls
-// split the resource again.
+// splitLoadAssignment decodes the ClusterLoadAssignment in r, except for its
+// endpoints, which stay serialized. If a [ResourceValidator] has already done
+// this work, the first call returns that result and removes it from r. Later
+// calls decode the resource again.
 func (r Resource) splitLoadAssignment() (*lazyLoadAssignment, error) {
 	if r.lazyLoadAssignment != nil && r.lazyLoadAssignment.endpoints != nil {
 		a := *r.lazyLoadAssignment
@@ -146,8 +146,9 @@ func (r Resource) splitLoadAssignment() (*lazyLoadAssignment, error) {
 }
 
 // checkAssignment validates the serialized ClusterLoadAssignment raw and adds
-// errors to v. If the assignment is large and valid, checkAssignment returns it
-// with its endpoints split off but not decoded, for the compiler to reuse.
+// errors to v. For a large, valid resource, it returns the partly decoded
+// message, with the endpoints still serialized, so that the compiler need not
+// decode it again. Otherwise the first result is nil.
 func (c *ResourceValidator) checkAssignment(v *validationErrorCollector, name string, raw []byte) (*lazyLoadAssignment, error) {
 	if len(raw) >= largeLoadAssignmentThresholdBytes {
 		if a, err := splitLoadAssignment(raw); err == nil && c.isValidLoadAssignment(name, a) {
@@ -180,18 +181,20 @@ func (c *ResourceValidator) isValidLoadAssignment(name string, a *lazyLoadAssign
 	return len(v.errs) == 0
 }
 
-// A compiledEndpoint is the cached result of compiling one endpoint of a large
-// assignment.
+// A compiledEndpoint is a cache entry for one compiled endpoint of a large
+// ClusterLoadAssignment. The cache lets an EDS update recompile only the
+// endpoints that changed.
 type compiledEndpoint struct {
 	endpoint      *compiled.Endpoint // nil if an earlier endpoint has the same address
 	xdsFieldStats *xdsFieldSupportStats
 }
 
-// compileLargeAssignment fills the cluster out with the endpoints of a large
-// ClusterLoadAssignment, as [clusterSettings.compileEndpoints] does for a small
-// one. It reuses the endpoints of the previous assignment if the cluster and
-// the internal listeners they refer to are unchanged. It returns the xDS field
-// usage of the whole assignment.
+// compileLargeAssignment compiles the endpoints of the large
+// ClusterLoadAssignment a and stores them in the argument out. Unchanged
+// endpoints are reused from the previous push, unless the cluster or an
+// internal listener that they refer to has changed. The result counts the xDS
+// fields that a sets, for the report of unsupported configuration.
+// [clusterSettings.compileEndpoints] handles small resources.
 func (g *configCompilation) compileLargeAssignment(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
 ) (*xdsFieldSupportStats, error) {

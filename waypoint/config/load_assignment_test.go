@@ -56,9 +56,10 @@ func marshalResource(tb testing.TB, m proto.Message) Resource {
 	return Resource{Serialized: raw}
 }
 
-// TestLargeAssignmentRecompilesOnlyChangedEndpoints verifies that a push
-// recompiles only the endpoints that changed, in any order, and that the result
-// equals that of a new compiler.
+// TestLargeAssignmentRecompilesOnlyChangedEndpoints verifies that an update to
+// a large ClusterLoadAssignment recompiles only the changed endpoints, even if
+// the endpoints are reordered. The result must equal that of a compilation from
+// scratch.
 func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 	for _, push := range []struct {
 		name       string
@@ -130,8 +131,10 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 	}
 }
 
-// TestTunnelListenerChangeRecompilesEndpoints verifies that cached endpoints
-// are recompiled when the tunnel forwarder that produced their hops changes.
+// TestTunnelListenerChangeRecompilesEndpoints verifies that removing the
+// internal listener connect_originate invalidates the cached endpoints that
+// connect through it. Each of these endpoints must be recompiled and get a
+// configuration error.
 func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	res := loadSampleResources(t)
 	res.Endpoints[helloworldClusterName] = marshalResource(t, newLargeAssignment(t, 1000))

@@ -2,11 +2,13 @@ package config
 
 import "slices"
 
-// A prevVersionIndex looks up the compiled elements of a listener's previous
-// version, so that they can be reused. Filter chains are found by name, and IP
-// ranges by their serialized bytes. There may be 10,000 elements, and a push
-// usually preserves their order. Each lookup therefore tries the position after
-// the previous hit first, and a map is built only if that fails often.
+// A previousListenerIndex finds the compiled filter chains or IP ranges of a
+// listener from the previous push, so that the compiler can reuse them. The key
+// is the name for a filter chain, and the serialized bytes for an IP range.
+//
+// A listener may have 10,000 such elements, and a push usually keeps their
+// order. A lookup therefore first tries the element after the last one found. A
+// map is built only if that guess fails repeatedly.
 type previousListenerIndex[T any] struct {
 	elements             []*T
 	keyOf                func(*T) string
@@ -15,13 +17,13 @@ type previousListenerIndex[T any] struct {
 	positionByKey        map[string]int
 }
 
-// maxScansBeforeBuildingMap is the number of linear searches after which a
-// [prevVersionIndex] builds a map. That many searches take about as long as
-// building the map.
+// maxLinearSearchesBeforeIndexing is how many lookups a [previousListenerIndex]
+// performs by linear search before it switches to a map. Building the map costs
+// about as much as this number of linear searches.
 const maxLinearSearchesBeforeIndexing = 4
 
-// find returns an element of the previous version that has the given key, or
-// nil if there is none.
+// findByKey returns the filter chain or IP range with the given key that was
+// compiled for the previous push. It returns nil if there is none.
 func (e *previousListenerIndex[T]) findByKey(key []byte) *T {
 	has := func(part *T) bool { return e.keyOf(part) == string(key) }
 	at := e.nextExpectedPosition
@@ -39,8 +41,9 @@ func (e *previousListenerIndex[T]) findByKey(key []byte) *T {
 	return e.elements[at]
 }
 
-// positionsByKey returns a map from each key to the 1-based position of the
-// first element with that key. It builds the map on first use.
+// getOrBuildPositionMap returns a map from each key to its index in e.elements
+// plus one, so that 0 means not found. For a duplicate key, the first element
+// wins. The map is built on first use.
 func (e *previousListenerIndex[T]) getOrBuildPositionMap() map[string]int {
 	if e.positionByKey == nil {
 		e.positionByKey = make(map[string]int, len(e.elements))

@@ -50,8 +50,9 @@ func ForEachWireField(raw []byte, f func(WireField)) error {
 // message.
 type protoFieldSplitter struct{ selectedFields, remainingFields []byte }
 
-// split separates the fields of raw that have the given numbers from the rest,
-// preserving their order. The results are valid until the next call.
+// extractFieldsByNumber separates the fields of raw that have the given numbers
+// from the rest, preserving their order. The results are valid until the next
+// call.
 func (c *protoFieldSplitter) extractFieldsByNumber(raw []byte, numbers []protowire.Number) (selected, rest []byte, err error) {
 	c.selectedFields, c.remainingFields = c.selectedFields[:0], c.remainingFields[:0]
 	err = ForEachWireField(raw, func(f WireField) {

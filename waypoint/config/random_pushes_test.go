@@ -16,12 +16,14 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// TestRandomPushesMatchFreshCompile verifies that a series of pushes through
-// one ResourceValidator and one Compiler yields the same result as a new
-// Compiler. The pushes add and remove Services, and move, change, duplicate and
-// corrupt chains and ranges. For odd seeds, listeners are sent as
-// SerializedFields that share unchanged memory. Earlier Configs must not be
-// modified, because they stay in use for a while.
+// TestRandomPushesMatchFreshCompile verifies that incremental compilation gives
+// the same result as compilation from scratch, after each of a series of random
+// pushes. The pushes add and remove Services. They also move, change, duplicate
+// and corrupt filter chains and the listener's IP matcher entries.
+//
+// Half of the runs send each listener as one byte slice per field, with
+// unchanged fields sharing memory between pushes. The test also verifies that a
+// push never modifies an earlier Config, which may still be in use.
 func TestRandomPushesMatchFreshCompile(t *testing.T) {
 	for seed := range uint64(randomTestIterations(60)) {
 		r := rand.New(rand.NewPCG(seed, 1))

@@ -23,20 +23,21 @@ type Resource struct {
 	// Serialized is the serialized message. It must not be modified. Two
 	// resources are equal if their bytes are equal.
 	Serialized []byte
-	// SerializedFields replaces Serialized for a large message, and holds each
-	// of its serialized top-level fields. An unchanged field should share its
-	// memory with the previous version of the resource, so that it can be
-	// recognized without being read. The memory must not be modified once a
-	// ResourceValidator or Compiler has seen it. Compiled Configs do not refer
-	// to it.
+	// SerializedTopLevelFields replaces Serialized for a large message, and
+	// holds each of its serialized top-level fields. An unchanged field should
+	// share its memory with the previous version of the resource, so that it
+	// can be recognized without being read. The memory must not be modified
+	// once a ResourceValidator or Compiler has seen it. Compiled Configs do not
+	// refer to it.
 	SerializedTopLevelFields [][]byte
 
 	lazyListener       *lazyDecodedListener // set by a ResourceValidator for a listener
 	lazyLoadAssignment *lazyLoadAssignment  // set by a ResourceValidator for a large assignment
 }
 
-// serializedParts returns the serialized message as one or more slices, each of
-// which contains whole fields.
+// serializedChunks returns the resource's protobuf encoding as a list of byte
+// slices. Their concatenation is the whole message, and no protobuf field spans
+// two slices.
 func (r Resource) serializedChunks() [][]byte {
 	if r.SerializedTopLevelFields != nil {
 		return r.SerializedTopLevelFields
@@ -94,11 +95,12 @@ func equalBytes(a, b []byte) bool {
 	return len(a) == 0 || &a[0] == &b[0] || bytes.Equal(a, b)
 }
 
-// sameMemory reports whether a and b are the same non-empty region of memory.
+// isSameByteSlice reports whether a and b are the same non-empty region of
+// memory.
 func isSameByteSlice(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[0] == &b[0] }
 
-// equalByteChunks reports whether two serialized messages are split into chunks
-// in the same way and all chunks are equal.
+// equalByteSliceLists reports whether a and b have the same number of byte
+// slices, and each slice in a equals the corresponding slice in b.
 func equalByteSliceLists(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
 
 // decodeResource unmarshals r into the given message, and returns that message.
@@ -109,8 +111,8 @@ func decodeResource[T proto.Message](r Resource, into T) (T, error) {
 	return into, nil
 }
 
-// NewMessage returns an empty message of the given type, or nil if the compiler
-// does not handle that type.
+// NewProtoForTypeURL returns an empty message of the given type, or nil if the
+// compiler does not handle that type.
 func NewProtoForTypeURL(typeURL string) proto.Message {
 	if new(Resources).ByType(typeURL, true) == nil {
 		return nil

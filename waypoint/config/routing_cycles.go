@@ -8,14 +8,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// routingCycleState records the clusters through which a tunnel would return to
-// an internal listener that it has already passed.
+// internalListenerLoops holds the state for detecting routing loops among
+// internal listeners. In a loop, a listener routes to a cluster that leads back
+// to the same listener, directly or through other listeners. Clusters that are
+// part of a loop fail closed.
 type internalListenerLoops struct {
-	// clustersToInternalListeners holds the clusters whose endpoint is a
+	// internalListenerClusters holds the clusters whose endpoint is a
 	// chain-selecting internal listener. Only these can be on a cycle.
 	internalListenerClusters map[string]*compiled.Cluster
-	// failClosedClusters holds the fail-closed replacements for the clusters on
-	// a cycle.
+	// loopingClusterReplacements holds the fail-closed replacements for the
+	// clusters on a cycle.
 	loopingClusterReplacements map[string]*compiled.Cluster
 }
 
@@ -64,9 +66,10 @@ func (g *configCompilation) findRoutingCycles(p *compiled.Config) {
 	}
 }
 
-// canReachListener reports whether a tunnel at the internal listener source can
-// reach the listener in the second argument, in at least one step. successors
-// maps each listener to the listeners that it routes to.
+// canReachListener reports whether there is a path of one or more steps from
+// the internal listener source to the listener target. The map successors gives
+// the listeners that each listener routes to directly. The map seen records the
+// listeners already visited.
 func canReachListener(
 	source, target *compiled.InternalListener, successors map[*compiled.InternalListener][]*compiled.InternalListener,
 	seen map[*compiled.InternalListener]bool,

@@ -31,15 +31,15 @@ func (c *serializedFilterChain) messageBytes() []byte {
 	return c.bytesWithProtobufTag[c.tagAndLengthSize:]
 }
 
-// decodeListenerExceptChains decodes a serialized listener except for its
-// filter chains, which it returns in serialized form without copying them. With
-// 10,000 Services, one listener holds 10,000 chains, and a push usually changes
-// only one. The first argument is the listener as a list of byte slices, each
-// of which must contain whole protobuf fields.
+// decodeListenerExceptChains decodes a serialized Listener, but leaves its
+// filter chains serialized and returns them separately, without copying. This
+// saves work because one listener can hold 10,000 chains, one per Service, and
+// a push usually changes only one.
 //
-// The argument old holds the chains of the listener's previous version, if any.
-// A byte slice that shares its memory with one of them is reused without being
-// read.
+// The argument message is the listener's encoding, divided into slices at
+// protobuf field boundaries. The argument old holds the chains from the
+// previous push, if any. If a slice of message is the same memory as an old
+// chain, that chain is reused without reading the slice.
 func decodeListenerExceptChains(
 	message [][]byte, old []serializedFilterChain,
 ) (*listenerv3.Listener, []serializedFilterChain, error) {
@@ -91,19 +91,21 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 	return c, nil
 }
 
-// A lazyDecodedListener holds a decoded listener and, separately, its still
-// serialized filter chains. A [ResourceValidator] produces it during
-// validation. The compiler and the validation of the next version reuse it.
+// A lazyDecodedListener is a Listener that is decoded except for its filter
+// chains, which are kept in serialized form. A [ResourceValidator] creates it.
+// The compiler reuses it, and so does the validator when the next update of the
+// listener arrives.
 type lazyDecodedListener struct {
 	listener              *listenerv3.Listener // without chains; nil once compiled
 	undecodedFilterChains []serializedFilterChain
 }
 
-// takeListenerAndChains returns the listener in r, decoded except for its
-// filter chains, and the serialized chains. If a [ResourceValidator] has
-// already decoded the listener, the first call returns that result and removes
-// it from r, so that its memory is freed after the compilation. Later calls
-// decode the resource again.
+// decodeListenerExceptChains returns the Listener in r without its filter
+// chains, and separately the filter chains in serialized form.
+//
+// If a [ResourceValidator] has already decoded the listener, the first call
+// returns that copy. It also removes the copy from r, so that the memory can be
+// freed after compilation. Later calls decode the resource again.
 func (r Resource) decodeListenerExceptChains() (*listenerv3.Listener, []serializedFilterChain, error) {
 	if r.lazyListener != nil && r.lazyListener.listener != nil {
 		l := r.lazyListener.listener

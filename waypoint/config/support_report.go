@@ -8,10 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// A Report lists the settings in a set of xDS resources that are unsupported or
-// were not applied. It is immutable.
+// A UnsupportedConfigReport lists the settings in a set of xDS resources that
+// are unsupported or were not applied. It is immutable.
 type UnsupportedConfigReport struct {
-	// FieldCountsByClass is the number of fields that are set, by support
+	// FieldCountBySupportLevel is the number of fields that are set, by support
 	// class.
 	FieldCountBySupportLevel fieldCountBySupportLevel
 	// UnsupportedFields lists the fields that are set but not supported. They
@@ -52,8 +52,8 @@ type FailClosedResource struct {
 type UnappliedResource struct {
 	Resource string // formatted as in [FailClosedResource]
 	Reason   string
-	// UsesLastGood is true if the last good version serves instead. Otherwise
-	// the part fails closed.
+	// ServesLastGoodVersion is true if the last good version serves instead.
+	// Otherwise the part fails closed.
 	ServesLastGoodVersion bool
 	// NotifyIstiod is true if the failure should be reported to istiod, because
 	// Envoy would also reject the part or because an earlier version of it
@@ -63,14 +63,15 @@ type UnappliedResource struct {
 	TypeURL, Name string
 }
 
-// A Note is an informational entry in a [Report]. It describes a setting of a
-// resource that the proxy ignores or replaces with a similar one, without harm.
+// An IgnoredSettingWarning is an informational message in the compiler's
+// [Report]. It states that the proxy ignores a setting of an xDS resource, or
+// uses a similar setting instead, and that this is harmless.
 type IgnoredSettingWarning struct {
 	ResourceKindAndName string `json:"resource"`
 	Text                string `json:"text"`
 }
 
-// A UnsupportedFieldFinding is one use of an unsupported xDS field, together
+// A UnsupportedFieldInResource is one use of an unsupported xDS field, together
 // with the resource and filter chain that set it. [Report.UnsupportedFields]
 // aggregates these by field.
 type UnsupportedFieldInResource struct {
@@ -80,8 +81,10 @@ type UnsupportedFieldInResource struct {
 	TypeURL, Name, FilterChainName string
 }
 
-// A subresourceStatus holds the errors, notes and xDS field usage to report
-// about one listener, filter chain, cluster or endpoint.
+// A configCompileStatus is the outcome of compiling one listener, filter chain,
+// cluster or endpoint. It holds the errors, the informational messages, and the
+// counts of the xDS fields that are set. The report of unsupported
+// configuration is built from these values.
 type configCompileStatus struct {
 	resourceKind, resourceName       string // resource kind, such as "Cluster", and name
 	subresourceKind, subresourceName string // set for a "filter chain" or an "endpoint"
@@ -108,8 +111,8 @@ func (s configCompileStatus) typeURL() string {
 	return TypeCluster
 }
 
-// hasProblems reports whether the listener, filter chain, cluster or endpoint
-// is not active, or is not applied exactly as configured.
+// hasErrorsOrWarnings reports whether the listener, filter chain, cluster or
+// endpoint is not active, or is not applied exactly as configured.
 func (s configCompileStatus) hasErrorsOrWarnings() bool {
 	return s.configErr != nil || s.invalidRoutesErr != nil || s.newestVersionErr != nil || len(s.reportNotes) > 0 ||
 		slices.ContainsFunc(s.xdsFieldStats, func(t *xdsFieldSupportStats) bool {
@@ -119,10 +122,11 @@ func (s configCompileStatus) hasErrorsOrWarnings() bool {
 		})
 }
 
-// visitSubresourceStatuses calls the function visit with the errors and notes
-// of each listener, filter chain, cluster and endpoint of the last compilation,
-// in a deterministic order. If onlyFaulty is true, it skips the clusters and
-// chains that were applied exactly as configured, without examining them.
+// forEachCompileStatus calls visit once for each listener, filter chain,
+// cluster and endpoint of the last compilation, passing its errors and
+// informational messages. The order is deterministic. If onlyFaulty is true,
+// clusters and filter chains that were applied exactly as configured are
+// skipped.
 func (c *Compiler) forEachCompileStatus(onlyFaulty bool, visit func(configCompileStatus)) {
 	for _, name := range slices.Sorted(maps.Keys(c.internalListenerLoops.loopingClusterReplacements)) {
 		visit(configCompileStatus{
@@ -226,9 +230,9 @@ func (c *Compiler) Report() *UnsupportedConfigReport {
 	return c.fullReport
 }
 
-// ProblemsOnlyReport returns a report of only the configuration problems of the
-// last compilation. Unlike [Compiler.Report], it omits the field counts and the
-// unsupported fields that have no effect. Its cost is proportional to the
+// ReportConfigProblems returns a report of only the configuration problems of
+// the last compilation. Unlike [Compiler.Report], it omits the field counts and
+// the unsupported fields that have no effect. Its cost is proportional to the
 // number of problems rather than the size of the configuration, so it can be
 // called after every push.
 func (c *Compiler) ReportConfigProblems() *UnsupportedConfigReport {

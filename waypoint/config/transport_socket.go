@@ -21,8 +21,8 @@ import (
 
 // A transportSocket is a compiled upstream transport socket.
 type transportSocket struct {
-	// connectionLayers lists the socket's layers in wire order. A PROXY header
-	// is sent in plaintext before TLS starts.
+	// tlsAndProxyProtocolLayers lists the socket's layers in wire order. A
+	// PROXY header is sent in plaintext before TLS starts.
 	tlsAndProxyProtocolLayers []compiled.Hop
 	// passthroughMetadataNamespaces lists the endpoint metadata namespaces that
 	// are passed to an internal listener.
@@ -32,9 +32,9 @@ type transportSocket struct {
 	configErr error
 }
 
-// passesThroughMetadata reports whether this transport socket passes the
-// endpoint metadata in the given namespace to the internal listener that it
-// connects to (passthrough_metadata).
+// forwardsMetadataNamespace reports whether namespace is listed in the
+// transport socket's passthrough_metadata. An internal listener can read an
+// endpoint's metadata only in the listed namespaces.
 func (t *transportSocket) forwardsMetadataNamespace(namespace string) bool {
 	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
 }
@@ -141,8 +141,9 @@ func protoContentKey(m proto.Message) string {
 // A SecretRef names an SDS secret that a TLS context needs.
 type SecretRef struct {
 	Name string
-	// ADS is true if istiod serves the secret (kubernetes://, configmap://).
-	// Otherwise the secret belongs to the workload (default, ROOTCA, file-*).
+	// ServedByIstiod is true if istiod serves the secret (kubernetes://,
+	// configmap://). Otherwise the secret belongs to the workload (default,
+	// ROOTCA, file-*).
 	ServedByIstiod bool
 }
 

@@ -21,11 +21,14 @@ const (
 	originalDstOverrideKey        = "envoy.network.transport_socket.original_dst_address"
 )
 
-// A tunnelForwarder is a compiled internal listener that forwards every
-// connection to one cluster through a CONNECT tunnel. Examples are
-// connect_originate and the two listeners of double HBONE. It is compiled once,
-// and then computes the connection layers (TCP, TLS, CONNECT) for each endpoint
-// that refers to it.
+// A tunnelingListener is a compiled internal listener that wraps each
+// connection in a CONNECT tunnel and sends it to one cluster. Istio's
+// connect_originate is an example. Istio also chains two such listeners to nest
+// one HBONE tunnel inside another.
+//
+// The listener is compiled once. For each endpoint that refers to the listener,
+// the tunnelingListener then computes the steps that establish a connection
+// (TCP dial, TLS handshake, CONNECT request).
 type tunnelingListener struct {
 	listenerName string
 	// err, if non-nil, is the reason why the forwarder cannot be used.
@@ -36,8 +39,8 @@ type tunnelingListener struct {
 	connectAuthority        substitutionFormatString
 	connectHeaders          []connectHeader
 	usePOSTInsteadOfCONNECT bool
-	// readsPeerMetadata is propagate_response_headers. Only the headers that
-	// identify the peer are used.
+	// readsPeerHeadersFromResponse is propagate_response_headers. Only the
+	// headers that identify the peer are used.
 	readsPeerHeadersFromResponse bool
 
 	destinationCluster connectTunnelCluster
@@ -57,9 +60,11 @@ type connectHeader struct {
 	value substitutionFormatString
 }
 
-// A tunnelDestinationCluster is the destination cluster of a tunnel forwarder.
-// It connects to the original destination unless nextTunnelForwarder or
-// dialAddr is set.
+// A connectTunnelCluster is the cluster to which an internal listener such as
+// connect_originate sends its CONNECT requests. The cluster's endpoint is
+// another such listener if nextTunnelingListener is set, or a fixed address if
+// endpointSocketAddr is set. Otherwise the cluster connects to the original
+// destination.
 type connectTunnelCluster struct {
 	name                         string
 	clusterSettings              *compiledClusterSettings
@@ -146,9 +151,10 @@ func (p *tunnelingListener) computeConnectionLayers(e internalConnectionAttribut
 	}), nil
 }
 
-// connectionLayersToCluster returns the connection layers (TCP, TLS, CONNECT)
-// of the connection on which the tunneling listener p sends its CONNECT
-// request. The argument shared is the filter state that is passed upstream.
+// connectionLayersToCluster returns the steps (TCP dial, TLS handshake, outer
+// CONNECT tunnel) that connect the internal listener p to its upstream cluster.
+// The listener sends its own CONNECT request over the resulting connection. The
+// argument shared holds the filter state that is shared with the upstream.
 func (p *tunnelingListener) connectionLayersToCluster(
 	e internalConnectionAttributes, shared map[string]filterStateValue,
 ) ([]compiled.Hop, error) {

@@ -12,10 +12,10 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// A formatString is a parsed Envoy substitution format string, as used for the
-// authority and headers of a CONNECT request that an internal listener sends.
-// It supports only the few operators whose values can be derived from the
-// upstream endpoint.
+// A substitutionFormatString is a parsed Envoy substitution format string, as
+// used for the authority and headers of a CONNECT request that an internal
+// listener sends. It supports only the few operators whose values can be
+// derived from the upstream endpoint.
 type substitutionFormatString []formatStringSegment
 
 type formatStringSegment struct {
@@ -61,8 +61,9 @@ func parseFormatString(s string) (substitutionFormatString, error) {
 	return out, nil
 }
 
-// eval returns the value of f in the context e. ok is false if an operator has
-// no value; as in Envoy, that operator is rendered as "-".
+// eval expands the Envoy format string f, using the local address, endpoint
+// metadata and filter state in e. If an operator such as %FILTER_STATE(key)%
+// has no value, it expands to "-" as in Envoy, and ok is false.
 func (f substitutionFormatString) eval(e *internalConnectionAttributes) (value string, ok bool) {
 	var b strings.Builder
 	ok = true
@@ -85,10 +86,10 @@ func (f substitutionFormatString) eval(e *internalConnectionAttributes) (value s
 	return b.String(), ok
 }
 
-// variesPerConnection reports whether the format string could have a different
-// value for each connection in Envoy. That is the case if it reads filter state
-// that the tunneling listener does not set itself. gowaypoint cannot reproduce
-// such values, because it evaluates the format string only once per endpoint.
+// variesPerConnection reports whether Envoy could expand the format string f
+// differently for each connection. That is the case if f reads a filter state
+// key other than those in knownFilterStateKeys. gowaypoint cannot support such
+// a format string, because it expands f only once per endpoint.
 func (f substitutionFormatString) variesPerConnection() bool {
 	for _, p := range f {
 		if p.operator == "FILTER_STATE" && !knownFilterStateKeys[p.args[0]] {
@@ -98,19 +99,23 @@ func (f substitutionFormatString) variesPerConnection() bool {
 	return false
 }
 
-// knownFilterStateKeys holds the filter state keys that istiod's tunneling
-// listeners, such as connect_originate, set themselves.
+// knownFilterStateKeys is the set of filter state keys that Istio's internal
+// listeners for CONNECT tunnels, such as connect_originate, set themselves. A
+// format string that reads any other key may have a different value for each
+// connection.
 var knownFilterStateKeys = map[string]bool{
 	filter.OriginalDstLocalKey: true, "istio.double_hbone.hbone_target_address": true, "io.istio.baggage": true,
 }
 
-// An internalListenerConnInfo holds the data that Envoy would attach to a
-// connection to an internal listener.
+// An internalConnectionAttributes holds the original destination, endpoint
+// metadata and filter state of a connection to an internal listener. In Envoy,
+// the listener's filters read these values at run time. gowaypoint uses them at
+// compile time to expand format strings.
 type internalConnectionAttributes struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata
-	// transportSocket determines which namespaces of endpointMetadata are
-	// passed to the listener.
+	// internalUpstreamTransport determines which namespaces of endpointMetadata
+	// are passed to the listener.
 	internalUpstreamTransport *transportSocket
 	filterState               map[string]filterStateValue
 }
@@ -120,9 +125,9 @@ type filterStateValue struct {
 	sharedWithAllUpstreamHops bool
 }
 
-// lookupMetadata returns the string at path in the endpoint's metadata. It
-// returns false if there is none or the transport socket does not pass
-// namespace through.
+// lookupMetadata returns the string at the given namespace and path in the
+// endpoint's metadata. It returns false if there is no such string, or if
+// namespace is not listed in the transport socket's passthrough_metadata.
 func (e *internalConnectionAttributes) lookupMetadata(namespace string, path ...string) (string, bool) {
 	if e.internalUpstreamTransport == nil || !e.internalUpstreamTransport.forwardsMetadataNamespace(namespace) {
 		return "", false

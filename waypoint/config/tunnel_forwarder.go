@@ -32,9 +32,12 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *pro
 	return err == nil && ok && tcp.GetTunnelingConfig() != nil
 }
 
-// compileTunnelForwarder compiles a listener for which [isTunnelForwarder] is
-// true. [resourceGraph.resolveTunnelForwarder] resolves its destination cluster
-// later. baggage describes this proxy, for filters that send it upstream.
+// compileTunnelForwarder compiles an internal listener that sends each
+// connection into a CONNECT tunnel, such as connect_originate. The listener's
+// upstream cluster is looked up later, by
+// [configCompilation.resolveTunnelingListener]. The argument baggage is the
+// value of the baggage header that describes this proxy, for filters that send
+// it upstream.
 func (d *protoAnyDecoder) compileTunnelForwarder(
 	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
 ) *tunnelingListener {
@@ -103,8 +106,9 @@ func (p *tunnelingListener) addBaggage(e decodedAny, baggage string) {
 	}
 }
 
-// addFilterState adds the entries of a set_filter_state filter to the
-// forwarder.
+// addFilterState compiles m, the configuration of a set_filter_state network
+// filter. It adds the filter's keys and values to p, an internal listener that
+// opens CONNECT tunnels.
 func (p *tunnelingListener) addFilterState(m *setstatev3.Config) error {
 	for _, v := range append(m.GetOnNewConnection(), m.GetOnDownstreamTlsHandshake()...) {
 		f, err := parseFormatString(v.GetFormatString().GetTextFormatSource().GetInlineString())
@@ -120,7 +124,9 @@ func (p *tunnelingListener) addFilterState(m *setstatev3.Config) error {
 	return nil
 }
 
-// compileTunneling compiles the forwarder's terminal tcp_proxy filter and its
+// compileTunnelingTCPProxy compiles the final tcp_proxy filter of p, an
+// internal listener that opens CONNECT tunnels. It stores the upstream
+// cluster's name in p, along with the CONNECT authority and headers from
 // tunneling_config.
 func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error {
 	if tcp.GetCluster() == "" {
@@ -158,10 +164,11 @@ func (g *configCompilation) resolveInternalListeners() {
 	}
 }
 
-// resolveTunnelForwarder returns the named tunnel forwarder after resolving its
-// destination cluster and any forwarders behind that cluster. It returns the
-// same pointer as in the previous compilation if nothing has changed. The
-// argument visiting lists the listeners already traversed, to detect loops.
+// resolveTunnelingListener returns the named internal listener, which must be
+// one that opens CONNECT tunnels, with its upstream cluster looked up. If that
+// cluster leads to another such listener, the function recurses. The argument
+// visiting lists the listeners on the current path, to detect loops. If nothing
+// has changed since the previous compilation, the same pointer is returned.
 func (g *configCompilation) resolveTunnelingListener(name string, visiting []string) *tunnelingListener {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)
@@ -193,9 +200,9 @@ func (g *configCompilation) resolveTunnelingListener(name string, visiting []str
 	return ls.tunnelingListener
 }
 
-// resolveForwarderCluster looks up the cluster to which the tunneling listener
-// p sends its CONNECT requests. It resolves that cluster's endpoint to an
-// address or to another tunneling listener.
+// resolveConnectTunnelCluster looks up the upstream cluster of p, an internal
+// listener that opens CONNECT tunnels. It stores the cluster's endpoint in p.
+// The endpoint is either a socket address or another such listener.
 func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, visiting []string) error {
 	to := &p.destinationCluster
 	res, ok := g.resources.Clusters[to.name]
@@ -242,9 +249,9 @@ func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, vi
 	return nil
 }
 
-// singleEndpointOf returns the single endpoint of a forwarder's cluster. Any
-// other number of endpoints is an error, because a forwarder does no load
-// balancing.
+// singleEndpointOf returns the only endpoint in cla, or an error if there is
+// not exactly one. It is used for the upstream cluster of an internal listener
+// that opens CONNECT tunnels, where the proxy does no load balancing.
 func singleEndpointOf(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint, error) {
 	var all []*endpointv3.LbEndpoint
 	for _, loc := range cla.GetEndpoints() {

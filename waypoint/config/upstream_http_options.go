@@ -123,8 +123,10 @@ func parseErrorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 	return out
 }
 
-// applyAutoSNI applies the options that derive the SNI and the expected
-// certificate name from each request.
+// applyAutoSNI copies auto_sni, auto_san_validation and
+// override_auto_sni_header from o to the compiled cluster. With these options,
+// each request determines the upstream SNI and the name expected in the
+// server's certificate.
 func applyAutoSNI(out *compiled.Cluster, o *corev3.UpstreamHttpProtocolOptions) {
 	out.AutoSNI, out.AutoSANValidation = o.GetAutoSni(), o.GetAutoSanValidation()
 	out.SNIHeader = strings.ToLower(o.GetOverrideAutoSniHeader())

@@ -28,11 +28,10 @@ import (
 
 const modulePath = "github.com/gowaypoint/gowaypoint/"
 
-// TestSupportedFieldsAreReadByListedPackage verifies that each supported field
-// is read by the package that fields.txt names for it. Reading means calling
-// the getter, selecting the field, or referring to its oneof type. The packages
-// are type-checked, so a getter of the same name on another message does not
-// count.
+// TestEverySupportedXDSFieldIsReadByCode verifies that each supported field is
+// read by the package that fields.txt names for it. Reading means calling the
+// getter, selecting the field, or referring to its oneof type. The packages are
+// type-checked, so a getter of the same name on another message does not count.
 func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 	l := getPackageIndex(t)
 	for _, path := range slices.Sorted(maps.Keys(xdsfields.LoadFieldSupportTable().Rules)) {
@@ -71,12 +70,14 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 	}
 }
 
-// packagesThatMayReadField returns the packages in which the test looks for
-// code that reads a supported xDS field. Its argument is the code location that
-// the field support table (fields.txt) gives for the field. The result is the
-// package of that location and the packages of this module that it imports. If
-// the location is in the compiled configuration, package config is used
-// instead.
+// packagesToSearchForXDSField returns the import paths to search for code that
+// reads an xDS field. Its argument is the field's implementation as listed in
+// fields.txt, the table of supported xDS fields, for example
+// "compiled.Cluster.Outlier".
+//
+// For a name in package config or compiled, the result is just package config.
+// For other names, the result is the named package and the packages of this
+// module that it imports.
 func (l *typeCheckedPackages) packagesToSearchForXDSField(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {
@@ -95,8 +96,10 @@ func (l *typeCheckedPackages) packagesToSearchForXDSField(where string) ([]strin
 	return nil, fmt.Errorf("%q names no package", where)
 }
 
-// fieldAccessorNames returns the Go identifiers through which the protobuf
-// field at path can be read, in the format of usedIdentifiersByPackage.
+// fieldAccessorNames returns the names of the generated Go struct field and
+// getter method for a protobuf field. The argument path is the full name of the
+// protobuf field. Each result is qualified by import path and type, as in
+// "importpath.Cluster.GetName".
 func fieldAccessorNames(path string) ([]string, error) {
 	i := strings.LastIndexByte(path, '.')
 	mt, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(path[:i]))
@@ -120,8 +123,9 @@ func fieldAccessorNames(path string) ([]string, error) {
 	return nil, errors.New("no Go field")
 }
 
-// findTaggedField returns the name of the struct field of t that represents the
-// given protobuf field.
+// goFieldNameForProtoField returns the name of the Go field in the struct type
+// t whose protobuf tag has the given field name. It returns false if there is
+// none.
 func goFieldNameForProtoField(t reflect.Type, field string) (string, bool) {
 	for i := range t.NumField() {
 		if slices.Contains(strings.Split(t.Field(i).Tag.Get("protobuf"), ","), "name="+field) {
@@ -131,7 +135,8 @@ func goFieldNameForProtoField(t reflect.Type, field string) (string, bool) {
 	return "", false
 }
 
-// A packageIndex holds the results of type-checking this module's packages.
+// A typeCheckedPackages holds the results of type-checking this module's
+// packages.
 type typeCheckedPackages struct {
 	imports map[string][]string
 	// usedIdentifiersByPackage maps each package to the identifiers that it
@@ -209,8 +214,9 @@ func (l *typeCheckedPackages) transitiveImports(path string) ([]string, error) {
 	return out, nil
 }
 
-// collectUsedNames returns the types that package p refers to, and the fields
-// and methods that it reads.
+// collectUsedNames type-checks the Go package p and returns the set of names
+// that its source code uses. The set contains the types that p mentions, and
+// the struct fields and methods that p reads.
 func collectUsedNames(t *testing.T, fset *token.FileSet, imp types.Importer, p *goListPackage) map[string]bool {
 	t.Helper()
 	var files []*ast.File

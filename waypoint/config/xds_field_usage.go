@@ -20,8 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// fieldSupportCounts counts xDS fields by how the proxy treats them (see
-// [xdsfields.SupportClass]), for example as supported or as a reason to fail
+// fieldCountBySupportLevel counts xDS fields by how the proxy treats them (see
+// [xdsfields.SupportLevel]), for example as supported or as a reason to fail
 // closed.
 type fieldCountBySupportLevel [xdsfields.FailClosed + 1]int
 
@@ -34,8 +34,8 @@ type xdsFieldCounter struct {
 	// the rules generated for fields that fields.txt does not list.
 	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule
 	rulesByPath  map[string]*xdsfields.FieldSupportRule
-	// internedFieldUsage interns the results that have no unsupported fields,
-	// by their counts.
+	// cachedStatsByFieldCounts interns the results that have no unsupported
+	// fields, by their counts.
 	cachedStatsByFieldCounts map[fieldCountBySupportLevel]*xdsFieldSupportStats
 }
 
@@ -46,25 +46,27 @@ func newFieldCounter() *xdsFieldCounter {
 	}
 }
 
-// An xdsFieldUsage summarizes which xDS fields are set in one listener, filter
-// chain, cluster or endpoint, and lists the unsupported ones. It is immutable.
+// An xdsFieldSupportStats summarizes which xDS fields are set in one listener,
+// filter chain, cluster or endpoint, and lists the unsupported ones. It is
+// immutable.
 type xdsFieldSupportStats struct {
 	fieldCountBySupportLevel fieldCountBySupportLevel
 	// unsupportedFields lists the fields that are set but not supported.
 	unsupportedFields []unsupportedFieldOccurrences
 }
 
-// An unsupportedFieldUse records how often an unsupported xDS field is set, and
-// one example of its values.
+// An unsupportedFieldOccurrences records how often an unsupported xDS field is
+// set, and one example of its values.
 type unsupportedFieldOccurrences struct {
 	*xdsfields.FieldSupportRule
 	count        int
 	exampleValue string
 }
 
-// failClosedError returns an error that lists the unsupported xDS fields in ts
-// that cannot safely be ignored, or nil if there are none. It omits fields for
-// which other code, such as the route compiler, already fails closed.
+// unsafeUnsupportedFieldsError returns an error if the configuration sets an
+// unsupported xDS field that is unsafe to ignore. The argument ts records which
+// fields are set. The error lists all such fields, except those for which other
+// code, such as the route compiler, already fails closed.
 func unsafeUnsupportedFieldsError(ts ...*xdsFieldSupportStats) error {
 	var errs []error
 	for _, t := range ts {
@@ -79,8 +81,8 @@ func unsafeUnsupportedFieldsError(ts ...*xdsFieldSupportStats) error {
 	return errors.Join(errs...)
 }
 
-// sumFieldUsage adds up the xDS field counts in ts and merges their lists of
-// unsupported fields.
+// mergeXDSFieldStats adds up the xDS field counts in ts and merges their lists
+// of unsupported fields.
 func mergeXDSFieldStats(ts []*xdsFieldSupportStats) *xdsFieldSupportStats {
 	out := &xdsFieldSupportStats{}
 	found := map[*xdsfields.FieldSupportRule]int{}
@@ -146,8 +148,8 @@ func (w *xdsFieldWalker) recordField(r *xdsfields.FieldSupportRule, example func
 	f.count++
 }
 
-// ruleForField returns the entry of the field support table, fields.txt, that
-// specifies how the proxy treats the xDS field fd.
+// lookUpFieldSupport returns the entry of the field support table, fields.txt,
+// that specifies how the proxy treats the xDS field fd.
 func (c *xdsFieldCounter) lookUpFieldSupport(fd protoreflect.FieldDescriptor) *xdsfields.FieldSupportRule {
 	r := c.rulesByField[fd]
 	if r == nil {
@@ -157,8 +159,10 @@ func (c *xdsFieldCounter) lookUpFieldSupport(fd protoreflect.FieldDescriptor) *x
 	return r
 }
 
-// ruleForPath returns the fields.txt rule for a path that has no field
-// descriptor, such as a member of a TypedStruct.
+// ruleForPath returns the entry in fields.txt, the table of supported xDS
+// fields, for the field with the given path. If the field is not listed, it
+// returns a default entry. It is for fields that have no protobuf descriptor,
+// such as the keys of a TypedStruct.
 func (c *xdsFieldCounter) ruleForPath(path string, message protoreflect.FullName) *xdsfields.FieldSupportRule {
 	if r := c.fieldSupportTable.Rules[path]; r != nil {
 		return r
@@ -207,7 +211,9 @@ func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
 	})
 }
 
-// walkField counts the fields of the messages that the field fd contains.
+// walkField descends into v, the value of the protobuf field fd, and counts the
+// fields that are set in each nested message. The value may be a single
+// message, a list or a map. Scalar values are ignored.
 func (w *xdsFieldWalker) walkField(fd protoreflect.FieldDescriptor, v protoreflect.Value) {
 	switch {
 	case fd.IsMap():
@@ -255,14 +261,16 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 	w.walkMessage(e.Message.ProtoReflect())
 }
 
-// perConnectionHeaderRuleLabel marks a special rule in the field support table,
-// fields.txt. The rule applies to a list of headers if one of their values
-// differs for each connection.
+// perConnectionHeaderValueLabel selects the line "headers_to_add = (per
+// connection)" in fields.txt, the table of supported xDS fields. That line
+// applies if the value of a CONNECT request header could differ for each
+// connection, which the proxy does not support.
 const perConnectionHeaderValueLabel = "(per connection)"
 
-// repeatedFieldRuleLabel returns the label, such as "(per connection)", that
-// selects a special rule in the field support table (fields.txt) for a repeated
-// field of m. It returns "" if the field's default rule applies.
+// repeatedFieldRuleLabel returns "(per connection)" if m is a tunneling_config
+// that adds a header whose value could differ for each connection. Otherwise it
+// returns "". A non-empty result selects a separate line for headers_to_add in
+// fields.txt, the table of supported xDS fields.
 func repeatedFieldRuleLabel(m proto.Message) string {
 	t, ok := m.(*tcpv3.TcpProxy_TunnelingConfig)
 	if !ok {

@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// IsCommonToProxyAndApps reports whether the given HTTP status is commonly sent
-// both by the proxy and by applications. A client that receives such a status
-// cannot tell which of the two sent it.
+// StatusMayBeFromProxyOrApp reports whether the given HTTP status is commonly
+// sent both by the proxy and by applications. A client that receives such a
+// status cannot tell which of the two sent it.
 func StatusMayBeFromProxyOrApp(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }
@@ -22,7 +22,7 @@ func StatusMayBeFromProxyOrApp(status int) bool {
 // waypoint_failures_total.
 type appResponseEvent struct{ entry *LogEntry }
 
-// LogLine implements [eventlog.Event].
+// LogLine implements [eventlog.LoggableEvent].
 func (n appResponseEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	_, _, attrs := n.entry.LogLine()
 	out := attrs[:0]

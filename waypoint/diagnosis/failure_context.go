@@ -19,8 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// A FailureContext holds the facts known about a failed request or TCP session.
-// It is the input of a diagnosis.
+// A FailedRequestInfo holds the facts known about a failed request or TCP
+// session. It is the input of a diagnosis.
 type FailedRequestInfo struct {
 	Cause           failures.Cause
 	TelemetryRecord *telemetry.Record
@@ -31,8 +31,8 @@ type FailedRequestInfo struct {
 	// Err is set, its text is used instead.
 	DetailMessage string
 	Err           error
-	// Timeout and Setting are the value and name of the timeout that expired.
-	// For a circuit breaker, Setting is [MaxRequests], [MaxPending] or
+	// ExpiredTimeout and Setting are the value and name of the timeout that
+	// expired. For a circuit breaker, Setting is [MaxRequests], [MaxPending] or
 	// [MaxConnections].
 	ExpiredTimeout   time.Duration
 	LimitSettingName string
@@ -158,10 +158,10 @@ func (c *FailedRequestInfo) diagnoseNoService(f *failures.Failure) {
 	}
 }
 
-// setFailureService stores in f the Service and subset that the failure
-// concerns. That is normally the Service that the request was routed to. For
-// failure causes that concern the client's original destination, it is the
-// Service that the client addressed.
+// setAffectedService stores in f the Service and subset under which a failed
+// request is reported. That is normally the Service that the route selected. If
+// the client or a filter caused the failure, it is the Service that the client
+// addressed.
 func (c *FailedRequestInfo) setAffectedService(f *failures.Failure) {
 	name, requested := parseClusterName(c.TelemetryRecord.UpstreamCluster),
 		parseClusterName(c.TelemetryRecord.FilterChain)
@@ -231,7 +231,7 @@ func (c *FailedRequestInfo) setFailureEndpoint(f *failures.Failure) {
 }
 
 // These are the names of the connection pool limits in a DestinationRule, for
-// use in [FailureContext.LimitSettingName].
+// use in [FailedRequestInfo.LimitSettingName].
 const (
 	MaxRequestsSetting    = "connectionPool.http.http2MaxRequests"
 	MaxPendingSetting     = "connectionPool.http.http1MaxPendingRequests"

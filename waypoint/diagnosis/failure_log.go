@@ -29,8 +29,8 @@ type Log struct {
 // and destination, together with a recent example.
 type FailureCount struct {
 	LogEntry
-	// GroupID distinguishes groups that have the same cause and route but
-	// different reasons. It is stable for the life of the process.
+	// FailureGroupID distinguishes groups that have the same cause and route
+	// but different reasons. It is stable for the life of the process.
 	FailureGroupID string    `json:"id"`
 	Count          uint64    `json:"count"`
 	LastFailureAt  time.Time `json:"last"`
@@ -68,9 +68,9 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	}
 }
 
-// Run writes the queued lines of the underlying [eventlog.Log] until ctx is
-// canceled. This includes the lines of other components that share that event
-// log.
+// Run writes the queued lines of the underlying [eventlog.RateLimitedLog] until
+// ctx is canceled. This includes the lines of other components that share that
+// event log.
 func (l *Log) Run(ctx context.Context) error { return l.eventLog.Run(ctx) }
 
 // CountsByCause returns the number of failures so far for each cause.
@@ -81,8 +81,10 @@ func (l *Log) CountsByCause() (counts [failures.NumCauses]uint64) {
 	return counts
 }
 
-// FailureGroups returns the groups of failures that have occurred, most recent
-// first. There are at most 500, plus one per cause.
+// FailureGroups returns one entry for each group of similar request failures,
+// most recent first. At most 500 groups are tracked. Beyond that limit, further
+// failures are merged into one extra group per type of failure, such as
+// no_endpoints.
 func (l *Log) FailureGroups() []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.eventLog.Summaries() {
@@ -151,7 +153,7 @@ func newLogEntry(r *telemetry.Record, f *failures.Failure) *LogEntry {
 	return l
 }
 
-// LogLine implements [eventlog.Event].
+// LogLine implements [eventlog.LoggableEvent].
 func (l *LogEntry) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
 	message = "request failed"
 	if l.MethodAndPath == "" {

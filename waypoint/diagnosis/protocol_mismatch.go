@@ -39,10 +39,10 @@ func (c *FailedRequestInfo) diagnoseProtocolMismatch(f *failures.Failure) {
 	}
 }
 
-// HasClusterResponded reports whether any endpoint of c has ever responded
-// successfully to a request. If none has, the configured protocol may be wrong.
-// It returns true without checking for a cluster with more than
-// maxEndpointsPerDiagnosis endpoints.
+// HasClusterResponded reports whether any endpoint of c has ever returned a
+// successful response. A false result suggests that the cluster is configured
+// with the wrong protocol. A cluster with more than maxEndpointsPerDiagnosis
+// endpoints is not examined, and the result is true.
 func HasClusterResponded(c *cluster.Cluster) bool {
 	hosts := c.Hosts()
 	return len(hosts) > maxEndpointsPerDiagnosis ||

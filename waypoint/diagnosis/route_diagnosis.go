@@ -33,10 +33,13 @@ func istioConfigPath(m *corev3.Metadata) string {
 }
 
 // kubeObjectForRoute returns the VirtualService or HTTPRoute from which istiod
-// generated the route r. For an HTTPRoute, the metadata names only a synthetic
-// VirtualService, so the HTTPRoute is derived from the route's name, which has
-// the form namespace.name.index. If the user has named the rule, the route has
-// that name instead, and the result identifies only the rule.
+// generated the route r.
+//
+// A VirtualService is named in the route's metadata. An HTTPRoute is not,
+// because istiod converts it to a synthetic VirtualService first. Its name is
+// instead parsed from the route name, "namespace.name.index". If the HTTPRoute
+// rule has its own name, the route name is just that name, and the result can
+// identify only the rule.
 func kubeObjectForRoute(r *route.Route) failures.Object {
 	o, ok := kubeObjectFromMetadata(r.Metadata)
 	if !ok || !strings.Contains(o.Name, "~") { // "~" appears only in synthetic names
@@ -50,10 +53,10 @@ func kubeObjectForRoute(r *route.Route) failures.Object {
 	return failures.Object{Kind: "HTTPRoute", Name: name, Namespace: namespace}
 }
 
-// maxRouteRulesInDiagnosis limits how many route rules are collected to explain
-// why a request matched no route. The work must be limited because any client
-// can trigger it repeatedly. A log message lists one rule fewer than this, and
-// the extra rule shows that the list is incomplete.
+// maxRouteRulesInDiagnosis limits how many routes the proxy collects for the
+// log message about a request that matched no route. The limit matters because
+// any client can trigger this work repeatedly. The message lists at most five
+// routes. Collecting a sixth reveals that the list is incomplete.
 const maxRouteRulesInDiagnosis = 6
 
 // diagnoseNoRoute explains in f why a request matched no route. If a route rule

@@ -61,9 +61,9 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 	}
 }
 
-// TestMissingDestinationIsExplained verifies the reasons for missing
-// destinations, including istiod's placeholder clusters, whose names must not
-// be shown.
+// TestMissingDestinationIsExplained verifies the logged explanation for a route
+// to a cluster that does not exist. The explanation must not show the names of
+// placeholder clusters that istiod generates, such as "UnknownService".
 func TestMissingDestinationIsExplained(t *testing.T) {
 	to := compileRoutes(t,
 		routeJSON("shop~80~cart.shop.svc.cluster.local", "shop.api.0", `{"prefix":"/"}`)).VirtualHosts[0].Routes[0]

@@ -17,10 +17,11 @@ const (
 	keepAliveRaceWindow = 250 * time.Millisecond
 )
 
-// diagnoseSlowestRequestPhase determines where a request that timed out spent
-// most of its time. If that was before the endpoint had received the whole
-// request, it stores the slow phase in f.Phase. If the client disconnected, the
-// phase also determines the failure cause.
+// diagnoseSlowestRequestPhase checks whether a request that timed out was
+// delayed before the endpoint had received all of it. Examples are an injected
+// fault delay and a slow upload by the client. If so, it stores the source of
+// the delay in f.Phase. If the client disconnected while waiting, it may also
+// change f.Cause to match the delay.
 func (c *FailedRequestInfo) diagnoseSlowestRequestPhase(f *failures.Failure) {
 	r := c.TelemetryRecord
 	if f.Session || f.Begun {

@@ -2,7 +2,7 @@
 // rate-limits the output, so that the log stays short under any load, and it
 // never blocks a request on a write.
 //
-// Events are grouped by [EventKey]. The first event of a kind is logged
+// Events are grouped by [EventGroupKey]. The first event of a kind is logged
 // immediately. Later events are counted, and every ten seconds one line reports
 // a recent example with the count in the "times" attribute. Across all kinds,
 // at most two lines per second are written, with a burst of five. A cause or
@@ -36,9 +36,9 @@ const (
 	eventKeyTTL = time.Hour
 )
 
-// An EventKey identifies a kind of event: events with equal keys are counted
-// together. ReasonHash is the only field that may depend on text that a client
-// chooses.
+// An EventGroupKey identifies a kind of event: events with equal keys are
+// counted together. ReasonHash is the only field that may depend on text that a
+// client chooses.
 type EventGroupKey struct {
 	Cause                string // the failure cause, or the policy
 	ClusterChainOrClient string // cluster, filter chain or client identity
@@ -47,38 +47,40 @@ type EventGroupKey struct {
 	ReasonHash           uint64 // from [HashReason]; 0 if unused
 }
 
-// An Event is one occurrence, such as a failed or denied request, that is kept
-// so that it can be logged later. It must own its strings and not refer to the
-// memory of a request.
+// A LoggableEvent is one occurrence, such as a failed or denied request, that
+// is kept so that it can be logged later. It must own its strings and not refer
+// to the memory of a request.
 type LoggableEvent interface {
 	// LogLine returns the level, message and attributes of the event's log
 	// line.
 	LogLine() (level slog.Level, message string, attrs []slog.Attr)
 }
 
-// A Log counts events and writes rate-limited lines about them. Its methods may
-// be called from any goroutine.
+// A RateLimitedLog counts events and writes rate-limited lines about them. Its
+// methods may be called from any goroutine.
 type RateLimitedLog struct {
 	log        *slog.Logger
 	wakeWriter chan struct{}
 
-	mu                         sync.Mutex
-	counters                   map[EventGroupKey]*EventGroupCounter
-	lastLogTimeByCause         map[EventGroupKey]*time.Time // keyed by Cause and ReasonHash only
-	reasonCountByCause         map[EventGroupKey]int        // distinct reasons per cause and location
-	countersAwaitingLogLine    []*EventGroupCounter         // counters with a line to write, in order
+	mu                 sync.Mutex
+	counters           map[EventGroupKey]*EventGroupCounter
+	lastLogTimeByCause map[EventGroupKey]*time.Time // keyed by Cause and ReasonHash only
+	// Distinct reasons per cause and location.
+	reasonCountByCause map[EventGroupKey]int
+	// Counters with a line to write, in order.
+	countersAwaitingLogLine    []*EventGroupCounter
 	repeatedEventRateLimiter   tokenBucket
 	firstOccurrenceLineLimiter tokenBucket
 	lastCleanupTime            time.Time
 }
 
-// An EventCounter counts the events of one [EventKey].
+// An EventGroupCounter counts the events of one [EventGroupKey].
 type EventGroupCounter struct {
 	log               *RateLimitedLog
 	key               EventGroupKey
 	count             uint64
 	lastEventAt       time.Time
-	latestSampleEvent LoggableEvent // returned by Log.Summaries
+	latestSampleEvent LoggableEvent // returned by RateLimitedLog.Summaries
 
 	countSinceLastLine    int
 	eventForNextLogLine   LoggableEvent // for the next line
@@ -87,7 +89,9 @@ type EventGroupCounter struct {
 	sameCauseLastLoggedAt *time.Time    // shared by kinds with this cause and reason
 }
 
-// A Summary describes the events of one [EventKey] that have occurred so far.
+// An EventGroupSummary describes all events so far that have the same
+// [EventGroupKey]. It holds their count, the time of the last one, and a recent
+// example.
 type EventGroupSummary struct {
 	Key               EventGroupKey
 	LatestSampleEvent LoggableEvent
@@ -109,10 +113,13 @@ func New(log *slog.Logger) *RateLimitedLog {
 	}
 }
 
-// CountEvent counts one occurrence of the kind of event that k identifies. Each
-// log line shows one example occurrence. If the next line for k has no example
-// yet, CountEvent returns the EventCounter for k, and the caller must pass the
-// event to [EventCounter.SetSampleEvent]. Otherwise it returns nil.
+// CountEvent counts one event with the key k, for a later log line that
+// summarizes all such events.
+//
+// Each line includes one example event. If the next line for k still needs its
+// example, CountEvent returns the key's counter, and the caller must call
+// [EventGroupCounter.SetExampleAndQueueLogLine] on it. Otherwise CountEvent
+// returns nil.
 func (l *RateLimitedLog) CountEvent(k EventGroupKey) *EventGroupCounter {
 	now := time.Now()
 	l.mu.Lock()
@@ -128,8 +135,9 @@ func (l *RateLimitedLog) CountEvent(k EventGroupKey) *EventGroupCounter {
 	return t
 }
 
-// SetSampleEvent stores e as the example of the events that the EventCounter
-// counts, and queues a log line for writing.
+// SetExampleAndQueueLogLine sets e as the example event to show in the
+// counter's next log line, and queues that line for writing. Call it when
+// [RateLimitedLog.CountEvent] returns a counter.
 func (t *EventGroupCounter) SetExampleAndQueueLogLine(e LoggableEvent) {
 	l := t.log
 	l.mu.Lock()
@@ -142,10 +150,12 @@ func (t *EventGroupCounter) SetExampleAndQueueLogLine(e LoggableEvent) {
 	}
 }
 
-// getOrCreateCounterLocked returns the EventCounter for k, creating it if
-// necessary. The number of counters is limited. At maxEventKeys, it returns a
-// counter for all events with the same cause. At maxReasonsPerCause, it returns
-// a counter that ignores the reason. The caller must hold l.mu.
+// getOrCreateCounterLocked returns the counter for events with the key k, and
+// creates the counter if necessary. The caller must hold l.mu.
+//
+// To limit the number of counters, it may use a coarser key. Once there are
+// maxEventKeys counters, only the field k.Cause is used. Once
+// maxReasonsPerCause keys differ only in k.ReasonHash, that field is ignored.
 func (l *RateLimitedLog) getOrCreateCounterLocked(k EventGroupKey, now time.Time) *EventGroupCounter {
 	if t := l.counters[k]; t != nil {
 		return t
@@ -223,10 +233,10 @@ func (l *RateLimitedLog) writeLine(e LoggableEvent, times int) {
 	l.log.LogAttrs(context.Background(), level, message, attrs...)
 }
 
-// dequeueLogLine removes and returns the next log line that the rate limits
-// allow now: its counter, the number of events that it represents, and an
-// example event. If no line may be written yet, the counter is nil and wait is
-// the time until the caller should try again.
+// dequeueLogLine removes the next log line that the rate limits allow from the
+// queue. It returns the line's counter t, the number of events that the line
+// summarizes, and one example event. If no line may be written now, t is nil,
+// and wait is how long the caller should wait before trying again.
 func (l *RateLimitedLog) dequeueLogLine(now time.Time) (t *EventGroupCounter, times int, event LoggableEvent, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -262,8 +272,9 @@ func (l *RateLimitedLog) dequeueLogLine(now time.Time) (t *EventGroupCounter, ti
 	return t, times, event, 0
 }
 
-// Summaries returns a summary of the events for each known [EventKey], most
-// recent first. There are at most 500, plus one per cause.
+// Summaries returns one summary for each tracked [EventGroupKey], most recent
+// first. At most 500 keys are tracked. Beyond that limit, further events are
+// merged into one extra summary per value of EventGroupKey.Cause.
 func (l *RateLimitedLog) Summaries() []EventGroupSummary {
 	l.mu.Lock()
 	defer l.mu.Unlock()

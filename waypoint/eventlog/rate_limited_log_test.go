@@ -79,9 +79,9 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 	})
 }
 
-// TestNewCausesAreLoggedImmediately verifies that a new cause, or a known cause
-// with a new reason, is logged immediately while forty services keep failing in
-// the same way.
+// TestNewCausesAreLoggedImmediately verifies that rate limiting does not delay
+// a new kind of event while forty services keep failing with the same error. An
+// event is new if its key has an unseen Cause or an unseen ReasonHash.
 func TestNewCausesAreLoggedImmediately(t *testing.T) {
 	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
 		for range 600 {
@@ -126,8 +126,9 @@ func TestLineRateIsLimited(t *testing.T) {
 	})
 }
 
-// TestManyReasonsDoNotHideOtherEvents verifies that a client that provokes many
-// different reasons cannot suppress the lines for other causes or services.
+// TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines simulates a client
+// that triggers 10,000 errors, each with a different message. It verifies that
+// other errors, and the errors of other services, are still logged.
 func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
 		for i := range 10_000 {

@@ -27,7 +27,7 @@ type bodyFilterChain struct {
 	complete       bool           // the whole body has been read
 	filterFailed   bool           // a body filter returned an error
 	trailer        *header.Fields // after filtering; nil if there are none
-	reservedBytes  int64          // reserved from Env.MemoryBudget
+	reservedBytes  int64          // reserved from HTTPProxy.MemoryBudget
 
 	sizeDelta int64               // net bytes that filters have added
 	readErr   error               // error from reading ahead in a response
@@ -107,8 +107,8 @@ func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
 	}
 }
 
-// applyNewFiltersToBuffer passes the buffered bytes through the filters that
-// were added after those bytes were read.
+// runLateFiltersOnBufferedBody passes the buffered bytes through the filters
+// that were added after those bytes were read.
 func (p *bodyFilterChain) runLateFiltersOnBufferedBody() error {
 	from := p.filtersApplied
 	if p.filtersApplied = len(p.filters); from == p.filtersApplied || len(p.buffered) == 0 && !p.complete {
@@ -153,9 +153,10 @@ const initialBodyBufferSize = 4 << 10
 // requests share for buffered bodies is used up.
 var errNoMemory = filter.ErrNoMemory
 
-// readAhead reads and buffers the body until limit bytes are buffered or the
-// body is complete. After each Read, it passes the byte count and error to the
-// callback in its last argument, before the filters change the data.
+// readAhead reads the body into p's buffer until the buffer holds limit bytes
+// or the body ends. After each Read, it calls the function received with the
+// byte count and error. The count is taken before the body filters change the
+// data.
 func (p *bodyFilterChain) readAhead(
 	from bodyReader, limit int, budget *h2.MemoryBudget, received func(n int, err error),
 ) error {

@@ -52,8 +52,9 @@ func TestReadAheadBufferAccounting(t *testing.T) {
 	}
 }
 
-// TestLaterFilterSeesBufferedBodyOnce verifies that a body filter that is added
-// later receives the buffered body once, in chunks, and can change any of them.
+// TestBodyFilterAddedAfterBufferingSeesBodyOnce verifies that a body filter
+// that is added later receives the buffered body once, in chunks, and can
+// change any of them.
 func TestBodyFilterAddedAfterBufferingSeesBodyOnce(t *testing.T) {
 	same := strings.Repeat("-", maxFilterChunkBytes)
 	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
@@ -112,9 +113,10 @@ func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 	}
 }
 
-// TestClosingBodySourceAbortsSenderOnce verifies that closing the body source
-// returned by TakeBody aborts the sender's stream exactly once, unless the body
-// is complete or has failed.
+// TestClosingBodySourceAbortsSenderOnce tests a filter that obtains a body
+// reader with TakeBody and closes it early. The stream that delivers the body
+// must be aborted exactly once. It must not be aborted if the body has already
+// ended or failed.
 func TestClosingBodySourceAbortsSenderOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		passage bodyFilterChain

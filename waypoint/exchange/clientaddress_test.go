@@ -70,9 +70,10 @@ func TestResolveClientAddress(t *testing.T) {
 	}
 }
 
-// TestXFFTrustedOnlyFromGateways verifies that if trusted gateways are
-// configured, the x-forwarded-for of any other peer is kept only for DENY
-// policies.
+// TestXFFTrustedOnlyFromGateways verifies that when trusted gateways are
+// configured, only those gateways can set the client address with
+// X-Forwarded-For. The address that any other client sends in that header is
+// visible only to DENY policies.
 func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 	const gateway = "spiffe://cluster.local/ns/ingress/sa/gateway"
 	for principal, client := range map[string]string{
@@ -92,8 +93,10 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 	}
 }
 
-// TestConnectIgnoresXFF verifies that the client of a CONNECT request is always
-// its peer, because ipBlocks match tunneled traffic against that address.
+// TestConnectIgnoresXFF verifies that the client address of a CONNECT request
+// is the connection's remote address, regardless of X-Forwarded-For. This
+// matters because ipBlocks in an AuthorizationPolicy are matched against that
+// address for the traffic in the tunnel.
 func TestConnectIgnoresXFF(t *testing.T) {
 	e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
 	e.req.Method = "CONNECT"

@@ -13,8 +13,8 @@ import (
 // cacheLineSize is the size of a CPU cache line in bytes.
 const cacheLineSize = 64
 
-// A cacheLineCounter measures how many CPU cache lines a request uses. It is
-// installed as an access log, and records which cache lines of the request's
+// A cpuCacheLineUsageLog measures how many CPU cache lines a request uses. It
+// is installed as an access log, and records which cache lines of the request's
 // exchange struct are non-zero when the request is logged.
 type cpuCacheLineUsageLog struct{ usedCacheLines []int }
 
@@ -28,12 +28,13 @@ func (l *cpuCacheLineUsageLog) Log(r *telemetry.Record) {
 	}
 }
 
-// TestExchangeCacheFootprint limits the size of an exchange and the number of
-// cache lines that a plain GET touches. With hundreds of requests in flight,
-// their state is not in the CPU cache, and cache misses dominate their cost. An
-// exchange may therefore grow only in fields that a plain request does not
-// touch. The limits are the current measurements; lower them when you shrink
-// the struct.
+// TestExchangeCacheFootprint fails if exchange, the per-request state struct,
+// grows in size, or if a plain GET touches more of its CPU cache lines.
+//
+// With hundreds of requests in flight, their state does not fit in the CPU
+// cache, and cache misses dominate the cost of a request. Add only fields that
+// a plain request does not touch. The limits equal the current measurements, so
+// lower them when you shrink the struct.
 func TestExchangeCacheFootprint(t *testing.T) {
 	const maxLines, maxBytes = 31, 3888
 	l := &cpuCacheLineUsageLog{}

@@ -43,7 +43,7 @@ func TestLatePerTryTimerDoesNotCancelRetry(t *testing.T) {
 	})
 }
 
-// TestPerTryIdleTimerSparesNextAttempt verifies that the idle timer of one
+// TestPerTryIdleTimerDoesNotResetNextRetry verifies that the idle timer of one
 // attempt does not reset the stream of the next.
 func TestPerTryIdleTimerDoesNotResetNextRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -60,8 +60,8 @@ func TestPerTryIdleTimerDoesNotResetNextRetry(t *testing.T) {
 	})
 }
 
-// TestAttemptEndClearsOnlyPerTryTimeout verifies that the end of an attempt
-// clears a per-try timeout but not the route timeout, even if both have
+// TestEndingAttemptClearsPerTryButNotRouteTimeout verifies that the end of an
+// attempt clears a per-try timeout but not the route timeout, even if both have
 // expired.
 func TestEndingAttemptClearsPerTryButNotRouteTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -90,9 +90,10 @@ func TestEndingAttemptClearsPerTryButNotRouteTimeout(t *testing.T) {
 	}
 }
 
-// TestAbortedStreamIsResetBeforeReuse verifies that an attempt resets its own
-// stream if it ends while another goroutine is about to reset it. Otherwise the
-// connection would return to the pool, and the reset would hit another request.
+// TestAbortedStreamIsResetBeforeReuse tests a race in which an upstream attempt
+// ends just as a timeout or client reset aborts it. The upstream stream must be
+// reset before its connection returns to the pool. A later reset would hit the
+// next request on that connection.
 func TestAbortedStreamIsResetBeforeReuse(t *testing.T) {
 	for name, c := range map[string]struct {
 		abort      func(*deadlines)

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// A Connection is a downstream connection that carries HTTP requests, usually
-// inside a tunnel.
+// A DownstreamConn is a downstream connection that carries HTTP requests,
+// usually inside a tunnel.
 type DownstreamConn struct {
 	Conn          message.TransportConn
 	ConnInfo      *filter.Conn
@@ -28,44 +28,44 @@ type DownstreamConn struct {
 	H2Options *h2.Options
 }
 
-// A ChainResolver finds the filter chain of a connection in the active
+// A FilterChainResolver finds the filter chain of a connection in the active
 // configuration.
 type FilterChainResolver interface {
 	// ChainForNewRequest returns the chain for a new request, or nil if the
 	// connection accepts no more requests. It may wait for an authorization
 	// service.
 	ChainForNewRequest() *compiled.Chain
-	// Current returns the chain, or nil if there is none, and the recheck
-	// result for the connection itself. It does not block.
+	// ChainAndRecheckResult returns the chain, or nil if there is none, and the
+	// recheck result for the connection itself. It does not block.
 	ChainAndRecheckResult() (*compiled.Chain, recheck.Decision)
 }
 
-// isDraining reports whether the client should open a new connection for its
-// next request. That is the case if the proxy is shutting down, or if a
-// configuration push no longer lets the connection continue, for example
-// because it changed an access control filter.
+// isDraining reports whether the client should stop using the connection c and
+// open a new one for its next request. That is the case while the proxy is
+// shutting down. It is also the case after certain configuration pushes, such
+// as one that changes an access control filter of c.
 func (env *HTTPProxy) isDraining(c *DownstreamConn) bool {
 	_, result := c.ChainResolver.ChainAndRecheckResult()
 	return env.Draining.Load() || result.Action != recheck.Keep
 }
 
-// ErrIdleConnSuspended is returned by [Env.ServeConn] when an idle connection
-// has released its goroutine to save memory. The connection stays open, and is
-// served on a new goroutine when the client sends data.
+// ErrIdleConnReleasedGoroutine is returned by [HTTPProxy.ServeConn] when an
+// idle connection has released its goroutine to save memory. The connection
+// stays open, and is served on a new goroutine when the client sends data.
 var ErrIdleConnReleasedGoroutine = errors.New("parked")
 
-// A suspendableConn is a connection that can release its goroutine while it is
-// idle; see [h2.SuspendableHandler].
+// A goroutineReleasingConn is a connection that can release its goroutine while
+// it is idle; see [h2.GoroutineReleasingHandler].
 type goroutineReleasingConn interface {
 	WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) (parked bool)
-	// CloseIdle closes the connection once it has been idle for the given
+	// SetIdleTimeout closes the connection once it has been idle for the given
 	// duration. Zero means never.
 	SetIdleTimeout(after time.Duration)
 }
 
 // ServeConn serves HTTP requests on c until the connection ends. If the
 // connection becomes idle and releases its goroutine, ServeConn returns
-// [ErrIdleConnSuspended] early, and the connection stays open.
+// [ErrIdleConnReleasedGoroutine] early, and the connection stays open.
 func (env *HTTPProxy) ServeConn(c *DownstreamConn) error {
 	chain := c.ChainResolver.ChainForNewRequest()
 	if chain == nil || chain.HTTP == nil {
@@ -96,9 +96,10 @@ func (env *HTTPProxy) ServeConn(c *DownstreamConn) error {
 	return env.serveHTTP1(c, o, used)
 }
 
-// serveHTTP1 serves requests on an HTTP/1.1 connection. The connection is
-// either new or was idle and had released its goroutine. The last argument
-// holds its request count and expiry time so far.
+// serveHTTP1 serves HTTP/1.1 requests on the connection c. It is called for a
+// new connection, and again on a new goroutine when an idle connection that had
+// released its goroutine receives data. The argument used holds the
+// connection's request count so far and its expiry time.
 func (env *HTTPProxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connLifetimeUsage) error {
 	l := http1LoopPool.Get().(*http1Loop)
 	l.env, l.c, l.connLifetimeUsage = env, c, used
@@ -150,10 +151,12 @@ func (l *http1Loop) run() error {
 	}
 }
 
-// awaitNextRequest waits for the headers of the next request while holding
-// almost no memory. It returns true if the idle connection has released its
-// goroutine instead. The caller must then return, and the connection resumes on
-// a new goroutine when data arrives.
+// awaitNextRequest waits for the headers of the next request on the connection,
+// using almost no memory. It normally returns false.
+//
+// It returns true if the connection has been idle for so long that its
+// goroutine should exit. The caller must then return. A new goroutine continues
+// serving the connection when data arrives.
 func (l *http1Loop) awaitNextRequest() (parked bool) {
 	for !l.codec.HeadersReady() {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
@@ -169,14 +172,14 @@ func (l *http1Loop) awaitNextRequest() (parked bool) {
 	return false
 }
 
-// Park implements [h2.SuspendableHandler]. It is called when an idle connection
-// releases its goroutine, and returns the function that resumes serving
-// requests.
+// Suspend implements [h2.GoroutineReleasingHandler]. It is called just before
+// the goroutine of an idle connection exits. It returns the function that a new
+// goroutine runs to serve further requests. That function discards the
+// connection's final error, because no caller is waiting for it.
 //
-// Park drops the HTTP/1.1 codec, which would account for a quarter of an idle
-// tunnel's memory and has no state between requests other than its options. The
-// returned function uses a new codec. It discards the connection's final error,
-// because no caller waits for it.
+// Between requests, Suspend also frees the HTTP/1.1 codec, and the returned
+// function uses a new codec with the same options. The codec has no other
+// state, and would be a quarter of an idle tunnel's memory.
 func (l *http1Loop) Suspend() (resume func()) {
 	if l.codec.HasPartialHeaders() {
 		return func() { _ = l.run() }

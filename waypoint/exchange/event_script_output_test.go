@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// Log implements [filter.AccessLog]. It adds the telemetry record r to the
+// Log implements [filter.AccessLogger]. It adds the telemetry record r to the
 // output of the test script.
 func (d *testScriptRunner) Log(r *telemetry.Record) {
 	d.mu.Lock()

@@ -30,16 +30,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// TestScriptedRequestEventOrder runs the scripts in testdata/dialogues/*.txt.
-// They test the order and timing of events during a request, with the client
-// and the endpoints in tunnels as in a mesh. A section starts with its
-// configuration, as in [TestScriptedHTTP1Connections]. Each following line is
-// one step, in which WHO is "client", "endpoint" or "copy":
+// TestScriptedRequestEventOrder verifies the order and timing of events during
+// a request, by running the test scripts in testdata/dialogues/*.txt. The
+// client and the endpoints are connected through tunnels, as in a mesh.
 //
-//	client METHOD PATH [NAME:VALUE …] […]  send request headers; a final "…" announces a body
-//	endpoint STATUS [NAME:VALUE …] […]     send response headers for the last request;
-//	                                       "copy" is the endpoint of mirror cluster "m"
-//	WHO sends TEXT                         send a body chunk; x*70000 repeats a character
+// Each test case starts with configuration lines, as described at
+// [TestScriptedHTTP1Connections]. Each following line is one action. WHO is
+// "client", "endpoint" or "copy", where "copy" is the endpoint of the mirror
+// cluster "m".
+//
+//	client METHOD PATH [NAME:VALUE …] […]  send request headers; a final "…" means a body follows
+//	endpoint STATUS [NAME:VALUE …] […]     send response headers for the last request
+//	WHO sends TEXT                         send body data; x*70000 repeats a character
 //	WHO ends [NAME:VALUE …]                end the body, with trailers
 //	WHO writes TEXT                        send raw bytes; "|" is CRLF
 //	WHO resets [REFUSED_STREAM]            reset the request
@@ -47,19 +49,22 @@ import (
 //	tunnels open|refused|DURATION          accept, reject or delay new upstream tunnels
 //	fails heads|bodies|flushes|ends        fail such writes to a client on the HBONE port
 //	wait DURATION                          advance the clock
-//	push [FILTER, …]                       activate a chain with these filters;
+//	push [FILTER, …]                       activate a filter chain with these filters;
 //	                                       "push nothing" removes the chain
 //	push tls                               require TLS to the endpoint
-//	recheck                                recheck in-flight requests
+//	recheck                                check in-flight requests against the new chain
 //	drain                                  start shutting down the proxy
-//	park                                   park idle connections
+//	park                                   release the goroutines of idle connections
 //
-// The indented lines are the results of a step, and -update rewrites them. They
-// show the data that each peer received, and the log entries. Endpoints are
-// numbered by connection. "shows record" adds the whole record, and "shows
-// watchers" adds the route metrics, the tap and the failure log. "shows
-// no-endpoint" omits the endpoint's events, which a reset may overtake. The
-// last line lists the counters.
+// Indented lines hold the expected results of an action: the data that each
+// side received, and the log entries. Endpoints are numbered by connection. The
+// last line lists the counters. The -update flag rewrites these lines. Three
+// options change the output:
+//
+//   - "shows record" adds the whole telemetry record.
+//   - "shows watchers" adds the route metrics, the tap and the failure log.
+//   - "shows no-endpoint" omits the endpoint's events, which can race with a
+//     reset.
 func TestScriptedRequestEventOrder(t *testing.T) {
 	runScriptFiles(t, "testdata/dialogues/*.txt", runTestScriptSection)
 }
@@ -131,8 +136,8 @@ func (d *testScriptRunner) ChainAndRecheckResult() (*compiled.Chain, recheck.Dec
 
 var discardLogger = slog.New(slog.DiscardHandler)
 
-// makeReachableOverHBONE makes e reachable through an HBONE tunnel, like a pod
-// in the mesh, and returns e.
+// addHBONETunnelToEndpoint makes e reachable through an HBONE tunnel, like a
+// pod in the mesh, and returns e.
 func addHBONETunnelToEndpoint(e *compiled.Endpoint) *compiled.Endpoint {
 	e.Hops = []compiled.Hop{
 		{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}},
@@ -466,9 +471,9 @@ func (d *testScriptRunner) close() {
 	}
 }
 
-// newAlwaysOutOfMemoryCheck returns a memory admission check that rejects every
-// request as if the proxy were out of memory. It does so for as long as the
-// simulated clock does not advance.
+// newOutOfMemoryLimiter returns a load shedding check that rejects every
+// request, as if the proxy were out of memory. The check keeps rejecting
+// requests only until the test's simulated clock advances.
 func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)

@@ -64,8 +64,8 @@ func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 	}
 }
 
-// TestPoolTracksExchangesWeakly verifies that the pool lists every live
-// exchange, and does not keep any from being garbage collected.
+// TestExchangePoolDoesNotPreventGarbageCollection verifies that the pool lists
+// every live exchange, and does not keep any from being garbage collected.
 func TestExchangePoolDoesNotPreventGarbageCollection(t *testing.T) {
 	var x exchangePool
 	const n = 100

@@ -16,8 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// failureInfo holds the facts about a failure that are known when the request
-// ends. [exchange.diagnoseFailure] derives the remaining details from them.
+// requestFailureInfo holds the facts about a failure that are known when the
+// request ends. [exchange.diagnoseFailure] derives the remaining details from
+// them.
 type requestFailureInfo struct {
 	cause failures.Cause
 	// status is the HTTP status of the local reply before any conversion to
@@ -29,7 +30,7 @@ type requestFailureInfo struct {
 	timeoutEndReason      *requestEndReason
 	exceededPoolLimitName string // the connection pool limit that was hit
 
-	// See the fields with the same names in [diagnosis.FailureContext].
+	// See the fields with the same names in [diagnosis.FailedRequestInfo].
 	firstAttemptStart telemetry.RelativeTime
 	reusedConnection  bool
 	isRedirectLoop    bool
@@ -106,9 +107,10 @@ func (e *exchange) checkRedirectLoop(status int) {
 	}
 }
 
-// expiredTimeoutSetting returns the value and the setting name of the timeout
-// that made the request fail. If a connection pool limit made it fail, it
-// returns only the setting name.
+// exceededLimitValueAndName returns the duration and the configuration name,
+// such as "idle_timeout", of the timeout that failed the request. If the
+// request failed because of a connection pool limit instead, the duration is 0
+// and the name is that of the limit.
 func (e *exchange) exceededLimitValueAndName() (limit time.Duration, setting string) {
 	var forward route.Forward
 	if e.route != nil && e.route.Forward != nil {

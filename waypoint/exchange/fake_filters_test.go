@@ -157,9 +157,9 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 	"panics": func(v string) filter.HTTPFilter { return panickingFilter{panicTriggerText: v} },
 }
 
-// A localReplyObserverFilter is a test filter that acts on local replies to
-// requests that ended before they reached it. It adds a header to the reply, or
-// replaces the reply.
+// A localReplyObserverFilter is a test filter that modifies local replies, even
+// if the request was rejected before it reached this filter. If replacesReply
+// is set, the filter replaces the reply. Otherwise it adds a header.
 type localReplyObserverFilter struct{ replacesReply bool }
 
 func (localReplyObserverFilter) Name() string { return "test" }
@@ -388,8 +388,8 @@ func (bodyPassthroughFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// finishCallRecordingFilter is a [filter.Finisher] that appends a marker to the
-// response code details.
+// requestEndMarkerFilter is a [filter.RequestEndObserver] that appends a marker
+// to the response code details.
 type requestEndMarkerFilter struct{ testFilterBase }
 
 func (requestEndMarkerFilter) Request(*filter.Exchange) filter.FilterChainAction {

@@ -106,7 +106,8 @@ func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
 	if e.responseFilters == nil {
 		e.responseFilters = &bodyFilterChain{}
 	}
-	if e.rarelyUsed != nil && e.rarelyUsed.pendingLocalReplyBody != "" { // a local reply's body is complete
+	// A local reply's body is complete.
+	if e.rarelyUsed != nil && e.rarelyUsed.pendingLocalReplyBody != "" {
 		e.responseFilters.buffered, e.responseFilters.complete = append(e.responseFilters.buffered,
 			e.rarelyUsed.pendingLocalReplyBody...), true
 		e.rarelyUsed.pendingLocalReplyBody = ""

@@ -13,17 +13,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A filterOwnedBody tracks a body that filters have detached from its message
-// with [filter.Callbacks.TakeBody]. If several filters take the body, each
-// reads the output of the previous one.
+// A bodyTakenByFilters tracks a body that filters have detached from its
+// message with [filter.Callbacks.TakeBody]. If several filters take the body,
+// each reads the output of the previous one.
 type bodyTakenByFilters struct {
 	filterBodyReaders []*filterBodyReader
-	// replacementBody is the body to send instead. It is nil until a filter
+	// bodyToSendInstead is the body to send instead. It is nil until a filter
 	// calls SetBodySource.
 	bodyToSendInstead filter.BodySource
 }
 
-// A filterOwnedBodySource is the [filter.BodySource] that TakeBody returns to a
+// A filterBodyReader is the [filter.BodySource] that TakeBody returns to a
 // filter. Reading it yields the message body as processed by the body filters
 // that were added earlier. The filter may read it on any goroutine. Once Close
 // has returned, it no longer accesses the request's state.
@@ -39,13 +39,14 @@ type filterBodyReader struct {
 	bytesReadFromSource uint64 // bytes read from src
 }
 
-// errBodyReadAfterEnd is returned when a filter reads a body after its message
-// has ended.
+// errBodyReadAfterEnd is returned when a filter tries to read a body after the
+// proxy has finished with the request or response that the body belongs to.
 var errBodyReadAfterEnd = errors.New("message has already ended")
 
-// takeBody moves the buffered part of the body and its body filters from p to a
-// new filterOwnedBodySource. The first argument is the client's or upstream's
-// stream, which supplies the rest of the body.
+// takeBody hands the body over to a filter, and returns the reader for that
+// filter to use. The reader takes over the buffered bytes and the body filters
+// of p. It reads the rest of the body from src, the client's or upstream's
+// stream.
 func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func(), budget *h2.MemoryBudget) *filterBodyReader {
 	t := &filterBodyReader{unbufferedSource: src, afterEachRead: onRead, memoryBudget: budget}
 	p.readErr = p.runLateFiltersOnBufferedBody()
@@ -142,10 +143,10 @@ func (t *filterBodyReader) Close() {
 	t.releaseReservedMemory(t.memoryBudget)
 }
 
-// close closes all body readers that filters have obtained from TakeBody, and
-// returns the number of body bytes that were read from the client or upstream.
-// It must be called before the request's state is reused, because filters may
-// still be reading on other goroutines. d may be nil.
+// closeFilterReaders closes all body readers that filters obtained from
+// TakeBody. It returns the number of body bytes read from the client or
+// upstream. Filters may still be reading on other goroutines, so close must be
+// called before the request's state is reused. d may be nil.
 func (d *bodyTakenByFilters) closeFilterReaders() (read uint64) {
 	if d == nil {
 		return 0
@@ -163,7 +164,9 @@ func (d *bodyTakenByFilters) closeFilterReaders() (read uint64) {
 	return read
 }
 
-// isFullyRead reports whether the peer's whole body has been read.
+// isOriginalBodyFullyRead reports whether the filter that took over the body
+// has read all of it from the client or upstream. It returns true if no filter
+// has taken the body.
 func (d *bodyTakenByFilters) isOriginalBodyFullyRead() bool {
 	if len(d.filterBodyReaders) == 0 {
 		return true
@@ -182,8 +185,9 @@ func (p *bodyFilterChain) hasReplacementBody() bool {
 	return p.detached != nil && p.detached.bodyToSendInstead != nil
 }
 
-// replacementBodyOr returns the replacement body that a filter has supplied, or
-// peer if there is none.
+// replacedOrOriginalBody returns the reader for the body to forward. If a
+// filter has replaced the body, the result is the replacement. Otherwise it is
+// the argument peer, the client's or upstream's stream with the original body.
 func (p *bodyFilterChain) replacedOrOriginalBody(peer message.Stream) bodyReader {
 	if p.hasReplacementBody() {
 		return p.detached.bodyToSendInstead

@@ -180,8 +180,9 @@ func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 	return handler
 }
 
-// internalHostPrefix and internalListenerUpstreamConn describe the upstream of
-// a CONNECT request in logs. They match how Envoy logs an internal listener.
+// internalHostPrefix starts the upstream host that is logged for a CONNECT
+// request routed to an internal listener. The host has the form
+// "envoy://LISTENER/", as in Envoy.
 const internalHostPrefix = "envoy://"
 
 var internalUpstreamConnTelemetry = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
@@ -279,8 +280,8 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 		expired = endReasonDownstreamAborted
 	}
 	if expired == nil && e.chainResolver != nil {
-		// This must follow attachUpstream, after which Env.Recheck sees the
-		// request.
+		// This must follow attachUpstream, after which
+		// HTTPProxy.RecheckInFlightRequests sees the request.
 		if chain, tunnel := e.chainResolver.ChainAndRecheckResult(); chain != e.chain || tunnel.Action != recheck.Keep {
 			expired = e.checkStillAllowedBeforeSending(chain, tunnel)
 		}

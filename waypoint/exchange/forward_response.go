@@ -92,13 +92,14 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	}
 }
 
-// copyResponseBody forwards the response body and trailers from the upstream to
-// the client. It copies available data through a pooled buffer, and passes on a
-// large body in whole pooled buffers.
+// copyResponseBody forwards the response body and trailers from the upstream
+// stream to the client.
 //
-// While it waits for data, it reads into the small e.readBuffer instead. A
-// stream that is idle for hours therefore holds no pooled buffer, unless its
-// last read was large.
+// Data that has already arrived is copied through a pooled buffer. For a large
+// body, the upstream's own buffers are passed on. When no data is available,
+// the blocking read uses the small e.readBuffer, unless the previous read was
+// large. A stream that is idle for hours therefore normally holds no pooled
+// buffer.
 func (e *exchange) copyResponseBody(up message.Stream) {
 	// whole is true if the rest of the body was already buffered at the last
 	// check.

@@ -81,10 +81,11 @@ func (s *slowClientStream) Write(p []byte) (int, error) {
 func (s *slowClientStream) Flush() error                    { return nil }
 func (s *slowClientStream) CloseWrite(*header.Fields) error { return nil }
 
-// TestLastByteTimeIsRecorded verifies that the record has the arrival time of
-// the last upstream byte, although the steps of a request share clock readings.
-// The time includes waiting for a slow client between chunks, but not if the
-// whole body had already arrived.
+// TestLastByteTimeIsRecorded verifies the telemetry timestamp for the last
+// response byte received from the upstream, which must not come from an
+// outdated cached clock reading. If the body arrives in several parts, the
+// timestamp includes the time spent writing earlier parts to a slow client. If
+// the whole body arrives in one part, it does not.
 func TestLastByteTimeIsRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
@@ -107,9 +108,10 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 	})
 }
 
-// A socketResponseStream simulates an HTTP/1.1 response on a plain socket.
-// Unlike a tunnel, it never reports buffered bytes and never hands over a
-// pooled buffer, so the proxy must call Read.
+// A socketResponseStream is a fake upstream stream that behaves like an
+// HTTP/1.1 response on a plain TCP socket. It always reports zero buffered
+// bytes and does not support zero-copy reads, so the proxy must call Read to
+// get the body.
 type socketResponseStream struct {
 	resetRecordingStream
 	remainingBytes, readCount int

@@ -53,7 +53,9 @@ func (u headerUnderscoreFilter) apply(f *header.Fields) bool {
 	return !slices.ContainsFunc(f.All(), func(l header.Field) bool { return hasUnderscore(&l) })
 }
 
-// Data implements [filter.BodyFilter]. It checks only the trailers.
+// Data implements [filter.BodyFilter]. It applies
+// headers_with_underscores_action to the trailers, and passes the body bytes
+// through unchanged.
 func (u headerUnderscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil && !u.apply(trailers) {
 		return nil, &filter.Reply{

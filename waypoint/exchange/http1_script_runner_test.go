@@ -42,31 +42,35 @@ import (
 
 var updateGolden = flag.Bool("update", false, "rewrite the expected lines of testdata/*.txt")
 
-// TestScriptedHTTP1Connections runs the scripts in testdata/*.txt. Each section
-// that starts with "#" describes one HTTP/1.1 client connection to a cluster
-// with one endpoint:
+// TestScriptedHTTP1Connections runs the test scripts in testdata/*.txt, with
+// simulated time. Each test case starts with a "#" line, and describes one
+// HTTP/1.1 client connection to a cluster with one endpoint.
 //
-//	route JSON            fields of the route's action
-//	answers JSON          fields of the route, instead of an action
-//	host JSON             fields of the virtual host
+// These lines configure the proxy and the output:
+//
+//	route JSON            fields of the xDS RouteAction
+//	answers JSON          fields of the xDS Route, for a route that does not forward
+//	host JSON             fields of the xDS VirtualHost
 //	chain NAME [VALUE]    a connection manager setting; see scriptSettingFuncsByName
 //	cluster NAME [VALUE]  a cluster setting; see scriptSettingFuncsByName
-//	filter NAME [VALUE]   a filter of the chain; see testFiltersByName
-//	shows NAME …          additional headers to print in "<" lines
+//	filter NAME [VALUE]   an HTTP filter; see testFiltersByName
+//	shows NAME …          additional response headers to print
+//
+// These lines are the input:
+//
 //	> METHOD PATH [NAME:VALUE …] [BODY]
-//	                      a request; a body that ends with "…" is never
-//	                      completed, and x*70000 repeats a character
-//	endpoint ACTION       the endpoint's action for the next attempt;
-//	                      see serveEndpoint
-//	copy ACTION           the action of the endpoint of mirror cluster "m"
+//	                      the client sends a request; a body that ends with "…"
+//	                      is never completed, and x*70000 repeats a character
+//	endpoint ACTION       how the endpoint handles the next request; see serveEndpoint
+//	copy ACTION           the same for the endpoint of the mirror cluster "m"
+//
+// These lines are the expected output, which the -update flag rewrites:
+//
 //	< STATUS [NAME:VALUE …] [BODY]
-//	                      the response, with content-length and the shown headers
+//	                      the response, with content-length and the "shows" headers
 //	= CODE FLAGS DETAILS  the log entry, with the number of attempts
 //	~ METHOD PATH HOST BODY
-//	                      the request that cluster "m" received
-//
-// The -update flag rewrites the lines that start with "<", "=" and "~". Time is
-// simulated.
+//	                      the request that the mirror cluster received
 func TestScriptedHTTP1Connections(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runHTTP1Script) }
 
 // runScriptFiles runs the test scripts in the files that match pattern. A
@@ -217,7 +221,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	return w
 }
 
-// veryHighCircuitBreakerLimit is a circuit breaker limit that tests never
+// unreachableCircuitBreakerLimit is a circuit breaker limit that tests never
 // reach.
 const unreachableCircuitBreakerLimit = 1 << 30
 

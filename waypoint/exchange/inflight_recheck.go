@@ -20,9 +20,10 @@ import (
 //     still in flight after the drain time. It never receives a different
 //     response, because the upstream may already have acted on it.
 
-// recheckState holds the state that is needed only to check an in-flight
-// request against a new configuration. It is allocated separately to keep the
-// exchange's frequently used fields in few cache lines.
+// recheckState holds the per-request state for deciding whether an in-flight
+// request may continue after a configuration push. It is allocated separately
+// from the other per-request state, so that the frequently used fields fit in
+// fewer CPU cache lines.
 type recheckState struct {
 	chainResolver          FilterChainResolver // nil if the request is never rechecked
 	originalDownstreamConn *filter.Conn        // the original of exchange.connCopy
@@ -39,10 +40,11 @@ type recheckState struct {
 	drainTimer   recheck.DrainTimer
 }
 
-// Recheck checks all in-flight requests that have an upstream stream against
-// the active configuration, and resets or drains those that it no longer
-// allows. Other requests perform this check themselves before their next
-// attempt. Recheck does not wait for the network.
+// RecheckInFlightRequests applies the current configuration to requests that
+// are already in flight. It resets or drains each request that the
+// configuration no longer allows. It covers only requests that have an upstream
+// stream. Other requests run the same check before their next upstream attempt.
+// Recheck does not block on the network.
 func (env *HTTPProxy) RecheckInFlightRequests() {
 	for _, e := range env.exchangePool.liveExchanges() {
 		if generation, chains := e.reuseCountAndChainResolver(); chains != nil {
@@ -52,11 +54,11 @@ func (env *HTTPProxy) RecheckInFlightRequests() {
 	}
 }
 
-// generationAndChainResolver returns the information needed to check the
-// request in e against a new configuration. The generation is a counter that
-// changes whenever the pooled e is reused for another request. The resolver
-// finds the request's current filter chain. The resolver is nil unless e holds
-// a request with an upstream stream.
+// reuseCountAndChainResolver returns two values for checking the request in e
+// against a new configuration. The counter generation identifies the request,
+// because e is pooled and later reused for other requests. The resolver chains
+// looks up the request's current filter chain. It is nil unless e holds a
+// request with an upstream stream.
 func (e *exchange) reuseCountAndChainResolver() (generation uint64, chains FilterChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -69,7 +71,7 @@ func (e *exchange) reuseCountAndChainResolver() (generation uint64, chains Filte
 	return d.generation, e.chainResolver
 }
 
-// recheckConfigBeforeAttempt checks whether the request may still be sent
+// checkStillAllowedBeforeSending checks whether the request may still be sent
 // upstream under a new filter chain. It handles a configuration push that
 // arrived while the request had no upstream stream, for example between
 // retries. It returns nil if the request may proceed, and the reason for ending
@@ -83,12 +85,13 @@ func (e *exchange) checkStillAllowedBeforeSending(chain *compiled.Chain, tunnel 
 // wasSentUpstream reports whether an attempt has sent the request upstream.
 func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent > 0 }
 
-// recheckAgainstNewConfig checks an in-flight request against a new filter
-// chain, and then lets it continue, drains it or resets it. The argument
-// generation identifies the request, because e may have been reused for another
-// one. The argument tunnel is the result of the same check for the tunnel that
-// carries the request. The argument sent is true if the upstream may have
-// received the request.
+// recheckAgainstNewConfig checks the in-flight request in e against a new
+// filter chain. The request then continues, is drained or is reset.
+//
+// The method does nothing if generation shows that e has been reused for
+// another request. The argument tunnel is the result of the same check for the
+// HBONE tunnel that carries the request. The argument sent is true if the
+// upstream may already have received the request.
 func (e *exchange) recheckAgainstNewConfig(generation uint64, chain *compiled.Chain, tunnel recheck.Decision, sent bool) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -117,9 +120,9 @@ func (e *exchange) recheckAgainstNewConfig(generation uint64, chain *compiled.Ch
 	d.mu.Unlock()
 }
 
-// recheckResultLocked decides whether an in-flight request may continue under a
-// new filter chain, must be drained or must be reset. It compares the new chain
-// with the chain that the request originally passed.
+// checkAgainstNewChainLocked decides whether an in-flight request may continue
+// under a new filter chain, must be drained or must be reset. It compares the
+// new chain with the chain that the request originally passed.
 func (e *exchange) checkAgainstNewChainLocked(chain *compiled.Chain) recheck.Decision {
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Decision{Action: recheck.Drain}
@@ -135,9 +138,9 @@ func (e *exchange) checkAgainstNewChainLocked(chain *compiled.Chain) recheck.Dec
 	return e.result
 }
 
-// recordEndedByConfigChange stores in the telemetry record that a configuration
-// change ended the request. It returns the policy's denial, or nil if no policy
-// denied the request.
+// recordEndedByConfigChange notes in the request's telemetry record that a
+// configuration push ended the request. If a new authorization policy denied
+// the request, it returns the denial. Otherwise it returns nil.
 func (e *exchange) recordEndedByConfigChange() *filter.Denial {
 	e.deadlines.mu.Lock()
 	denial := e.denial
@@ -153,9 +156,10 @@ func (e *exchange) recordEndedByConfigChange() *filter.Denial {
 	return denial
 }
 
-// abortForConfigChange ends a request that a push stopped before its response
-// began. A denied request that was never sent upstream gets a 403, and any
-// other request is reset.
+// denyOrResetAfterConfigChange ends a request that a new configuration no
+// longer allows and whose response has not started. If a policy denied the
+// request before it was sent upstream, the client gets a 403. Otherwise the
+// client's stream is reset.
 func (e *exchange) denyOrResetAfterConfigChange() {
 	if denial := e.recordEndedByConfigChange(); denial != nil && !e.wasSentUpstream() {
 		e.sendLocalReply(filter.Reply{
@@ -166,22 +170,25 @@ func (e *exchange) denyOrResetAfterConfigChange() {
 	e.downstream.Reset(message.InternalError)
 }
 
-// A TunnelRecheckState holds the state that a tunnel needs to check the CONNECT
-// request that opened it against a new configuration. It is not safe for
+// A TunnelAuthzState remembers the CONNECT request that opened a tunnel, and
+// the filters that allowed the request. After a configuration push, the proxy
+// uses it to decide whether the tunnel may stay open. It is not safe for
 // concurrent use.
 type TunnelAuthzState struct {
-	// ChainResolver finds the chain that would serve the CONNECT request now.
+	// ConnectChainResolver finds the chain that would serve the CONNECT request
+	// now.
 	ConnectChainResolver FilterChainResolver
 	// Conn is the HBONE connection. Other tunnels may share it.
 	Conn *filter.Conn
-	// NetworkFilterPlan describes the network filters that Conn has passed.
+	// PassedNetworkFilters describes the network filters that Conn has passed.
 	PassedNetworkFilters *recheck.AccessControlFilters
 
 	passedHTTPFilters *recheck.AccessControlFilters
-	requestSnapshots  *recheck.SavedRequestAttributes // read-only, and possibly shared with other tunnels
+	// read-only, and possibly shared with other tunnels.
+	requestSnapshots *recheck.SavedRequestAttributes
 }
 
-// newTunnelRecheckState returns the state needed to check the current CONNECT
+// saveTunnelAuthzState returns the state needed to check the current CONNECT
 // request against later configurations. The result stays valid after e is
 // reused.
 func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
@@ -196,10 +203,10 @@ func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 	return a
 }
 
-// Recheck decides whether an open tunnel may continue after a configuration
-// change, must be drained or must be reset. It compares the HTTP filters of the
-// new connection manager h with the filters that the tunnel's CONNECT request
-// originally passed.
+// CheckAgainstNewConfig decides whether an open tunnel is kept, drained or
+// reset after a configuration push. The argument h is the new HTTP connection
+// manager. Recheck compares the filters of h with the filters that originally
+// allowed the tunnel's CONNECT request.
 func (a *TunnelAuthzState) CheckAgainstNewConfig(h *compiled.HTTPManager) recheck.Decision {
 	return recheck.CheckRequest(a.passedHTTPFilters, h.RecheckPlan, a.requestSnapshots,
 		recheck.AttributesUnchangedByFilters{Conn: a.Conn})

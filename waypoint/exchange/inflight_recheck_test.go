@@ -15,12 +15,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// addFilter appends a test filter to the connection manager h. The argument
-// spec names the filter; for example, "policy NAME:VALUE" denies requests with
-// that header. addFilter also registers the filter in h.RecheckPlan, which
-// decides how a configuration change affects in-flight requests. There, the
-// filters "limits" and "sleeps" have no effect, and all others count as access
-// control filters.
+// addTestFilterFromSpec appends the test filter described by spec to the
+// connection manager h. For example, the spec "policy NAME:VALUE" adds a filter
+// that denies requests with that header.
+//
+// Every filter except "limits" and "sleeps" is also registered as an access
+// control filter in h.RecheckPlan. A push that changes such a filter affects
+// in-flight requests.
 func addTestFilterFromSpec(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
 		h.RecheckPlan = new(recheck.AccessControlFilters)
@@ -64,7 +65,7 @@ func (p headerDenyPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.De
 	}, true
 }
 
-// A stubStream is a stream without data that records how it is reset.
+// A resetRecordingStream is a stream without data that records how it is reset.
 type resetRecordingStream struct {
 	message.Stream
 	version            message.Version

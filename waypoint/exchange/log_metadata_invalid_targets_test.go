@@ -19,7 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// logFunc adapts a function to [filter.AccessLog].
+// accessLogFunc adapts a function to [filter.AccessLogger].
 type accessLogFunc func(*telemetry.Record)
 
 func (f accessLogFunc) Log(r *telemetry.Record) { f(r) }
@@ -35,9 +35,9 @@ func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 	return m
 }
 
-// TestAccessLogCanReadMetadataAndHeaders verifies that an access log can read
-// the metadata of the request, route, virtual host, cluster and endpoint, and
-// can list all headers with the pseudo-headers first.
+// TestAccessLogSeesAllMetadataSourcesAndHeaders verifies that an access log can
+// read the metadata of the request, route, virtual host, cluster and endpoint,
+// and can list all headers with the pseudo-headers first.
 func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

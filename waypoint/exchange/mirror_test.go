@@ -6,8 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// TestSlowMirrorIsCanceled verifies that a mirrored request that exceeds its
-// backlog is canceled and releases its memory.
+// TestSlowMirrorIsCanceled verifies that a mirrored request is canceled when
+// more than maxMirrorBacklogBytes of its body are waiting to be sent. The
+// buffered bytes must then be released.
 func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
 	e.env, e.downstream = &HTTPProxy{MemoryBudget: h2.NewBudget(1 << 30)},

@@ -26,9 +26,10 @@ func TestPlainGet(t *testing.T) {
 	})
 }
 
-// TestPlainGetTouchesFewFiles limits the number of files that a reader must
-// open to follow a GET through this package. It counts the files that
-// TestPlainGet covers, excluding package initialization.
+// TestSimpleGETRunsCodeInFewSourceFiles fails if a plain GET request executes
+// code in more than ten source files of this package. The limit keeps the main
+// request path easy to read. The test counts files in the coverage profile of
+// TestPlainGet, excluding package initialization.
 func TestSimpleGETRunsCodeInFewSourceFiles(t *testing.T) {
 	const maxFiles = 10
 	coveredBlocks := func(test string) map[string]bool { // keys are "file:line.column,line.column"

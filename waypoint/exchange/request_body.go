@@ -14,10 +14,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// alwaysBufferedBodyBytes is the size up to which a request body is always
-// buffered for a retry, and is sent without a separate goroutine if it has
-// already arrived. Larger bodies are buffered only if reserveForRetry allows
-// it.
+// smallRequestBodyMaxBytes is the size limit for a small request body. A small
+// body is always kept in memory for retries. If it has fully arrived, the
+// request's own goroutine sends it upstream. A larger body is kept for retries
+// only if tryGrowRetryBuffer can reserve the memory.
 const smallRequestBodyMaxBytes = 64 << 10
 
 // delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
@@ -25,13 +25,13 @@ const smallRequestBodyMaxBytes = 64 << 10
 // corresponds to Envoy's delayed_close_timeout.
 const delayedCloseTimeout = time.Second
 
-// A requestBody forwards the request body from the client to the current
-// upstream attempt.
+// A requestBody forwards the request body from the client to the upstream.
 //
 // If the whole body has already arrived, the request's goroutine sends it.
 // Otherwise a background goroutine runs [requestBody.copyToUpstream] until the
-// body ends. That goroutine may keep running after its attempt has ended, but
-// it never writes to a later attempt. Field names call it the pump.
+// body ends. In field names, "pump" means that background goroutine. The
+// goroutine may outlive the upstream attempt that started it, but never writes
+// to the stream of a retry.
 type requestBody struct {
 	e *exchange
 
@@ -101,8 +101,8 @@ func (b *requestBody) isCopyingInBackground() bool {
 }
 
 // send sends the available part of the request body to a new upstream stream.
-// If the body is incomplete or larger than alwaysBufferedBodyBytes, it starts a
-// goroutine that copies the body.
+// If the body is incomplete or larger than smallRequestBodyMaxBytes, it starts
+// a goroutine that copies the body.
 func (b *requestBody) send(upstream message.Stream) error {
 	e := b.e
 	if b.pumpStarted {
@@ -127,8 +127,8 @@ func (b *requestBody) send(upstream message.Stream) error {
 }
 
 // bufferIfFullyReceived reads the body into the buffer if all of it has arrived
-// and it fits alwaysBufferedBodyBytes. It never blocks, and reports whether the
-// body has been read completely.
+// and it fits smallRequestBodyMaxBytes. It never blocks, and reports whether
+// the body has been read completely.
 func (b *requestBody) bufferIfFullyReceived() bool {
 	if b.none || b.complete {
 		return true
@@ -162,10 +162,11 @@ func (b *requestBody) readAll() error {
 	}
 }
 
-// filterAndMirrorChunk passes p, the result of a Read from the client, through
-// the body filters and on to the mirrors. It returns the bytes to send
-// upstream. If err is io.EOF, it ends the body and returns a nil error. Other
-// errors are passed through.
+// filterAndMirrorChunk processes the result (p, err) of one Read of the
+// client's request body. It runs p through the body filters, queues the output
+// for any mirrored requests, and returns the output for sending upstream. If
+// err is io.EOF, it marks the body as complete and returns a nil error. Any
+// other err is returned unchanged.
 func (b *requestBody) filterAndMirrorChunk(p []byte, err error) (_ []byte, failed error) {
 	// Otherwise the bytes are counted when the filter that took the body reads
 	// them.
@@ -186,10 +187,10 @@ func (b *requestBody) filterAndMirrorChunk(p []byte, err error) (_ []byte, faile
 	return p, err
 }
 
-// sendBuffered sends the body bytes that were read ahead, and reports whether
-// they were the whole body. It then discards them if they are too large to keep
-// for a retry. It is the first step of the goroutine that copies the body to
-// the upstream.
+// sendBuffered sends the already buffered part of the request body upstream,
+// and reports whether that was the whole body. The bytes stay buffered for a
+// retry unless they are too large. The goroutine that copies the body upstream
+// calls sendBuffered first.
 func (b *requestBody) sendBuffered() (all bool) {
 	if len(b.buffered) == 0 && !b.complete {
 		return false
@@ -274,8 +275,8 @@ func (b *requestBody) copyToUpstream() {
 	}
 }
 
-// resetUpstream resets the upstream stream to which the request body is being
-// copied, if there still is one.
+// resetUpstreamStream resets the upstream stream to which the request body is
+// being copied, if there still is one.
 func (b *requestBody) resetUpstreamStream(code message.ResetCode) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -293,9 +294,10 @@ func (b *requestBody) mayFitRetryBuffer() bool {
 	return err != nil || n <= uint64(b.retryBufferLimit()) // The limit is positive.
 }
 
-// readChunk waits for the next chunk of the request body and returns it. While
-// it waits for a slow client it holds only a small buffer. It holds none if the
-// downstream stream can hand over its own buffers.
+// readChunk blocks until more of the request body arrives from the client, and
+// returns the new bytes. To save memory with slow clients, it uses only a small
+// buffer while it waits. It needs no buffer at all if the client's stream
+// supports zero-copy reads.
 func (b *requestBody) readChunk() (message.Chunk, error) {
 	if b.hasReplacementBody() {
 		return message.ReadChunk(b.detached.bodyToSendInstead.Read, maxFilterChunkBytes)
@@ -308,9 +310,10 @@ func (b *requestBody) readChunk() (message.Chunk, error) {
 	return message.ReadChunk(b.e.downstream.Read, available)
 }
 
-// write sends p to the current attempt, if there is one, and ends the body if
-// end is true. Write errors are not returned, because the attempt sees them
-// when it reads the response.
+// write sends the body bytes p to the current upstream stream, or discards them
+// if there is no such stream. If end is true, it also ends the body. Write
+// errors are not returned, because the same failure surfaces when the proxy
+// reads the upstream's response.
 func (b *requestBody) write(p message.Chunk, end bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -424,9 +427,9 @@ func (b *requestBody) stopBackgroundCopy() {
 	<-b.pumpDone
 }
 
-// closeFilterOwnedBodies closes the body sources that filters obtained from
-// TakeBody, so that the filters' goroutines no longer use the downstream stream
-// or the telemetry record.
+// closeFilterOwnedBodies closes the request body readers that filters obtained
+// from TakeBody. Afterward, goroutines started by those filters can no longer
+// access the client's stream or the request's telemetry record.
 func (b *requestBody) closeFilterOwnedBodies() {
 	b.e.rec.BytesReceived += b.detached.closeFilterReaders()
 }

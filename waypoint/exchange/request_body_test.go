@@ -23,8 +23,9 @@ type completeBodyStream struct {
 func (s completeBodyStream) Read(p []byte) (int, error)       { return s.body.Read(p) }
 func (s completeBodyStream) Buffered() (n int, complete bool) { return s.body.Len(), true }
 
-// A recordingStream is an upstream stream that records body bytes as they are,
-// and other calls in parentheses.
+// A writeRecordingUpstream is a fake upstream stream that logs its calls to a
+// string. Written body bytes appear verbatim, and other calls appear in
+// parentheses, as in "(flush)hello(end)".
 type writeRecordingUpstream struct {
 	resetRecordingStream
 	strings.Builder
@@ -69,10 +70,10 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	return abbreviateRepeatedChars(up.String()), e.body.pumpStarted
 }
 
-// TestOnlyLargeBodyIsSentByGoroutine verifies that a fully received body within
-// alwaysBufferedBodyBytes is sent together with the headers and can be resent
-// for a retry. A larger body is sent once by a separate goroutine (the pump),
-// and its memory is then released.
+// TestOnlyLargeBodyIsSentByGoroutine verifies how a fully received request body
+// is sent upstream. A body of at most smallRequestBodyMaxBytes is sent with the
+// headers and kept for retries. A larger body is sent by a background goroutine
+// and then freed, so it cannot be sent again.
 func TestOnlyLargeBodyIsSentByGoroutine(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{

@@ -21,9 +21,9 @@ import (
 // the response flag and details for access logs, the cause for the failure log,
 // and whether the request is retried first.
 
-// An endReason describes one way in which a request or an attempt can end
+// A requestEndReason describes one way in which a request or an attempt can end
 // without a complete upstream response. Filters supply their own replies when
-// they deny a request. A nil *endReason means that nothing has failed.
+// they deny a request. A nil *requestEndReason means that nothing has failed.
 type requestEndReason struct {
 	localReplyStatus    int
 	responseFlag        telemetry.Flag
@@ -37,7 +37,8 @@ type requestEndReason struct {
 	matchingRetryConditions route.RetryOn // retry conditions that match this reason
 }
 
-// endReasonProperties is a bit set of the properties of an [endReason].
+// requestEndReasonFlags is a set of flags that classify why a request failed,
+// for example whether the failure is a per-try timeout or a stream timeout.
 type requestEndReasonFlags uint8
 
 const (
@@ -59,9 +60,10 @@ const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryRe
 // Envoy does not have.
 //
 // Some arguments are placeholders. Details of "{}" are built from the reset
-// reason in the following argument; see endReason.localReplyForUpstreamReset. A
-// status of 0 is supplied by the configuration. A status of 408 becomes 504 if
-// the request has been fully received.
+// reason in the following argument; see
+// requestEndReason.localReplyForUpstreamReset. A status of 0 is supplied by the
+// configuration. A status of 408 becomes 504 if the request has been fully
+// received.
 var (
 	// Timeouts.
 	endReasonPerTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
@@ -169,8 +171,10 @@ var (
 // allEndReasons lists every end reason that newEndReason has created.
 var allEndReasons []*requestEndReason
 
-// newEndReason creates an end reason and adds it to allEndReasons. flag is the
-// short name of a response flag, such as "UT".
+// newEndReason defines one way in which a request can fail, such as a route
+// timeout, and registers it in allEndReasons. The arguments status and text
+// make up the local reply. The argument flag is an Envoy response flag such as
+// "UT", and details is the response code details.
 func newEndReason(
 	status int, flag, details, text string, cause failures.Cause, explanation string, kind requestEndReasonFlags,
 	retry route.RetryOn,
@@ -204,9 +208,9 @@ func (k *requestEndReason) localReply() filter.Reply {
 	return a
 }
 
-// localReplyWithExplanation returns the local reply for a request that ends for
-// the reason k. The argument reason replaces the default explanation in the
-// failure log.
+// localReplyWithLogReason returns the local reply for the failure k, with a
+// custom explanation for the failure log. The string argument replaces the
+// default explanation of k.
 func (k *requestEndReason) localReplyWithLogReason(reason string) filter.Reply {
 	r := k.localReply()
 	r.Reason = reason
@@ -231,8 +235,8 @@ func (k *requestEndReason) localReplyForUpstreamReset(transport string, retried 
 	}
 }
 
-// midResponseResetDetails returns the response code details for an attempt that
-// was reset after its response had started.
+// detailsForResetDuringResponse returns the response code details for an
+// attempt that was reset after its response had started.
 func (k *requestEndReason) detailsForResetDuringResponse() string {
 	if k.responseCodeDetails != "{}" {
 		return k.responseCodeDetails
@@ -265,7 +269,8 @@ func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply
 	return r
 }
 
-// timeoutReply records the expired timeout k and returns its local reply.
+// recordTimeoutAndBuildReply returns the local reply for a request whose
+// timeout k has expired. It also remembers k for the failure log.
 func (e *exchange) recordTimeoutAndBuildReply(k *requestEndReason) filter.Reply {
 	e.getOrAllocRarelyUsedState().timeoutEndReason = k
 	r := k.localReply()
@@ -275,8 +280,8 @@ func (e *exchange) recordTimeoutAndBuildReply(k *requestEndReason) filter.Reply 
 	return r
 }
 
-// An attemptFailure describes an attempt that produced no response for the
-// client.
+// An upstreamAttemptFailure describes an attempt that produced no response for
+// the client.
 type upstreamAttemptFailure struct {
 	*requestEndReason
 	transportFailureReason string // the connection's error, for logs

@@ -44,8 +44,8 @@ type requestState struct {
 	httpConnManager *compiled.HTTPManager
 
 	phase requestPhase
-	// passedFilters is true once all filters have accepted the request. The
-	// route's response rules then also apply to local replies.
+	// acceptedByAllFilters is true once all filters have accepted the request.
+	// The route's response rules then also apply to local replies.
 	acceptedByAllFilters bool
 	routed               bool // route is set, possibly to nil
 
@@ -62,8 +62,8 @@ type requestState struct {
 	rarelyUsed      *rarelyUsedRequestState // nil until it is needed
 
 	span tracing.Span
-	// operation is the span name that a downstream gateway assigned to the
-	// request. It takes precedence over the route's operation name.
+	// spanNameFromGateway is the span name that a downstream gateway assigned
+	// to the request. It takes precedence over the route's operation name.
 	spanNameFromGateway string
 	// responseDuration is the time until the response was complete. It is set
 	// only if the proxy then waited for the client to finish sending.
@@ -84,18 +84,18 @@ const (
 	phaseComplete
 )
 
-// rarelyUsedState holds the state that few requests need. It is allocated on
-// demand.
+// rarelyUsedRequestState holds the state that few requests need. It is
+// allocated on demand.
 type rarelyUsedRequestState struct {
 	requestFailureInfo              // set if the request fails
 	hashCookies            []string // Set-Cookie values from hash policies
 	pendingLocalReplyBody  string   // held here until a filter accesses it
-	bytesReservedByFilters int64    // reserved by filters from Env.MemoryBudget
+	bytesReservedByFilters int64    // reserved by filters from HTTPProxy.MemoryBudget
 	endCallbacks           []func() // registered by filters with OnEnd
 }
 
-// ensureRarelyUsedState returns the state that few requests need, and allocates
-// it on first use.
+// getOrAllocRarelyUsedState returns the state that few requests need, and
+// allocates it on first use.
 func (e *exchange) getOrAllocRarelyUsedState() *rarelyUsedRequestState {
 	if e.rarelyUsed == nil {
 		e.rarelyUsed = new(rarelyUsedRequestState)
@@ -121,11 +121,12 @@ func newExchange() *exchange {
 	return e
 }
 
-// serveRequest serves one HTTP request from the given downstream stream, using
-// the given filter chain. The caller remains responsible for the connection. If
-// other streams use conn concurrently, the argument shared must be true, so
-// that filters get a copy of conn. The ChainResolver is the one that returned
-// the filter chain, and may be nil.
+// serveRequest reads one HTTP request from the client's stream, runs it through
+// the filter chain and sends the response. It does not close the connection.
+//
+// The argument shared must be true if other streams use conn concurrently.
+// Filters then get a copy of conn. The argument chains looks up the request's
+// filter chain again after a configuration push, and may be nil.
 func (env *HTTPProxy) serveRequest(
 	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains FilterChainResolver,
 ) {
@@ -316,9 +317,9 @@ func (e *exchange) release() {
 	env.exchangePool.idleExchanges.Put(e)
 }
 
-// reset clears s so that the next request can use it. A concurrent check after
-// a configuration push cannot access s any more, because such checks visit only
-// requests that have an upstream stream.
+// reset clears s for reuse by the next request. It needs no lock. The goroutine
+// that applies a configuration push accesses s only while the request has an
+// upstream stream, and by now that stream has ended.
 func (s *recheckState) reset() {
 	s.requestSnapshots.Reset()
 	if s.responseStarted.Load() {

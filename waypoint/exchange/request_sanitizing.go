@@ -159,18 +159,17 @@ func (e *exchange) normalizePath() bool {
 	return true
 }
 
-// internalHeaders lists the headers that are removed from every request,
-// because only a trusted proxy may set them and clients are not trusted.
+// internalHeaders lists the headers that the proxy removes from every client
+// request, because only a trusted proxy may set them. There are two groups.
 //
-// Some of them, such as the peer metadata headers and
-// x-envoy-decorator-operation, are headers that a backend assumes to be from a
-// proxy. Envoy forwards a client's values when use_remote_address is false, but
-// this proxy removes them.
+// The first group holds headers that backends assume were set by a proxy, such
+// as x-envoy-peer-metadata and x-envoy-decorator-operation. Unlike this proxy,
+// Envoy forwards a client's values for these when use_remote_address is false.
 //
-// The others control timeouts, retries and tracing. Envoy also removes these
-// from external requests, and without internal_address_config every request is
-// external. A client therefore cannot make the waypoint retry, wait longer or
-// trace.
+// The second group controls timeouts, retries and tracing. Removing these
+// headers stops a client from making the waypoint retry, wait longer or trace.
+// Envoy also removes them from external requests, and without
+// internal_address_config every request is external.
 var internalHeaders = header.NewIDSet(
 	header.XEnvoyPeerMetadata, header.XEnvoyPeerMetadataID,
 	header.XEnvoyOriginalPath, header.XEnvoyOriginalHost, header.XEnvoyAttemptCount, header.XEnvoyInternal,
@@ -180,8 +179,10 @@ var internalHeaders = header.NewIDSet(
 	header.XEnvoyUpstreamRqPerTryTimeoutMs, header.XEnvoyForceTrace,
 )
 
-// internalHeaderNames are further router control headers that are removed from
-// every request. They have no [header.ID], because the proxy never reads them.
+// internalHeaderNames lists more x-envoy-* control headers that the proxy
+// removes from every client request, in addition to [internalHeaders]. They are
+// listed by name because the proxy never reads them, and so defines no
+// [header.ID] constants for them.
 var internalHeaderNames = [...]string{
 	"x-envoy-retriable-header-names", "x-envoy-retriable-status-codes", "x-envoy-hedge-on-per-try-timeout",
 	"x-envoy-ip-tags",
@@ -238,13 +239,13 @@ func (e *exchange) sanitizeHeaders() {
 }
 
 // forwardsClientCertHeader reports whether the client's x-forwarded-client-cert
-// header is passed to the upstream. Unless the mode is ALWAYS_FORWARD_ONLY,
-// Envoy forwards the header only on mutual TLS connections. A connection inside
-// an HBONE tunnel does not count as one.
+// header is passed to the upstream. As in Envoy, the mode ALWAYS_FORWARD_ONLY
+// always passes it, and FORWARD_ONLY passes it only on mutual TLS connections.
+// A connection inside an HBONE tunnel does not count as mutual TLS.
 //
-// istiod sets the modes APPEND_FORWARD or SANITIZE_SET on the HBONE port. They
-// have no effect, because that port serves only CONNECT requests, which are not
-// forwarded.
+// istiod sets the modes APPEND_FORWARD and SANITIZE_SET on the HBONE port. They
+// have no effect there, because that port serves only CONNECT requests, which
+// are not forwarded.
 func (e *exchange) forwardsClientCertHeader() bool {
 	mode := e.httpConnManager.ClientCert
 	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY ||
@@ -270,20 +271,25 @@ func (e *exchange) assignRequestID() {
 	e.rec.RequestID = h.Fields.Value(header.XRequestID)
 }
 
-// resolveClientAddress sets Record.DownstreamRemote, the client address that
-// policies, logs, rate limits and hashing use. It returns false if it has
-// rejected the request. As in Envoy, the address depends on the connection
-// manager:
+// resolveClientAddress determines the client's IP address and stores it in
+// Record.DownstreamRemote. Policies, logs, rate limits and hashing use that
+// address. The result is false if the request was rejected.
 //
-//   - By default, it is the last entry of X-Forwarded-For, or one further to
-//     the left for each trusted hop. The header is forwarded unchanged.
-//   - With use_remote_address, the peer counts as the last entry.
+// As in Envoy, the connection manager's settings select the address:
+//
+//   - By default, it is the last entry of X-Forwarded-For. Each trusted hop
+//     moves one entry to the left. The header is forwarded unchanged.
+//   - With use_remote_address, the connection's remote address counts as the
+//     last entry.
 //   - With original_ip_detection_extensions, see detectClientAddress.
 //
-// If there is no such address, the client is the peer. For a CONNECT request it
-// always is, because ipBlocks match that address. If [Env.TrustedGateways] is
-// set, the headers of other peers are not trusted, although DENY policies still
-// see them.
+// If these rules yield no address, the connection's remote address is used. A
+// CONNECT request always uses the remote address, because ipBlocks are matched
+// against it.
+//
+// If [HTTPProxy.IdentitiesTrustedForXFF] is set, only those gateways can supply
+// the address in a header. An address supplied by any other client is visible
+// only to DENY policies.
 func (e *exchange) resolveClientAddress() bool {
 	if e.req.Method == http.MethodConnect {
 		return true

@@ -2,9 +2,9 @@ package exchange
 
 import "testing"
 
-// TestPrioritiesUpdateEverySecondAttempt verifies that with update_frequency 2,
-// which istiod sends for retryRemoteLocalities, the excluded priorities are
-// updated after every second attempt.
+// TestRetryExcludesTriedPrioritiesEverySecondAttempt verifies that with
+// update_frequency 2, which istiod sends for retryRemoteLocalities, the
+// excluded priorities are updated after every second attempt.
 func TestRetryExcludesTriedPrioritiesEverySecondAttempt(t *testing.T) {
 	p := retryPriorityTracker{updateFrequency: 2}
 	for i, step := range []struct {
@@ -23,9 +23,9 @@ func TestRetryExcludesTriedPrioritiesEverySecondAttempt(t *testing.T) {
 	}
 }
 
-// TestPrioritiesUpdateEveryAttempt verifies that with update_frequency 1, each
-// attempt excludes all priorities tried before. Priorities of 15 and above
-// count as one.
+// TestRetryExcludesAllPreviouslyTriedPriorities verifies that with
+// update_frequency 1, a retry avoids every endpoint priority level that earlier
+// attempts used. All levels from 15 upward are treated as a single level.
 func TestRetryExcludesAllPreviouslyTriedPriorities(t *testing.T) {
 	p := retryPriorityTracker{updateFrequency: 1}
 	for _, step := range []struct {

@@ -294,8 +294,9 @@ func TestRetryCountFromHeaders(t *testing.T) {
 	}
 }
 
-// TestClassifySendError verifies that a write error fails the attempt only if
-// the endpoint is known to have received nothing.
+// TestClassifySendError verifies which errors from sending a request upstream
+// end the attempt immediately. An error does so only if the endpoint certainly
+// received nothing, as with REFUSED_STREAM.
 func TestClassifySendError(t *testing.T) {
 	for _, c := range []struct {
 		err           error

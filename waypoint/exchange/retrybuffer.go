@@ -12,7 +12,7 @@ func (b *requestBody) retryBufferLimit() int {
 	return b.e.x.BodyLimit()
 }
 
-// reserveForRetry grows the retry buffer to hold size bytes of the request
+// tryGrowRetryBuffer grows the retry buffer to hold size bytes of the request
 // body. It returns false if the shared memory budget does not allow that. Retry
 // buffers leave half of the budget to filters, because a retry is optional,
 // whereas a filter that gets no memory fails its request.
@@ -43,9 +43,9 @@ func (b *requestBody) discardBuffer() {
 }
 
 // releaseRetryBuffer frees the copy of the request body that was kept for
-// retries. It is called when the response begins, because the response may
-// stream for a long time. It applies only to a body that a separate goroutine
-// copies to the upstream.
+// retries. It is called when the response starts, so that a long response does
+// not keep the memory in use. It affects only bodies that were sent upstream by
+// a background goroutine, not small bodies sent with the headers.
 func (b *requestBody) releaseRetryBuffer() {
 	switch {
 	case b.isCopyingInBackground():

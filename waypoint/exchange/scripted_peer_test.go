@@ -31,7 +31,8 @@ type scriptedPeer struct {
 	resetEvent     *receivedStreamEvent
 }
 
-// A peerEvent is data, headers or a reset that a scriptedPeer has received.
+// A receivedStreamEvent is data, headers or a reset that a scriptedPeer has
+// received.
 type receivedStreamEvent struct {
 	sinceStart time.Duration
 	text       string

@@ -20,8 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// Env holds the dependencies and state that all HTTP requests of the process
-// share. Its fields must be set before the first request.
+// HTTPProxy holds the dependencies and state that all HTTP requests of the
+// process share. Its fields must be set before the first request.
 type HTTPProxy struct {
 	Clusters *cluster.Manager
 	// LookupPeer returns the workload of ep, or nil if it is unknown. info is
@@ -30,8 +30,8 @@ type HTTPProxy struct {
 	LookupPeer func(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer
 	// NewRequestID returns a new request ID, which is a UUID.
 	NewRequestID func() string
-	// TrustedGateways lists the identities whose x-forwarded-for header is
-	// trusted. If it is nil, all clients are trusted.
+	// IdentitiesTrustedForXFF lists the identities whose x-forwarded-for header
+	// is trusted. If it is nil, all clients are trusted.
 	IdentitiesTrustedForXFF compiled.IdentityPatterns
 	// NewTunnelHandler returns the handler for a CONNECT request that was
 	// routed to an internal listener, or nil if the tunnel has no destination.
@@ -49,7 +49,7 @@ type HTTPProxy struct {
 	// MemoryBudget limits the total memory of large headers, of bodies buffered
 	// for filters and of unread received data. If it is nil, there is no limit.
 	MemoryBudget *h2.MemoryBudget
-	// MemoryAdmission decides whether there is enough memory for another
+	// RequestMemoryLimiter decides whether there is enough memory for another
 	// request. If it is nil, all requests are admitted.
 	RequestMemoryLimiter *memory.AdmissionLimiter
 	// RouteMetrics counts requests by route while the counts are being watched.
@@ -67,7 +67,7 @@ type HTTPProxy struct {
 	connectAttributesCache recheck.ConnectAttributesCache
 }
 
-// A TunnelHandler serves the traffic inside a CONNECT tunnel.
+// A ConnectTunnelHandler serves the traffic inside a CONNECT tunnel.
 type ConnectTunnelHandler interface {
 	// Serve takes over the tunnel after the response to CONNECT has been sent.
 	// It returns when the tunnel is closed or has been parked.

@@ -88,8 +88,10 @@ func (e *exchange) recordGRPCStatus(f *header.Fields) {
 	e.rec.GRPCMessage = f.Value(header.GRPCMessage)
 }
 
-// emitTelemetry completes the telemetry record and passes it to the Finisher
-// filters, the access logs, the route metrics, the tap and the span.
+// emitTelemetry reports a finished request. It fills in the last fields of the
+// request's telemetry record. It then passes the record to the filters that run
+// at the end of a request, such as istio.stats, and to the access logs, route
+// metrics, tap and trace span.
 func (e *exchange) emitTelemetry() {
 	r := &e.rec
 	if e.body.detached != nil {
@@ -158,9 +160,10 @@ func (e *exchange) emitTelemetry() {
 	}
 }
 
-// receivedHeaderSize returns the wire size of the received headers h, and the
-// size of their header lines alone. It follows Envoy, which counts only one
-// byte of each CRLF in received header lines. See also sentHeaderSize.
+// receivedHeaderSize returns two byte counts for the received headers h. The
+// first is the total size on the wire. The second covers only the header lines,
+// without the request or status line. Like Envoy, it counts the CRLF after a
+// received header line as one byte. See sentHeaderSize for HTTP/2.
 func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	all, fields = sentHeaderSize(h, v)
 	if v != message.HTTP2 {
@@ -172,12 +175,13 @@ func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64)
 	return all, fields
 }
 
-// sentHeaderSize returns the wire size of h and the size of its header lines
-// alone.
+// sentHeaderSize returns two byte counts for the headers h. The first is the
+// total size on the wire. The second covers only the header lines, without the
+// request or status line.
 //
-// For HTTP/2, both are the total length of the names and values, including
-// pseudo-headers. HPACK makes the real size smaller, and Envoy reports that
-// smaller size except in its decompressed counts.
+// For HTTP/2, both counts are the uncompressed length of all names and values,
+// including pseudo-headers. Envoy reports the smaller size after HPACK
+// compression, except in its decompressed byte counts.
 func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	if v == message.HTTP2 {
 		n := headerNamesAndValuesSize(&h.Fields)
@@ -279,10 +283,11 @@ func (j *telemetryHeaderView) First(name string) (string, bool) {
 	return (*message.Head)(j).NthHeaderValue(name, 0)
 }
 
-// HeaderGetter returns a function that gets the first value of the named header
-// from this package's telemetry records. It returns nil unless the name is a
-// well-known header. It implements format.Options.Find, so that the name is
-// resolved once instead of for every log line.
+// HeaderGetter returns a fast lookup function for the first value of the named
+// header. Access log formats use it through format.Options.Find, so that the
+// name is resolved once instead of for every log line. The fast lookup works on
+// the telemetry records that this package creates. HeaderGetter returns nil
+// unless name is a well-known header.
 func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
 	id := header.Lookup(name)
 	switch id {

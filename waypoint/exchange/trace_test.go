@@ -79,8 +79,10 @@ func newZipkinTracer(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 	}
 }
 
-// TestTracePropagationAndSpanName verifies that a request's trace is propagated
-// upstream, and that its span is named by the gateway or the route.
+// TestTracePropagationAndSpanName verifies that the proxy forwards trace
+// headers upstream. It also verifies the span name, which comes from the
+// x-envoy-decorator-operation request header if present, and otherwise from the
+// route's decorator.
 func TestTracePropagationAndSpanName(t *testing.T) {
 	const (
 		id     = "00000001-0000-4000-8000-000000000000"
@@ -145,9 +147,10 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 	}
 }
 
-// TestRepeatedHeadersInLogsAndTraces verifies that logs see a repeated header
-// as one joined value unless they request the first. The tracer joins only
-// tracestate.
+// TestRepeatedHeadersInLogsAndTraces verifies how a header with several values
+// is read. Access logs get the values joined with commas, unless they
+// explicitly look up the first value. Tracing gets only the first value, except
+// for tracestate, whose values are joined.
 func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
 	h := &message.Head{Authority: "a", Fields: parseHeaderFields(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
 	value := func(v string, _ bool) string { return v }

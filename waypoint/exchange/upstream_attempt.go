@@ -16,10 +16,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// An attempt holds the state for sending a request to an upstream endpoint, and
-// is reused for each retry. It contains the request as the endpoint receives
-// it, and has no access to the downstream stream. [exchange.waitForRetry]
-// decides whether another attempt follows.
+// An attempt holds the state for one try at sending a request to an upstream
+// endpoint. Retries reuse the same value. It contains the outgoing request and
+// the upstream's response, but not the client's stream. [exchange.waitForRetry]
+// decides whether to retry.
 type attempt struct {
 	attemptState
 	retry retryState
@@ -31,23 +31,26 @@ type attempt struct {
 	rec  telemetry.Record
 }
 
-// attemptState holds the per-request fields of an upstream attempt that need no
-// cleanup, so that a single assignment clears them.
+// attemptState holds the plain fields used to send a request upstream, such as
+// the route and cluster. None of them needs cleanup. They are grouped in one
+// struct so that a single assignment can zero them for the next request.
 type attemptState struct {
 	env     *HTTPProxy
 	route   *route.Route
 	cluster *cluster.Cluster
-	// binding restricts which upstream connections may carry the request.
+	// connReuseConstraint restricts which upstream connections may carry the
+	// request.
 	connReuseConstraint *cluster.SNIAndClientPoolKey
 	attemptIndex        uint32 // number of earlier attempts
-	// perTryLimit is the time allowed for the response headers, or 0 for no
+	// perTryTimeout is the time allowed for the response headers, or 0 for no
 	// limit.
 	perTryTimeout time.Duration
-	perTryTimer   *time.Timer                    // enforces perTryLimit
+	perTryTimer   *time.Timer                    // enforces perTryTimeout
 	lease         cluster.ReservedUpstreamStream // the upstream connection in use
 }
 
-// release prepares a for the next request. It keeps the buffers.
+// release clears the upstream attempt a so that another request can reuse it.
+// Allocated buffers are kept.
 func (a *attempt) release() {
 	a.deadlines.release()
 	a.retry.release()
@@ -93,9 +96,9 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamA
 	return host, nil
 }
 
-// recordEndpoint stores the endpoint ep in the telemetry record as the upstream
-// host. If the previous attempt had a connection, that attempt's host is added
-// to the record's list of hosts tried earlier.
+// recordEndpoint stores ep as the upstream host in the request's telemetry
+// record. On a retry, it first moves the previous host to the record's list of
+// earlier hosts, provided that the proxy had connected to that host.
 func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
 	r := &a.rec
 	if l := r.Link; l != nil {

@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// A Reserve keeps some of the process's file descriptors free by rejecting new
-// connections when few descriptors are left.
+// A ConnLimiter keeps some of the process's file descriptors free by rejecting
+// new connections when few descriptors are left.
 type ConnLimiter struct {
 	RejectedConns atomic.Uint64 // number of rejected connections
 
@@ -30,9 +30,10 @@ type ConnLimiter struct {
 	log                *slog.Logger
 }
 
-// reservedFDs is the number of file descriptors that connections may not use.
-// About a dozen are in use without any load, and probes and scrapers keep a few
-// each. With a very low limit, a quarter of it is reserved instead.
+// reservedFDs is the number of file descriptors that are kept free of proxied
+// connections. The idle process needs about a dozen, and each health probe or
+// metrics scraper needs a few. If the process's open file limit is below 256, a
+// quarter of the limit is reserved instead.
 const reservedFDs = 64
 
 var errOutOfFDs = errors.New(
@@ -48,9 +49,9 @@ func NewReserve(log *slog.Logger) *ConnLimiter {
 	return r
 }
 
-// checkSocketFDNotReserved returns an error if the socket c uses one of the
-// file descriptors that are kept free for health probes and other non-proxy
-// uses. It logs the condition at most once a minute.
+// failIfUsesReservedFD returns an error if the socket c uses one of the file
+// descriptors that are kept free for health probes and other non-proxy uses. It
+// logs the condition at most once a minute.
 func (r *ConnLimiter) failIfUsesReservedFD(c syscall.RawConn) error {
 	if r.maxConnFD == 0 {
 		return nil
@@ -69,9 +70,12 @@ func (r *ConnLimiter) failIfUsesReservedFD(c syscall.RawConn) error {
 	return errOutOfFDs
 }
 
-// Dialer returns a dialer for upstream connections that fails instead of using
-// a reserved file descriptor. It uses Go's default TCP keep-alive. HTTP/2 PINGs
-// detect the tunnels of a dead pod sooner.
+// NewLimitedDialer returns a dialer for upstream connections. A dial fails if
+// the process is so close to its open file limit that the socket would use a
+// reserved file descriptor.
+//
+// The dialer uses Go's default TCP keep-alive period. For tunnels, HTTP/2 PINGs
+// detect a dead pod sooner than keep-alive does.
 func (r *ConnLimiter) NewLimitedDialer() *net.Dialer {
 	return &net.Dialer{
 		KeepAlive: 15 * time.Second,
@@ -79,7 +83,7 @@ func (r *ConnLimiter) NewLimitedDialer() *net.Dialer {
 	}
 }
 
-// Listener wraps l so that it closes accepted connections that would use a
+// WrapListener wraps l so that it closes accepted connections that would use a
 // reserved file descriptor.
 func (r *ConnLimiter) WrapListener(l net.Listener) net.Listener { return fdLimitedListener{l, r} }
 

@@ -6,8 +6,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// ConfigAs converts a filter's configuration to the message type M. It returns
-// an error if config has another type or fails its Validate method.
+// CastAndValidateConfig converts a filter's configuration to the message type
+// M. It returns an error if config has another type or fails its Validate
+// method.
 func CastAndValidateConfig[M proto.Message](config proto.Message) (M, error) {
 	c, ok := config.(M)
 	if !ok {
@@ -20,8 +21,8 @@ func CastAndValidateConfig[M proto.Message](config proto.Message) (M, error) {
 	return c, nil
 }
 
-// NewCompiler returns a [Compiler] that converts a filter's configuration to M,
-// validates it and passes it to compile.
+// NewCompiler returns a [ConfigCompiler] that converts a filter's configuration
+// to M, validates it and passes it to compile.
 func NewCompiler[M proto.Message, F any](compile func(name InstanceName, c M) (F, error)) ConfigCompiler[F] {
 	return ConfigCompiler[F]{New: func(name string, config proto.Message) (f F, _ error) {
 		c, err := CastAndValidateConfig[M](config)
@@ -32,8 +33,8 @@ func NewCompiler[M proto.Message, F any](compile func(name InstanceName, c M) (F
 	}}
 }
 
-// NewCompilerWithStatPrefix returns a [Compiler] for an HTTP filter that has
-// separate counters for each HTTP connection manager. It converts the
+// NewCompilerWithStatPrefix returns a [ConfigCompiler] for an HTTP filter that
+// has separate counters for each HTTP connection manager. It converts the
 // configuration to M, validates it and passes it to the function compile. That
 // function also receives the prefix of the counter names, for example
 // "http.inbound.".
@@ -58,7 +59,8 @@ func NewCompilerWithStatPrefix[M proto.Message](
 
 // WithPerRouteConfig returns a copy of the compiler k that also supports
 // per-route configuration. The function compile builds a value from each
-// route's configuration, and [Callbacks.PerRoute] returns that value.
+// route's configuration, and [Callbacks.PerRouteFilterConfig] returns that
+// value.
 func WithPerRouteConfig[M proto.Message, R any](k ConfigCompiler[HTTPFilter], compile func(c M) (R, error)) ConfigCompiler[HTTPFilter] {
 	k.NewPerRouteConfig = func(config proto.Message) (any, error) {
 		c, err := CastAndValidateConfig[M](config)
@@ -70,9 +72,9 @@ func WithPerRouteConfig[M proto.Message, R any](k ConfigCompiler[HTTPFilter], co
 	return k
 }
 
-// PerRouteConfigOr returns the named filter's per-route configuration for the
-// request x. If the request's route has no configuration of type T for that
-// filter, it returns the given fallback value.
+// PerRouteConfigOrDefault returns the named filter's per-route configuration
+// for the request x. If the request's route has no configuration of type T for
+// that filter, it returns the given fallback value.
 func PerRouteConfigOrDefault[T any](x *Exchange, name string, fallback T) T {
 	if perRoute, ok := x.PerRouteFilterConfig(name).(T); ok {
 		return perRoute

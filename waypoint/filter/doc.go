@@ -10,8 +10,8 @@
 // service, without delaying other requests.
 //
 //	Request   request headers, before routing      [HTTP] (required)
-//	Response  response headers                     [Responder] (optional)
-//	Finish    request done, Record complete        [Finisher] (optional)
+//	Response  response headers                     [ResponseHeaderFilter] (optional)
+//	Finish    request done, Record complete        [RequestEndObserver] (optional)
 //
 // In Request and Response, a filter may change the headers and access the body
 // of the current message:
@@ -25,15 +25,15 @@
 // A filter that calls none of these adds no cost beyond inspecting the headers.
 // Only one chunk of a body is in flight at a time. It has at most 32 KiB, and
 // the next chunk is read after the peer has accepted it. A filter that retains
-// memory beyond its call must reserve it with [Callbacks.HoldMemory], which
-// charges a budget that all requests share. A filter that changes the length of
-// a body must remove content-length.
+// memory beyond its call must reserve it with [Callbacks.TryReserveMemory],
+// which charges a budget that all requests share. A filter that changes the
+// length of a body must remove content-length.
 //
-// A filter ends a request with [Exchange.Reply]. Like an upstream response, the
-// local reply passes the filters that have seen the request. Before that, it
-// passes the later filters that implement [LocalReplyObserver]. If Reply is
-// called in Response, the local reply replaces the current response and no
-// other filter sees it, as in Envoy.
+// A filter ends a request with [Exchange.SendLocalReply]. Like an upstream
+// response, the local reply passes the filters that have seen the request.
+// Before that, it passes the later filters that implement [LocalReplyObserver].
+// If Reply is called in Response, the local reply replaces the current response
+// and no other filter sees it, as in Envoy.
 //
 // # Network filters
 //
@@ -48,7 +48,7 @@
 // listener share the instance if their connection managers differ only in their
 // routes. Requests use the instance concurrently, so it must be immutable or do
 // its own locking. Per-request state belongs in a [BodyFilter] or in
-// [Exchange.SetPerFilterValue]. Several filters of a chain may have the same
+// [Exchange.SetFilterPrivateData]. Several filters of a chain may have the same
 // name, as the three RBAC filters do. As in Envoy, the name is used only to
 // look up per-route configuration.
 //
@@ -65,7 +65,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// HTTP is an HTTP filter instance at one position in a filter chain.
+// HTTPFilter is an HTTP filter instance at one position in a filter chain.
 type HTTPFilter interface {
 	// Name returns HttpFilter.name, the key of the filter's per-route
 	// configuration.
@@ -74,35 +74,35 @@ type HTTPFilter interface {
 	Request(x *Exchange) FilterChainAction
 }
 
-// A Responder is an HTTP filter that also processes response headers, both of
-// upstream responses and of local replies.
+// A ResponseHeaderFilter is an HTTP filter that also processes response
+// headers, both of upstream responses and of local replies.
 type ResponseHeaderFilter interface {
 	Response(x *Exchange)
 }
 
-// A LocalReplyObserver is a [Responder] that must see every local reply, even
-// if the request ended before it reached this filter. An example is a script
-// that adds response headers, which must also be added when an earlier filter
-// denies the request. In Envoy, every filter behaves this way.
+// A LocalReplyObserver is a [ResponseHeaderFilter] that must see every local
+// reply, even if the request ended before it reached this filter. An example is
+// a script that adds response headers, which must also be added when an earlier
+// filter denies the request. In Envoy, every filter behaves this way.
 type LocalReplyObserver interface {
 	OnLocalReply(x *Exchange)
 }
 
-// A Finisher is an HTTP filter that is called when a request has ended, just
-// before the request's telemetry record is logged.
+// A RequestEndObserver is an HTTP filter that is called when a request has
+// ended, just before the request's telemetry record is logged.
 type RequestEndObserver interface {
 	Finish(x *Exchange)
 }
 
-// An Action is the result of an HTTP filter's Request method. It determines
-// whether the request continues.
+// A FilterChainAction is the result of an HTTP filter's Request method. It
+// determines whether the request continues.
 type FilterChainAction uint8
 
 const (
 	// Continue passes the request to the next filter.
 	Continue FilterChainAction = iota
 	// Stop ends the request with the local reply that was passed to
-	// [Exchange.Reply].
+	// [Exchange.SendLocalReply].
 	Stop
 	// Abandon ends the request without a reply from the filter. A filter
 	// returns it if the client disconnected while the filter was waiting, a
@@ -130,8 +130,9 @@ type BodyFilter interface {
 	Data(p []byte, trailers *header.Fields) ([]byte, error)
 }
 
-// A BodySource is a readable message body. It carries a body from a message to
-// a filter, or from a filter to a message. Only one goroutine may read from it.
+// A BodySource is a reader for an HTTP request or response body. A filter
+// receives one when it takes over a body, and supplies one when it replaces a
+// body. Only one goroutine may read from it.
 type BodySource interface {
 	// Read implements [io.Reader]. It returns io.EOF at the end of the body,
 	// and any other error aborts the message. For a request body, the error may
@@ -152,8 +153,9 @@ type BodySource interface {
 // Callbacks are the operations that a filter can perform on the current
 // request. Package exchange implements them.
 type Callbacks interface {
-	// PerRoute returns the per-route configuration of the named filter, or nil
-	// if there is none. It routes the request if it has not been routed yet.
+	// PerRouteFilterConfig returns the per-route configuration of the named
+	// filter, or nil if there is none. It routes the request if it has not been
+	// routed yet.
 	PerRouteFilterConfig(name string) any
 	// Route returns the request's route and the name of its cluster, or nil and
 	// "" if no route matches. It routes the request if it has not been routed
@@ -195,16 +197,16 @@ type Callbacks interface {
 	// ends. Close then interrupts any blocked reads.
 	TakeBody() BodySource
 	SetBodySource(s BodySource)
-	// HoldMemory reserves memory that the filter retains until the request
-	// ends. It returns false and reserves nothing if the memory budget is
-	// exhausted.
+	// TryReserveMemory reserves memory that the filter retains until the
+	// request ends. It returns false and reserves nothing if the memory budget
+	// is exhausted.
 	TryReserveMemory(bytes int) bool
 	// NewReservation returns a new, empty reservation for a buffer whose size
 	// changes. It is released when the request ends.
 	NewReservation() *MemoryReservation
 
-	// Wait sleeps for d. It returns false if the client disconnects or a
-	// timeout expires first.
+	// SleepUnlessAborted sleeps for d. It returns false if the client
+	// disconnects or a timeout expires first.
 	SleepUnlessAborted(d time.Duration) bool
 	// OnAbort registers f to be called, from another goroutine, when the client
 	// disconnects or a timeout expires. A filter uses it while it blocks on
@@ -214,7 +216,7 @@ type Callbacks interface {
 	// OnAbort(nil) unregisters the callback, but a call that has already been
 	// triggered may still run.
 	OnAbort(f func()) bool
-	// Interrupt aborts the request as a timeout does. The client receives a
+	// AbortRequest aborts the request as a timeout does. The client receives a
 	// 504, or a reset if the response has already started. Interrupt may be
 	// called from any goroutine until the filter's OnEnd callback returns.
 	AbortRequest()

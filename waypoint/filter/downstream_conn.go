@@ -11,10 +11,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Conn describes the downstream connection on which requests or bytes arrive.
-// For a CONNECT request it is the HBONE connection, and for tunneled traffic it
-// is the tunnel. It is filled in before the first filter runs. State may grow
-// afterwards, but only one goroutine at a time may write to it.
+// Conn describes a downstream connection. For an HBONE CONNECT request, that is
+// the outer mTLS connection. For traffic inside a tunnel, it is the tunnel.
+//
+// The proxy fills in a Conn before the first filter runs. Filters may later add
+// entries to the field State, which holds the filter state. Only one goroutine
+// at a time may write to that field.
 type Conn struct {
 	// ID identifies the connection within this process, starting at 1
 	// (%CONNECTION_ID%).
@@ -37,7 +39,7 @@ type Conn struct {
 	BufferLimit int
 	// RequestedServerName is the SNI in lower case. Inside a tunnel, it is read
 	// from the tunneled TLS ClientHello on ports that have a tls_inspector. See
-	// [ServerNameReader] for when it is available.
+	// [SNIReader] for when it is available.
 	RequestedServerName string
 	// UnreadableClientHello is true if the client appears to use TLS but its
 	// server name cannot be determined. The upstream server may still be able
@@ -64,32 +66,33 @@ type Conn struct {
 
 	// LastAuthzDecision is the most recent policy decision for the connection.
 	// Filters write it when the connection opens and after a configuration
-	// change. DetailsNeededByAccessLogs selects the optional details that they
-	// must include.
+	// change. OptionalFieldsUsedByAccessLogs selects the optional details that
+	// they must include.
 	LastAuthzDecision telemetry.Authz
 	NeededLogDetails  telemetry.Details
 
-	// State is the connection's filter state: named strings that filters store
-	// for later filters and for the tunneled connection.
+	// FilterState is the connection's filter state: named strings that filters
+	// store for later filters and for the tunneled connection.
 	FilterState FilterStateMap
 
 	// Metadata is the dynamic metadata that network filters store for later
 	// filters. It is cleared each time the network filters run.
 	Metadata DynamicMetadata
-	// PendingExternalChecks are the checks that network filters have deferred.
-	// PassedExternalCheckKeys holds the keys of the checks that have allowed
-	// the connection. See [DeferredExternalCheck].
+	// PendingExtAuthzChecks are the checks that network filters have deferred.
+	// PassedExtAuthzCheckKeys holds the keys of the checks that have allowed
+	// the connection. See [DeferredExtAuthzCheck].
 	PendingExtAuthzChecks   []DeferredExtAuthzCheck
 	PassedExtAuthzCheckKeys []string
 
-	// Peer is the client's workload, or nil while it is unknown. It is looked
-	// up by address, once per connection.
+	// ClientWorkload is the client's workload, or nil while it is unknown. It
+	// is looked up by address, once per connection.
 	ClientWorkload *telemetry.Peer
 
-	// PassedNetworkFilters is true once the connection has passed all network
-	// filters.
+	// AllowedByNetworkFilters is true once the connection has passed all
+	// network filters.
 	AllowedByNetworkFilters bool
-	// countedByFilters lists the filters that have called MarkCountedByFilter.
+	// filtersThatCountedConn lists the filters that have called
+	// CountOncePerFilter.
 	filtersThatCountedConn []NetworkFilter
 }
 
@@ -103,11 +106,11 @@ func (c *Conn) Clone() *Conn {
 	return &clone
 }
 
-// MarkCountedByFilter reports whether the network filter f should count c as a
-// new connection, for example against a connection limit. Filters may run again
-// for an open connection, so MarkCountedByFilter returns true at most once for
-// each filter. It never returns true after the connection has passed all
-// network filters.
+// CountOncePerFilter records that the network filter f has counted the
+// connection c, for example against a connection limit. It returns true if f
+// should count c now, which happens at most once per filter. This prevents
+// double counting when filters run again for an open connection. Once c has
+// passed all network filters, the result is always false.
 func (c *Conn) CountOncePerFilter(f NetworkFilter) bool {
 	if c.AllowedByNetworkFilters || slices.Contains(c.filtersThatCountedConn, f) {
 		return false
@@ -116,20 +119,20 @@ func (c *Conn) CountOncePerFilter(f NetworkFilter) bool {
 	return true
 }
 
-// A DeferredExternalCheck is a call to an external service that must allow the
+// A DeferredExtAuthzCheck is a call to an external service that must allow the
 // connection. [Network.Connect] must not block, so a network filter appends the
-// call to Conn.PendingExternalChecks instead of making it.
+// call to Conn.PendingExtAuthzChecks instead of making it.
 type DeferredExtAuthzCheck struct {
-	// Key identifies the service and the policy. A check whose key is in
-	// Conn.PassedExternalCheckKeys is not repeated.
+	// ServiceAndPolicyKey identifies the service and the policy. A check whose
+	// key is in Conn.PassedExtAuthzCheckKeys is not repeated.
 	ServiceAndPolicyKey string
-	// Run calls the service and returns its denial, or nil if the connection is
-	// allowed. ctx is canceled when the client disconnects. Run must not retain
-	// any part of the [Conn].
+	// CallService calls the service and returns its denial, or nil if the
+	// connection is allowed. ctx is canceled when the client disconnects. Run
+	// must not retain any part of the [Conn].
 	CallService func(ctx context.Context) *Denial
 }
 
-// RunDeferredExternalChecks makes the calls to external services that network
+// RunDeferredExtAuthzChecks makes the calls to external services that network
 // filters have deferred, in order. It returns the first denial, or nil if all
 // services allow the connection. It cancels the calls if the peer of c resets
 // the connection.
@@ -162,9 +165,10 @@ func (c *Conn) FillTelemetryRecord(r *telemetry.Record) {
 	r.LocalPrincipal, _ = c.FilterState.Get(LocalPrincipalKey)
 }
 
-// RecordTunnelStart stores the tunnel's start time in the telemetry record r,
-// relative to r.Start, which must already be set. It does so only for the first
-// request or TCP session in the tunnel.
+// RecordTunnelStart stores in the telemetry record r how long before r.Start
+// the connection's HBONE tunnel started. r.Start must already be set. Only the
+// first request or TCP session in a tunnel gets this value, and later calls do
+// nothing.
 func (c *Conn) RecordTunnelStart(r *telemetry.Record) {
 	if atomic.LoadInt64(&c.TunnelStartUnixNanos) == 0 {
 		return
@@ -185,7 +189,8 @@ const (
 	OriginalDstRemoteKey = "envoy.filters.listener.original_dst.remote_ip"
 )
 
-// State is a small ordered map of filter state. The zero value is empty.
+// FilterStateMap is a small ordered map of filter state. The zero value is
+// empty.
 type FilterStateMap struct {
 	entries []filterStateEntry
 }
@@ -217,9 +222,12 @@ func (s *FilterStateMap) Get(key string) (string, bool) {
 	return "", false
 }
 
-// Set stores value under key. It writes nothing if the entry is unchanged, so
-// that running a network filter again on an open connection does not race with
-// readers of the state.
+// Set stores value in the filter state under key. The argument share specifies
+// whether upstream connections inherit the entry.
+//
+// If an identical entry exists, Set performs no write. A network filter can
+// therefore run again on an open connection without causing a data race with
+// readers.
 func (s *FilterStateMap) Set(key, value string, share UpstreamSharingMode) {
 	for i := range s.entries {
 		if e := &s.entries[i]; e.key == key {
@@ -239,11 +247,13 @@ func (s *FilterStateMap) Delete(key string) {
 	}
 }
 
-// CopySharedWithUpstream computes the filter state that an upstream connection
-// inherits, and stores it in dst. It copies the entries of s and overlay that
-// are marked as shared with the upstream. An entry in overlay hides the entry
-// with the same key in s, even if it is not shared itself. overlay may be nil.
-// dst must be different from s and overlay.
+// CopySharedWithUpstream fills dst with the filter state entries that an
+// upstream connection inherits. These are the entries of s and overlay that are
+// marked as shared with the upstream.
+//
+// Typically s is the connection's state and overlay is the request's. If both
+// have the same key, the entry in s is ignored, even if the entry in overlay is
+// not shared. overlay may be nil. dst must not be s or overlay.
 func (s *FilterStateMap) CopySharedWithUpstream(overlay, dst *FilterStateMap) {
 	if overlay == nil {
 		overlay = &FilterStateMap{}

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// Metadata holds dynamic metadata, with one struct for each namespace. A
+// DynamicMetadata holds dynamic metadata, with one struct for each namespace. A
 // namespace is usually the name of the filter that wrote it. The zero value is
 // empty.
 //
@@ -78,8 +78,8 @@ func (m *DynamicMetadata) Merge(namespace string, s *structpb.Struct) {
 	}
 }
 
-// Struct returns the values in namespace, or nil if there are none. The result
-// must not be modified, and does not reflect later changes to m.
+// NamespaceAsStruct returns the values in namespace, or nil if there are none.
+// The result must not be modified, and does not reflect later changes to m.
 func (m *DynamicMetadata) NamespaceAsStruct(namespace string) *structpb.Struct {
 	for i := range m.structCache {
 		if m.structCache[i].namespace == namespace {

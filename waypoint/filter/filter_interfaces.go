@@ -10,13 +10,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A PolicyEnforcer is a filter that enforces AuthorizationPolicies. Policies
-// returns their names as namespace/name, for display to operators.
+// An AuthzPolicyNameLister is a filter that enforces AuthorizationPolicies.
+// Policies returns their names as namespace/name, for display to operators.
 type AuthzPolicyNameLister interface {
 	AuthzPolicyNames() []string
 }
 
-// Network is a network filter instance at one position in a filter chain.
+// NetworkFilter is a network filter instance at one position in a filter chain.
 type NetworkFilter interface {
 	Name() string
 	// Connect processes a connection before the terminal filter does. It
@@ -29,8 +29,8 @@ type NetworkFilter interface {
 	Connect(c *Conn) *Denial
 }
 
-// A ServerNameReader is a network filter that may need
-// Conn.RequestedServerName, the SNI of the client's TLS ClientHello.
+// A SNIReader is a network filter that may need Conn.RequestedServerName, the
+// SNI of the client's TLS ClientHello.
 //
 // If ReadsServerName returns true, the ClientHello is read before the filters
 // run, and a connection with an unparsable ClientHello is rejected. Otherwise
@@ -40,16 +40,16 @@ type SNIReader interface {
 	ReadsServerName() bool
 }
 
-// A SessionReporter is a network filter that receives reports about a TCP
+// A TCPSessionObserver is a network filter that receives reports about a TCP
 // session, periodically and when the session ends.
 type TCPSessionObserver interface {
-	// Report is called when the session has connected upstream, at each
-	// interval, and when the session ends. For a session that was denied or
-	// failed to connect, it is called only at the end. r may be a different
+	// ReportTCPSession is called when the session has connected upstream, at
+	// each interval, and when the session ends. For a session that was denied
+	// or failed to connect, it is called only at the end. r may be a different
 	// Record in each call, but its Start and ConnectionID fields identify the
 	// session.
 	ReportTCPSession(r *telemetry.Record, phase TCPSessionPhase)
-	// Interval returns how often the filter needs reports about an open
+	// ReportInterval returns how often the filter needs reports about an open
 	// session. The filter may receive reports earlier, and ignores those.
 	ReportInterval() time.Duration
 }
@@ -61,8 +61,8 @@ type TCPOnlyFilter interface {
 	TCPOnly()
 }
 
-// A SessionPhase specifies when a [SessionReporter] is being called: at the
-// start of a TCP session, periodically during it, or at its end.
+// A TCPSessionPhase specifies when a [TCPSessionObserver] is being called: at
+// the start of a TCP session, periodically during it, or at its end.
 type TCPSessionPhase uint8
 
 // The phases of a TCP session. In every phase, the counters in the Record are
@@ -86,9 +86,9 @@ type Denial struct {
 	// A denial by policy sets neither.
 	Cause  failures.Cause
 	Reason string
-	// Authz identifies the policy that denied the connection, and its reason. A
-	// [DeferredExternalCheck] returns it here, while [Network.Connect] stores
-	// it in Conn.LastAuthzDecision.
+	// AuthzDecision identifies the policy that denied the connection, and its
+	// reason. A [DeferredExtAuthzCheck] returns it here, while
+	// [Network.Connect] stores it in Conn.LastAuthzDecision.
 	AuthzDecision telemetry.Authz
 	// CloseDelay is how long the connection stays open, unread, before it is
 	// closed. It slows down clients that reconnect immediately. It applies only
@@ -116,15 +116,15 @@ func (d *Denial) WaitCloseDelay(c interface {
 	}
 }
 
-// An AccessLog receives the records of finished requests and connections. Log
-// never blocks.
+// An AccessLogger receives the records of finished requests and connections.
+// Log never blocks.
 type AccessLogger interface {
 	Log(r *telemetry.Record)
 }
 
-// DetailsNeededByAccessLogs returns the set of optional request details that
-// the proxy must collect because at least one of the given access logs prints
-// them.
+// OptionalFieldsUsedByAccessLogs returns the set of optional request details
+// that the proxy must collect because at least one of the given access logs
+// prints them.
 func OptionalFieldsUsedByAccessLogs(logs []AccessLogger) telemetry.Details {
 	var all telemetry.Details
 	for _, l := range logs {
@@ -135,7 +135,7 @@ func OptionalFieldsUsedByAccessLogs(logs []AccessLogger) telemetry.Details {
 	return all
 }
 
-// A Compiler builds the filters of one type from their xDS configuration.
+// A ConfigCompiler builds the filters of one type from their xDS configuration.
 type ConfigCompiler[F any] struct {
 	// New compiles a filter. An error makes the filter chain fail closed, and
 	// must name the field that caused it.
@@ -154,30 +154,32 @@ type ConfigCompiler[F any] struct {
 	NewPerRouteConfigAtLocation func(place string, config proto.Message) (any, error)
 }
 
-// A NoteReporter is a filter or a per-route configuration that ignores some
-// unsupported settings. Notes returns one warning message (a note) for each
-// ignored setting, naming its field, and the configuration compiler reports
-// these notes. A setting must be an error instead of a note if ignoring it
-// could allow a request that Envoy would deny.
+// A ConfigWarningReporter is a filter or a per-route configuration that ignores
+// some unsupported settings. Notes returns one warning message (a note) for
+// each ignored setting, naming its field, and the configuration compiler
+// reports these notes. A setting must be an error instead of a note if ignoring
+// it could allow a request that Envoy would deny.
 type ConfigWarningReporter interface {
 	ConfigWarnings() []string
 }
 
-// Named is the name of a filter. A filter embeds it to get a Name method.
+// InstanceName is the name of a filter. A filter embeds it to get a Name
+// method.
 type InstanceName string
 
 // Name implements [HTTP] and [Network].
 func (n InstanceName) Name() string { return string(n) }
 
-// A NoteList holds warning messages about ignored configuration settings. A
-// filter or a per-route configuration embeds it to implement [NoteReporter].
+// A ConfigWarningList holds warning messages about ignored configuration
+// settings. A filter or a per-route configuration embeds it to implement
+// [ConfigWarningReporter].
 type ConfigWarningList []string
 
-// Notes implements [NoteReporter].
+// ConfigWarnings implements [ConfigWarningReporter].
 func (n ConfigWarningList) ConfigWarnings() []string { return n }
 
 // Noop is a placeholder for a configured filter that has no effect in this
-// proxy. The warnings in its NoteList explain why.
+// proxy. The warnings in its ConfigWarningList explain why.
 type Noop struct {
 	InstanceName
 	ConfigWarningList
@@ -189,7 +191,7 @@ func (*Noop) Request(*Exchange) FilterChainAction { return Continue }
 // Connect implements [Network].
 func (*Noop) Connect(*Conn) *Denial { return nil }
 
-// A Registry maps the type URL of a filter's configuration, without
+// A CompilerRegistry maps the type URL of a filter's configuration, without
 // "type.googleapis.com/", to the filter's compiler. A TypedStruct is looked up
 // by the type that it contains, and is passed to the compiler as a
 // *structpb.Struct.

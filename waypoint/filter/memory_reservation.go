@@ -2,26 +2,26 @@ package filter
 
 import "sync"
 
-// A Budget limits the memory that all requests together hold. Its methods are
-// safe for concurrent use.
+// A MemoryBudget limits the memory that all requests together hold. Its methods
+// are safe for concurrent use.
 type MemoryBudget interface {
-	// Hold reserves n bytes and reports whether they were available.
+	// TryReserve reserves n bytes and reports whether they were available.
 	TryReserve(n int64) bool
 	// Release returns bytes that Hold has reserved.
 	Release(n int64)
 }
 
-// bytesExemptFromMemoryBudget is the number of bytes that each [Reservation]
-// may hold without counting against the shared memory limit. That is enough for
-// one read of a streamed body, so streaming filters keep working when buffering
-// filters have used up the limit. The total exempt memory is bounded because
+// unmeteredBytesPerReservation is how many bytes each filter buffer may hold
+// before it counts against the memory limit that all requests share. The amount
+// covers one read of a streamed body. Streaming filters therefore keep working
+// when other filters have used up the limit. The total stays bounded because
 // load shedding limits the number of requests.
 const unmeteredBytesPerReservation = 32 << 10
 
-// A Reservation accounts for the memory of one buffer that grows and shrinks
-// during a request. Its size counts against the [Budget], the memory limit that
-// all requests share. It is safe for concurrent use, so the goroutines that
-// forward bodies can use it.
+// A MemoryReservation tracks the size of one buffer that a filter uses during a
+// request. The size counts against the [MemoryBudget], which is the memory
+// limit shared by all requests. A Reservation is safe for concurrent use,
+// including by the goroutines that forward bodies.
 type MemoryReservation struct {
 	budget MemoryBudget
 
@@ -30,8 +30,8 @@ type MemoryReservation struct {
 	closed    bool
 }
 
-// NewReservation returns an empty reservation of memory from the budget b. The
-// caller must close it. Filters use [Callbacks.NewReservation] instead.
+// NewMemoryReservation returns an empty reservation of memory from the budget
+// b. The caller must close it. Filters use [Callbacks.NewReservation] instead.
 func NewMemoryReservation(b MemoryBudget) *MemoryReservation { return &MemoryReservation{budget: b} }
 
 // Resize sets the size of the reservation to n bytes. It returns false and

@@ -1,21 +1,21 @@
 package filter
 
-// A PendingResource describes a resource that a filter is waiting for, such as
+// An AwaitedResource describes a resource that a filter is waiting for, such as
 // a Wasm plugin that is being fetched. When the wait ends, the configuration
 // that contains the filter is compiled again.
 //
 // To signal that it is waiting, a filter implements the method Pending()
-// *PendingResource. If the filter cannot be created yet, the error from its
+// *AwaitedResource. If the filter cannot be created yet, the error from its
 // compiler implements that method instead.
 type AwaitedResource struct {
-	// Description names the resource, in words that complete the phrase "waits
+	// DisplayName names the resource, in words that complete the phrase "waits
 	// for".
 	DisplayName string
-	// IsDone reports whether the resource has arrived or is known to be
-	// unavailable for now. It may be called from any goroutine.
+	// IsLoadedOrFailed reports whether the resource has arrived or is known to
+	// be unavailable for now. It may be called from any goroutine.
 	IsLoadedOrFailed func() bool
-	// BlocksConfigPush is true if a push that needs the filter also waits for
-	// the resource, for a limited time. Otherwise a substitute serves traffic
-	// in the meantime.
+	// DelaysConfigActivation is true if a push that needs the filter also waits
+	// for the resource, for a limited time. Otherwise a substitute serves
+	// traffic in the meantime.
 	DelaysConfigActivation bool
 }

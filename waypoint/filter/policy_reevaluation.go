@@ -1,8 +1,9 @@
 package filter
 
-// A Policy is an HTTP or network filter whose decision is a pure function of a
-// request's attributes. After a configuration push, it is the only kind of
-// filter that is evaluated again for in-flight requests and open connections.
+// A ReevaluablePolicy is an HTTP or network filter whose decision is a pure
+// function of a request's attributes. After a configuration push, it is the
+// only kind of filter that is evaluated again for in-flight requests and open
+// connections.
 type ReevaluablePolicy interface {
 	// Reevaluate returns the denial for x, or nil if the policy allows it. For
 	// a connection, only x.Conn is set. Reevaluate does not block, modify x or
@@ -19,9 +20,10 @@ type ReevaluablePolicy interface {
 	WritesRequestMetadata() bool
 }
 
-// NonAccessControlFilter wraps an HTTP filter to declare that it never denies
-// access, and only limits or observes traffic. It is needed if other filters of
-// the same type do control access. When the configuration of a wrapped filter
-// changes, in-flight requests are not drained. The wrapped filter sees only
-// request headers.
+// NeverDeniesAccess marks the wrapped HTTP filter as one that only limits or
+// observes traffic and never denies access. A configuration change to such a
+// filter does not drain in-flight requests.
+//
+// The wrapper is needed only for a filter type that can also be configured for
+// access control. The wrapped filter sees only request headers.
 type NeverDeniesAccess struct{ HTTPFilter }

@@ -35,7 +35,7 @@ type Exchange struct {
 	// trusted. Only DENY policies match against it.
 	UntrustedClientAddr netip.Addr
 	// State is the request's filter state. [Exchange.FilterState] falls back to
-	// Conn.State for keys that it lacks.
+	// Conn.FilterState for keys that it lacks.
 	State FilterStateMap
 
 	// GRPCMessages counts the gRPC messages of the request. It is nil if no
@@ -44,7 +44,7 @@ type Exchange struct {
 
 	perFilterValues []filterPrivateData
 	pendingReply    Reply
-	bodyLimit       int // set by SetBodyLimit; 0 if it was not called
+	bodyLimit       int // set by SetBodyBufferLimit; 0 if it was not called
 }
 
 // ErrNoMemory is the error of ReadBody when the memory budget is exhausted.
@@ -55,13 +55,13 @@ const DefaultBodyLimit = 1 << 20
 
 // BodyLimit returns the size in bytes of the largest request or response body
 // that a filter may buffer. It is the value that an earlier filter passed to
-// SetBodyLimit, or else the listener's per_connection_buffer_limit_bytes, or
-// else DefaultBodyLimit.
+// SetBodyBufferLimit, or else the listener's per_connection_buffer_limit_bytes,
+// or else DefaultBodyLimit.
 func (x *Exchange) BodyLimit() int {
 	return cmp.Or(x.bodyLimit, x.Conn.BufferLimit, DefaultBodyLimit)
 }
 
-// SetBodyLimit replaces BodyLimit for the rest of the request and for its
+// SetBodyBufferLimit replaces BodyLimit for the rest of the request and for its
 // response, as Envoy's buffer filter does. It must be called on the request's
 // goroutine.
 func (x *Exchange) SetBodyBufferLimit(bytes int) { x.bodyLimit = bytes }
@@ -70,17 +70,17 @@ func (x *Exchange) SetBodyBufferLimit(bytes int) { x.bodyLimit = bytes }
 // Request and response messages are counted on different goroutines.
 type GRPCMessageCounts struct {
 	Requests, Responses atomic.Uint64
-	// ReuseGeneration changes before the counters are reused for another
+	// PoolReuseCount changes before the counters are reused for another
 	// request. A reader on another goroutine must check it after reading the
 	// counters.
 	PoolReuseCount atomic.Uint64
 }
 
-// A perFilterValue is the per-request state of one filter.
+// A filterPrivateData is the per-request state of one filter.
 type filterPrivateData struct{ owner, value any }
 
-// PerFilterValue returns the private value that a filter has stored for this
-// request with [Exchange.SetPerFilterValue], or nil if there is none. The
+// FilterPrivateData returns the private value that a filter has stored for this
+// request with [Exchange.SetFilterPrivateData], or nil if there is none. The
 // argument owner is the key, which is usually the filter itself.
 func (x *Exchange) FilterPrivateData(owner any) any {
 	for i := range x.perFilterValues {
@@ -91,8 +91,9 @@ func (x *Exchange) FilterPrivateData(owner any) any {
 	return nil
 }
 
-// ResetPerFilterValues clears the values stored with SetPerFilterValue and the
-// limit set with SetBodyLimit. It is called when the request has ended.
+// ClearFilterPrivateData clears the values stored with SetFilterPrivateData and
+// the limit set with SetBodyBufferLimit. It is called when the request has
+// ended.
 func (x *Exchange) ClearFilterPrivateData() {
 	clear(x.perFilterValues)
 	x.perFilterValues, x.bodyLimit = x.perFilterValues[:0], 0
@@ -107,9 +108,9 @@ func (x *Exchange) Reset() {
 	x.Conn, x.Response, x.UntrustedClientAddr, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
 }
 
-// SetPerFilterValue stores a filter's private value until the request ends. The
-// argument owner identifies the filter. A nil value removes the entry.
-// SetPerFilterValue may be called only from Request, Response and Finish,
+// SetFilterPrivateData stores a filter's private value until the request ends.
+// The argument owner identifies the filter. A nil value removes the entry.
+// SetFilterPrivateData may be called only from Request, Response and Finish,
 // because the request body is processed on another goroutine.
 func (x *Exchange) SetFilterPrivateData(owner, value any) {
 	for i := range x.perFilterValues {
@@ -155,19 +156,19 @@ type Reply struct {
 // Reply to end a request.
 func (r *Reply) Error() string { return r.ResponseCodeDetails }
 
-// Reply ends the request with the local reply r. It returns [Stop], which the
-// filter must return from Request.
+// SendLocalReply ends the request with the local reply r. It returns [Stop],
+// which the filter must return from Request.
 func (x *Exchange) SendLocalReply(r Reply) FilterChainAction {
 	x.pendingReply = r
 	return Stop
 }
 
-// HasReply reports whether a filter has called [Exchange.Reply]. It is intended
-// for package exchange.
+// HasReply reports whether a filter has called [Exchange.SendLocalReply]. It is
+// intended for package exchange.
 func (x *Exchange) HasReply() bool { return x.pendingReply.Status != 0 }
 
-// TakeReply returns the local reply that a filter has set, and clears it. It is
-// intended for package exchange.
+// TakePendingLocalReply returns the local reply that a filter has set, and
+// clears it. It is intended for package exchange.
 func (x *Exchange) TakePendingLocalReply() Reply {
 	r := x.pendingReply
 	x.pendingReply = Reply{}

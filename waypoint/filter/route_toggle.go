@@ -1,22 +1,24 @@
 package filter
 
-// A PerRouteEnabled is a per-route configuration that only enables or disables
+// An EnabledOnRoute is a per-route configuration that only enables or disables
 // a filter.
 type EnabledOnRoute bool
 
-// A PerRouteFilterSwitch is an HTTP filter that enables or disables other
-// filters according to the request's route. It runs first in its chain and
-// decides for all filters together, as Envoy does. A filter that reroutes a
-// request therefore cannot bypass the filters that the original route enabled.
+// A PerRouteFilterEnabler is an HTTP filter that turns other filters on or off
+// for a request, according to the request's route. It runs first in the chain
+// and decides once for all filters, as Envoy does. If a later filter changes
+// the route, the filters enabled by the original route still run.
 type PerRouteFilterEnabler struct{ filters []*perRouteEnabledFilter }
 
-// Name implements [HTTP]. It returns "", because a PerRouteFilterSwitch has no
+// Name implements [HTTP]. It returns "", because a PerRouteFilterEnabler has no
 // per-route configuration.
 func (b *PerRouteFilterEnabler) Name() string { return "" }
 
-// Add registers the filter f and returns a wrapper that runs f only on routes
-// that enable it. If the argument on is true, f is enabled by default. Any
-// per-route configuration for f other than a [PerRouteEnabled] enables it.
+// WrapFilter returns a wrapper for the filter f that runs f only if the
+// request's route enables it. The argument on is the default for routes without
+// a configuration for f. A route can override the default with a
+// [EnabledOnRoute] value. Any other per-route configuration for f enables the
+// filter.
 func (b *PerRouteFilterEnabler) WrapFilter(f HTTPFilter, on bool) HTTPFilter {
 	s := &perRouteEnabledFilter{HTTPFilter: f, enabledByDefault: on}
 	s.responseHeaderFilter, _ = f.(ResponseHeaderFilter)
@@ -40,7 +42,8 @@ type perRouteEnabledFilter struct {
 	enabledByDefault     bool
 }
 
-// isEnabled reports whether the filter is enabled on the request's route.
+// isEnabledOnRoute reports whether the filter is enabled on the request's
+// route.
 func (s *perRouteEnabledFilter) isEnabledOnRoute(x *Exchange) EnabledOnRoute {
 	switch c := x.PerRouteFilterConfig(s.Name()).(type) {
 	case nil:
@@ -64,8 +67,9 @@ func (s *perRouteEnabledFilter) Response(x *Exchange) {
 	}
 }
 
-// OnLocalReply implements [LocalReplyObserver]. It also handles requests that
-// ended before they reached the PerRouteFilterSwitch.
+// OnLocalReply implements [LocalReplyObserver] by calling the wrapped filter,
+// if the request's route enables that filter. If the request was rejected
+// before any filter ran, OnLocalReply checks the route itself.
 func (s *perRouteEnabledFilter) OnLocalReply(x *Exchange) {
 	on := x.FilterPrivateData(s)
 	if on == nil {
@@ -76,15 +80,16 @@ func (s *perRouteEnabledFilter) OnLocalReply(x *Exchange) {
 	}
 }
 
-// Finish implements [Finisher]. It also runs for requests that received a local
-// reply before the first filter.
+// Finish implements [RequestEndObserver] by calling the wrapped filter at the
+// end of a request, unless the route disabled that filter. The wrapped filter
+// is also called if the request got a local reply before any filter ran.
 func (s *perRouteEnabledFilter) Finish(x *Exchange) {
 	if s.requestEndObserver != nil && x.FilterPrivateData(s) != EnabledOnRoute(false) {
 		s.requestEndObserver.Finish(x)
 	}
 }
 
-// Policies implements [PolicyEnforcer].
+// AuthzPolicyNames implements [AuthzPolicyNameLister].
 func (s *perRouteEnabledFilter) AuthzPolicyNames() []string {
 	if e, ok := s.HTTPFilter.(AuthzPolicyNameLister); ok {
 		return e.AuthzPolicyNames()

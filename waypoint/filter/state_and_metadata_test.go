@@ -42,9 +42,10 @@ func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
 	}
 }
 
-// TestRequestStateHidesConnState verifies that a request's filter state hides
-// the connection's entry with the same key, even if the request's entry is not
-// shared.
+// TestRequestStateHidesConnState verifies which filter state an upstream
+// connection inherits when a request and its connection set the same key. The
+// request's entry takes precedence. If the request's entry is not shared with
+// the upstream, neither entry is inherited.
 func TestRequestStateHidesConnState(t *testing.T) {
 	var conn, request, inner FilterStateMap
 	conn.Set("of the connection", "1", SharedWithUpstreamOnce)

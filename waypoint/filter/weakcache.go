@@ -6,10 +6,10 @@ import (
 	"weak"
 )
 
-// A WeakCache holds values that filters share by key. An entry exists only as
-// long as its value is referenced elsewhere. A filter that is compiled for a
-// push can thus reuse the state of the previous configuration. The zero value
-// is an empty cache.
+// A WeakValueCache is a map with weak pointers to its values. An entry
+// disappears when nothing else references its value. Filters use it to keep
+// state across configuration pushes: a newly compiled filter finds the value
+// that the old filter still holds. The zero value is an empty cache.
 type WeakValueCache[K comparable, V any] struct {
 	mu      sync.Mutex
 	entries map[K]weak.Pointer[V]
@@ -35,7 +35,7 @@ func (s *WeakValueCache[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V
 	return v, nil
 }
 
-// Find returns the value for key, or nil if there is none.
+// GetOrNil returns the value for key, or nil if there is none.
 func (s *WeakValueCache[K, V]) GetOrNil(key K) *V {
 	s.mu.Lock()
 	defer s.mu.Unlock()

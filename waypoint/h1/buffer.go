@@ -17,7 +17,7 @@ const bufferSize = 8 << 10
 // pool, so that a few large header blocks do not make all buffers large.
 const maxPooledBufferSize = 16 << 10
 
-// A buffer holds bytes between the connection and the parser or writer.
+// A connBuffer holds bytes between the connection and the parser or writer.
 // data[readPos:] is the unread part.
 type connBuffer struct {
 	data        []byte
@@ -42,8 +42,8 @@ func putBuffer(b *connBuffer) {
 // unread returns the bytes that have been received but not yet consumed.
 func (b *connBuffer) unread() []byte { return b.data[b.readPos:] }
 
-// growthBytesForNextRead returns the number of additional bytes that the next
-// call of [buffer.fill] will allocate. It returns 0 if the buffer has free
+// bytesNextReadWillAllocate returns the number of additional bytes that the
+// next call of [buffer.fill] will allocate. It returns 0 if the buffer has free
 // space before or after the unread bytes.
 func (b *connBuffer) bytesNextReadWillAllocate() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
@@ -52,7 +52,8 @@ func (b *connBuffer) bytesNextReadWillAllocate() int64 {
 	return int64(cap(b.data))
 }
 
-// ensureSpace makes space for at least one more byte after the unread bytes.
+// ensureOneFreeByte makes space for at least one more byte after the unread
+// bytes.
 func (b *connBuffer) ensureOneFreeByte() {
 	switch {
 	case len(b.data) < cap(b.data):
@@ -111,8 +112,8 @@ func findHeaderSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 	}
 }
 
-// arenaSize is the size of one allocation for header strings. It fits about a
-// dozen header blocks.
+// headerStringArenaBytes is the size of one allocation for header strings. It
+// fits about a dozen header blocks.
 const headerStringArenaBytes = 4 << 10
 
 // A stringArena allocates strings from one shared buffer, so that several HTTP
@@ -123,11 +124,12 @@ const headerStringArenaBytes = 4 << 10
 // that retains a name or value for a long time must clone it.
 type stringArena struct{ b strings.Builder }
 
-// arenaPool is shared by all connections, so that any connection can use the
-// rest of a partly filled arena.
+// arenaPool holds the buffers from which the strings of parsed HTTP headers are
+// allocated (see [stringArena]). All connections share the pool, so any
+// connection can use the space left in a partly filled buffer.
 var arenaPool = sync.Pool{New: func() any { return new(stringArena) }}
 
-// copyToArenaString returns a copy of p as a string. Small strings are
+// copyToPooledString returns a copy of p as a string. Small strings are
 // allocated from a pooled arena.
 func copyToPooledString(p []byte) string {
 	if len(p) > headerStringArenaBytes/4 {

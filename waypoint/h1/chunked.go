@@ -30,10 +30,10 @@ const (
 	chunkInTrailers                    // after the last chunk; the caller continues
 )
 
-// nextChunkData consumes the framing bytes at the start of b, and returns up to
-// maxData bytes of the chunk data that follows, along with the rest of b. If
-// data is empty, either the trailer section has been reached (chunkInTrailers)
-// or more input is needed.
+// nextChunkData decodes chunked transfer encoding from the input b. It skips
+// any chunk size lines and CRLFs, and returns up to maxData bytes of body data,
+// followed by the unconsumed input. Empty data means that more input is needed,
+// or that the trailers come next (the state is chunkInTrailers).
 func (d *chunkDecoder) nextChunkData(b []byte, maxData int) (data, rest []byte, err error) {
 	for ; d.state != chunkInData; b = b[1:] {
 		if len(b) == 0 || d.state == chunkInTrailers {

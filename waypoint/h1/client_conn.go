@@ -17,7 +17,7 @@ type ReadPoller interface {
 	CanReadWithoutBlocking() bool
 }
 
-// A ReadWaiter is a connection that can wait until Read would not block, so
+// A ReadableWaiter is a connection that can wait until Read would not block, so
 // that the caller needs no buffer while it waits. Await returns nil if data is
 // available, or else the error that Read would return.
 type ReadableWaiter interface {

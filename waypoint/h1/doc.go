@@ -1,6 +1,7 @@
 // Package h1 reads and writes HTTP/1.1 messages (RFC 9112), as a server for
 // downstream connections and as a client for upstream connections. Both roles
-// provide a [message.Stream] for each exchange, on top of a [message.Conn].
+// provide a [message.Stream] for each exchange, on top of a
+// [message.TransportConn].
 //
 // The parser is strict. It rejects input that two HTTP implementations could
 // interpret differently with a [message.MalformedError], and never repairs it.

@@ -189,7 +189,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 	})
 }
 
-// goURLParserMayReject reports whether Go's URL parser may reject the path p,
+// netURLMayRejectPath reports whether Go's URL parser may reject the path p,
 // which this package accepts.
 func netURLMayRejectPath(p string) bool {
 	return strings.ContainsAny(p, "%#[]^|{}\"<>\\`") || strings.HasPrefix(p, "//")

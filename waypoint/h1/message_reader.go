@@ -14,7 +14,7 @@ import (
 // fields.
 type messageReader struct {
 	conn          message.TransportConn
-	readWaiter    ReadableWaiter // conn, if it implements ReadWaiter
+	readWaiter    ReadableWaiter // conn, if it implements ReadableWaiter
 	opts          *Options
 	buf           *connBuffer // nil while nothing is buffered
 	reservedBytes int64       // held from opts.Budget for this exchange
@@ -28,8 +28,8 @@ type messageReader struct {
 
 	anyBodyByteRead     lowWriteAtomicBool // a body byte has been returned
 	reachedEndOfMessage lowWriteAtomicBool // the message is complete
-	// bodyFailed is true if the body was malformed or truncated, so that later
-	// bytes on the connection are meaningless.
+	// bodyMalformedOrTruncated is true if the body was malformed or truncated,
+	// so that later bytes on the connection are meaningless.
 	bodyMalformedOrTruncated lowWriteAtomicBool
 	protocolUpgraded         lowWriteAtomicBool // read returns raw bytes
 }
@@ -42,7 +42,7 @@ func (r *messageReader) buffer() *connBuffer {
 	return r.buf
 }
 
-// unread returns the bytes that have been received but not yet consumed.
+// bufferedBytes returns the bytes that have been received but not yet consumed.
 func (r *messageReader) bufferedBytes() []byte {
 	if r.buf == nil {
 		return nil
@@ -51,9 +51,9 @@ func (r *messageReader) bufferedBytes() []byte {
 }
 
 // awaitAndFillBuffer reads more bytes from the connection into the read buffer.
-// If the connection is a [ReadWaiter], it first waits for data and only then
-// takes a buffer from the pool. A recently released buffer is still in the CPU
-// cache, while one held during the wait would not be.
+// If the connection is a [ReadableWaiter], it waits for data before it takes a
+// buffer from the pool. This is faster because a buffer fresh from the pool is
+// probably still in the CPU cache, unlike one held during a long wait.
 func (r *messageReader) awaitAndFillBuffer() error {
 	if r.buf == nil && r.readWaiter != nil {
 		if err := r.readWaiter.WaitReadable(); err != nil {
@@ -111,13 +111,13 @@ func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error
 	return nil, nil
 }
 
-// readHeaderBlock waits for a complete header block and returns its bytes
-// without consuming them; call r.skip to consume them. The bytes are valid
-// until the buffer is next used.
+// readHeaderBlock reads until the whole HTTP/1 header section has arrived, and
+// returns its bytes. The bytes stay in the read buffer until the caller calls
+// r.skip, and are valid until the buffer is next used.
 //
-// If the block is incomplete, the callback check is called once the block's
-// first line has arrived, so that invalid input that may never end is rejected
-// early.
+// If the headers arrive in parts, the function check is called once, as soon as
+// the first line is complete. It can reject invalid input early, instead of
+// waiting for an end that may never arrive.
 func (r *messageReader) readHeaderBlock(check func([]byte) error) ([]byte, error) {
 	checked, scanPos := false, r.headerScanPos
 	r.headerScanPos = 0
@@ -251,8 +251,8 @@ func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	return b
 }
 
-// readAvailable reads from the buffer if it has data, and otherwise from the
-// connection.
+// readFromBufferOrConn reads from the buffer if it has data, and otherwise from
+// the connection.
 func (r *messageReader) readFromBufferOrConn(p []byte) (int, error) {
 	if r.buf != nil {
 		n := copy(p, r.buf.unread())
@@ -319,10 +319,13 @@ func (r *messageReader) readTrailers(wait bool) error {
 	}
 }
 
-// consumeTrailers validates and consumes the trailer section u. It rejects
-// request trailers that would change framing, routing or authorization after
-// the fact (RFC 9110, 6.5.1). All other trailers are dropped, as in Envoy
-// without enable_trailers, which istiod never sets.
+// consumeTrailers parses u, the trailer section of a chunked HTTP/1 body, and
+// discards it. Envoy also drops trailers unless enable_trailers is set, which
+// istiod never does.
+//
+// It returns an error if a request's trailers include Host, Content-Length,
+// Transfer-Encoding or Authorization. Those would change framing, routing or
+// authorization too late (RFC 9110, 6.5.1).
 func (r *messageReader) consumeTrailers(u []byte) (err error) {
 	if r.buf.headerLines, err = parseHeaderLines(u, 0, r.buf.headerLines[:0], 0, r.opts); err != nil {
 		return err

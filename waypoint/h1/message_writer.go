@@ -164,9 +164,9 @@ func (w *messageWriter) write(p []byte, b message.Block) error {
 	return err
 }
 
-// writeUncopied sends the body bytes p without copying them into the write
-// buffer, which is faster for large writes. It first sends any buffered bytes.
-// With chunked encoding, it also sends the CRLF that follows p.
+// writeBodyBypassingBuffer sends the body bytes p without copying them into the
+// write buffer, which is faster for large writes. It first sends any buffered
+// bytes. With chunked encoding, it also sends the CRLF that follows p.
 func (w *messageWriter) writeBodyBypassingBuffer(p []byte, b message.Block) (err error) {
 	var after []byte
 	if w.bodyKind == chunkedBody {
@@ -281,8 +281,9 @@ func (w *messageWriter) close() error {
 	return w.flush()
 }
 
-// discardUnsentHeaders discards headers that have not been sent, so that others
-// can be written instead. It returns err.
+// discardUnsentHeaders drops the buffered headers of the current message, so
+// that the caller can write different headers instead. It returns its argument
+// err unchanged, for use in a return statement.
 func (w *messageWriter) discardUnsentHeaders(err error) error {
 	w.releaseBuffer()
 	w.beginMessage()

@@ -18,9 +18,9 @@ type Options struct {
 	// false, they are rejected with 426, as in Envoy.
 	AcceptHTTP10 bool
 
-	// IgnoredUpgrades selects protocols to remove from a request's Upgrade
-	// header (ignore_http_11_upgrade). If none is left, the request is an
-	// ordinary one. It may be nil.
+	// UpgradeProtocolsToStrip selects protocols to remove from a request's
+	// Upgrade header (ignore_http_11_upgrade). If none is left, the request is
+	// an ordinary one. It may be nil.
 	UpgradeProtocolsToStrip interface{ Match(protocol string) bool }
 
 	// RejectAbsoluteURL leaves a request target in absolute form unparsed in
@@ -47,9 +47,9 @@ type Options struct {
 	Budget HeaderMemoryBudget
 }
 
-// A Budget limits the total memory that all connections use for large headers
-// and trailers. The memory stays reserved until the request and its response
-// are complete.
+// A HeaderMemoryBudget limits the total memory that all connections use for
+// large headers and trailers. The memory stays reserved until the request and
+// its response are complete.
 type HeaderMemoryBudget interface {
 	// Hold reserves n bytes and reports whether they were available.
 	TryReserve(n int64) bool

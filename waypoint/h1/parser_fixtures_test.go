@@ -107,21 +107,25 @@ func fixtureOptions(options string) (o Options) {
 	return o
 }
 
-// incrementalReadOption is an option of the test cases in testdata. It makes
-// the test wait for request headers with HeadersReady and ReadMoreHeaders
-// before it calls ReadHead.
+// readHeadersIncrementallyOption is a keyword that a test case in testdata can
+// list among its options. With it, the test server collects the request headers
+// step by step with [ServerConn.HeadersReady] and
+// [ServerConn.ReadMoreHeaderBytes], instead of blocking in ReadHead.
 const readHeadersIncrementallyOption = "gathered "
 
-// awaitHeaders waits for request headers with HeadersReady and ReadMoreHeaders,
-// as a server with thousands of connections does.
+// awaitHeaders reads from c until the request headers are complete or reading
+// stops. It uses [ServerConn.HeadersReady] and
+// [ServerConn.ReadMoreHeaderBytes], which a server with thousands of
+// connections uses to save memory while it waits.
 func awaitHeaders(c *ServerConn) {
 	for !c.HeadersReady() && c.ReadMoreHeaderBytes() { //nolint:revive // the condition does all the work
 	}
 }
 
-// readRequests parses the raw requests in the input, responds to each with 200,
-// and returns a description of them. The string argument holds the test case's
-// options, and the last argument is the number of bytes per read.
+// readRequests feeds the given raw HTTP/1 requests to a server connection,
+// which responds to each with 200. It returns a text description of the parsed
+// requests. The argument options holds the test case's options, and
+// bytesPerRead limits the size of each read.
 func readRequests(t *testing.T, in []byte, options string, bytesPerRead int) string {
 	local, peer := newTCPPair(t)
 	local.maxReadBytes = bytesPerRead
@@ -263,8 +267,10 @@ func describeError(out *strings.Builder, err error) {
 
 type bufferedCheckingStream struct{ message.Stream }
 
-// Read returns an error if the stream's Buffered result does not match the data
-// that it reads.
+// Read reads from the wrapped stream and checks that the stream's Buffered
+// method predicted the result. It returns an error if fewer bytes were
+// available than Buffered reported, or if Buffered wrongly reported the end of
+// the body.
 func (r bufferedCheckingStream) Read(p []byte) (int, error) {
 	want, complete := r.Buffered()
 	n, err := r.Stream.Read(p)

@@ -2,9 +2,11 @@ package h1
 
 import "bytes"
 
-// maxPartialHeaderBytes is the maximum size of incomplete request headers that
-// a connection copies so that it can return its read buffer to the pool. With
-// larger incomplete headers, which are rare, the connection keeps the buffer.
+// maxPartialHeaderBytes limits an optimization for clients that send their
+// request headers slowly. Up to this many bytes of incomplete headers are
+// copied to a small slice, so that the connection can return its read buffer to
+// the pool while it waits. In the rare case of more bytes, the connection keeps
+// the read buffer.
 const maxPartialHeaderBytes = 1 << 10
 
 // HeadersReady reports whether the caller should call ReadHead now. That is the
@@ -14,7 +16,7 @@ const maxPartialHeaderBytes = 1 << 10
 // If it returns false, the connection keeps a copy of the bytes received so far
 // and releases its buffer, so that a client that stalls in the middle of its
 // headers uses little memory. The caller then waits for more data in any way it
-// likes, and calls [ServerConn.ReadMoreHeaders].
+// likes, and calls [ServerConn.ReadMoreHeaderBytes].
 func (c *ServerConn) HeadersReady() bool {
 	in := &c.currentStream.reader
 	if in.buf == nil {
@@ -35,13 +37,14 @@ func (c *ServerConn) HeadersReady() bool {
 	return false
 }
 
-// HasPartialHeaders reports whether [ServerConn.HeadersReady] has set aside
-// incomplete request headers.
+// HasPartialHeaders reports whether the connection holds a copy of the start of
+// a request whose headers are still incomplete. [ServerConn.HeadersReady] makes
+// that copy so that it can release the read buffer while it waits for the rest.
 func (c *ServerConn) HasPartialHeaders() bool { return c.partialHeaders != nil }
 
-// ReadMoreHeaders reads the bytes that have arrived since HeadersReady returned
-// false, and blocks if there are none. It returns false if the connection has
-// ended or failed; Next or ReadHead then returns the error.
+// ReadMoreHeaderBytes reads the bytes that have arrived since HeadersReady
+// returned false, and blocks if there are none. It returns false if the
+// connection has ended or failed; Next or ReadHead then returns the error.
 func (c *ServerConn) ReadMoreHeaderBytes() bool {
 	c.copyPartialHeadersToReadBuffer()
 	// Partial headers always fit the buffer.
@@ -52,7 +55,7 @@ func (c *ServerConn) ReadMoreHeaderBytes() bool {
 	return err == nil
 }
 
-// restorePartialHeaders copies the incomplete request headers that
+// copyPartialHeadersToReadBuffer copies the incomplete request headers that
 // [ServerConn.HeadersReady] has saved back into a read buffer.
 func (c *ServerConn) copyPartialHeadersToReadBuffer() {
 	if c.partialHeaders != nil {

@@ -77,8 +77,11 @@ func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 	return status, v, nil
 }
 
-// adjustResponseFraming adjusts fr for the effects of the request and the
-// status on the response body (RFC 9112, 6.3, rules 1, 2 and 8).
+// adjustResponseFraming corrects fr, which describes how the response body is
+// delimited, for the cases in which Content-Length and Transfer-Encoding do not
+// decide that. For example, a response to a HEAD request and a 204 response
+// have no body. The argument q describes the request. See RFC 9112, 6.3, rules
+// 1, 2 and 8.
 func (c *framingHeaders) adjustResponseFraming(h *message.Head, fr *framing, q requestInfo) error {
 	s := h.Status
 	switch {

@@ -17,22 +17,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestScriptedConnections runs the scripts in testdata/scenes/*.txt. A scene is
-// one in-memory connection with a simulated clock that advances only when a
-// line requests it. After each line the test waits until all goroutines are
-// blocked. The script therefore shows exactly which bytes are written, which
-// calls block, and when the connection ends.
+// TestScriptedConnections runs the HTTP/1 test scripts in
+// testdata/scenes/*.txt. Each test case uses one in-memory connection and a
+// simulated clock, which advances only when the script requests it. After each
+// line, the test waits until all goroutines are blocked. A script therefore
+// shows exactly which bytes are written, which calls block, and when the
+// connection ends.
 //
-//	# title
+//	# title             start a test case
 //	server …, client …  the side under test, and its options (newScriptRunner)
-//	> …                 input: "|" is CRLF, "{x*9}" is nine x, and Go escapes apply
+//	> …                 bytes from the peer: "|" is CRLF, "{x*9}" is nine x, and Go escapes apply
 //	* …                 another action of the peer (scriptConn.runPeerAction)
-//	! …                 a call (scriptRunner.callStreamMethod)
+//	! …                 a method call on the side under test (scriptRunner.callStreamMethod)
 //	  < …               one write by the side under test, or how it ends the connection
 //	  = …               a call's result; omitted for an immediate success without a value
-//	  ~ …               the memory that is held, if it has changed
+//	  ~ …               the memory in use, if it has changed
 //
-// The -update flag rewrites the indented lines.
+// The indented lines are the expected output. The -update flag rewrites them.
 func TestScriptedConnections(t *testing.T) {
 	files, err := filepath.Glob("testdata/scenes/*.txt")
 	if err != nil || len(files) == 0 {

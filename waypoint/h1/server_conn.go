@@ -14,7 +14,7 @@ import (
 
 // A ServerConn is a downstream HTTP/1.1 connection, which carries one request
 // at a time. Next, Finish and Close must be called from one goroutine.
-// CloseAfter may be called from any goroutine.
+// CloseAfterNextResponse may be called from any goroutine.
 type ServerConn struct {
 	currentStream          ServerStream
 	partialHeaders         []byte // set aside by HeadersReady
@@ -32,7 +32,7 @@ type ServerStream struct {
 	upgradeProtocol         string             // the value of the Upgrade header
 	clientAborted           bool               // disconnected in the middle of the headers
 	closingForOverload      bool               // see CloseForOverload
-	closeAfterResponse      bool               // see CloseAfter
+	closeAfterResponse      bool               // see CloseAfterNextResponse
 	clientAwaits100Continue lowWriteAtomicBool // the client is waiting for a 100
 }
 
@@ -46,19 +46,20 @@ func (c *ServerConn) Reset(conn message.TransportConn, o Options) {
 	c.currentStream.init(conn, &o, defaultMaxRequestHeaderBytes)
 }
 
-// Options returns the options that were passed to Reset, with AlreadyReadBytes
-// cleared. Between two requests, another ServerConn can use these options to
-// take over the connection.
+// Options returns the options that were passed to [ServerConn.Reset], without
+// AlreadyReadBytes. Between requests, a caller can discard this ServerConn and
+// later continue the connection with a new one that has the same options.
 func (c *ServerConn) Options() Options { return c.currentStream.opts }
 
-// CloseAfter drains the connection. The next response has "Connection: close",
-// and Finish then closes the connection. An idle connection stays open for one
-// more request, because closing it could race with a request in transit.
+// CloseAfterNextResponse drains the connection. The next response has
+// "Connection: close", and Finish then closes the connection. An idle
+// connection stays open for one more request, because closing it could race
+// with a request in transit.
 func (c *ServerConn) CloseAfterNextResponse() { c.closeAfterNextResponse.Store(true) }
 
-// Next waits for the first byte of the next request and returns its stream,
-// which is the same object each time. It returns io.EOF if the client closed
-// the connection first.
+// WaitForNextRequest waits for the first byte of the next request and returns
+// its stream, which is the same object each time. It returns io.EOF if the
+// client closed the connection first.
 func (c *ServerConn) WaitForNextRequest() (message.Stream, error) {
 	s := &c.currentStream
 	s.beginExchange()
@@ -232,29 +233,30 @@ func (s *ServerStream) mustClose() bool {
 	return s.reqFraming.bodyKind == fixedLengthBody && s.reqFraming.contentLength > maxBodyDrainBytes
 }
 
-// CloseAfter adds "Connection: close" to the response, and makes Finish close
-// the connection. Use it if the response is sent while the request body is
-// still being read and the rest is not needed. It must be called before
+// CloseAfterNextResponse adds "Connection: close" to the response, and makes
+// Finish close the connection. Use it if the response is sent while the request
+// body is still being read and the rest is not needed. It must be called before
 // WriteHead.
 func (s *ServerStream) CloseAfterResponse() { s.closeAfterResponse = true }
 
 // HalfCloseAfterResponse closes the sending side of the connection after a
 // complete response, while the client may still be sending. It does nothing
-// unless CloseAfter or CloseForOverload was called.
+// unless CloseAfterNextResponse or CloseForOverload was called.
 func (s *ServerStream) HalfCloseAfterResponse() {
 	if s.closeAfterResponse && s.writer.messageComplete.Load() {
 		_ = s.conn.CloseWrite() // fails only if the client has disconnected
 	}
 }
 
-// CloseForOverload arranges for the connection to close after the response to a
-// request that is rejected for lack of memory. Unlike with
-// [ServerStream.CloseAfter], [ServerConn.Finish] does not wait for the rest of
-// the request.
+// CloseForOverload makes the connection close after the current response. Call
+// it when you reject a request because the proxy is out of memory. It differs
+// from [ServerStream.CloseAfterNextResponse] in that [ServerConn.FinishRequest]
+// does not wait to read the rest of the request.
 func (s *ServerStream) CloseForOverload() { s.closeAfterResponse, s.closingForOverload = true, true }
 
-// Finish ends the current exchange and reports whether Next may be called. It
-// first discards the unread part of the request, which may block briefly.
+// FinishRequest ends the current exchange and reports whether Next may be
+// called. It first discards the unread part of the request, which may block
+// briefly.
 //
 // If it returns false, it has closed the connection: gracefully if the response
 // is complete, and otherwise with a reset that the client can detect.
@@ -282,8 +284,9 @@ func (c *ServerConn) FinishRequest() bool {
 	return false
 }
 
-// prepareForReuse cleans up after a request and its response, so that the
-// connection can serve the next request. It always returns true.
+// prepareForReuse releases the memory reserved for a finished request, unless
+// the read buffer already holds part of the next request. It always returns
+// true, meaning that the connection can be reused.
 func (s *ServerStream) prepareForReuse() bool {
 	if s.reader.buf == nil { // otherwise the buffer holds the next request
 		s.reader.releaseBudget()

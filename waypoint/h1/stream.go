@@ -129,7 +129,7 @@ func (s *stream) localResetErr() error {
 	return nil
 }
 
-// preferResetError returns the reset that caused the transport error err, if
+// resetCauseOrError returns the reset that caused the transport error err, if
 // there was one, and otherwise err.
 func (s *stream) resetCauseOrError(err error) error {
 	if err == nil || err == io.EOF || message.AsMalformed(err) != nil {
@@ -152,7 +152,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, s.resetCauseOrError(err)
 }
 
-// ReadBlock implements [message.BlockReader]. It never returns an error, and
+// ReadBlock implements [message.ZeroCopyReader]. It never returns an error, and
 // leaves reporting errors to Read.
 func (s *stream) ReadBlock(limit int64) (message.Block, error) {
 	if err := s.localResetErr(); err == nil {
@@ -218,7 +218,7 @@ func (s *stream) StopReading() bool {
 	return c.StopReading()
 }
 
-// A storeOnChangeBool is an atomic.Bool that skips a store if the value is
+// A lowWriteAtomicBool is an atomic.Bool that skips a store if the value is
 // unchanged. A store costs ten times as much as a load, and each request sets
 // about a dozen such flags, mostly to their current value. Only one goroutine
 // at a time may call Store, but any may call Load.

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A tcpConn adapts a real TCP connection to [message.Conn] and [ReadPoller].
+// A tcpConn adapts a real TCP connection to [message.TransportConn] and
+// [ReadPoller].
 type tcpConn struct {
 	*net.TCPConn
 	maxReadBytes int // bytes per Read; 0 for no limit

@@ -4,8 +4,8 @@ import (
 	"runtime"
 )
 
-// BulkTransport is an optional interface of a transport. It lets a connection
-// transfer large bodies with fewer copies and system calls.
+// LargeBodyTransport is an optional interface of a transport. It lets a
+// connection transfer large bodies with fewer copies and system calls.
 type LargeBodyTransport interface {
 	// SupportsBulkIO reports whether the connection should use ReadNonBlocking
 	// and WriteBuffers.
@@ -18,9 +18,9 @@ type LargeBodyTransport interface {
 	WriteBuffers(bufs [][]byte) (int64, error)
 }
 
-// ErrWouldBlock is returned by [BulkTransport.ReadNonBlocking] when no data is
-// available. It is a temporary net.Error, so crypto/tls can continue reading
-// after it receives this error from the underlying connection.
+// ErrWouldBlock is returned by [LargeBodyTransport.ReadNonBlocking] when no
+// data is available. It is a temporary net.Error, so crypto/tls can continue
+// reading after it receives this error from the underlying connection.
 var ErrWouldBlock error = wouldBlockError{}
 
 type wouldBlockError struct{}
@@ -34,22 +34,25 @@ func (wouldBlockError) Temporary() bool { return true }
 // copied, so that a buffer that is passed on is always at least half full.
 const minZeroCopyBytes = defaultMaxFrameSize / 2
 
-// canReadIntoStreamQueue reports whether the reader is inside a large DATA
-// frame whose payload can be read directly into a stream's queue.
+// canReadDataFrameWithoutCopy reports whether the next bytes on the connection
+// can be read directly into a stream's receive buffer, without a copy. That is
+// the case in the middle of the payload of a large DATA frame.
 func (c *Conn) canReadDataFrameWithoutCopy() bool {
 	d := &c.reader.currentDataFrame
 	return c.bulkTransport != nil && d.canReadZeroCopy && d.stream != nil
 }
 
-// readDataFramesZeroCopy reads consecutive large DATA frames from the transport
-// directly into the receive buffers of their streams, starting with the rest of
-// the current frame. The data is delivered to the streams when a read would
-// block or queuedBytesBeforeYield bytes have accumulated. After an error, it is
-// delivered with the next batch of frames.
+// readDataFramesZeroCopy reads the payloads of large DATA frames directly into
+// their streams' receive buffers. It starts with the rest of the current frame,
+// and continues while more such frames follow.
 //
-// Frame headers are read into the given buffer. The result n is the number of
-// unprocessed bytes in that buffer, which are the start of a frame that is not
-// a large DATA frame.
+// Frame headers are read into the buffer head. The result n is the number of
+// bytes left in head, which the caller must process as the start of the next
+// frame.
+//
+// The streams see the new data when a read would block, or when
+// maxBodyBytesQueuedBeforeGosched bytes have accumulated. After an error, they
+// see it with the next batch of frames.
 func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 	d := &c.reader.currentDataFrame
 	for {
@@ -127,8 +130,10 @@ func (c *Conn) zeroCopyReadBuffer() []byte {
 	return room[:min(len(room), d.remainingPayloadBytes)]
 }
 
-// enqueueZeroCopyBuffer makes the buffer that readDataPayloadZeroCopy has
-// filled readable by the stream s, by adding it to the stream's receive queue.
+// enqueueZeroCopyBuffer appends a buffer of received DATA to the receive queue
+// of the stream s, so that s can read it. The buffer is the one that
+// readDataPayloadZeroCopy has been filling for s. If there is none, the method
+// does nothing.
 func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
 	v := &s.recv
 	b := v.zeroCopyReadBuffer
@@ -199,15 +204,15 @@ func (c *Conn) finishReadBatch() {
 	}
 }
 
-// goroutineStartsBeforeYield is the number of handler goroutines that a
+// maxHandlerStartsBeforeGosched is the number of handler goroutines that a
 // connection's read loop starts before it yields the CPU to them. Most of them
 // then finish or block with little memory. Without yielding, thousands of
 // goroutines could be runnable together, each with 8 KiB of stack, for example
 // when all clients resume at the same time.
 const maxHandlerStartsBeforeGosched = 32
 
-// queuedBytesBeforeYield is the number of body bytes that a connection's read
-// loop queues before it yields the CPU to the streams that consume them.
-// Without yielding, the loop could queue more data than the CPU cache holds,
-// which makes every later copy wait for main memory.
+// maxBodyBytesQueuedBeforeGosched is how many body bytes a connection's read
+// loop may receive before it lets the goroutines that consume those bytes run.
+// The limit keeps the data in the CPU cache until it is consumed. Otherwise
+// every later copy would have to read from main memory.
 const maxBodyBytesQueuedBeforeGosched = 64 << 10

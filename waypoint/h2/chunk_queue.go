@@ -7,15 +7,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A chunkQueue is a FIFO queue of received bytes. It stores them in pooled
+// A pooledByteQueue is a FIFO queue of received bytes. It stores them in pooled
 // chunks, so an empty queue holds no memory.
 type pooledByteQueue struct {
 	head, tail  *chunk
 	queuedBytes int
 }
 
-// A chunk is a pooled buffer in a chunkQueue. After it is removed from the
-// queue, it serves as a [message.Block].
+// A chunk is a pooled buffer of received body data, linked into a stream's
+// receive queue. It implements [message.Block], so a reader can take it from
+// the queue and pass it to a writer without copying the data.
 type chunk struct {
 	next              *chunk
 	buf               []byte // the entire buffer

@@ -87,8 +87,10 @@ func (c *Conn) Shutdown(grace time.Duration) {
 	}
 }
 
-// finalGoAwayTime returns the time after which, given the current state, a
-// draining server expects no more new streams. The caller must hold c.mu.
+// finalGoAwayTime returns when a draining server should send its final GOAWAY,
+// because it expects no more new streams by then. That is normally a fixed
+// deadline. It is earlier if no streams are open and the client has
+// acknowledged the drain PING. The caller must hold c.mu.
 func (c *Conn) finalGoAwayTime() time.Time {
 	if c.openStreamCount > 0 || c.lifecycle.drainPingAckAt.IsZero() {
 		return c.lifecycle.finalGoAwayDeadline

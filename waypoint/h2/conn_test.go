@@ -202,7 +202,7 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 	c := <-served
 	_ = fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: maxWindow})
 	// Each stream may use only a little of the window reserved for small
-	// messages; see sendWindowSharing.
+	// messages; see sendWindowFairness.
 	const streams = 40
 	for id := uint32(1); id < 2*streams; id += 2 {
 		writeGet(t, fr, id)
@@ -493,8 +493,8 @@ func TestIdleTunnelMemoryUse(t *testing.T) {
 	}
 }
 
-// TestConnectionInsideATunnel verifies HTTP/2 inside an HBONE tunnel, where the
-// transport of one connection is a stream of another.
+// TestHTTP2WorksInsideConnectTunnel verifies HTTP/2 inside an HBONE tunnel,
+// where the transport of one connection is a stream of another.
 func TestHTTP2WorksInsideConnectTunnel(t *testing.T) {
 	outerServer, outerClient := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)

@@ -7,10 +7,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// controlFrameTokensPerSetting is the cost of one setting in the rate limit for
-// control frames, where an ordinary control frame costs 1. An empty SETTINGS
-// frame has the same cost. The cost is high because a setting may affect every
-// stream, and one frame can hold 2,730 settings.
+// rateLimitCostPerSettingsEntry is how many tokens each setting in a SETTINGS
+// frame takes from the rate limiter for incoming control frames. Other control
+// frames take one token. An empty SETTINGS frame counts as one setting. The
+// cost is high because a setting may affect every stream, and one frame can
+// hold 2,730 settings.
 const rateLimitCostPerSettingsEntry = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {

@@ -2,8 +2,8 @@ package h2
 
 import "sync/atomic"
 
-// NonBlockingWriter is an optional interface of a [BulkTransport]. It lets a
-// stream send a small frame from its own goroutine.
+// NonBlockingWriter is an optional interface of a [LargeBodyTransport]. It lets
+// a stream send a small frame from its own goroutine.
 type NonBlockingWriter interface {
 	// WriteNonBlocking accepts all of p, which fits in one TLS record, and
 	// sends as much as it can without waiting for the peer. If it returns

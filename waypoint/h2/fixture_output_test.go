@@ -60,15 +60,15 @@ func (f *frameFixture) awaitSentFrames() []string {
 	return lines
 }
 
-// waitUntilQuiet waits until the handlers and response readers have produced
-// all their output.
+// waitUntilQuiet waits until the test's stream handlers and response readers
+// have nothing more to output. It polls until the process has been idle several
+// times in a row. It requires more idle polls if a goroutine is waiting for the
+// peer.
 //
-// The handler count alone is not enough. A handler is counted as finished just
-// before its stream is reset, and one that waits for the peer never finishes. A
-// fixed delay is not enough either, because on a busy machine it can pass
-// without any goroutine running. waitUntilQuiet therefore requires several
-// consecutive samples in which the process is idle, and more of them if a
-// goroutine is waiting for the peer.
+// Waiting for all handlers to finish would not work. A handler counts as
+// finished just before its stream is reset, and a handler that waits for the
+// peer never finishes. A fixed sleep would not work either, because on a busy
+// machine no goroutine may run during it.
 func (f *frameFixture) waitUntilQuiet() {
 	end := time.Now().Add(5 * time.Second)
 	for quiet := 0; time.Now().Before(end); time.Sleep(time.Millisecond) {
@@ -85,8 +85,8 @@ func (f *frameFixture) waitUntilQuiet() {
 	}
 }
 
-// isProcessIdle reports whether all goroutines other than the caller are
-// blocked.
+// allOtherGoroutinesBlocked reports whether all goroutines other than the
+// caller are blocked.
 func allOtherGoroutinesBlocked() bool {
 	counts := []metrics.Sample{
 		{Name: "/sched/goroutines/running:goroutines"},

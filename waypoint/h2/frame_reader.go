@@ -33,7 +33,7 @@ type frameReader struct {
 	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
 	// the peer acknowledged the stream limit.
 	streamsRefusedBeforeSettingsAck int
-	// lastRefusedIDBeforeSettingsAck is the ID of the last stream counted in
+	// lastEarlyRefusedStreamID is the ID of the last stream counted in
 	// streamsRefusedBeforeSettingsAck.
 	lastEarlyRefusedStreamID uint32
 }
@@ -127,14 +127,15 @@ func (c *Conn) readLoop(prefix []byte) error {
 	}
 }
 
-// fillBuffer waits for more input, stores it in buf[buffered:], and returns the
-// number of bytes added. buf[:buffered] must not contain a complete frame. The
-// payload of a large DATA frame goes directly to its stream's queue instead of
-// into buf.
+// fillBuffer reads more bytes from the connection into buf[buffered:], and
+// returns how many it added. The caller must already have processed all
+// complete frames in buf[:buffered]. The payloads of large DATA frames bypass
+// buf and go directly to their streams.
 //
-// If a complete frame header follows that payload, fillBuffer returns without
-// blocking again. The header may be a whole frame, such as the empty DATA frame
-// that ends a stream, and the peer may have nothing more to send.
+// If such a payload is followed by a complete frame header, fillBuffer returns
+// immediately instead of reading more. Another read could block for a long
+// time, because the header may be an entire frame, such as the empty DATA frame
+// that ends a stream.
 func (c *Conn) fillBuffer(buf []byte, buffered int) (n int, err error) {
 	if buffered == 0 && c.canReadDataFrameWithoutCopy() {
 		if n, err = c.readDataFramesZeroCopy(buf[:frameHeaderLen]); err != nil || n == frameHeaderLen {
@@ -467,15 +468,16 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	return c.rateLimitStreamReset()
 }
 
-// maxRefusedBeforeSettingsAck is the number of rejected streams that do not
-// count against the reset rate limit. It applies only to streams over the
-// concurrency limit that a client opens before it acknowledges the server's
-// SETTINGS. Envoy assumes no stream limit until it sees SETTINGS, and opens a
-// stream for each request of a burst.
+// maxRefusedStreamsBeforeSettingsAck is how many streams the server may reject
+// at the start of a connection without counting them against the stream reset
+// rate limit. The exemption covers streams that exceed the concurrency limit
+// and arrive before the client acknowledges the server's SETTINGS. It is needed
+// because Envoy assumes that there is no limit until it receives SETTINGS, and
+// opens a stream for every request in a burst.
 const maxRefusedStreamsBeforeSettingsAck = 10_000
 
-// isIdleStream reports whether the stream with the given ID has not been opened
-// yet.
+// isStreamNotYetOpened reports whether the stream with the given ID has not
+// been opened yet.
 func (c *Conn) isStreamNotYetOpened(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -501,15 +503,18 @@ func (c *Conn) handleDataOnClosedStream(id uint32) error {
 	return c.resetUnknownStream(id, message.StreamClosed)
 }
 
-// closeCauseOf returns how the closed stream with the given ID ended.
+// closeCauseOf returns why the stream with the given ID was closed, for example
+// because it completed or was reset. The result decides whether a late frame
+// for the stream is ignored or is a connection error.
 //
-// The connection remembers only recent streams, but valid frames can still
-// arrive for an older one in two cases. A client can reset any number of
-// streams before the server sees the first reset, because each reset frees a
-// slot. A server can reject any number of streams before the client learns the
-// stream limit. In these cases the stream is assumed to have been reset
-// locally. Otherwise its late frames would be errors that close a connection
-// shared with other requests.
+// The connection remembers only recently closed streams. For an older stream,
+// closeCauseOf assumes a local reset in two cases, so that valid late frames do
+// not close a connection that other requests share:
+//
+//   - This side is a client. A client can reset any number of streams before
+//     the server sees the first reset.
+//   - This side is a server that rejected streams up to this ID before the
+//     client knew the stream limit. There can be any number of those too.
 func (c *Conn) closeCauseOf(id uint32) closeCause {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,15 +14,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestCompleteFramesAreHandledBeforeBlocking verifies that the reader handles
-// every complete frame before it blocks. A peer may pause for a long time after
-// any frame, with any record size, and the frame must take effect without
-// another byte arriving.
+// TestCompleteFramesAreHandledBeforeBlocking verifies that a connection
+// processes every complete frame before it blocks on the next read. A peer may
+// go silent after any frame, so a frame must take effect without further input.
 //
-// Each connection in the test receives the same frames. The peer pauses every
-// 499 bytes, starting at a different offset for each connection, so that a
-// pause follows every byte. Whenever the reader blocks, the streams and the
-// peer must have observed the effects of all frames so far.
+// The test sends the same frames over many connections. The peer pauses every
+// 499 bytes, with a different first pause for each connection, so that every
+// byte is followed by a pause on some connection. At each pause, the test
+// checks that all frames so far have taken effect.
 func TestCompleteFramesAreHandledBeforeBlocking(t *testing.T) {
 	const every = 499
 	step := 1
@@ -71,7 +70,7 @@ func pauseOffsets(first, end, every int) (at []int) {
 	return at
 }
 
-// observedConnState holds the observable effects of the frames that a
+// receivedFrameEffects holds the observable effects of the frames that a
 // connection has received.
 type receivedFrameEffects struct {
 	pingAcks, settingsAcks int // acknowledgments sent to the peer
@@ -84,11 +83,13 @@ type observedStreamCounts struct {
 	bodyBytesSent int
 }
 
-// recordReset records a stream reset. It clears the body count, because the
-// data may or may not have been read before the reset.
+// recordReset counts a reset of the stream. It also sets the count of received
+// body bytes to zero, because the test cannot predict how much of the body was
+// read before the reset.
 func (v *observedStreamCounts) recordReset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
 
-// A peerScript holds the bytes that a peer sends and their expected effects.
+// A scriptedPeerInput holds the bytes that a peer sends and their expected
+// effects.
 type scriptedPeerInput struct {
 	connUnderTestIsClient bool // the connection under test is a client
 	wireBytes             []byte
@@ -96,10 +97,13 @@ type scriptedPeerInput struct {
 	expectedEvents        []expectedStateChange
 }
 
-// An expectedFrameEffect is a change in the connection's state that the test
-// must observe once the peer's data has arrived up to offset. If bodyBytes is
-// positive, that many body bytes follow, and each must be observed as it
-// arrives.
+// An expectedStateChange describes the expected effect of one frame from the
+// simulated peer. The field offset is a position in the peer's byte stream.
+// Once the connection has read that many bytes, the test must observe the
+// change that updateExpectedState describes.
+//
+// For DATA, bodyBytes bytes of payload start at that position instead. Each of
+// them must be readable from the stream as soon as it arrives.
 type expectedStateChange struct {
 	inputByteOffset      int
 	updateExpectedState  func(*receivedFrameEffects)
@@ -111,10 +115,11 @@ type expectedStateChange struct {
 // zero-based index.
 func streamIDForIndex(index int) uint32 { return uint32(2*index + 1) }
 
-// newPeerScript returns a sequence of frames for a simulated peer to send, with
-// their expected effects. It mixes large DATA frames with every other kind of
-// frame. The two integer arguments are the sizes of the DATA frames, and must
-// be large enough for the zero-copy read path.
+// newPeerScript returns the HTTP/2 frames that a simulated peer sends, with the
+// expected effect of each. It interleaves large DATA frames with every other
+// frame type. The argument client is true if the connection under test is a
+// client. The two integers are sizes for the DATA frames, and must be large
+// enough to trigger zero-copy reads.
 func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 	s := &scriptedPeerInput{connUnderTestIsClient: client}
 	var b bytes.Buffer
@@ -214,8 +219,10 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 	return s
 }
 
-// expectedStateAt returns the state that must be observed once the script's
-// bytes up to the given offset have arrived.
+// expectedStateAtInputOffset returns the effects that the test must observe
+// after the connection has read the given number of bytes from the simulated
+// peer. The effects include the acknowledgments sent, and the headers, body
+// bytes and resets seen on each stream.
 func (s *scriptedPeerInput) expectedStateAtInputOffset(at int) (v receivedFrameEffects) {
 	for _, e := range s.expectedEvents {
 		if e.bodyBytes > 0 {
@@ -229,7 +236,7 @@ func (s *scriptedPeerInput) expectedStateAtInputOffset(at int) (v receivedFrameE
 
 // sendAndVerify sends the scripted frames to a new connection and checks their
 // effects. The peer pauses at the given byte offsets and splits its data into
-// records of the given size. The boolean argument enables [BulkTransport]
+// records of the given size. The boolean argument enables [LargeBodyTransport]
 // support.
 func (s *scriptedPeerInput) sendAndVerify(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
@@ -257,8 +264,8 @@ func (s *scriptedPeerInput) sendAndVerify(t *testing.T, bulk bool, pauses []int,
 	}
 }
 
-// A scriptTransport feeds a peerScript to a connection and records the observed
-// effects.
+// A scriptTransport feeds a scriptedPeerInput to a connection and records the
+// observed effects.
 type scriptTransport struct {
 	*scriptedPeerInput
 	supportsZeroCopyIO    bool
@@ -281,8 +288,8 @@ func (p *scriptTransport) updateObservedState(change func(*receivedFrameEffects)
 	p.observedStateChanged.Broadcast()
 }
 
-// consumeStream reads s to its end and records the headers, body bytes,
-// trailers and resets that it receives.
+// readStreamAndRecordEvents reads s to its end and records the headers, body
+// bytes, trailers and resets that it receives.
 func (p *scriptTransport) readStreamAndRecordEvents(s *Stream, index int) {
 	note := func(change func(*observedStreamCounts)) {
 		p.updateObservedState(func(v *receivedFrameEffects) { change(&v.streams[index]) })
@@ -384,7 +391,9 @@ func (p *scriptTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
 	return n, nil
 }
 
-// Write records the frames that the connection sends in response to the script.
+// Write receives the bytes that the connection under test sends to the
+// simulated peer. It parses them into frames, and records frames such as PING
+// acknowledgments for the test to check.
 func (p *scriptTransport) Write(b []byte) (int, error) {
 	p.partialOutgoingFrame = append(p.partialOutgoingFrame, b...)
 	p.partialOutgoingFrame = bytes.TrimPrefix(p.partialOutgoingFrame, []byte(http2.ClientPreface))

@@ -20,7 +20,7 @@ const maxPendingOutput = 128 << 10
 type frameWriter struct {
 	mu  sync.Mutex
 	buf *outputBuffer // nil when empty, to save memory
-	// bufGeneration is incremented each time the writer takes buf, so that a
+	// bufferSwapCount is incremented each time the writer takes buf, so that a
 	// stream can check whether its last frame is still in buf.
 	bufferSwapCount uint64
 
@@ -151,10 +151,12 @@ func (o *frameWriter) wakeWriter() {
 	}
 }
 
-// waitForSendCapacity blocks a stream until the output buffer or the
-// connection's send window may have space, or until the stream's state changes.
-// Each event wakes only as many streams as can proceed. A woken stream that
-// does not use all the space must therefore call wakeNextWaiter.
+// waitForSendCapacity blocks a stream that cannot send DATA because the output
+// buffer is full or the connection's send window is empty. It returns when
+// there may be space again, or when the stream's state changes.
+//
+// Not all waiting streams are woken when space becomes free. A woken stream
+// that leaves space unused must call wakeNextWaiter.
 func (o *frameWriter) waitForSendCapacity() {
 	o.blockedDataWriters++
 	o.dataWritableCond.Wait()
@@ -264,7 +266,7 @@ func (o *frameWriter) close(last func(b []byte) []byte) {
 	o.headersWritableCond.Broadcast()
 }
 
-// A zeroCopyChunk is a buffer of body data that is sent without being copied
+// A zeroCopyPayload is a buffer of body data that is sent without being copied
 // into the output buffer. Its offset is the position in the output buffer at
 // which the data is inserted.
 type zeroCopyPayload struct {
@@ -301,14 +303,16 @@ func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyPayload
 // multiple of it costs an additional short record.
 const tlsRecordSize = 16 << 10
 
-// buildVectoredWriteBuffers prepares the slices for one call of
-// [BulkTransport.WriteBuffers] and appends them to bufs. The slices interleave
-// the queued frames in b with the given zero-copy buffers of body data.
+// buildVectoredWriteBuffers appends the slices for one vectored write to bufs
+// and returns the result. The argument b holds serialized frames. The argument
+// blocks holds DATA payloads that are sent without copying, each of which
+// belongs at a given offset in b.
 //
-// Where possible, each slice is a whole number of TLS records. To achieve that,
-// the bytes that precede a zero-copy buffer are copied into its headroom. They
-// are the incomplete last record of the previous buffer, and any frame headers
-// and short frames that follow it.
+// Where possible, each slice is a whole number of TLS records long. For that
+// purpose, every payload buffer has spare bytes in front of its data. The
+// function copies the small pieces that precede the payload into that space.
+// Those pieces are the end of the previous payload that did not fill a TLS
+// record, and any frame headers and short frames in between.
 func buildVectoredWriteBuffers(bufs [][]byte, b []byte, blocks []zeroCopyPayload) [][]byte {
 	from := 0
 	var rest []byte // partial record of the previous block

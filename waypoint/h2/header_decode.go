@@ -194,8 +194,10 @@ func (b *headerBlock) limitError() *message.MalformedError {
 	return message.HeadersTooLarge("http2", b.maxSize)
 }
 
-// finish performs the checks that require the complete block, and joins cookie
-// headers. It records a failure in b.malformedReason.
+// finish completes the decoding of an HPACK header block after its last header.
+// It runs the checks that need all headers, such as for missing pseudo-headers,
+// and joins multiple cookie headers into one. If a check fails, it sets
+// b.malformedReason.
 func (b *headerBlock) finish() {
 	if b.malformedReason != "" || b.tooLarge || b.head == nil {
 		return

@@ -149,15 +149,15 @@ func formatStatus(status int) string {
 	return statusCodeDigitsTable[i : i+3]
 }
 
-// An hpackIndexCache caches the encoding of headers that are in the HPACK
-// table, so that a repeated header costs only a comparison. Package hpack
-// hashes the name and value of each header twice, which was a seventh of the
-// cost of a gRPC call.
+// An hpackIndexCache speeds up HPACK encoding by remembering the encoded form
+// of headers that are already in the HPACK table. A repeated header then costs
+// only a comparison. Without the cache, package hpack hashes each name and
+// value twice, which took a seventh of the CPU time of a gRPC call.
 //
-// HPACK indexes count from the newest entry, so adding an entry invalidates the
-// whole cache (RFC 7541, 2.3.3). That is rare on an established connection,
-// because values that differ in every message are not indexed (see
-// isNeverIndexed).
+// Adding an entry to the HPACK table shifts the indexes of existing entries
+// (RFC 7541, 2.3.3), so it invalidates the whole cache. That is rare on an
+// established connection, because values that change with every message are
+// never added to the table (see isNeverIndexed).
 type hpackIndexCache struct {
 	slots *[indexCacheSlots]hpackIndexCacheSlot // allocated on first use
 	// tableGeneration is the number of times that the HPACK table has changed,
@@ -173,8 +173,9 @@ const (
 	indexCacheSlots = 1 << indexCacheBits
 )
 
-// mixHash adds s to the hash h. It uses only the length, the last byte and the
-// middle byte, which are usually enough to distinguish header strings.
+// addStringToCheapHash adds s to the hash h. It uses only the length, the last
+// byte and the middle byte, which are usually enough to distinguish header
+// strings.
 func addStringToCheapHash(h uint32, s string) uint32 {
 	h += uint32(len(s)) // a header length fits
 	if s != "" {
@@ -191,7 +192,7 @@ type hpackIndexCacheSlot struct {
 }
 
 // slotFor returns the cache slot for a header. The slot may hold a different
-// header; use isHit to check.
+// header; use slotMatchesHeader to check.
 func (m *hpackIndexCache) slotFor(name, value string) *hpackIndexCacheSlot {
 	if m.slots == nil {
 		m.slots, m.tableGeneration = new([indexCacheSlots]hpackIndexCacheSlot), m.tableGeneration+1

@@ -285,8 +285,10 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	c.reader.scheduleStreamWakeup(s)
 }
 
-// handleResponse validates response headers and queues them on their stream. It
-// returns head for reuse if the headers were rejected, and nil otherwise.
+// handleResponse validates the decoded response headers in head and delivers
+// them to their stream. If the stream takes ownership of head, the result is
+// nil. If the headers are rejected, the result is head, which the caller can
+// reuse for the next header block.
 func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head, error) {
 	s := b.stream
 	v := &s.recv
@@ -339,8 +341,9 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	return nil, nil
 }
 
-// handleTrailers validates trailers and stores a copy on their stream. It
-// returns head for reuse.
+// handleTrailers validates the decoded trailers in head and stores a copy of
+// them on their stream. It returns head, which the caller can reuse for the
+// next header block.
 func (c *Conn) handleTrailers(b *headerBlock, head *message.Head) (*message.Head, error) {
 	s := b.stream
 	if b.tooLarge {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// suspendState tracks whether a stream's handler is parked, which means that it
-// has released its goroutine while the stream is idle.
+// idleHandlerState tracks whether a stream's handler is parked, which means
+// that it has released its goroutine while the stream is idle.
 //
 // A handler that waits for an idle peer holds a goroutine whose stack has grown
 // to 8 KiB. With ten thousand idle tunnels, these stacks are most of the
@@ -16,12 +16,12 @@ import (
 // waiting since its previous call. When the peer sends data, a new goroutine
 // resumes the handler. Busy streams are not affected.
 type idleHandlerState struct {
-	waitingForPeerData     bool          // blocked in AwaitDataOrSuspend
+	waitingForPeerData     bool          // blocked in WaitReadableOrReleaseGoroutine
 	wasIdleAtPreviousCheck bool          // already waiting at the last SuspendIdleHandlers
 	suspendRequested       bool          // set by SuspendIdleHandlers
 	resumeHandler          func()        // non-nil while suspended
 	idleTimeout            time.Duration // set by CloseIdle; 0 means none
-	// waitingSince is the time, in Unix nanoseconds, at which
+	// idleSinceUnixNanos is the time, in Unix nanoseconds, at which
 	// SuspendIdleHandlers first found the handler waiting.
 	idleSinceUnixNanos int64
 	// suspendCount counts the goroutines on which the handler was suspended,
@@ -30,8 +30,9 @@ type idleHandlerState struct {
 	suspendCount, handlerReturnCount uint32
 }
 
-// A SuspendableHandler is a stream handler that can release its goroutine while
-// its tunnel is idle, and continue on a new goroutine when data arrives.
+// A GoroutineReleasingHandler is a stream handler that can release its
+// goroutine while its tunnel is idle, and continue on a new goroutine when data
+// arrives.
 type GoroutineReleasingHandler interface {
 	// Suspend is called on the handler's goroutine just before that goroutine
 	// is released. It frees the resources that an idle tunnel does not need,
@@ -39,14 +40,18 @@ type GoroutineReleasingHandler interface {
 	Suspend() (resume func())
 }
 
-// AwaitDataOrSuspend waits until Read would not block and returns false. If the
-// tunnel stays idle until [Conn.SuspendIdleHandlers] selects it, it returns
-// true instead. The caller must then release its goroutine by returning from
-// the stream's handler, without using the stream again.
+// WaitReadableOrReleaseGoroutine waits for the tunnel to become readable, and
+// lets the calling goroutine exit if the wait is long. It returns false when
+// Read would not block.
 //
-// When data, the end of the stream or an error arrives later, a new goroutine
-// calls the function that handler.Suspend has returned. That function replaces
-// the handler, and the same rules apply to it.
+// It returns true if the periodic scan in [Conn.SuspendIdleHandlers] finds the
+// tunnel idle first. The caller must then return from the stream's handler
+// without using the stream again. The stream stays open.
+//
+// Before it returns true, WaitReadableOrReleaseGoroutine obtains a continuation
+// function from its argument (see [GoroutineReleasingHandler]). A new goroutine
+// calls that function when data, the end of the stream or an error arrives. The
+// function then acts as the stream's handler, under the same rules.
 func (t tunnel) WaitReadableOrReleaseGoroutine(handler GoroutineReleasingHandler) (parked bool) {
 	r := &t.recv
 	p := &r.idleHandlerState
@@ -75,10 +80,11 @@ func (t tunnel) WaitReadableOrReleaseGoroutine(handler GoroutineReleasingHandler
 	return true
 }
 
-// CloseIdle sets an idle timeout for AwaitDataOrSuspend. A longer wait ends as
-// if the peer had closed the tunnel. Zero means no timeout. The timeout is
-// checked by the periodic calls of [Conn.SuspendIdleHandlers], so it may fire
-// up to one period late.
+// CloseIdle sets the tunnel's idle timeout, and does not close anything itself.
+// If WaitReadableOrReleaseGoroutine waits for longer than the timeout, the wait
+// ends as if the peer had closed the tunnel. Zero means no timeout. The timeout
+// may fire late, because it is checked only by the periodic calls of
+// [Conn.SuspendIdleHandlers].
 func (t tunnel) SetIdleTimeout(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
@@ -94,9 +100,9 @@ func (c *Conn) requestIdleScan() {
 }
 
 // SuspendIdleHandlers releases the goroutines of streams that have been waiting
-// in AwaitDataOrSuspend since the previous call, and returns their number. It
-// also enforces the idle timeouts set by CloseIdle, and returns the time until
-// the next one expires, or 0 if there is none.
+// in WaitReadableOrReleaseGoroutine since the previous call, and returns their
+// number. It also enforces the idle timeouts set by CloseIdle, and returns the
+// time until the next one expires, or 0 if there is none.
 func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 	c.idleScanRequested.Store(false)
 	c.mu.Lock()
@@ -160,10 +166,10 @@ func (s *Stream) resumeSuspendedHandler() {
 	}
 }
 
-// countHandlerReturn records that a goroutine has returned from the stream's
-// handler, and reports whether the handler is now finished on all goroutines. A
-// handler uses several goroutines if it releases one while idle and resumes on
-// another, and they may return in any order.
+// markHandlerGoroutineDone records that one goroutine has returned from the
+// stream's handler, and reports whether that was the last one. A stream can
+// have several such goroutines, because an idle handler may exit and later
+// continue on a new goroutine. The old goroutine may return after the new one.
 func (s *Stream) markHandlerGoroutineDone() (last bool) {
 	r := &s.recv
 	r.mu.Lock()

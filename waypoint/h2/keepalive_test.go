@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// withFakeClockConns calls f with a connected server and client inside a
+// runWithConnPairInSynctest calls f with a connected server and client inside a
 // synctest bubble, where time advances whenever all goroutines are blocked.
 func runWithConnPairInSynctest(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
 	t.Helper()

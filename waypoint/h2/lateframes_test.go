@@ -151,9 +151,10 @@ func TestResetBeforeResponseIsDelayed(t *testing.T) {
 	})
 }
 
-// TestResponseRacingResetReleasesBudget verifies that the budget is released if
-// the whole response arrives just after Reset has decided to delay the
-// RST_STREAM.
+// TestResponseRacingResetReleasesBudget tests a race in which the whole
+// response arrives just after Reset has decided to send RST_STREAM later. The
+// unread response bytes must be subtracted from the shared memory limit
+// ([Budget]), and not leak.
 func TestResponseRacingResetReleasesBudget(t *testing.T) {
 	budget := NewBudget(1 << 20)
 	client := dialClient(t, startServer(t, echoHandler), Options{Budget: budget})
@@ -173,10 +174,10 @@ func TestResponseRacingResetReleasesBudget(t *testing.T) {
 	}
 }
 
-// TestUploadBurstBeforeSettingsAck simulates a client that opens a stream for
-// each upload of a burst before it learns the stream limit, and then sends the
-// bodies, mostly on rejected streams. Some uploads must be served, and the
-// connection must stay open.
+// TestUploadBurstBeforeSettingsAck tests a client that starts 1,000 uploads
+// before it learns the server's stream limit. The server rejects most of the
+// streams, and the client then still sends DATA on them. The server must serve
+// some of the uploads and keep the connection open.
 func TestUploadBurstBeforeSettingsAck(t *testing.T) {
 	const burst = 1000
 	addr := startServer(t, echoHandler)

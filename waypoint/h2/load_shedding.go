@@ -2,10 +2,10 @@ package h2
 
 import "github.com/gowaypoint/gowaypoint/waypoint/message"
 
-// BusyStreams returns the number of streams on a server connection that are not
-// idle, and how many of those are stalled. A stream is stalled if it has data
-// to send but the peer has accepted none since the previous call of
-// BusyStreams.
+// CountBusyAndStalledStreams counts the streams of a server connection for load
+// shedding. The first result is the number of streams that are not idle. The
+// second is how many of those are stalled. A stream is stalled if it has data
+// to send, and the peer has accepted none of its data since the previous call.
 func (c *Conn) CountBusyAndStalledStreams() (streams, stalled int) {
 	c.forEachBusyStream(func(_ *Stream, slow bool) {
 		if streams++; slow {
@@ -15,9 +15,12 @@ func (c *Conn) CountBusyAndStalledStreams() (streams, stalled int) {
 	return streams, stalled
 }
 
-// ShedStream resets one busy stream with ENHANCE_YOUR_CALM and reports whether
-// there was one. It chooses the oldest stream that has been stalled since the
-// last call to [Conn.BusyStreams] or ShedStream. If none is stalled, it chooses
+// ShedStream resets one non-idle stream with ENHANCE_YOUR_CALM to free memory.
+// It returns false if there is no such stream.
+//
+// It prefers the oldest stream whose peer has stopped reading. That means a
+// stream with data to send, of which the peer has accepted none since the last
+// call to [Conn.CountBusyAndStalledStreams] or ShedStream. Otherwise it resets
 // the newest stream, which has waited for the shortest time.
 func (c *Conn) ShedStream() bool {
 	var victim *Stream
@@ -56,8 +59,10 @@ func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
 	}
 }
 
-// A framePosition identifies a frame by its output buffer and offset. It is
-// used to detect whether a stream has sent a frame since the last check.
+// An outputFrameLocation records where in a connection's output a frame was
+// written: in which output buffer, and at which offset. If the position of a
+// stream's latest frame is the same at two checks, the stream has sent nothing
+// in between.
 type outputFrameLocation struct {
 	bufferSwapCount uint64
 	offset          int32

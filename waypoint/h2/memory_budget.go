@@ -6,40 +6,42 @@ import (
 	"sync/atomic"
 )
 
-// A Budget limits the memory that peers can occupy by sending data faster than
-// it is read, across all connections of a process. It is safe for concurrent
-// use.
+// A MemoryBudget is a memory limit for received data, shared by all connections
+// of a process. It stops peers from exhausting memory by sending data faster
+// than the proxy reads it. It is safe for concurrent use.
 //
-// A Budget tracks three quantities:
-//   - Window growth: how far receive windows have grown beyond their initial
-//     size, which peers may use in the future. Windows grow only while the
-//     total is below half the limit.
-//   - Queued bytes: data that waits in receive queues. Above half the limit,
-//     windows shrink because credit is withheld. Above the full limit, new
-//     streams are reset with REFUSED_STREAM, which lets the client retry them.
-//   - Held bytes: parts of messages that are retained after they were read,
-//     such as large headers and bodies that a filter inspects. They may use
-//     half the limit and are counted separately, so that large uploads do not
-//     cause large headers to be rejected, or the reverse.
+// A Budget tracks three amounts separately:
 //
-// The receive queues therefore hold at most
+//   - Window growth is the number of bytes by which HTTP/2 receive windows
+//     exceed their initial size. Windows grow only while the total is below
+//     half the limit.
+//   - Queued bytes have been received but not yet read. Above half the limit,
+//     receivers withhold WINDOW_UPDATE frames so that windows shrink. Above the
+//     full limit, new streams are reset with REFUSED_STREAM, which clients can
+//     retry.
+//   - Held bytes have been read but are still kept in memory, such as large
+//     headers or a body that a filter inspects. They may use up to half the
+//     limit. Because they are counted separately, large uploads and large
+//     headers cannot crowd each other out.
+//
+// As a result, the total of queued bytes is at most
 //
 //	limit/2 + streams × InitialWindow
 //
-// bytes, and only clients that fill every stream reach the second term. The
-// memory that backs these bytes can be a little more than twice as large,
-// because blocks are at least half full.
+// The second term matters only if clients fill the window of every stream.
+// Actual memory use can be slightly more than twice this total, because buffers
+// may be only half full.
 type MemoryBudget struct {
 	limit                    atomic.Int64
 	recvWindowGrowthBytes    atomic.Int64
 	queuedBytes              atomic.Int64
 	bytesReservedByCallers   atomic.Int64
-	scaledInitialWindowBytes atomic.Int64 // set by ScaleInitialWindows; 0 if never set
+	scaledInitialWindowBytes atomic.Int64 // set by FitInitialWindowToRequestCount; 0 if never set
 
-	// tunnelCount is the number of tunnels that clients have open. Clients can
-	// fill the windows of all their tunnels before the proxy can react, so the
-	// initial window also shrinks when these windows together would exceed half
-	// the limit.
+	// openTunnelCount is the number of tunnels that clients have open. Clients
+	// can fill the windows of all their tunnels before the proxy can react, so
+	// the initial window also shrinks when these windows together would exceed
+	// half the limit.
 	openTunnelCount atomic.Int64
 	// tunnelStreamWindowBytes is the initial window, in bytes, of streams that
 	// clients open. Zero means normalInitialWindow.
@@ -62,18 +64,18 @@ func (b *MemoryBudget) SetLimit(limit int64) { b.limit.Store(limit) }
 // Limit returns the memory limit of b, in bytes.
 func (b *MemoryBudget) Limit() int64 { return b.limit.Load() }
 
-// WindowGrowthBytes returns the total number of bytes by which the receive
+// RecvWindowGrowthBytes returns the total number of bytes by which the receive
 // windows of open streams exceed their initial size.
 func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.recvWindowGrowthBytes.Load() }
 
-// ScaleInitialWindows chooses the initial receive window of streams, so that
-// the windows of the given number of in-flight requests use at most a quarter
-// of the memory limit. Each connection announces the new window with its next
-// request or response.
+// FitInitialWindowToRequestCount shrinks or restores the initial HTTP/2 stream
+// window to suit the given number of in-flight requests. It chooses a size at
+// which all their windows together use at most a quarter of the memory limit.
+// Each connection announces the new size with its next request or response.
 //
-// The first result is the number of requests above which the window must be
-// chosen again. The second is true if the window has its normal size, in which
-// case it need not be chosen again when the number of requests falls.
+// The results tell the caller when to call again. Call again when the number of
+// requests exceeds upTo. If usual is false, the window has been reduced, so
+// also call again when the number of requests falls.
 func (b *MemoryBudget) FitInitialWindowToRequestCount(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
@@ -86,15 +88,16 @@ func (b *MemoryBudget) FitInitialWindowToRequestCount(requests int64) (upTo int6
 	return b.limit.Load() / 4 / initial, initial == normalInitialWindow
 }
 
-// normalInitialWindow is the initial stream window, in bytes, while few streams
-// are in flight. At this size the budget does not override
-// [Options.InitialWindow].
+// normalInitialWindow is the initial HTTP/2 stream window, in bytes, that a
+// [Budget] starts from. The Budget halves the window when many streams are in
+// flight, to save memory. Until the first halving, connections use
+// [Options.InitialWindow] instead.
 const normalInitialWindow = 64 << 10
 
-// initialWindow returns the initial receive window, in bytes, that a connection
-// should announce for its streams. The first argument is the configured window,
-// which a nil Budget returns unchanged. The second is true for a client
-// connection.
+// initialWindow returns the stream window, in bytes, that a connection should
+// announce in SETTINGS_INITIAL_WINDOW_SIZE. The result is the configured size,
+// passed as the argument usual, unless b has reduced the window to save memory.
+// The argument client is true for a client connection. b may be nil.
 func (b *MemoryBudget) initialWindow(usual uint32, client bool) int64 {
 	size := int64(usual)
 	if b == nil {
@@ -112,8 +115,10 @@ func (b *MemoryBudget) initialWindow(usual uint32, client bool) int64 {
 	return size
 }
 
-// adjustTunnelCount records that a client opened a tunnel (n = 1) or that one
-// closed (n = -1). It halves or doubles the initial tunnel window if necessary.
+// adjustTunnelCount adds n to the number of open tunnels, where n is 1 or -1.
+// It halves the initial receive window for tunnels if their windows together
+// would exceed half of the memory limit. It doubles a reduced window again when
+// the total falls below an eighth.
 func (b *MemoryBudget) adjustTunnelCount(n int64) {
 	if b == nil {
 		return
@@ -162,10 +167,10 @@ func (b *MemoryBudget) addUnreadReceivedBytes(n int64) {
 	}
 }
 
-// Hold reserves n bytes for a part of a message that the caller retains after
-// reading it. It returns false if that would exceed
-// [Budget.MaxReservableBytes]. The caller must call [Budget.Release] to free
-// the reservation.
+// Hold reserves n bytes for received data that the caller keeps in memory, such
+// as a buffered body. If the total reserved would exceed
+// [Budget.MaxReservableBytes], it reserves nothing and returns false. After a
+// successful call, the caller must return the bytes with [Budget.Release].
 func (b *MemoryBudget) TryReserve(n int64) bool {
 	if b == nil {
 		return true
@@ -177,8 +182,9 @@ func (b *MemoryBudget) TryReserve(n int64) bool {
 	return true
 }
 
-// MaxReservableBytes returns the maximum number of bytes that [Budget.Hold] can
-// reserve in total. It must not be called on a nil Budget.
+// MaxReservableBytes returns the limit on the total size of all [Budget.Hold]
+// reservations, which is half of the Budget's memory limit. Unlike Hold, it
+// must not be called on a nil Budget.
 func (b *MemoryBudget) MaxReservableBytes() int64 { return b.limit.Load() / 2 }
 
 // Release frees n bytes that were reserved by [Budget.Hold].
@@ -191,12 +197,13 @@ func (b *MemoryBudget) Release(n int64) {
 // HeldBytes returns the number of bytes currently reserved by [Budget.Hold].
 func (b *MemoryBudget) HeldBytes() int64 { return b.bytesReservedByCallers.Load() }
 
-// shouldShrinkWindows reports whether queued bytes exceed half the limit, in
-// which case receive windows must shrink.
+// shouldShrinkWindows reports whether received but unread data, across all
+// connections, takes up more than half of the Budget's memory limit. HTTP/2
+// receive windows must then shrink.
 func (b *MemoryBudget) shouldShrinkWindows() bool {
 	return b != nil && b.queuedBytes.Load() > b.limit.Load()/2
 }
 
-// isExhausted reports whether queued bytes exceed the limit, in which case new
-// streams must be rejected.
+// isExhausted reports whether received but unread data, across all connections,
+// exceeds the Budget's memory limit. New streams must then be rejected.
 func (b *MemoryBudget) isExhausted() bool { return b != nil && b.queuedBytes.Load() > b.limit.Load() }

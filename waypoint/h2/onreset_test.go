@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestOnResetNilWaitsForACallInProgress verifies that OnReset(nil) waits for a
-// running callback to return, because the caller may then reuse the callback's
-// state for another request.
+// TestClearingResetCallbackWaitsForRunningCallback verifies that OnReset(nil)
+// waits for a running callback to return, because the caller may then reuse the
+// callback's state for another request.
 func TestClearingResetCallbackWaitsForRunningCallback(t *testing.T) {
 	ready, running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{}),
 		make(chan struct{})
@@ -44,9 +44,9 @@ func TestClearingResetCallbackWaitsForRunningCallback(t *testing.T) {
 	}
 }
 
-// TestOnlyTunnelDataSurvivesReset verifies that data received on a tunnel
-// before a reset can be read ahead of the error, whereas an ordinary response
-// is discarded.
+// TestResetKeepsUnreadTunnelDataButDiscardsResponse verifies that data received
+// on a tunnel before a reset can be read ahead of the error, whereas an
+// ordinary response is discarded.
 func TestResetKeepsUnreadTunnelDataButDiscardsResponse(t *testing.T) {
 	_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)

@@ -76,7 +76,7 @@ type Options struct {
 	// The default is 10 s, the same as for TCP and TLS setup in ztunnel.
 	PrefaceTimeout time.Duration
 
-	// Limits protects the connection against abusive peers.
+	// AbuseLimits protects the connection against abusive peers.
 	AbuseLimits Limits
 
 	// Budget limits the receive windows of all connections that share it. If it
@@ -129,9 +129,10 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Limits caps the work that a peer can cause without doing anything useful. A
-// peer that exceeds a limit receives a GOAWAY with ENHANCE_YOUR_CALM. Zero
-// fields use their defaults.
+// Limits holds the thresholds that protect an HTTP/2 connection from abusive
+// peers, such as floods of stream resets or CONTINUATION frames. A peer that
+// exceeds a limit receives a GOAWAY with ENHANCE_YOUR_CALM. A field that is
+// zero uses its default.
 type Limits struct {
 	// MaxHeaderFields is the maximum number of headers or trailers in one
 	// block. Exceeding it is treated like exceeding MaxHeaderListSize. Each
@@ -144,9 +145,9 @@ type Limits struct {
 	// is four times the header list limit.
 	MaxContinuations int
 
-	// ResetBurst and ResetsPerSecond limit the rate of stream resets. They
-	// count RST_STREAM frames from the peer (CVE-2023-44487, "rapid reset") and
-	// streams reset locally because of a peer error (CVE-2025-8671,
+	// MaxStreamResetBurst and ResetsPerSecond limit the rate of stream resets.
+	// They count RST_STREAM frames from the peer (CVE-2023-44487, "rapid
+	// reset") and streams reset locally because of a peer error (CVE-2025-8671,
 	// "MadeYouReset"). A reset by the peer does not count once response data
 	// has been sent. Each completed stream allows one more reset.
 	//
@@ -197,7 +198,7 @@ func (l Limits) withDefaults() Limits {
 type tokenBucket struct {
 	tokens, burst, perSecond int
 	lastRefill               time.Time
-	// bonusTokensFromSentData holds the tokens earned by sending data, which
+	// tokensEarnedBySendingData holds the tokens earned by sending data, which
 	// are spent first. They are not capped by burst, because a client that
 	// reads a large download in small reads may respond to one window of DATA
 	// with thousands of WINDOW_UPDATEs before it receives more.
@@ -228,23 +229,28 @@ func (b *tokenBucket) take(n int) bool {
 
 func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 
-// controlFramesPerDataFrame is the number of control frames that the peer may
-// send for each frame that carries data. A golang.org/x/net client that reads
-// the largest DATA frame (32 KiB) 4 KiB at a time sends 16: one WINDOW_UPDATE
-// for the stream and one for the connection per read.
+// controlFramesAllowedPerDataFrame is how many extra control frames, such as
+// WINDOW_UPDATE, the peer may send for each frame of data without hitting the
+// control frame rate limit.
+//
+// A golang.org/x/net client can need 16. It may read a 32 KiB DATA frame, the
+// largest size, in eight reads of 4 KiB. After each read it sends one
+// WINDOW_UPDATE for the stream and one for the connection.
 const controlFramesAllowedPerDataFrame = 20
 
-// minDataBytesToEarnTokens is the minimum size of a DATA frame that raises the
-// peer's allowance of control frames, if the frame was cut short by the peer's
-// flow-control window. Without this minimum, a peer could cause unlimited work
-// by reading a large response byte by byte. Each WINDOW_UPDATE of 1 would
-// trigger a DATA frame that permits more updates (CVE-2019-9511).
+// minDataSizeToAllowControlFrames protects against a peer that reads a large
+// response one byte at a time (CVE-2019-9511).
+//
+// Each DATA frame sent normally allows the peer to send more control frames. A
+// frame that the peer's flow-control window has cut to less than this size does
+// not. Otherwise each 1-byte WINDOW_UPDATE would trigger a DATA frame that
+// allows further updates, without end.
 const minDataSizeToAllowControlFrames = 1 << 10
 
-// maxExtraControlFrames caps the additional control frames that a peer may send
-// in return for the DATA frames that it has been sent. It is enough for a
-// stream and a connection WINDOW_UPDATE for every 4 KiB of the largest possible
-// window, 2 GiB.
+// maxControlFramesEarnedByData caps the allowance of control frames that a peer
+// can accumulate. The allowance grows with each DATA frame sent to the peer.
+// The cap permits two WINDOW_UPDATE frames, for the stream and the connection,
+// for every 4 KiB of the largest possible window (2 GiB).
 const maxControlFramesEarnedByData = 1 << 20
 
 // rateLimitControlFrames counts n control frames against the rate limit. If the

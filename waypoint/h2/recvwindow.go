@@ -4,7 +4,8 @@ import (
 	"time"
 )
 
-// A recvWindow is a stream's receive window. It is guarded by recvState.mu.
+// A recvWindow is a stream's receive window. It is guarded by
+// streamReceiveState.mu.
 type recvWindow struct {
 	// initialSize is the window size set by SETTINGS. Growth beyond it is
 	// charged to the budget.
@@ -13,10 +14,10 @@ type recvWindow struct {
 	size           int64 // limit on bytes sent but not yet read
 	availableBytes int64 // bytes that the peer may still send
 
-	// readRateSampleStart is the start of the current read rate sample, in
+	// readRateSampleStartNanos is the start of the current read rate sample, in
 	// nanoseconds since Conn.startTime.
 	readRateSampleStartNanos int64
-	readRateSampleBytes      int64 // credit returned since readRateSampleStart
+	readRateSampleBytes      int64 // credit returned since readRateSampleStartNanos
 	hasPreviousRateSample    bool  // this is not the stream's first sample
 
 	queueEmptiedSinceWindowUpdate bool // queue ran empty since the last credit
@@ -30,8 +31,10 @@ func newRecvWindow(first int64, c *Conn) recvWindow {
 	}
 }
 
-// isExceeded reports whether the peer has sent more than the window allows. It
-// tolerates data that the peer sent before SETTINGS reduced the initial window.
+// isExceeded reports whether the peer has violated flow control by sending more
+// than this receive window allows. If a SETTINGS frame has reduced the window,
+// the earlier, larger size still applies to this check, because the peer may
+// have sent data before it saw that frame.
 func (w *recvWindow) isExceeded() bool { return w.availableBytes < w.initialSize-w.maxInitialSize }
 
 // lowMemoryWindowSize is the size to which receive windows shrink when the
@@ -54,7 +57,7 @@ const highRTTThreshold = 2 * time.Millisecond
 // the update is in transit. Updates still remain infrequent.
 const maxBytesBeforeWindowUpdate = 256 << 10
 
-// windowUpdateAfterRead returns the increment of the WINDOW_UPDATE to send
+// nextWindowUpdateIncrement returns the increment of the WINDOW_UPDATE to send
 // after data has been read from the stream. It returns 0 until the increment
 // reaches half the window or maxBytesBeforeWindowUpdate. The argument queued is
 // the number of bytes that remain in the receive queue.
@@ -111,15 +114,16 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	}
 }
 
-// targetSizeForLowRTT returns the desired window size on a low-latency path, or
-// 0 for no change.
+// targetSizeForLowRTT returns a larger size for the receive window on a
+// low-latency connection, or 0 to keep the current size. The result is twice
+// the current size if two conditions hold:
 //
-// It doubles the window if half of it was read in less than a round trip. The
-// window then limits the sender and is below twice the bandwidth-delay product.
-// It does not grow the window while an eighth or more of it is still queued,
-// because the reader is then the bottleneck. A larger window would only
-// lengthen the queue, and data that waits in a long queue leaves the CPU cache,
-// which makes every later copy three times slower.
+//   - Half of the window was read in less than one round trip. The window is
+//     then below twice the bandwidth-delay product, and limits the sender.
+//   - Less than an eighth of the window is queued and unread. Otherwise the
+//     reader is the bottleneck, and a larger window would only lengthen the
+//     queue. Data in a long queue drops out of the CPU cache, which makes every
+//     later copy three times slower.
 func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64) {
 	if w.readRateSampleBytes < w.size/2 {
 		return 0
@@ -132,18 +136,17 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 	return 2 * w.size
 }
 
-// targetSizeForHighRTT returns the desired receive window on a high-latency
-// path. It is eight times the data read per round trip, but at most four times
-// the current size.
+// desiredSizeOnHighLatencyPath returns the desired size of the receive window
+// on a high-latency connection. The size is eight times the number of bytes
+// read per round trip, but at most four times the current size.
 //
-// The factor is large for two reasons. First, the measurement may cover only
-// half of the data, because a blocked sender sends a whole window in one burst
-// and the WINDOW_UPDATE is sent after half of it is read. Second, the window
-// must stay ahead of TCP slow start, which doubles the sending rate every round
-// trip.
+// The factor of eight has two reasons. The measurement may see only half of the
+// real rate, because a blocked sender sends a whole window at once, and the
+// WINDOW_UPDATE goes out after half is read. The window must also stay ahead of
+// TCP slow start, which doubles the sending rate every round trip.
 //
-// Bursts always leave some data queued, so the reader is considered slow only
-// if it never drains the queue.
+// On such connections, data arrives in bursts and some is always queued. A
+// reader therefore counts as too slow only if it never empties the queue.
 func (w *recvWindow) desiredSizeOnHighLatencyPath(now, rtt int64) (want int64) {
 	elapsed := max(now-w.readRateSampleStartNanos, rtt)
 	want = min(int64(8*float64(w.readRateSampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
@@ -153,8 +156,9 @@ func (w *recvWindow) desiredSizeOnHighLatencyPath(now, rtt int64) (want int64) {
 	return want
 }
 
-// releaseGrowth releases the memory that was reserved from the [Budget] to
-// enlarge this receive window. It is called when the stream ends.
+// releaseReservedMemory shrinks the receive window back to its initial size
+// when the stream ends. It returns the bytes by which the window had grown to
+// the shared memory limit ([Budget]).
 func (w *recvWindow) releaseReservedMemory(c *Conn) {
 	c.opts.Budget.releaseWindowGrowth(bytesAboveInitialWindow(w.size, w.initialSize))
 	w.size, w.noMoreDataExpected = min(w.size, w.initialSize), true
@@ -165,26 +169,27 @@ func bytesAboveInitialWindow(size, base int64) int64 { return max(size-base, 0) 
 // Stream credit that was granted with WINDOW_UPDATE cannot be revoked, but
 // lowering SETTINGS_INITIAL_WINDOW_SIZE subtracts the difference from every
 // stream on the connection, even if that makes a window negative (RFC 9113,
-// 6.9.2). When many streams are in flight, [Budget.ScaleInitialWindows] lowers
-// the initial window, and each connection announces the change before its next
-// request or response. Streams that are being read receive credit as before and
-// are barely affected. Streams that are not being read buffer less data.
+// 6.9.2). When many streams are in flight,
+// [Budget.FitInitialWindowToRequestCount] lowers the initial window, and each
+// connection announces the change before its next request or response. Streams
+// that are being read receive credit as before and are barely affected. Streams
+// that are not being read buffer less data.
 
-// initialWindowSetting tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
+// announcedInitialWindow tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
 // connection has announced to its peer. It is guarded by the lock of the
 // connection's [frameWriter].
 type announcedInitialWindow struct {
 	size            int64 // value in the last SETTINGS sent
 	awaitingAck     bool  // the peer has not acknowledged size
 	sizeChangeBytes int64 // size minus the previous value
-	// firstStreamIDWithNewSize is, on a client, the ID of the first stream
-	// opened with the new size. Streams with lower IDs started with the
-	// previous size.
+	// appliesFromStreamID is, on a client, the ID of the first stream opened
+	// with the new size. Streams with lower IDs started with the previous size.
 	appliesFromStreamID uint32
 }
 
-// affectsStream reports whether the stream with the given ID started with the
-// previous initial window, so that the pending change must be applied to it.
+// streamStartedWithOldSize reports whether an unacknowledged change of
+// SETTINGS_INITIAL_WINDOW_SIZE must be applied to the stream with the given ID.
+// That is the case if the stream was opened with the old window size.
 func (f *announcedInitialWindow) streamStartedWithOldSize(c *Conn, id uint32) bool {
 	return !c.isClient || id < f.appliesFromStreamID
 }
@@ -213,9 +218,11 @@ func (c *Conn) announceInitialWindow() {
 	o.wakeWriter()
 }
 
-// unackedWindowDelta returns the number of bytes by which an unacknowledged
-// SETTINGS frame changes the receive window of s. The peer may use the new
-// window as soon as it has read that frame.
+// windowChangeAwaitingSettingsAck returns the pending change, in bytes, to the
+// receive window of s from a SETTINGS frame that the peer has not acknowledged
+// yet. It returns 0 if there is none. The change matters before the
+// acknowledgment arrives, because the peer may use the new window as soon as it
+// reads the frame.
 func (c *Conn) windowChangeAwaitingSettingsAck(s *Stream) int64 {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()

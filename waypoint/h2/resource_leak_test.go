@@ -74,7 +74,7 @@ func TestRandomOperationsLeakNothing(t *testing.T) {
 	}
 }
 
-// streamAsConn adapts a non-tunnel Stream to [message.Conn].
+// streamAsConn adapts a non-tunnel Stream to [message.TransportConn].
 type streamAsConn struct{ *Stream }
 
 func (w streamAsConn) CloseWrite() error { return w.Stream.CloseWrite(nil) }

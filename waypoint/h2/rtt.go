@@ -54,8 +54,10 @@ func (p *rttEstimator) recordSample(rtt time.Duration) {
 	}
 }
 
-// adjustForRTTIncrease returns the shortest of the recent PING round trips if
-// it is much longer than knownRTT. Otherwise it returns knownRTT.
+// adjustForRTTIncrease returns an updated round-trip time if the network has
+// become slower. If even the fastest of the recent PINGs took much longer than
+// knownRTT, the result is that PING's round-trip time. Otherwise the result is
+// knownRTT.
 func (p *rttEstimator) adjustForRTTIncrease(knownRTT time.Duration) time.Duration {
 	least := time.Duration(p.recentProbeRTTNanos[0].Load())
 	for i := range p.recentProbeRTTNanos {
@@ -74,7 +76,7 @@ func (c *Conn) RTT() time.Duration { return time.Duration(c.rttStats.minRTTNanos
 // RTTReporter is an optional interface of a transport that can report its
 // current round-trip time.
 type RTTReporter interface {
-	// RoundTrip returns the current round-trip time, or 0 if it is unknown.
+	// RoundTripTime returns the current round-trip time, or 0 if it is unknown.
 	RoundTripTime() time.Duration
 }
 

@@ -15,7 +15,7 @@ import (
 type delayedConn struct {
 	net.Conn
 	oneWayDelay          *atomic.Int64 // current value, in nanoseconds
-	exposesRoundTripTime bool          // if false, RoundTrip returns 0
+	exposesRoundTripTime bool          // if false, RoundTripTime returns 0
 	pendingWrites        chan delayedWrite
 
 	once   sync.Once

@@ -184,8 +184,9 @@ func (u *streamDriver) Suspend() func() {
 	}
 }
 
-// endHandlerOrReset releases the stream as its owner must eventually do. On a
-// server it makes the handler return, and on a client it resets the stream.
+// endHandlerOrReset simulates the application finishing with the stream under
+// test. On a server connection, the stream's handler returns. On a client
+// connection, the stream is reset with CANCEL.
 func (u *streamDriver) endHandlerOrReset() {
 	if close(u.commands); u.runner.conn.isClient {
 		u.stream.Reset(message.Cancel)
@@ -323,8 +324,9 @@ func (u *streamDriver) nextPooledBodyBuffer(n int) message.Block {
 	return c
 }
 
-// An externalBodyBuffer is a [message.Block] that was not allocated by this
-// package.
+// A callerOwnedBodyBuffer is a test implementation of [message.Block], the
+// interface for passing body data without copying. It tests how a stream writes
+// a buffer that package h2 did not allocate.
 type callerOwnedBodyBuffer struct {
 	streamDriver *streamDriver
 	data         []byte

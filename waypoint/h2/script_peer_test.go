@@ -63,15 +63,15 @@ func patternBytes(from, n int) []byte {
 	return bytes.Repeat(one[:], n/period+1)[:n]
 }
 
-// runPeerLine runs a test script line that starts with ">", which is an action
-// of the remote peer. The line holds a frame in the syntax of testdata/*.txt, a
-// shorthand for a frame, or one of these commands:
+// runPeerLine executes a test script line that starts with ">", which makes the
+// simulated HTTP/2 peer act. Most such lines describe a frame to send, either
+// in the syntax of testdata/*.txt or as a shorthand. The other forms are:
 //
-//	stalls, reads   the peer stops or resumes reading
-//	ends            the peer closes its side of the transport
-//	breaks          writes to the peer fail
-//	... ; but 5     hold back the last 5 bytes until the next line, which may be "rest"
-//	... apart=5     repeat the line 5 times, each in a separate read
+//	stalls, reads   stop or resume reading from the connection
+//	ends            close the peer's side of the connection
+//	breaks          make writes to the peer fail
+//	... ; but 5     send all but the last 5 bytes; the next line, which may be just "rest", sends them
+//	... apart=5     run the line 5 times, so that each arrives in a separate read
 func (sc *scriptRunner) runPeerLine(words []string) {
 	if times, ok := strings.CutPrefix(words[len(words)-1], "apart="); ok {
 		for range sc.parseInt(times) {
@@ -244,8 +244,8 @@ func (p *scriptedPeer) describeFragment(b []byte, last bool) (text string) {
 	return text
 }
 
-// abbreviateRepeatedX replaces a long trailing run of "x" in s with the script
-// notation "x*N".
+// abbreviateTrailingPadding replaces a long trailing run of "x" in s with the
+// script notation "x*N".
 func abbreviateTrailingPadding(s string) string {
 	if head := strings.TrimRight(s, "x"); len(s)-len(head) > 20 {
 		return fmt.Sprintf("%sx*%d", head, len(s)-len(head))

@@ -15,24 +15,25 @@ import (
 	"time"
 )
 
-// TestScriptedConnections runs the scripts in testdata/scenes/*.txt. A scene is
-// one in-memory connection with a fake clock that advances only when a line
-// requests it. After each line, the test waits until all goroutines are
-// blocked, so the script shows exactly which frames are sent, which calls
-// block, and when.
+// TestScriptedConnections runs the HTTP/2 test scripts in
+// testdata/scenes/*.txt. Each test case uses one in-memory connection and a
+// fake clock, which advances only when the script requests it. After each line,
+// the test waits until all goroutines are blocked. A script therefore shows
+// exactly which frames are sent, which calls block, and when.
 //
-//	# title
+//	# title   start a test case
 //	server ..., client ...   the role under test and its options (scriptRunner.applyOption)
 //	> ...     an action of the peer (scriptRunner.runPeerLine); frames separated by ";" arrive together
-//	! ...     a call on the connection (scriptRunner.callConnMethod), or on a stream if the
-//	          line starts with its ID (streamDriver.callStreamMethod)
+//	! ...     a method call on the connection (scriptRunner.runConnectionCommand), or on a stream if
+//	          the line starts with a stream ID (streamDriver.callStreamMethod)
 //	  < ...   a frame that the connection sends
 //	  = ...   the result of a call, or a callback
 //	  ~ ...   the counters that changed
 //
-// Bodies are specified by length, and every byte is checked. Every scene must
-// end with the connection closed and all counters at zero. With -update, the
-// indented lines are rewritten.
+// The indented lines are the expected output, and the -update flag rewrites
+// them. A script gives only the length of a body, but the test checks every
+// byte. Each test case must end with the connection closed and all counters at
+// zero.
 func TestScriptedConnections(t *testing.T) {
 	files, err := filepath.Glob("testdata/scenes/*.txt")
 	if err != nil || len(files) == 0 {
@@ -111,7 +112,7 @@ type scriptRunner struct {
 	lastCounterValues map[string]int64
 }
 
-// An outputLine is one line of a test script's actual output.
+// A scriptOutputLine is one line of a test script's actual output.
 type scriptOutputLine struct {
 	elapsed  time.Duration
 	streamID uint32

@@ -16,38 +16,42 @@ package h2
 // its client sends, because a client that sends another request has read the
 // previous response. See estimatePeerReadBytes.
 
-// A sendWindowSharing holds the thresholds by which a connection's send window
-// is divided among streams. It is guarded by Conn.writer.mu. The limit for one
-// stream depends on the highest threshold that the remaining window exceeds:
-//   - reserveThreshold (1/2 or 1/8 of the window): there is no limit, except
-//     that a stream that has never received credit may use only half its own
-//     window if other streams are busy.
-//   - fairShareThreshold (1/6 of the window): the stream may have no more bytes
-//     in flight than it leaves above the threshold.
-//   - mediumQuotaThreshold (1/32 of the window): the stream may have
-//     mediumStreamQuota bytes in flight.
-//   - smallQuotaThreshold (1/4 of mediumQuotaThreshold): the stream may have
-//     smallStreamQuota bytes in flight.
-//   - Zero: the limit is also smallStreamQuota, but all uncredited bytes count
-//     as in flight even if the peer has read them.
+// A sendWindowFairness stops streams whose receivers are not reading from using
+// up the connection's HTTP/2 send window. The less of that window remains, the
+// less each stream may have in flight (sent but not yet covered by a
+// WINDOW_UPDATE). It is guarded by Conn.writer.mu.
 //
-// As a result, ten stalled streams leave more than 2 MiB of ztunnel's 16 MiB,
-// and any number of them leave enough for small messages.
+// The first row that matches the remaining connection window applies:
+//
+//   - Above reserveThreshold (1/2 or 1/8 of the full window): no limit. As an
+//     exception, a stream that has never received a WINDOW_UPDATE may use only
+//     half of its own window while other streams are busy.
+//   - Above fairShareThreshold (1/6): a stream may have only as many bytes in
+//     flight as would remain above this threshold.
+//   - Above mediumQuotaThreshold (1/32): mediumStreamQuota bytes per stream.
+//   - Above smallQuotaThreshold (1/4 of mediumQuotaThreshold): smallStreamQuota
+//     bytes per stream.
+//   - Otherwise: also smallStreamQuota bytes, but bytes that the peer has
+//     probably read are no longer exempt.
+//
+// With ztunnel's 16 MiB window, ten stalled streams leave more than 2 MiB free.
+// Any number of stalled streams leave enough for small messages.
 type sendWindowFairness struct {
 	// Largest connection window seen.
 	largestConnWindowSeen                                                           int64
 	reserveThreshold, fairShareThreshold, mediumQuotaThreshold, smallQuotaThreshold int64
 	mediumStreamQuota, smallStreamQuota                                             int64
-	// maxWindowUpdate is the largest credit that any stream has received in one
-	// WINDOW_UPDATE. The peer may have read this much without returning credit
-	// yet.
+	// largestStreamWindowUpdateSeen is the largest credit that any stream has
+	// received in one WINDOW_UPDATE. The peer may have read this much without
+	// returning credit yet.
 	largestStreamWindowUpdateSeen int64
 	streamsAtFairShareCount       int // streams that have used up their share
 }
 
-// smallConnWindowLimit is the connection window size below which the receiver
-// may still be tuning its window. Go's own server starts at this size and never
-// changes it.
+// smallConnWindowThresholdBytes is the size below which a peer's HTTP/2
+// connection window counts as small. A peer with a small window may enlarge it
+// automatically once it sees that the window limits throughput. The value
+// equals the fixed window of Go's HTTP/2 server.
 const smallConnWindowThresholdBytes = 1 << 20
 
 const (
@@ -55,15 +59,19 @@ const (
 	minMediumQuotaThreshold = 256 << 10 // for the usual limit of 100 streams
 )
 
-// updateThresholds recomputes how streams share the connection's send window.
-// It does so only if the given window is the largest seen so far.
+// recomputeIfWindowGrew recomputes the limits on how much of the connection's
+// send window each stream may use. The argument is the current connection
+// window. The method does nothing unless that window is the largest seen so
+// far.
 //
-// A single stream may use slightly more than half of the window, because
-// receivers send a connection WINDOW_UPDATE only after reading half of it
-// (nghttp2, Netty) or slightly more (Jetty, Kestrel). If the window is small,
-// only an eighth of it is reserved for other streams. gRPC clients for Go, Java
-// and C++ start with 64 KiB and enlarge the window when two thirds of it are
-// used in one round trip, so reserving half would keep it small.
+// One stream alone may use slightly more than half of the window. With less, it
+// could stall, because receivers send a connection WINDOW_UPDATE only after
+// reading half of the window (nghttp2, Netty) or slightly more (Jetty,
+// Kestrel).
+//
+// If the window is small, one stream may use seven eighths of it. The gRPC
+// clients for Go, Java and C++ start with 64 KiB, and enlarge the window only
+// when two thirds of it are used in one round trip.
 func (h *sendWindowFairness) recomputeIfWindowGrew(window int64) {
 	if window <= h.largestConnWindowSeen {
 		return
@@ -101,15 +109,17 @@ func (s *Stream) usableConnWindow() int64 {
 		min(left, h.smallStreamQuota-sent))
 }
 
-// estimatePeerReadBytes estimates how many sent bytes the peer has read without
-// sending a WINDOW_UPDATE for them, and stores the estimate. It is called
-// before each write. The caller must hold s.conn.writer.mu.
+// estimatePeerReadBytes updates the stream's estimate of how many sent bytes
+// the peer has already read but not yet acknowledged with WINDOW_UPDATE. It is
+// called before each write. The caller must hold s.conn.writer.mu.
 //
-// When the peer sends a new request, it has presumably read the earlier
-// responses. The latest response is not counted, because it may have crossed
-// that request in transit. A peer could also keep sending requests without
-// reading, so the estimate is capped at the amount that a well-behaved peer
-// reads before it sends a WINDOW_UPDATE.
+// The estimate assumes request-response traffic inside the stream: a peer that
+// sends a new request has read the earlier responses. The latest response is
+// excluded, because it may have been in transit when the request was sent.
+//
+// A peer could also send requests without ever reading. The estimate is
+// therefore capped at the amount that a normal peer reads before it sends a
+// WINDOW_UPDATE.
 func (s *Stream) estimatePeerReadBytes() {
 	w, h := &s.send, &s.conn.writer.sendWindowFairness
 	frames := s.dataFramesReceived.Load()
@@ -138,9 +148,10 @@ func (s *Stream) increaseSendWindow(n int64) {
 	w.sendWindowCond.Signal()
 }
 
-// waitForConnWindowQuota blocks a stream that has used up its share of the
-// connection's send window. It waits for a WINDOW_UPDATE for the stream or the
-// connection. The caller must hold s.conn.writer.mu.
+// waitForFairShareOfConnWindow blocks until a WINDOW_UPDATE arrives for the
+// stream s or its connection. It is called when s has as much data in flight as
+// one stream may take from the connection's send window. The caller must hold
+// s.conn.writer.mu.
 func (s *Stream) waitForFairShareOfConnWindow() {
 	o := &s.conn.writer
 	o.wakeNextWaiter()
@@ -149,9 +160,9 @@ func (s *Stream) waitForFairShareOfConnWindow() {
 	o.sendWindowFairness.streamsAtFairShareCount--
 }
 
-// wakeQuotaBlockedStreams wakes the streams blocked in waitForConnWindowQuota
-// after the connection's send window has increased. The caller must hold
-// c.writer.mu.
+// wakeStreamsWaitingForFairShare wakes the streams blocked in
+// waitForFairShareOfConnWindow after the connection's send window has
+// increased. The caller must hold c.writer.mu.
 func (c *Conn) wakeStreamsWaitingForFairShare() {
 	if c.writer.sendWindowFairness.streamsAtFairShareCount == 0 {
 		return

@@ -20,13 +20,14 @@ import (
 // A manualFlowControlClient is an HTTP/2 client that sends WINDOW_UPDATE frames
 // only when the test requests them.
 type manualFlowControlClient struct {
-	t                          *testing.T
-	server                     *Conn
-	framer                     *http2.Framer
-	headerBlockBuf             bytes.Buffer
-	enc                        *hpack.Encoder
-	nextStreamID               uint32
-	dataFrames                 chan *http2.DataFrame // frames of streams from firstWatchedStreamID
+	t              *testing.T
+	server         *Conn
+	framer         *http2.Framer
+	headerBlockBuf bytes.Buffer
+	enc            *hpack.Encoder
+	nextStreamID   uint32
+	// Frames of streams from captureDataFromStreamID.
+	dataFrames                 chan *http2.DataFrame
 	captureDataFromStreamID    atomic.Uint32
 	bytesReceivedOnFirstStream atomic.Int64 // received on stream 1
 }
@@ -169,7 +170,8 @@ func TestStalledStreamsLeaveConnWindowForOthers(t *testing.T) {
 				c.failTestOnError(c.framer.WriteWindowUpdate(0, response)) // the response was read
 			}
 			was := c.bytesReceivedOnFirstStream.Load()
-			c.failTestOnError(c.framer.WriteWindowUpdate(0, uint32(was))) // the first download was read
+			// The first download was read.
+			c.failTestOnError(c.framer.WriteWindowUpdate(0, uint32(was)))
 			c.failTestOnError(c.framer.WriteWindowUpdate(1, uint32(was)))
 			testutil.WaitFor(t, "the download that is read goes on", func() bool {
 				return c.bytesReceivedOnFirstStream.Load() > was
@@ -188,9 +190,11 @@ type autoFlowControlClient struct {
 	unreadStreams                        map[uint32]bool
 }
 
-// startReading returns a client that reads new streams and sends WINDOW_UPDATE
-// frames for them automatically. Downloads that were started earlier stay
-// unread, and must already have used their part of the connection window.
+// startReading returns a wrapper for the test client c that behaves like a
+// normal client on new streams: it reads their data and sends WINDOW_UPDATE
+// frames. The argument stream is the initial stream window. Streams that are
+// already open stay unread. They must have received all the data that they can
+// before this call.
 func (c *manualFlowControlClient) startReading(stream uint32) *autoFlowControlClient {
 	r := &autoFlowControlClient{
 		manualFlowControlClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))},
@@ -229,10 +233,12 @@ func TestDownloadCompletesDespiteStalledStreams(t *testing.T) {
 	}
 }
 
-// TestRequestsContinueDespiteStalledStreams verifies that request-response
-// tunnels keep working alongside stalled downloads, although their client reads
-// more than a megabyte before it returns stream credit. A client that keeps
-// sending requests without reading the responses is treated as stalled.
+// TestRequestsContinueDespiteStalledStreams verifies that tunnels with
+// request-response traffic keep working while unread downloads occupy much of
+// the connection's send window. This must hold even if the client reads more
+// than a megabyte before it sends a stream WINDOW_UPDATE. A client that sends
+// requests but never reads the responses must be limited like an unread
+// download.
 func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 	const stream, connection, clients = 4 << 20, 16 << 20, 2
 	each := 1_600_000

@@ -48,7 +48,7 @@ const (
 	closedBoth  = closedRecv | closedSend
 )
 
-// recvState holds the receiving side of a stream.
+// streamReceiveState holds the receiving side of a stream.
 type streamReceiveState struct {
 	mu       sync.Mutex
 	readCond sync.Cond
@@ -65,8 +65,8 @@ type streamReceiveState struct {
 
 	onReset                   func(*message.ResetError)
 	resetBeforeCallbackWasSet *message.ResetError // occurred before OnReset was called
-	// resetCallbackDone is closed when the onReset callback returns. It is nil
-	// if the callback has not been called.
+	// resetCallbackReturned is closed when the onReset callback returns. It is
+	// nil if the callback has not been called.
 	resetCallbackReturned chan struct{}
 
 	window              recvWindow
@@ -98,7 +98,7 @@ type queuedHead struct {
 	endStream bool
 }
 
-// sendState holds the sending side of a stream. It is guarded by
+// streamSendState holds the sending side of a stream. It is guarded by
 // Conn.writer.mu.
 type streamSendState struct {
 	window int64
@@ -108,11 +108,11 @@ type streamSendState struct {
 	// estimatedPeerReadBytes is the number of uncredited bytes that the peer is
 	// assumed to have read. See estimatePeerReadBytes.
 	estimatedPeerReadBytes int64
-	// inFlightBytesAtLastReply is the number of uncredited bytes that had been
-	// sent when the latest reply to the peer began.
+	// sendWindowUsedAtLastPeerData is the number of uncredited bytes that had
+	// been sent when the latest reply to the peer began.
 	sendWindowUsedAtLastPeerData int64
-	// dataFramesAtLastReply is the value of Stream.dataFramesReceived when the
-	// latest reply began.
+	// lastSeenPeerDataFrameCount is the value of Stream.dataFramesReceived when
+	// the latest reply began.
 	lastSeenPeerDataFrameCount uint32
 	windowUpdateReceived       bool // at least one WINDOW_UPDATE arrived
 
@@ -122,12 +122,12 @@ type streamSendState struct {
 	waitingForBufferSpace bool // on output.dataCond or headersWritableCond
 	writeBlockedOnPeer    bool // a write waits for the peer to read
 	hasQueuedAnyFrame     bool
-	// lastFrameOffset is the offset of the stream's last frame in output.buf.
-	// It is valid only if lastFrameBufferGeneration equals
+	// lastFrameOffsetInOutput is the offset of the stream's last frame in
+	// output.buf. It is valid only if bufferSwapCountAtLastFrame equals
 	// output.bufGeneration.
 	lastFrameOffsetInOutput    int32
 	bufferSwapCountAtLastFrame uint64
-	lastFrameSeenByStallCheck  outputFrameLocation // last frame seen by BusyStreams
+	lastFrameSeenByStallCheck  outputFrameLocation // last frame seen by CountBusyAndStalledStreams
 
 	sendWindowCond sync.Cond // signals new send credit
 	err            *message.ResetError
@@ -135,8 +135,8 @@ type streamSendState struct {
 
 var _ message.Stream = (*Stream)(nil)
 
-// headPool recycles message.Head values. The memory of the Head that a caller
-// passes to ReadHead is reused for a later message.
+// messageHeadersPool recycles message.Head values. The memory of the Head that
+// a caller passes to ReadHead is reused for a later message.
 var messageHeadersPool = sync.Pool{New: func() any { return new(message.Head) }}
 
 func newStream(c *Conn, id uint32) *Stream {
@@ -151,8 +151,8 @@ func newStream(c *Conn, id uint32) *Stream {
 func (s *Stream) Conn() *Conn { return s.conn }
 
 // SetUserData attaches an arbitrary value to the stream. The connection that
-// [Stream.Tunnel] returns exposes the value through its UserData method.
-// SetUserData must be called before the tunnel is shared with another
+// [Stream.AsTunnelConn] returns exposes the value through its StreamUserData
+// method. SetUserData must be called before the tunnel is shared with another
 // goroutine.
 func (s *Stream) SetUserData(v any) { s.userData = v }
 
@@ -224,7 +224,7 @@ func (s *Stream) replenishWindowAndUnlock(n int) {
 	}
 }
 
-// ReadBlock implements [message.BlockReader].
+// ReadBlock implements [message.ZeroCopyReader].
 func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 	r := &s.recv
 	r.mu.Lock()
@@ -235,7 +235,7 @@ func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 	b := r.bodyQueue.popChunk(limit)
 	if b == nil {
 		r.mu.Unlock()
-		return nil, nil //nolint:nilnil // specified by message.BlockReader
+		return nil, nil //nolint:nilnil // specified by message.ZeroCopyReader
 	}
 	s.replenishWindowAndUnlock(b.len())
 	return b, nil
@@ -351,7 +351,7 @@ func (s *Stream) waitWritable(data bool) error {
 	}
 }
 
-// payloadParts holds up to three byte slices that are sent consecutively.
+// vectoredPayload holds up to three byte slices that are sent consecutively.
 type vectoredPayload [3][]byte
 
 func (p *vectoredPayload) len() int { return len(p[0]) + len(p[1]) + len(p[2]) }
@@ -402,9 +402,10 @@ func (s *Stream) write(p *vectoredPayload) (n int, err error) {
 	return n, nil
 }
 
-// WriteBlock implements [message.BlockWriter]. It sends the pooled buffer b
-// without copying if this package received the data in it. The data is copied
-// if it is short or does not fit entirely in the send windows.
+// WriteBlock implements [message.BlockWriter]. It writes the body data in the
+// pooled buffer b to the stream. It avoids copying the data if b is a large
+// buffer that was read from another HTTP/2 stream, and fits entirely in the
+// flow-control windows. Otherwise it copies the data.
 func (s *Stream) WriteBlock(b message.Block) error { return s.writeBlock(nil, b, nil) }
 
 func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error {
@@ -419,11 +420,13 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 	return err
 }
 
-// tryQueueZeroCopy queues one DATA frame whose payload is the buffer b with the
-// given prefix and suffix, without copying b. It returns false if b is not a
-// large buffer received by this package, if the transport is not a
-// [BulkTransport], or if the frame exceeds the send windows or the peer's
-// maximum frame size.
+// tryQueueZeroCopy tries to queue the buffer b as one DATA frame without
+// copying it. The frame's payload is before, then b, then after. It returns
+// false and queues nothing in any of these cases:
+//
+//   - b is small, or was not allocated by this package.
+//   - The transport is not a [LargeBodyTransport].
+//   - The frame would exceed a send window or the peer's maximum frame size.
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.writer
 	k, ok := b.(*chunk)

@@ -7,10 +7,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// markHalfClosed records that one direction of s has ended, and reports whether
-// this call closed the stream in both directions. If so, the stream has been
-// removed from the connection, and the caller must call Conn.finishStream once
-// it holds no lock.
+// markHalfClosed records that the sending or receiving side of s has ended, as
+// given by direction. It returns true if this call closed the second side. In
+// that case it also removes the stream from the connection, and the caller must
+// call Conn.finishStream after releasing all locks.
 func (s *Stream) markHalfClosed(direction uint32) (both bool) {
 	old := s.closedStateBits.Or(direction)
 	if old&closedBoth == closedBoth || (old|direction)&closedBoth != closedBoth {
@@ -21,12 +21,12 @@ func (s *Stream) markHalfClosed(direction uint32) (both bool) {
 	return true
 }
 
-// resetDelay is how long a client delays RST_STREAM for a request that has no
-// response yet, so that the server has time to see the request first. Many
-// servers penalize resets of streams that they have not yet seen, because that
-// is the pattern of a rapid reset attack (CVE-2023-44487). Rust's h2, which
-// ztunnel uses, closes the connection, and all tunnels on it, at the 21st such
-// reset.
+// earlyRSTStreamDelay is how long a client delays RST_STREAM for a request that
+// has no response yet, so that the server has time to see the request first.
+// Many servers penalize resets of streams that they have not yet seen, because
+// that is the pattern of a rapid reset attack (CVE-2023-44487). Rust's h2,
+// which ztunnel uses, closes the connection, and all tunnels on it, at the 21st
+// such reset.
 const earlyRSTStreamDelay = 10 * time.Millisecond
 
 // Reset implements [message.Stream]. It also discards any data that was
@@ -40,7 +40,7 @@ func (s *Stream) Reset(code message.ResetCode) {
 }
 
 // resetAfterDelay fails the stream's operations immediately, but sends
-// RST_STREAM only after [resetDelay].
+// RST_STREAM only after [earlyRSTStreamDelay].
 func (s *Stream) resetAfterDelay(code message.ResetCode) {
 	switch old := s.closedStateBits.Or(closedReset); {
 	case old&closedBoth == closedBoth:
@@ -128,7 +128,7 @@ func (s *Stream) fail(e *message.ResetError) {
 	}
 }
 
-// A dataRetentionOnReset specifies which received data remains readable after a
+// A dataKeptAfterReset specifies which received data remains readable after a
 // stream is reset.
 type dataKeptAfterReset uint8
 
@@ -138,9 +138,10 @@ const (
 	keepWholeMessageAfterReset                    // the complete message, with no error
 )
 
-// failReadsAndWrites makes reads and writes on s fail with the error e. The
-// [dataRetentionOnReset] selects the received data that can still be read. If
-// rst is true, it also queues RST_STREAM as the stream's last frame.
+// failReadsAndWrites makes further reads and writes on the reset stream s
+// return the error e. The argument keep specifies whether data that has already
+// been received can still be read first. If rst is true, an RST_STREAM frame is
+// also queued for the peer.
 func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataKeptAfterReset) {
 	r := &s.recv
 	r.mu.Lock()
@@ -238,10 +239,10 @@ type streamIDRing struct {
 
 const streamIDRingCapacity = 256
 
-// add stores a stream ID in the ring, and overwrites the oldest entry if the
-// ring is full. The ID of a client's stream is always odd, so
-// [closedStreamHistory] uses the lowest bit as a flag and clears it if the peer
-// reset the stream.
+// add appends the stream ID to the ring buffer, overwriting the oldest entry if
+// the buffer is full. The ID may carry a flag in its lowest bit. Real IDs of
+// client streams are always odd, and [closedStreamHistory] clears that bit to
+// mark a stream that the peer reset.
 func (r *streamIDRing) add(id uint32) {
 	if len(r.ids) < streamIDRingCapacity {
 		r.ids = append(r.ids, id)

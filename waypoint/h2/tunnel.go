@@ -7,15 +7,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Tunnel returns the stream as a bidirectional byte stream. Use it after a
-// CONNECT request has received a 2xx response.
+// AsTunnelConn returns the stream as a bidirectional byte stream. Use it after
+// a CONNECT request has received a 2xx response.
 func (s *Stream) AsTunnelConn() message.TransportConn { return tunnel{s} }
 
 type tunnel struct{ *Stream }
 
 var _ message.PrefixSuffixWriter = tunnel{}
 
-// WriteFramed implements [message.FramedWriter].
+// WriteFramed implements [message.PrefixSuffixWriter].
 func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) error {
 	if b != nil {
 		return t.writeBlock(before, b, after)
@@ -24,30 +24,31 @@ func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) err
 	return err
 }
 
-// CloseWrite implements [message.Conn].
+// CloseWrite implements [message.TransportConn].
 func (t tunnel) CloseWrite() error { return t.Stream.CloseWrite(nil) }
 
-// RoundTrip implements [RTTReporter]. It returns the round-trip time of the
+// RoundTripTime implements [RTTReporter]. It returns the round-trip time of the
 // outer connection, which is a lower bound for the peer inside the tunnel.
 func (t tunnel) RoundTripTime() time.Duration {
 	return t.conn.currentRTT(int64(time.Since(t.conn.startTime)))
 }
 
-// WindowGrowthBytes returns the number of bytes by which the tunnel's receive
-// window has grown. They are reserved from [Options.Budget] until the tunnel
-// ends, because the peer may fill the window at any time.
+// RecvWindowGrowthBytes returns how far the tunnel's HTTP/2 receive window
+// exceeds its initial size, in bytes. The peer could send that much more data
+// at any time, so the amount counts against the memory limit [Options.Budget]
+// until the tunnel ends.
 func (t tunnel) RecvWindowGrowthBytes() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
 	return bytesAboveInitialWindow(t.recv.window.size, t.recv.window.initialSize)
 }
 
-// UserData returns the value that was attached to the tunnel's stream with
-// [Stream.SetUserData].
+// StreamUserData returns the value that was attached to the tunnel's stream
+// with [Stream.SetUserData].
 func (t tunnel) StreamUserData() any { return t.userData }
 
-// AwaitFor waits until Read would not block and returns true. If d elapses
-// first, it returns false and leaves the stream unchanged.
+// WaitReadableWithTimeout waits until Read would not block and returns true. If
+// d elapses first, it returns false and leaves the stream unchanged.
 func (t tunnel) WaitReadableWithTimeout(d time.Duration) bool {
 	r := &t.recv
 	r.mu.Lock()
@@ -72,9 +73,9 @@ func (t tunnel) WaitReadableWithTimeout(d time.Duration) bool {
 	return true
 }
 
-// Readable reports whether Read would return immediately with data, io.EOF or
-// an error. An idle HTTP/1.1 connection inside the tunnel cannot be reused if
-// it has become readable.
+// CanReadWithoutBlocking reports whether Read would return immediately with
+// data, io.EOF or an error. An idle HTTP/1.1 connection inside the tunnel
+// cannot be reused if it has become readable.
 func (t tunnel) CanReadWithoutBlocking() bool {
 	r := &t.recv
 	r.mu.Lock()
@@ -96,11 +97,12 @@ func (s *Stream) StopReading() bool {
 	return true
 }
 
-// tunnelLingerTimeout is how long the peer may take to end its side of a tunnel
-// that was closed locally. A peer that leaves its side open, as ztunnel does
-// when its client disappears silently, would otherwise occupy one of the
-// connection's streams forever. Linux gives an orphaned TCP connection longer
-// (60 s), but that connection does not use a shared stream slot.
+// tunnelLingerTimeout is how long the proxy waits, after closing a tunnel, for
+// the peer to close its side too. Without a timeout, the tunnel could use one
+// of the connection's limited streams forever. For example, ztunnel keeps its
+// side open if its client vanishes. The timeout is much shorter than Linux's 60
+// s for orphaned TCP connections, because those do not use up a shared stream
+// limit.
 const tunnelLingerTimeout = time.Second
 
 // Close closes the tunnel in both directions. The peer receives everything that

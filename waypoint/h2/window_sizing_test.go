@@ -88,11 +88,14 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 	}
 }
 
-// TestEstimateOfBytesReadByPeer verifies the estimate of how much sent data the
-// peer has read, which grows when the peer sends data itself. The estimate is
-// capped at a third of the flow-control window. If the peer has sent a larger
-// WINDOW_UPDATE than that, the cap is the size of that update, up to half the
-// window.
+// TestPeerReadEstimateGrowsWhenPeerSendsData tests how a stream guesses the
+// number of sent bytes that the peer has read but not yet acknowledged with
+// WINDOW_UPDATE. The guess must rise when the peer sends data, which suggests
+// that it has read the earlier responses.
+//
+// The guess must not exceed a third of the stream's window. If the peer has
+// sent a WINDOW_UPDATE larger than that, the cap rises to the size of that
+// update, but not beyond half of the window.
 func TestPeerReadEstimateGrowsWhenPeerSendsData(t *testing.T) {
 	s := newStream(newConn(nil, Options{}, false), 1)
 	s.send.initWindow(1200)
@@ -156,9 +159,10 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 	}
 }
 
-// TestTunnelCountScalesWindows verifies that the initial tunnel window is
-// halved when all tunnel windows together exceed half the budget. It is doubled
-// when they use less than an eighth, until the configured window applies again.
+// TestTunnelCountScalesWindows verifies that the initial receive window of
+// tunnels adapts to their number. The window is halved when all windows
+// together exceed half of the memory limit. It is doubled again, up to the
+// configured size, when they use less than an eighth.
 func TestTunnelCountScalesWindows(t *testing.T) {
 	b := NewBudget(mib)
 	for _, c := range []struct{ tunnels, window int64 }{
@@ -198,8 +202,9 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	}
 }
 
-// TestWindowTargetForHighRTT verifies the target window on a high-latency path,
-// where the read rate is sampled anew for each round trip.
+// TestWindowTargetForHighRTT verifies the receive window size that is chosen
+// for a high-latency connection, based on the bytes read per round trip. It
+// also verifies that the measurement restarts after each round trip.
 func TestWindowTargetForHighRTT(t *testing.T) {
 	const rtt = 10
 	for _, c := range []struct{ now, read, want, since, readAfter int64 }{
@@ -262,9 +267,9 @@ func TestRTTIncreaseDetection(t *testing.T) {
 	}
 }
 
-// TestStreamFitsIn512Bytes guards the size of Stream. The next size class of
-// the Go allocator is 576 bytes, and objects of that size with pointers also
-// carry a header.
+// TestStreamFitsIn512Bytes fails if the Stream struct grows beyond 512 bytes.
+// One more byte would cost much more memory per stream: Go's allocator would
+// round the size up to 576 bytes, and would also add an allocation header.
 func TestStreamFitsIn512Bytes(t *testing.T) {
 	if n := unsafe.Sizeof(Stream{}); n > 512 {
 		t.Errorf("a stream has %d bytes", n)

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// A WorkerPool reuses goroutines to run stream handlers. A new goroutine starts
-// with a 2 KiB stack and a request needs 8 KiB. Growing the stack twice was a
-// sixth of the cost of a tunnel with one request. A worker keeps its grown
-// stack until the garbage collector finds it idle and halves it.
+// A WorkerPool reuses goroutines to run stream handlers, which avoids growing a
+// new stack for each stream. A new goroutine starts with a 2 KiB stack, and a
+// request needs 8 KiB. That growth took a sixth of the CPU time for a tunnel
+// with one request. A reused goroutine keeps its large stack until the garbage
+// collector shrinks it.
 //
-// The pool limits only the number of idle goroutines; any number of streams may
-// be served concurrently. All connections of a process may share one pool. The
-// zero value is ready to use, and a nil *WorkerPool starts a new goroutine for
-// each stream.
+// The pool does not limit concurrency, only the number of idle goroutines. All
+// connections of a process may share one pool. The zero value is ready to use.
+// A nil *WorkerPool starts a new goroutine for each stream.
 type WorkerPool struct {
 	mu sync.Mutex
 	// idleWorkers holds the idle workers in LIFO order, so that no more stacks
@@ -34,8 +34,8 @@ const (
 	workerTrimInterval = time.Second
 )
 
-// A handlerJob is a job for a [WorkerPool]. It runs a stream's handler, or
-// resumes a handler that released its goroutine while the stream was idle.
+// A streamHandlerJob is a job for a [WorkerPool]. It runs a stream's handler,
+// or resumes a handler that released its goroutine while the stream was idle.
 type streamHandlerJob struct {
 	stream            *Stream
 	resumeIdleHandler func() // nil to start the handler

@@ -7,9 +7,10 @@ import (
 	"testing"
 )
 
-// TestGatherBuffersPreservesBytes verifies that buildVectoredWriteBuffers
-// returns its input bytes in order, and that a run of full blocks is split into
-// whole TLS records.
+// TestGatherBuffersPreservesBytes verifies that the slices from
+// buildVectoredWriteBuffers contain exactly the input bytes, in order. For
+// consecutive full-size DATA payloads, it also verifies that the slice lengths
+// are multiples of the TLS record size.
 func TestGatherBuffersPreservesBytes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2)) // a fixed seed is intended
 	for range 200 {
@@ -85,10 +86,11 @@ func TestQueuePopsWholeChunks(t *testing.T) {
 	}
 }
 
-// TestGatherBuffersHeadroomBoundary verifies the size limit for copying bytes
-// into the free space in front of a zero-copy buffer. Those bytes are the
-// previous buffer's partial TLS record and the bytes that follow it. They must
-// be copied if they fit exactly, but not if they are one byte longer.
+// TestBytesAreCopiedIntoBufferHeadroomOnlyIfTheyFit tests an edge case of
+// buildVectoredWriteBuffers. Each DATA payload buffer has chunkHeadroom spare
+// bytes in front, and the function copies the preceding output there to fill
+// whole TLS records. The preceding output must be copied if it fits exactly,
+// and not if it is one byte too long.
 func TestBytesAreCopiedIntoBufferHeadroomOnlyIfTheyFit(t *testing.T) {
 	for _, c := range []struct {
 		beyond, between, trailing int

@@ -36,9 +36,9 @@ type Acceptor struct {
 	// OnHandshakeError, if non-nil, is called for each connection whose TLS
 	// handshake fails.
 	OnHandshakeError func(remote net.Addr, err error)
-	// OnTunnelResourcesReleased, if non-nil, is called with the number of
-	// tunnels that have just released resources: their goroutines because they
-	// are idle, or all of their memory because the client disconnected.
+	// OnTunnelsIdleOrClosed, if non-nil, is called with the number of tunnels
+	// that have just released resources: their goroutines because they are
+	// idle, or all of their memory because the client disconnected.
 	OnTunnelsIdleOrClosed func(n int)
 	// ConnLimit caps the open connections of all acceptors that share it. If it
 	// is nil, there is no limit.
@@ -92,7 +92,9 @@ type DrainOptions struct {
 	NewConnGoAwayDelay time.Duration
 }
 
-// AcceptStats holds connection counters. Active is a gauge.
+// AcceptStats counts an Acceptor's incoming connections. Accepted and
+// HandshakeFailed are running totals. Active is the number of connections that
+// are open now.
 type AcceptStats struct {
 	Accepted        atomic.Uint64
 	Active          atomic.Int64
@@ -232,7 +234,7 @@ func (a *Acceptor) serveConn(raw net.Conn, scanner *idleTunnelScanner) {
 	}
 }
 
-// H2 returns the underlying HTTP/2 connection.
+// HTTP2Conn returns the underlying HTTP/2 connection.
 func (c *Conn) HTTP2Conn() *h2.Conn { return c.h2 }
 
 // Conns returns the open connections that have completed their TLS handshake.

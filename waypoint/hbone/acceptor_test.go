@@ -313,9 +313,10 @@ func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
 	})
 }
 
-// TestIdleTunnelsReleaseGoroutines verifies that an idle tunnel releases its
-// goroutine after one to two seconds. OnTunnelResourcesReleased must be called
-// for that, and for the tunnels of a closed connection.
+// TestIdleTunnelsReleaseGoroutines verifies that a tunnel's goroutine exits
+// after the tunnel has been idle for one to two seconds. The Acceptor must
+// report each such tunnel to its OnTunnelsIdleOrClosed callback. It must also
+// report the tunnels of a connection that closes.
 func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
 		p.OnTunnelsIdleOrClosed = func(n int) { p.recordEvent(n) }
@@ -349,9 +350,10 @@ func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
 	})
 }
 
-// TestDrainSendsGoAwayToBusyConnsFirst verifies that a connection with a stream
-// gets a GOAWAY immediately, and that others get it after NewConnGoAwayDelay.
-// The StreamGracePeriod period starts with the GOAWAY.
+// TestDrainSendsGoAwayToBusyConnsFirst verifies when a draining Acceptor sends
+// GOAWAY. A connection that has opened a stream gets it immediately. Other
+// connections get it after NewConnGoAwayDelay. On each connection, open streams
+// then have StreamGracePeriod to finish.
 func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		used, unused := p.newClient(), p.newClient()
@@ -372,8 +374,8 @@ func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 	})
 }
 
-// nopSuspendableHandler is an [h2.SuspendableHandler] that does nothing when
-// its idle tunnel is resumed.
+// nopSuspendableHandler is an [h2.GoroutineReleasingHandler] that does nothing
+// when its idle tunnel is resumed.
 type nopSuspendableHandler struct{}
 
 func (nopSuspendableHandler) Suspend() func() { return func() {} }

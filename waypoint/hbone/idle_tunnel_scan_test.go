@@ -16,8 +16,8 @@ type idleTunnel interface {
 	SetIdleTimeout(time.Duration)
 }
 
-// A resumeFunc is an [h2.SuspendableHandler] that is called when its tunnel
-// resumes.
+// A resumeFunc is an [h2.GoroutineReleasingHandler] that is called when its
+// tunnel resumes.
 type resumeFunc func()
 
 func (f resumeFunc) Suspend() func() { return f }

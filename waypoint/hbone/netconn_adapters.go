@@ -14,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// FromNetConn adapts a TCP or TLS connection to [message.Conn]. The result
-// detects a reset by the peer only when reading, so it never calls the OnReset
-// callback.
+// FromNetConn adapts a TCP or TLS connection to [message.TransportConn]. The
+// result detects a reset by the peer only when reading, so it never calls the
+// OnReset callback.
 func FromNetConn(c net.Conn) message.TransportConn {
 	if t, ok := c.(*TLSConn); ok {
 		return t
@@ -29,7 +29,7 @@ func FromNetConn(c net.Conn) message.TransportConn {
 
 type netConnAdapter struct{ net.Conn }
 
-// tcpConn is implemented by *net.TCPConn and *socket.
+// tcpConnMethods is implemented by *net.TCPConn and *socket.
 type tcpConnMethods interface {
 	net.Conn
 	syscall.Conn
@@ -118,10 +118,13 @@ func (c *tunnelConn) SetDeadline(t time.Time) error {
 
 func (c *tunnelConn) SetReadDeadline(t time.Time) error { return c.SetDeadline(t) }
 
-// SetWriteDeadline supports the two ways in which crypto/tls uses write
-// deadlines. A deadline in the past, which it sets after sending close_notify,
-// makes writes fail without affecting reads. A deadline in the future, which it
-// sets before sending that alert, resets the tunnel when it expires.
+// SetWriteDeadline implements [net.Conn] only as far as crypto/tls needs it to
+// close a connection.
+//
+// If t is in the future, the whole tunnel is reset at that time. Package tls
+// sets such a deadline before it sends close_notify. If t is in the past,
+// writes fail and reads still work. Package tls sets such a deadline after it
+// has sent close_notify.
 func (c *tunnelConn) SetWriteDeadline(t time.Time) error {
 	if !t.IsZero() && time.Until(t) <= 0 {
 		c.writeDeadlineExpired.Store(true)
@@ -154,8 +157,8 @@ func LocalAddr(c message.TransportConn) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// AddrPort converts a TCP address to a [netip.AddrPort] with an unmapped IP
-// address. The result is invalid for other kinds of address.
+// AddrPortFromNetAddr converts a TCP address to a [netip.AddrPort] with an
+// unmapped IP address. The result is invalid for other kinds of address.
 func AddrPortFromNetAddr(a net.Addr) netip.AddrPort {
 	t, _ := a.(*net.TCPAddr)
 	p := t.AddrPort() // safe to call on a nil address

@@ -71,8 +71,9 @@ func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	return w
 }
 
-// remove unregisters w. It is called when the connection opens a stream and
-// when it closes, and does nothing if w is no longer pending.
+// remove stops counting w against the limit on connections that have not opened
+// a stream yet. It is called when the connection opens a stream, and again when
+// the connection closes. Repeated calls do nothing.
 func (n *PendingConnLimiter) remove(w *pendingConn) {
 	if !w.countedByLimiter.Load() {
 		return

@@ -8,29 +8,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
 )
 
-// A socket is a TCP connection that makes its read and write system calls
-// without notifying the Go scheduler (see socket_linux.go).
+// A socket is a TCP connection that saves CPU time by using raw system calls
+// for reads and writes (see socket_linux.go). One goroutine may read while
+// another writes. In all other respects, a socket behaves like a net.TCPConn,
+// and still waits in Go's network poller.
 //
-// Go normally notifies the scheduler of each system call, because the call may
-// block. That wakes the runtime's sysmon thread, which may move the goroutine's
-// processor (P) to another thread. This effort is wasted on a non-blocking read
-// or write, which finishes in microseconds. At low load, when the process
-// sleeps between requests, waking sysmon costs a sixth of all CPU time. At high
-// load, sysmon needlessly takes the P away in the middle of a write. Waiting
-// for readiness still uses the runtime's network poller.
-//
-// One goroutine may read while another writes. In all other respects a socket
-// behaves like a net.TCPConn.
+// An ordinary system call notifies the Go scheduler in case it blocks, which
+// wakes the runtime's sysmon thread. That is wasted work for a non-blocking
+// read or write, which takes microseconds. At low load, waking sysmon costs a
+// sixth of all CPU time. At high load, sysmon needlessly hands the goroutine's
+// processor (P) to another thread in the middle of a write.
 type socket struct {
 	*net.TCPConn
 	readState, writeState socketSyscallState
-	// These are nil unless LimitBuffers was called.
+	// These are nil unless LimitKernelSocketBuffers was called.
 	receiveBuffer, sendBuffer *sockbuf.Buffer
 }
 
-// LimitBuffers counts the kernel's socket buffers for c against the given
-// memory budget. It must be called before c is used. It does nothing unless c
-// is a TCP connection from [FromNetConn].
+// LimitKernelSocketBuffers counts the kernel's socket buffers for c against the
+// given memory budget. It must be called before c is used. It does nothing
+// unless c is a TCP connection from [FromNetConn].
 func LimitKernelSocketBuffers(c message.TransportConn, budget *sockbuf.Budget) {
 	s, ok := ToNetConn(c).(*socket)
 	if !ok {
@@ -61,8 +58,8 @@ func asSocket(c net.Conn) *socket {
 	return nil
 }
 
-// opError wraps an error from the network poller or the kernel in the form that
-// net.TCPConn would return.
+// wrapAsNetOpError wraps an error from the network poller or the kernel in the
+// form that net.TCPConn would return.
 func (s *socket) wrapAsNetOpError(op string, err error) error {
 	if e, ok := errors.AsType[*net.OpError](err); ok {
 		err = e.Err // unwrap the poller's "raw-read" error

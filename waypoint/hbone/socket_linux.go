@@ -13,12 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A socketIOCall holds the arguments and results of the current read or write
-// on a socket, so that a call does not allocate a closure.
+// A socketSyscallState holds the arguments and results of the current read or
+// write on a socket, so that a call does not allocate a closure.
 type socketSyscallState struct {
-	raw                         syscall.RawConn // nil if the connection is closed
-	readOrWriteFD               func(fd uintptr) bool
-	readOrWriteFDWithoutWaiting func(fd uintptr) bool // like tryIO, but never waits for the poller
+	raw           syscall.RawConn // nil if the connection is closed
+	readOrWriteFD func(fd uintptr) bool
+	// Like readOrWriteFD, but never waits for the poller.
+	readOrWriteFDWithoutWaiting func(fd uintptr) bool
 	buf                         []byte
 	n                           int
 	err                         error
@@ -121,8 +122,9 @@ func (t *socketSyscallState) read(fd uintptr) bool {
 	}
 }
 
-// write writes as much as the kernel accepts to fd. It returns false if data
-// remains, which makes the poller wait.
+// write writes as much of t.buf to the socket fd as the kernel accepts. It is
+// the callback for [syscall.RawConn.Write]. It returns false if the socket's
+// send buffer is full, and Go then calls it again once the socket is writable.
 func (t *socketSyscallState) write(fd uintptr) bool {
 	for t.n < len(t.buf) {
 		rest := t.buf[t.n:]

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// ioState is empty on this platform, where net.TCPConn does all I/O.
+// platformSocketIOState is empty on this platform, where net.TCPConn does all
+// I/O.
 type platformSocketIOState struct{}
 
 func (s *socket) init() {}

@@ -55,7 +55,7 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 	return int(n), err
 }
 
-// SupportsBulkIO implements [h2.BulkTransport].
+// SupportsBulkIO implements [h2.LargeBodyTransport].
 func (c *TLSConn) SupportsBulkIO() bool { return c.tlsRecordBatcher != nil }
 
 // RoundTrip implements [h2.RTTReporter].
@@ -66,8 +66,8 @@ func (c *TLSConn) RoundTripTime() time.Duration {
 	return c.tlsRecordBatcher.minRTT()
 }
 
-// ReadNonBlocking implements [h2.BulkTransport]. Only the reading goroutine may
-// call it.
+// ReadNonBlocking implements [h2.LargeBodyTransport]. Only the reading
+// goroutine may call it.
 func (c *TLSConn) ReadNonBlocking(p []byte) (int, error) {
 	c.tlsRecordBatcher.readsMustNotBlock = true
 	n, err := c.Conn.Read(p)
@@ -78,7 +78,7 @@ func (c *TLSConn) ReadNonBlocking(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteBuffers implements [h2.BulkTransport].
+// WriteBuffers implements [h2.LargeBodyTransport].
 func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
 	if c.tlsRecordBatcher != nil {
 		c.tlsRecordBatcher.beginBatch()
@@ -119,16 +119,17 @@ func (c *TLSConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Reset implements [message.Conn].
+// Reset implements [message.TransportConn].
 func (c *TLSConn) Reset(message.ResetCode) { resetConn(c.NetConn()) }
 
-// OnReset implements [message.Conn].
+// OnReset implements [message.TransportConn].
 func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 
-// Readable reports whether the socket or the TLS layer has unread data,
-// including any kind of TLS record. For TLS inside a tunnel it always returns
-// true. Checking the TLS layer requires a read with an expired deadline, which
-// would reset the tunnel.
+// Readable reports whether unread bytes are waiting in the socket or in the
+// buffers of crypto/tls. Any TLS record counts, not only application data.
+//
+// For TLS inside a tunnel, it always returns true. The real check needs a read
+// with an expired deadline, and that would reset the tunnel.
 func (c *TLSConn) CanReadWithoutBlocking() bool {
 	s, ok := c.NetConn().(tcpConnMethods)
 	return !ok || h1.IsSocketReadable(s) || c.hasBufferedData()
@@ -164,9 +165,10 @@ const maxRecordBatchBytes = 88 << 10
 // buffers carry no state between uses.
 var batchBufferPool = sync.Pool{New: func() any { return new(make([]byte, 0, maxRecordBatchBytes)) }}
 
-// A recordBatcher buffers the TLS records that are written between beginBatch
-// and flush, and sends them together. An alert or KeyUpdate that the reading
-// goroutine writes in the meantime keeps its position among them.
+// A tlsRecordBatcher is a connection wrapper below crypto/tls that combines
+// several TLS records into one socket write. It buffers all records written
+// between beginBatch and flush. That includes an alert or KeyUpdate that a
+// concurrent read triggers, so the records always stay in order.
 type tlsRecordBatcher struct {
 	*socket
 	flushing          atomic.Bool

@@ -140,8 +140,8 @@ func TestCloseInterruptsWrite(t *testing.T) {
 	}
 }
 
-// TestNetConnIsTheSocket verifies that NetConn returns the TCP connection
-// itself, which Reset and Readable need.
+// TestTLSConnNetConnReturnsUnderlyingTCPSocket verifies that NetConn returns
+// the TCP connection itself, which Reset and Readable need.
 func TestTLSConnNetConnReturnsUnderlyingTCPSocket(t *testing.T) {
 	server, client := newTLSPair(t)
 	if _, ok := server.NetConn().(*net.TCPConn); !ok {

@@ -332,10 +332,10 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 	}
 }
 
-// TestAbandonedTunnelsCountAsReleased verifies that the
-// OnTunnelResourcesReleased callback, which reports tunnels that have released
-// their goroutines, also counts the tunnels of a client that disconnects. Their
-// memory can then be returned to the operating system.
+// TestClientDisconnectReportsItsTunnelsAsClosed verifies that when a client
+// disconnects, the Acceptor reports the client's open tunnels to the
+// OnTunnelsIdleOrClosed callback. The proxy uses that callback to decide when
+// to return free memory to the operating system.
 func TestClientDisconnectReportsItsTunnelsAsClosed(t *testing.T) {
 	free := make(chan int, 10)
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {

@@ -32,7 +32,7 @@ type Fields struct {
 	presentIDs WellKnownHeaderSet
 }
 
-// An IDSet is a set of well-known header names.
+// A WellKnownHeaderSet is a set of well-known header names.
 type WellKnownHeaderSet uint64
 
 const _ = uint(64 - idCount) // fails to compile if IDs outnumber bits
@@ -45,8 +45,8 @@ func NewIDSet(ids ...ID) (s WellKnownHeaderSet) {
 	return s
 }
 
-// Has reports whether s contains id.
-func (s WellKnownHeaderSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 } // the mask avoids a shift range check
+// Has reports whether s contains id. The mask avoids a shift range check.
+func (s WellKnownHeaderSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 }
 func (s *WellKnownHeaderSet) add(id ID)     { *s |= 1 << (id & 63) }
 func (s *WellKnownHeaderSet) remove(id ID)  { *s &^= 1 << (id & 63) }
 
@@ -185,7 +185,7 @@ func (f *Fields) Get(name string) (value string, ok bool) { return f.NthValue(na
 // Set appends it.
 func (f *Fields) Set(id ID, value string) { f.set(id, namesByID[id], value) }
 
-// SetByName is like [Fields.Set], but accepts any lower-case name.
+// SetByLowercaseName is like [Fields.Set], but accepts any lower-case name.
 func (f *Fields) SetByLowercaseName(name, value string) { f.set(Lookup(name), name, value) }
 
 func (f *Fields) set(id ID, name, value string) {

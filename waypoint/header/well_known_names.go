@@ -123,10 +123,10 @@ var namesByID = [idCount]string{
 	Forwarded:                       "forwarded",
 }
 
-// idHashTable is an open-addressing hash table of IDs, indexed by hashName and
-// probed linearly. Three quarters of the slots are empty, so one probe usually
-// shows that a name is not well known. The table has only 256 bytes and is used
-// by every request, so it stays in the CPU cache.
+// idHashTable maps a well-known header name to its ID. It is a hash table with
+// linear probing, indexed by hashName. Three quarters of its slots are empty,
+// so a lookup of any other name usually ends at the first slot. At 256 bytes,
+// the table stays in the CPU cache.
 var idHashTable = func() (t [256]ID) {
 	for id, name := range namesByID {
 		if name == "" {

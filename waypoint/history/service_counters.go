@@ -16,8 +16,8 @@ const (
 	numLatencyBuckets         = 31 * latencyBucketsPerDoubling
 )
 
-// A ServiceHandle caches the counters of a filter chain's Service, which saves
-// a map lookup per request. The zero value is ready to use.
+// A ServiceCountersCache caches the counters of a filter chain's Service, which
+// saves a map lookup per request. The zero value is ready to use.
 type ServiceCountersCache struct {
 	cachedCounters atomic.Pointer[serviceCounters]
 }
@@ -26,7 +26,7 @@ type ServiceCountersCache struct {
 // interval, and the data points of earlier intervals. The Recorder's mutex
 // guards the fields that are not atomic.
 type serviceCounters struct {
-	// evictedFromRecorder is set when the Recorder drops the Service.
+	// noLongerTracked is set when the Recorder drops the Service.
 	noLongerTracked atomic.Bool
 
 	// Each record increments exactly one counter. The first index is 1 for
@@ -71,7 +71,7 @@ func bucketUpperBound(bucket int) uint32 {
 	return uint32(uint64(bucket-shift*latencyBucketsPerDoubling+1)<<shift - 1)
 }
 
-// appendPointAndReset appends a [Point] with the current counts to the
+// flushCountsToHistory appends a [Point] with the current counts to the
 // Service's history and resets the counters.
 func (s *serviceCounters) flushCountsToHistory() {
 	p := Point{Denied: s.deniedCount.Swap(0), Errors: s.okAndFailedTCPSessions[1].Swap(0)}

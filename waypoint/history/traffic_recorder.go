@@ -52,7 +52,7 @@ type Series struct {
 	ConfigChangeTimes []time.Time `json:"changes,omitempty"`
 }
 
-// A Report is the recent traffic history of a set of Services. It is the
+// A TrafficReport is the recent traffic history of a set of Services. It is the
 // response of the /history admin endpoint.
 type TrafficReport struct {
 	EndTime     time.Time `json:"end,omitzero"`
@@ -76,9 +76,9 @@ type Recorder struct {
 	closed            bool
 }
 
-// Observe counts the completed request or TCP session r in the traffic history
-// of its Service. The handle caches the lookup of that Service, so the caller
-// must use the same handle for all traffic of one filter chain.
+// Observe adds the finished request or TCP connection r to the recent traffic
+// statistics of its Service. The argument handle caches which Service that is.
+// Use one handle per filter chain, and pass it with every record of that chain.
 func (h *Recorder) Observe(handle *ServiceCountersCache, r *telemetry.Record) {
 	if h == nil {
 		return

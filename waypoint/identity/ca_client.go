@@ -167,13 +167,13 @@ func (c *csrSource) transportCredentials() (credentials.TransportCredentials, er
 	return credentials.NewTLS(cfg), nil
 }
 
-// caRootFile returns the path of the root certificate with which the CA's
-// server certificate is verified. It is CA_ROOT_CA if that is set, and
-// ./var/run/secrets/istio/root-cert.pem otherwise.
+// caRootFile returns the path of the root certificate for verifying the TLS
+// connection to the CA. The path is the value of CA_ROOT_CA, or
+// ./var/run/secrets/istio/root-cert.pem by default.
 //
-// A root that is mounted in ./etc/certs is not used for this, because mounted
-// certificates are issued by a different CA. As in Istio's agent, that root
-// verifies only istiod's xDS server and mesh peers.
+// The root in ./etc/certs is never used here, because certificates mounted
+// there come from a different CA. As in Istio's agent, that root is used only
+// for istiod's xDS server and for mesh peers.
 func (c *csrSource) caRootFile() (string, error) {
 	if c.RootCAFile != "" {
 		return resolvePath(c.rootDir, c.RootCAFile), nil

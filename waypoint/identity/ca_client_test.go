@@ -11,9 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// withNegativeSerial returns the PEM certificate root with its serial number
-// made negative. Some appliances issue such certificates, and crypto/x509
-// cannot parse them.
+// certWithNegativeSerialNumber returns the PEM certificate root with its serial
+// number made negative. Some appliances issue such certificates, and
+// crypto/x509 cannot parse them.
 func certWithNegativeSerialNumber(t *testing.T, root []byte) []byte {
 	t.Helper()
 	block, _ := pem.Decode(root)

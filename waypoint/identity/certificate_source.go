@@ -14,8 +14,8 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// A Source obtains the workload certificate and the trust bundle and keeps them
-// up to date in a [Store].
+// A CertificateSource obtains the workload certificate and the trust bundle and
+// keeps them up to date in a [Store].
 type CertificateSource interface {
 	// Run adds the credentials to store and renews them until ctx is canceled.
 	// It then returns the context's error. If a renewal fails, the old
@@ -113,14 +113,15 @@ func NewSource(c SourceConfig) (CertificateSource, error) {
 	return &mountedFilesAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), caSource: ca}, nil
 }
 
-// credentialSelection selects the credentials that a source provides: the
-// workload certificate with its key, the roots of the mesh, or both.
+// credentialKinds specifies which credentials to obtain from a certificate
+// source, such as a CA or mounted files. The choices are the workload
+// certificate with its private key, the mesh's root certificates, or both.
 type credentialKinds struct{ includesKeyPair, includesRoots bool }
 
 var keyPairAndRoots = credentialKinds{includesKeyPair: true, includesRoots: true}
 
-// A fileAndCASource is a [Source] that reads the mounted credentials from files
-// and obtains the rest from the CA.
+// A mountedFilesAndCASource is a [CertificateSource] that reads the mounted
+// credentials from files and obtains the rest from the CA.
 type mountedFilesAndCASource struct {
 	files    *fileSource
 	caSource *csrSource
@@ -130,7 +131,7 @@ func (p *mountedFilesAndCASource) String() string {
 	return p.files.String() + " and " + p.caSource.String()
 }
 
-// Run implements [Source].
+// Run implements [CertificateSource].
 func (p *mountedFilesAndCASource) Run(ctx context.Context, store *SecretStore) error {
 	p.files.loadAndWatch(ctx, store)
 	return p.caSource.Run(ctx, store)

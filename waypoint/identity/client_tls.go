@@ -9,8 +9,8 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// ConnectionOptions holds the upstream TLS settings that are known only when a
-// connection is opened.
+// PerConnectionTLSOptions holds the upstream TLS settings that are known only
+// when a connection is opened.
 type PerConnectionTLSOptions struct {
 	// HostName is the endpoint's host name. It is used as the SNI if the
 	// context sets auto_host_sni.

@@ -34,7 +34,7 @@ func (e *currentSecretHolder) certificate() (*tls.Certificate, error) {
 	return sec.certificate, nil
 }
 
-// A peerVerifierProvider provides the current settings for verifying peer
+// A validationContextProvider provides the current settings for verifying peer
 // certificates in a TLS context. If the context refers to an SDS secret, its
 // default validation context is merged with the secret's current version. As in
 // Envoy, the secret's scalar fields take precedence and lists are concatenated.
@@ -94,10 +94,10 @@ func (r *validationContextProvider) buildVerifierFromSecret(sec *secretVersion) 
 
 const commonTLSContextFieldPath = "common_tls_context"
 
-// compileCommonContext compiles the CommonTlsContext ctx and marks the SDS
-// secrets that it refers to as required. The first argument is the upstream or
-// downstream TLS context that contains ctx, and is checked for unsupported
-// fields.
+// compileCommonContext compiles the CommonTlsContext ctx, and records that the
+// proxy needs the SDS secrets that ctx refers to. The argument outer is the
+// UpstreamTlsContext or DownstreamTlsContext that contains ctx. An unsupported
+// field in outer is an error.
 func (s *SecretStore) compileCommonContext(
 	outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool,
 ) (*commonTLSContext, error) {
@@ -183,10 +183,11 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*vali
 	return ref, nil
 }
 
-// checkDefaultValidationContext validates the default_validation_context of a
-// TLS context before its SDS secret is available. An invalid matcher is thus
-// rejected when the configuration arrives, instead of at the first handshake. A
-// missing trusted CA is not an error, because the secret may provide it.
+// checkDefaultValidationContext validates the inline half of a
+// combined_validation_context, without waiting for the half that arrives by
+// SDS. This lets the proxy reject an invalid SAN matcher when the configuration
+// arrives, instead of at the first handshake. A missing trusted_ca is accepted,
+// because the SDS secret may supply it.
 func (r *validationContextProvider) checkDefaultValidationContext() error {
 	if r.defaultValidationContext == nil {
 		return nil
@@ -200,9 +201,9 @@ func (r *validationContextProvider) checkDefaultValidationContext() error {
 	return new(peerVerifier).setSANMatchers(r.fieldPath, r.defaultValidationContext)
 }
 
-// Ready returns nil if all secrets of the context are available. Otherwise it
-// returns the errors of the unavailable secrets. All handshakes with the
-// context fail until it is ready.
+// CheckSecretsAvailable returns nil if all secrets of the context are
+// available. Otherwise it returns the errors of the unavailable secrets. All
+// handshakes with the context fail until it is ready.
 func (c *commonTLSContext) CheckSecretsAvailable() error {
 	var errs []error
 	for _, cert := range c.certificateSecrets {
@@ -238,8 +239,8 @@ func (c *commonTLSContext) selectCertificate(
 	return first, nil
 }
 
-// Peer returns the identity of the peer in cs, which must be the state of a
-// completed handshake that used this context.
+// AuthenticatedPeer returns the identity of the peer in cs, which must be the
+// state of a completed handshake that used this context.
 func (c *commonTLSContext) AuthenticatedPeer(cs *tls.ConnectionState) AuthenticatedPeer {
 	var local *tls.Certificate
 	if len(c.certificateSecrets) > 0 {

@@ -91,7 +91,7 @@ func (s *fakeCAServer) CreateCertificate(
 	}, nil
 }
 
-// helperOnlyTB is a testing.TB that implements only Helper. It lets the server
+// stubTestingTB is a testing.TB that implements only Helper. It lets the server
 // goroutine call test helpers that need nothing else.
 type stubTestingTB struct{ testing.TB }
 

@@ -10,10 +10,10 @@
 //	        DownstreamTlsContext ► ServerContext ► tls.Config
 //	        UpstreamTlsContext   ► ClientContext ► tls.Config
 //
-// A [Source] obtains the certificate and renews it. A [Store] holds secrets by
-// their SDS name. A [ServerContext] or [ClientContext] is compiled once from
-// xDS and reads its secrets from the Store at each handshake. A rotation
-// therefore takes effect on the next connection and closes no existing
+// A [CertificateSource] obtains the certificate and renews it. A [Store] holds
+// secrets by their SDS name. A [ServerContext] or [ClientContext] is compiled
+// once from xDS and reads its secrets from the Store at each handshake. A
+// rotation therefore takes effect on the next connection and closes no existing
 // connections.
 //
 // The package makes these guarantees:

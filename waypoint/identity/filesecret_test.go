@@ -181,10 +181,10 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 	}
 }
 
-// TestOutputCertsAreNotTreatedAsMounted covers certificates that an earlier
-// proxy process wrote to ./etc/certs because OUTPUT_CERTS names that directory.
-// They must not be mistaken for mounted certificates, which the proxy never
-// renews. That applies to every spelling of the path.
+// TestCertsWrittenByEarlierProxyAreNotUsedAsMountedCerts covers certificates
+// that an earlier proxy process wrote to ./etc/certs because OUTPUT_CERTS names
+// that directory. They must not be mistaken for mounted certificates, which the
+// proxy never renews. That applies to every spelling of the path.
 func TestCertsWrittenByEarlierProxyAreNotUsedAsMountedCerts(t *testing.T) {
 	root := t.TempDir()
 	t.Chdir(root)

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 )
 
-// A fileSource is a [Source] that reads the certificate from mounted files.
-// Another process renews the files.
+// A fileSource is a [CertificateSource] that reads the certificate from mounted
+// files. Another process renews the files.
 type fileSource struct {
 	dir                  string // absolute, or relative to the working directory
 	credentialsToProvide credentialKinds
@@ -33,9 +33,10 @@ func resolveOutputDir(c SourceConfig) string {
 
 func (f *fileSource) String() string { return "files in " + f.dir }
 
-// Run implements [Source]. It loads the files and reloads them whenever they
-// change. An intermediate state, such as a new certificate with the old key,
-// does not parse as a key pair, so the previous certificate stays active.
+// Run implements [CertificateSource]. It loads the files and reloads them
+// whenever they change. An intermediate state, such as a new certificate with
+// the old key, does not parse as a key pair, so the previous certificate stays
+// active.
 func (f *fileSource) Run(ctx context.Context, store *SecretStore) error {
 	watchCRL(f.rootDir, f.log, store)
 	f.loadAndWatch(ctx, store)

@@ -28,8 +28,8 @@ type KeyKind struct {
 	// ECDSA selects an elliptic-curve key instead of RSA
 	// (ECC_SIGNATURE_ALGORITHM=ECDSA).
 	ECDSA bool
-	// P384 selects the curve P-384 instead of P-256 (ECC_CURVE=P384). It
-	// applies only if ECDSA is set.
+	// UseCurveP384 selects the curve P-384 instead of P-256 (ECC_CURVE=P384).
+	// It applies only if ECDSA is set.
 	UseCurveP384 bool
 	// RSABits is the size of an RSA key in bits. Zero means 2048. Smaller sizes
 	// are rejected, because Go's TLS and current verifiers do not accept such

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// Peer holds the identities that a completed handshake has authenticated, in
-// the forms needed for policies, filter state, access logs and the
-// x-forwarded-client-cert header.
+// AuthenticatedPeer holds the identities that a completed handshake has
+// authenticated, in the forms needed for policies, filter state, access logs
+// and the x-forwarded-client-cert header.
 type AuthenticatedPeer struct {
 	// URISAN is the peer's identity. It is the first spiffe:// URI SAN, or the
 	// first URI SAN if there is no such name, or empty.

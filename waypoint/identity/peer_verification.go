@@ -15,8 +15,8 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// FailedCheckSANMatch is the [VerifyError.FailedCheck] for a valid certificate
-// that does not have an expected subject alternative name.
+// FailureReasonSANMismatch is the [VerifyError.FailedCheck] for a valid
+// certificate that does not have an expected subject alternative name.
 const FailureReasonSANMismatch = "subject alternative names"
 
 // A VerifyError describes why a peer's certificate was rejected. FailedCheck

@@ -24,10 +24,11 @@ import (
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 )
 
-// An sdsSource is a [Source] that receives the certificate and the roots from
-// an SDS server on a Unix socket, such as the SPIRE agent. Like Envoy under
-// Istio's agent, it opens one stream per secret. The server identifies the
-// workload through the socket, and renews certificates without a request.
+// An sdsSource is a [CertificateSource] that receives the certificate and the
+// roots from an SDS server on a Unix socket, such as the SPIRE agent. Like
+// Envoy under Istio's agent, it opens one stream per secret. The server
+// identifies the workload through the socket, and renews certificates without a
+// request.
 type sdsSource struct {
 	socketPath string
 	node       *corev3.Node
@@ -40,7 +41,7 @@ const secretTypeURL = "type.googleapis.com/envoy.extensions.transport_sockets.tl
 
 func (s *sdsSource) String() string { return "SDS server at " + s.socketPath }
 
-// Run implements [Source]. It keeps retrying while the SDS server is
+// Run implements [CertificateSource]. It keeps retrying while the SDS server is
 // unreachable or has not registered this workload.
 func (s *sdsSource) Run(ctx context.Context, store *SecretStore) error {
 	conn, err := grpc.NewClient("unix:"+s.socketPath,

@@ -25,7 +25,7 @@ const (
 // dumps, as in Envoy.
 var redactedBytes = []byte("[redacted]")
 
-// A secret is one immutable version of a named secret.
+// A secretVersion is one immutable version of a named secret.
 type secretVersion struct {
 	SecretStatus
 	// certDigest is a hash of the certificates. It distinguishes versions whose
@@ -34,9 +34,10 @@ type secretVersion struct {
 
 	certificate *tls.Certificate // nil for a validation context
 
-	validationContext  *tlsv3.CertificateValidationContext // nil for a certificate
-	unparsableRoots    []string                            // roots that could not be parsed
-	rootsByTrustDomain trustDomainRoots                    // nil if all anchors apply to all domains
+	validationContext *tlsv3.CertificateValidationContext // nil for a certificate
+	unparsableRoots   []string                            // roots that could not be parsed
+	// nil if all anchors apply to all domains.
+	rootsByTrustDomain trustDomainRoots
 }
 
 // newSecret parses and validates an Envoy tls.v3.Secret message. Files that the

@@ -35,8 +35,8 @@ type StoreOptions struct {
 	Now func() time.Time
 }
 
-// A Store holds secrets by SDS name. There are three kinds of name:
-//   - "default" and "ROOTCA" are set by a [Source].
+// A SecretStore holds secrets by SDS name. There are three kinds of name:
+//   - "default" and "ROOTCA" are set by a [CertificateSource].
 //   - "file-cert:<cert>~<key>", "file-root:<ca>" and "file-root:system" are
 //     read from files by the Store.
 //   - Other names, such as "kubernetes://...", are pushed over xDS.
@@ -57,8 +57,8 @@ type SecretStore struct {
 	rootCertSources rootCertSources
 }
 
-// A secretEntry holds the current version of one named secret. It lives as long
-// as its [Store], so TLS contexts can keep a pointer to it.
+// A currentSecretHolder holds the current version of one named secret. It lives
+// as long as its [Store], so TLS contexts can keep a pointer to it.
 type currentSecretHolder struct {
 	name                 string
 	current              atomic.Pointer[secretVersion]
@@ -109,9 +109,10 @@ func (s *SecretStore) getOrCreateEntryLocked(name string) *currentSecretHolder {
 	return e
 }
 
-// RequireSecret marks the named secret as required. The store then loads and
-// watches a file-based secret, and [Store.Secrets] lists the secret even before
-// it arrives. Compiling a TLS context marks all of its secrets as required.
+// MarkSecretRequired marks the named secret as required. The store then loads
+// and watches a file-based secret, and [Store.Secrets] lists the secret even
+// before it arrives. Compiling a TLS context marks all of its secrets as
+// required.
 func (s *SecretStore) MarkSecretRequired(name string) { s.getOrCreateEntry(name, true) }
 
 func (e *currentSecretHolder) load() (*secretVersion, error) {

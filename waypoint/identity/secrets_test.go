@@ -97,8 +97,10 @@ func TestSecretChangeDetection(t *testing.T) {
 	}
 }
 
-// TestXDSRemovesOnlyXDSSecrets verifies that xDS can remove only xDS secrets,
-// and that a secret is listed only while it is present or required.
+// TestXDSRemovesOnlyXDSSecrets verifies that a removal sent over xDS affects
+// only secrets that are delivered by xDS, and not the workload certificate. It
+// also verifies that the store lists a secret only while it has a value or some
+// configuration needs it.
 func TestXDSRemovesOnlyXDSSecrets(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	var log logBuffer

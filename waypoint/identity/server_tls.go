@@ -92,23 +92,27 @@ func (c *ServerContext) checkClientHello(hello *tls.ClientHelloInfo) error {
 	return nil
 }
 
-// VerifySettings identifies the TLS settings and the trust bundle of a
-// [ServerContext]. Contexts with equal values accept the same clients.
+// ClientVerificationSettings is a comparable value that represents how a
+// [ServerContext] currently verifies clients, including its TLS settings and
+// trust bundle. If two values are equal, they accept the same client
+// certificates.
 type ClientVerificationSettings struct {
 	serverTLSContext   *ServerContext
 	clientCertVerifier *peerVerifier
 }
 
-// VerifySettings returns the settings that c currently uses to verify clients.
+// ClientVerificationSettings returns the settings that c currently uses to
+// verify clients.
 func (c *ServerContext) ClientVerificationSettings() ClientVerificationSettings {
 	v, _ := c.peerVerifierSource.currentVerifier() // v is nil without a trust bundle
 	return ClientVerificationSettings{c, v}
 }
 
-// ReverifyOpenConnection checks an open connection, whose TLS state is cs,
-// against the current settings and trust bundle of c. It returns an error if c
-// would now reject that client. Certificate validity is checked as of the given
-// handshake time, because a connection may outlive its certificate.
+// ReverifyOpenConnection checks whether the client of an established TLS
+// connection would still be accepted under the current settings and trust
+// bundle. It returns an error if not. The argument cs is the connection's TLS
+// state. Certificate expiry is checked at the time given by handshake, because
+// a connection may stay open after its certificate expires.
 func (c *ServerContext) ReverifyOpenConnection(cs tls.ConnectionState, handshake time.Time) error {
 	switch {
 	case c.requireSNI && cs.ServerName == "":

@@ -169,8 +169,8 @@ func findSecretStatus(s *SecretStore, name string) SecretStatus {
 	return SecretStatus{}
 }
 
-// wantRoots checks that the named secret trusts exactly the CAs with the common
-// names in want.
+// checkTrustedRootNames checks that the named secret trusts exactly the CAs
+// with the common names in want.
 func checkTrustedRootNames(t testing.TB, s *SecretStore, name string, want ...string) {
 	t.Helper()
 	var got []string

@@ -17,8 +17,8 @@ type ContextCache struct {
 	serverContexts tlsContextsByKey[*ServerContext]
 }
 
-// Client returns the compiled form of the upstream TLS context m, compiling it
-// if key is not cached.
+// GetOrCompileClientContext returns the compiled form of the upstream TLS
+// context m, compiling it if key is not cached.
 func (c *ContextCache) GetOrCompileClientContext(key string, m *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
 	return c.clientContexts.getOrCompile(key, func() (*ClientContext, error) { return c.SecretStore.ClientTLS(m) })
 }
@@ -63,11 +63,12 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 	}
 }
 
-// contextIdleTimeout is how long an unused context stays in the cache.
-// Compiling a context again takes less time than a handshake.
+// contextIdleTimeout is how long a compiled TLS configuration stays in the
+// cache after its last use. Evicting one is cheap, because compiling it again
+// takes less time than a TLS handshake.
 const contextIdleTimeout = time.Hour
 
-// A compiledContextCache holds compiled TLS contexts of one type, by key.
+// A tlsContextsByKey holds compiled TLS contexts of one type, by key.
 type tlsContextsByKey[C any] struct {
 	mu      sync.Mutex
 	entries map[string]*cachedTLSContext[C]

@@ -193,9 +193,9 @@ func TestClientContextVerifiesServer(t *testing.T) {
 	}
 }
 
-// TestServerContextVerifiesClient verifies which completed handshakes the HBONE
-// port accepts if its context has no SAN matchers and offers a second ALPN
-// protocol.
+// TestServerContextVerifiesClient verifies which clients the HBONE port accepts
+// after a TLS handshake. The port's TLS configuration has no SAN matchers, and
+// offers the ALPN protocol http/1.1 in addition to h2.
 func TestServerContextVerifiesClient(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	compile := func(s *SecretStore, alpn string) (*ServerContext, error) {

@@ -11,16 +11,15 @@ import (
 	"strings"
 )
 
-// trustBundleInputs holds the inputs from which the trust bundle ROOTCA is
-// built.
+// rootCertSources holds the inputs from which the trust bundle ROOTCA is built.
 type rootCertSources struct {
-	// issuerRootsPEM holds the issuer's roots, or the roots of all trust
+	// caRootCertsPEM holds the issuer's roots, or the roots of all trust
 	// domains, in PEM form.
 	caRootCertsPEM     string
 	meshConfigRootsPEM []string // roots added by the mesh configuration
 	crl                []byte
 	domainRoots        trustDomainRoots // nil if all anchors apply to all domains
-	// trustDomainNamesAndRoots holds the name and the roots of each trust
+	// trustDomainVersionHashInput holds the name and the roots of each trust
 	// domain. It is hashed into the bundle's version, to distinguish bundles
 	// that assign the same roots to different domains.
 	trustDomainVersionHashInput [][]byte
@@ -83,11 +82,13 @@ func (s *SecretStore) SetTrustDomains(roots map[string][]byte) error {
 	})
 }
 
-// SetExtraTrustAnchors replaces the root certificates that the mesh
-// configuration adds to the trust bundle (ProxyConfig.caCertificatesPem). It
-// validates them immediately. Otherwise an invalid root would be noticed only
-// when the workload CA's roots arrive, and would cause that update to be
-// rejected.
+// SetExtraTrustAnchors sets the additional root certificates that the proxy
+// trusts, from ProxyConfig.caCertificatesPem. They replace those of any earlier
+// call.
+//
+// It returns an error immediately if a certificate is invalid. Otherwise the
+// error would surface only when the CA sends its own roots, and would make that
+// unrelated update fail.
 func (s *SecretStore) SetExtraTrustAnchors(pems []string) error {
 	for i, p := range pems {
 		if _, _, err := parseRoots([]byte(p)); err != nil {

@@ -27,10 +27,11 @@ func checkSupportedFields(m proto.Message) error {
 	return errors.Join(errs...)
 }
 
-// tlsProtoNamePrefix is the name prefix of the protobuf messages that
-// checkSupportedFields descends into. A field of such a message is rejected if
-// fields.txt does not list it, because an unknown field in a TLS context may be
-// a restriction that must not be ignored.
+// tlsProtoNamePrefix is the protobuf package of Envoy's TLS configuration
+// messages. checkSupportedFields inspects all nested messages from this
+// package, and rejects any field that is not in fields.txt, the table of
+// supported xDS fields. An unknown TLS field cannot be ignored, because it may
+// be a security restriction.
 const tlsProtoNamePrefix = "envoy.extensions.transport_sockets.tls."
 
 func unsupportedFieldErrors(m protoreflect.Message, prefix string) (errs []error) {

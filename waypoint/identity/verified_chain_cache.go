@@ -32,8 +32,8 @@ type verifiedChainCache struct {
 // waypoint in a day.
 const maxCachedChains = 4096
 
-// A chainKey is the hash of a certificate chain and the extended key usage that
-// it was verified for.
+// A certChainCacheKey is the hash of a certificate chain and the extended key
+// usage that it was verified for.
 type certChainCacheKey [sha256.Size]byte
 
 func newChainKey(chain []*x509.Certificate, usage x509.ExtKeyUsage) (k certChainCacheKey) {

@@ -10,20 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// releaseBinaryPages asks the kernel to drop the resident pages of the running
-// executable. Startup touches most of them once, for package initializers,
-// protobuf descriptors and configuration decoders. They then count as resident
-// until there is memory pressure, although few are read again. Releasing them
-// reduces their size from 30 MB to 5 MB.
+// dropResidentExecutablePages reduces resident memory by telling the kernel to
+// drop the mapped pages of the proxy's own executable. Their resident size
+// falls from 30 MB to 5 MB. Most of these pages are used only at startup, by
+// package initializers, protobuf descriptors and configuration decoders. The
+// kernel would otherwise keep them until memory is scarce.
 //
-// Pages that are needed again are reloaded from the page cache, at 64 KiB and
-// about a microsecond per fault. At worst, this causes a few hundred faults
-// once.
+// A page that is needed again is reloaded from the page cache. Each page fault
+// loads 64 KiB in about a microsecond, and there are a few hundred such faults
+// at most.
 //
-// Only read-only mappings without anonymous pages (Anonymous in smaps) are
-// released, because their contents are in the file. In a position-independent
-// binary, a read-only mapping may contain relocations that were written
-// earlier, and dropping those pages would crash the process.
+// Only read-only mappings with no anonymous pages in /proc/self/smaps are
+// dropped, because only those can be reloaded from the file. In a
+// position-independent binary, other read-only mappings hold applied
+// relocations, and dropping them would crash the process.
 func dropResidentExecutablePages() error {
 	exe, err := os.Readlink("/proc/self/exe")
 	if err != nil {

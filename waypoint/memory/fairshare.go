@@ -7,15 +7,16 @@ import (
 	"time"
 )
 
-// FairShare divides memory among clients under memory pressure. It counts each
-// client's busy tunnels, and resets tunnels of the busiest client to admit work
-// from others. A client is an identity, which may have several connections.
+// FairTunnelEvictor divides memory among clients under memory pressure. It
+// counts each client's busy tunnels, and resets tunnels of the busiest client
+// to admit work from others. A client is an identity, which may have several
+// connections.
 type FairTunnelEvictor struct {
 	EvictedTunnels atomic.Uint64 // tunnels reset to free memory
 
 	listConnections func() []HBONEConnection
 
-	// connsOverFairShare holds the connections that may not evict other
+	// connsBarredFromEvicting holds the connections that may not evict other
 	// tunnels, with the time of the count. Their requests are rejected without
 	// taking mu, so that a thousand of them do not contend for it. Each count
 	// creates a new map, which is never modified.
@@ -27,7 +28,7 @@ type FairTunnelEvictor struct {
 	loadByClient     map[string]*clientTunnelCounts
 }
 
-// A Connection is an HBONE connection that a client has opened.
+// A HBONEConnection is an HBONE connection that a client has opened.
 type HBONEConnection struct {
 	ClientIdentity string // the client's identity
 	RemoteAddr     netip.AddrPort
@@ -41,7 +42,8 @@ type HBONEConnection struct {
 	}
 }
 
-// connLoad holds the number of busy and stalled tunnels on one connection.
+// connTunnelCounts holds the number of busy and stalled tunnels on one
+// connection.
 type connTunnelCounts struct {
 	HBONEConnection
 	client                      *clientTunnelCounts
@@ -59,13 +61,16 @@ func NewFairShare(connections func() []HBONEConnection) *FairTunnelEvictor {
 	return &FairTunnelEvictor{listConnections: connections}
 }
 
-// tunnelRecountInterval is how long a count of each client's busy tunnels is
-// reused. A tunnel is also considered stalled if its client has read nothing
-// for this long.
+// busyTunnelCountInterval is the minimum time between two counts of each
+// client's non-idle tunnels, which load shedding uses to choose a tunnel to
+// reset. A tunnel whose client has read nothing between two counts is
+// considered stalled.
 const busyTunnelCountInterval = 250 * time.Millisecond
 
-// recountTunnelsLocked counts the busy tunnels of all connections and clients,
-// and rebuilds s.connsOverFairShare. The caller must hold s.mu.
+// recountTunnelsLocked counts the non-idle tunnels of each connection and each
+// client identity. It also updates s.connsOverFairShare, the set of connections
+// that already have too many tunnels to be given memory at another connection's
+// expense. The caller must hold s.mu.
 func (s *FairTunnelEvictor) recountTunnelsLocked() {
 	s.loadByConn, s.loadByClient = map[netip.AddrPort]*connTunnelCounts{}, map[string]*clientTunnelCounts{}
 	for _, c := range s.listConnections() {
@@ -116,12 +121,16 @@ func (s *FairTunnelEvictor) addStreamLocked(addr netip.AddrPort) {
 	l.client.busyTunnelCount++
 }
 
-// isBelowFairShareLocked reports whether the connection from requesterAddr,
-// which needs memory, may evict a tunnel from the connection victim of the
-// busiest client. That is allowed if the requesting client has fewer than half
-// as many busy tunnels as the busiest client. If both connections belong to the
-// same client, their own tunnel counts are compared instead. The caller must
-// hold s.mu.
+// isBelowFairShareLocked reports whether the connection from requesterAddr has
+// few enough tunnels that another connection should lose a tunnel to free
+// memory for it. The argument busiest is the client with the most non-idle
+// tunnels, and victim is that client's connection from which a tunnel would be
+// reset.
+//
+// The result is true if the requesting client has fewer than half as many
+// non-idle tunnels as busiest. If the requester is itself the client busiest,
+// the tunnel counts of the two connections are compared instead. The caller
+// must hold s.mu.
 func (s *FairTunnelEvictor) isBelowFairShareLocked(requesterAddr netip.AddrPort, busiest *clientTunnelCounts, victim *connTunnelCounts) bool {
 	mine, theirs := 0, victim.busyStreams
 	if l := s.loadByConn[requesterAddr]; l != nil { // otherwise it has just connected
@@ -132,13 +141,14 @@ func (s *FairTunnelEvictor) isBelowFairShareLocked(requesterAddr netip.AddrPort,
 	return 2*mine < theirs
 }
 
-// EvictTunnelFor resets a tunnel of the busiest client to free memory for a new
-// request or session on the connection from requesterAddr. It reports whether
-// it reset a tunnel.
+// EvictTunnelFor tries to free memory for a new request or TCP session on the
+// connection from requesterAddr. It does so by resetting one tunnel of the
+// client that has the most non-idle tunnels. It reports whether it reset a
+// tunnel.
 //
-// It prefers a tunnel whose client has stopped reading. If the busiest client
-// has no such tunnel, it evicts one only if that client or connection has more
-// than twice as many busy tunnels as the requester.
+// It prefers a tunnel whose client has stopped reading. Any other tunnel is
+// reset only if its client or connection has more than twice as many non-idle
+// tunnels as the requester.
 func (s *FairTunnelEvictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
@@ -170,8 +180,8 @@ func (s *FairTunnelEvictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 	}
 }
 
-// shedTunnels resets up to n tunnels, each from the client that is busiest at
-// that point.
+// shedTunnels resets up to n tunnels to free memory. Each time, it picks the
+// client that currently has the most non-idle tunnels.
 func (s *FairTunnelEvictor) shedTunnels(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -211,8 +221,10 @@ func (s *FairTunnelEvictor) busiestClientLocked() (busiest *clientTunnelCounts, 
 	return busiest, victim
 }
 
-// evictTunnelLocked resets one tunnel of the given connection. It returns false
-// if the connection no longer has a busy tunnel. The caller must hold s.mu.
+// evictTunnelLocked resets one non-idle tunnel of the given connection to free
+// memory, and updates the tunnel counts. It returns false if all of the
+// connection's tunnels have closed or become idle since they were counted. The
+// caller must hold s.mu.
 func (s *FairTunnelEvictor) evictTunnelLocked(victim *connTunnelCounts) bool {
 	if !victim.TunnelShedder.ShedStream() {
 		victim.client.busyTunnelCount -= victim.busyStreams

@@ -40,8 +40,8 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	}
 }
 
-// waitWithDeepStack calls the given function while the goroutine uses about kib
-// KiB of stack.
+// callWithLargeStack calls the given function while the goroutine uses about
+// kib KiB of stack.
 func callWithLargeStack(kib int, wait func()) byte {
 	var frame [1 << 10]byte
 	if frame[kib] = 1; kib > 0 {

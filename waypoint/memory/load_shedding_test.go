@@ -2,8 +2,10 @@ package memory
 
 import "testing"
 
-// TestSheddingWithoutWorkKinds verifies that a Monitor handles an exceeded
-// memory limit even before [Monitor.AddWorkKind] has been called.
+// TestMonitorHandlesExceededLimitBeforeAnyLimiterIsAdded verifies that a
+// Monitor does not start load shedding if memory is over the limit before any
+// type of traffic, such as HTTP requests or TCP sessions, has been registered
+// with it.
 func TestMonitorHandlesExceededLimitBeforeAnyLimiterIsAdded(t *testing.T) {
 	m := NewMonitor(Options{LimitBytes: 1, TunnelEvictor: NewFairShare(func() []HBONEConnection { return nil })})
 	m.mu.Lock()

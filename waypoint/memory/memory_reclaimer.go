@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// A Reclaimer runs the garbage collector and returns memory to the operating
-// system after a lot of it has become free: when a large configuration has been
-// compiled, or when many tunnels have gone idle or been closed. An idle Go
-// process would otherwise collect only every two minutes, and keep decoded
-// protobufs and goroutine stacks until then. The Reclaimer also releases the
-// executable's pages; see releaseBinaryPages.
+// A FreeMemoryReleaser runs the garbage collector and returns memory to the
+// operating system after a lot of it has become free: when a large
+// configuration has been compiled, or when many tunnels have gone idle or been
+// closed. An idle Go process would otherwise collect only every two minutes,
+// and keep decoded protobufs and goroutine stacks until then. The Reclaimer
+// also releases the executable's pages; see releaseBinaryPages.
 type FreeMemoryReleaser struct {
 	Log *slog.Logger
 
@@ -55,9 +55,10 @@ const (
 	postUpdateGCDelay = 200 * time.Millisecond
 )
 
-// RecordIdleOrClosedTunnels records that n tunnels have closed, or have
-// released their goroutines because they are idle. After enough such tunnels,
-// it schedules the return of free memory to the operating system.
+// NotifyTunnelsIdleOrClosed notes that n more tunnels have freed most of their
+// memory, because they closed or became idle. When the total reaches
+// idleTunnelsBeforeMemoryRelease, it schedules a return of free memory to the
+// operating system.
 func (g *FreeMemoryReleaser) NotifyTunnelsIdleOrClosed(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -66,11 +67,13 @@ func (g *FreeMemoryReleaser) NotifyTunnelsIdleOrClosed(n int) {
 	}
 }
 
-// RecordConfigLoad records that a configuration became active, with its compile
-// time and the size of the received resources in bytes. A large or slow update
-// schedules a garbage collection. After the first configuration, free memory is
-// always returned to the operating system, because the process has just
-// started.
+// NotifyConfigApplied notes that a new xDS configuration is active, so that the
+// garbage from compiling it can be freed. The argument bytes is the size of the
+// received resources.
+//
+// After the first configuration, it schedules a return of free memory to the
+// operating system. After a later one, it schedules a garbage collection only
+// if the update was large or slow to compile.
 func (g *FreeMemoryReleaser) NotifyConfigApplied(compileTime time.Duration, bytes int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -82,11 +85,13 @@ func (g *FreeMemoryReleaser) NotifyConfigApplied(compileTime time.Duration, byte
 	}
 }
 
-// scheduleGCLocked schedules a garbage collection shortly after a large or slow
-// configuration update, so that it does not run during the next update. Memory
-// is returned to the operating system only if no other such update follows
-// within maxReleaseDelay, because that update would have to allocate it again.
-// The caller must hold g.mu.
+// scheduleGCLocked schedules a garbage collection for shortly after a large or
+// slow configuration update. Collecting then avoids a collection in the middle
+// of the next update.
+//
+// The freed memory is returned to the operating system only if no other large
+// update arrives within maxReleaseDelay. Another update would just have to
+// allocate it again. The caller must hold g.mu.
 func (g *FreeMemoryReleaser) scheduleGCLocked() {
 	if !g.gcScheduled {
 		g.gcScheduled = true
@@ -108,7 +113,7 @@ func (g *FreeMemoryReleaser) scheduleGCLocked() {
 	})
 }
 
-// scheduleReleaseLocked arranges for free memory to be returned to the
+// scheduleFreeOSMemoryLocked arranges for free memory to be returned to the
 // operating system soon. The caller must hold g.mu.
 func (g *FreeMemoryReleaser) scheduleFreeOSMemoryLocked() {
 	if g.releaseScheduled {

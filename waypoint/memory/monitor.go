@@ -13,8 +13,8 @@
 //
 // When no headroom is left, the Monitor first forces a garbage collection. If
 // that does not help, [FairShare] resets a tunnel of the busiest client, or the
-// new work is rejected. A [Reclaimer] returns memory to the operating system
-// after startup and when many tunnels have gone idle.
+// new work is rejected. A [FreeMemoryReleaser] returns memory to the operating
+// system after startup and when many tunnels have gone idle.
 package memory
 
 import (
@@ -39,12 +39,13 @@ type Options struct {
 	// exceeds upTo. If usual is true, it need not be called when the total
 	// falls either.
 	OnInFlightCountChange func(work int64) (upTo int64, usual bool)
-	// FairShare resets tunnels of the busiest clients when memory is exhausted.
-	// If it is nil, no tunnels are reset.
+	// TunnelEvictor resets tunnels of the busiest clients when memory is
+	// exhausted. If it is nil, no tunnels are reset.
 	TunnelEvictor *FairTunnelEvictor
 }
 
-// Limit returns the Go runtime's memory limit in bytes, or 0 if none is set.
+// RuntimeLimitBytes returns the Go runtime's memory limit in bytes, or 0 if
+// none is set.
 func RuntimeLimitBytes() int64 {
 	// Go represents "no limit" as a value larger than any machine's memory.
 	const more = 1 << 50
@@ -70,7 +71,7 @@ type Monitor struct {
 	inFlightCountReportScheduled bool // OnInFlightCountChange will be called again soon
 
 	gcMemoryLimitBytes atomic.Int64 // the garbage collector's memory limit
-	gcLimitMu          sync.Mutex   // held while gcLimit is applied
+	gcLimitMu          sync.Mutex   // held while gcMemoryLimitBytes is applied
 	closed             atomic.Bool
 }
 
@@ -90,24 +91,24 @@ const (
 	bytesPerGuaranteedRequest = 96 << 10
 )
 
-// A WorkKind controls the admission of one kind of work, such as HTTP requests
-// or TCP sessions. A nil *WorkKind admits everything.
+// An AdmissionLimiter controls the admission of one kind of work, such as HTTP
+// requests or TCP sessions. A nil *AdmissionLimiter admits everything.
 type AdmissionLimiter struct {
 	memoryMonitor               *Monitor
 	inFlightCount               *atomic.Int64
 	maxBytesPerRequestOrSession int64
 	// olderInFlightSample and newerInFlightSample are values of inFlight taken
-	// at least memoryRampUpTime apart. sampledAt is the time of
-	// newerInFlightSample.
+	// at least timeToReachPeakRequestMemory apart. inFlightCountSampledAt is
+	// the time of newerInFlightSample.
 	olderInFlightSample, newerInFlightSample int64
 	inFlightCountSampledAt                   time.Time
 	maxInFlightThatFitsInMemory              atomic.Int64 // the most that fits in memory
-	// remeasureAtInFlightCount is the in-flight count, halfway to maxInFlight,
-	// at which memory is measured again. It is guarded by the Monitor's lock.
+	// inFlightCountForNextMemoryCheck is the in-flight count, halfway to
+	// maxInFlightThatFitsInMemory, at which memory is measured again. It is
+	// guarded by the Monitor's lock.
 	inFlightCountForNextMemoryCheck int64
-	// maxInFlightWithoutMeasuring is the in-flight count up to which work is
-	// admitted without measuring memory or calling
-	// Options.OnInFlightCountChange.
+	// fastPathInFlightLimit is the in-flight count up to which work is admitted
+	// without measuring memory or calling Options.OnInFlightCountChange.
 	fastPathInFlightLimit atomic.Int64
 }
 
@@ -137,9 +138,9 @@ func (m *Monitor) SetLimit(limit int64) {
 	m.measureMemoryLocked()
 }
 
-// AddWorkKind registers a kind of work, such as HTTP requests or TCP sessions,
-// that the Monitor rejects when memory is low. The first argument is the
-// maximum memory use of one request or session, in bytes. The second is the
+// NewAdmissionLimiter registers a kind of work, such as HTTP requests or TCP
+// sessions, that the Monitor rejects when memory is low. The first argument is
+// the maximum memory use of one request or session, in bytes. The second is the
 // number currently in flight, which the caller maintains.
 func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *AdmissionLimiter {
 	k := &AdmissionLimiter{
@@ -153,8 +154,8 @@ func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *Admis
 	return k
 }
 
-// MeasureAfterEachGC makes the Monitor measure memory after each garbage
-// collection, until Close is called.
+// StartMeasuringMemoryAfterGC makes the Monitor measure memory after each
+// garbage collection, until Close is called.
 func (m *Monitor) StartMeasuringMemoryAfterGC() {
 	if m.closed.Load() {
 		return
@@ -168,13 +169,14 @@ func (m *Monitor) StartMeasuringMemoryAfterGC() {
 	}, m)
 }
 
-// Close stops the measurements started by [Monitor.MeasureAfterEachGC], as of
-// the next garbage collection.
+// Close stops the measurements started by
+// [Monitor.StartMeasuringMemoryAfterGC], as of the next garbage collection.
 func (m *Monitor) Close() { m.closed.Store(true) }
 
-// measureMemoryLocked reads the amount of live memory and recomputes how many
-// requests or sessions of each [WorkKind] fit in memory. It starts resetting
-// tunnels if too much memory is in use. The caller must hold m.mu.
+// measureMemoryLocked measures the process's live memory. It then recomputes
+// the maximum number of in-flight requests or sessions for each registered type
+// of traffic ([AdmissionLimiter]). If too much memory is in use, it starts to
+// reset tunnels. The caller must hold m.mu.
 func (m *Monitor) measureMemoryLocked() {
 	if m.opts.LimitBytes > 0 {
 		metrics.Read(m.runtimeMetrics)
@@ -202,23 +204,25 @@ func (m *Monitor) measureMemoryLocked() {
 	m.reportInFlightCountLocked()
 }
 
-// minSpareRequestsToRemeasure decides whether memory is also measured between
-// garbage collections. If memory has space for at least this many more requests
-// or sessions, the Monitor measures again once half of that space is used. The
-// extra measurement is needed because goroutine stacks grow without triggering
-// a garbage collection. The stacks of 2,000 new tunnels use a third of a small
+// minHeadroomForExtraMemoryCheck is the amount of spare capacity, in requests
+// or sessions, below which the Monitor measures memory only after garbage
+// collections. With more spare capacity, it also measures when half of that
+// capacity has been used.
+//
+// The extra measurement catches goroutine stacks, which grow without triggering
+// a garbage collection. The stacks of 2,000 new tunnels take a third of a small
 // pod's memory.
 const minHeadroomForExtraMemoryCheck = 64
 
-// memoryRampUpTime is how long a new request or session may take to reach its
-// full memory use. During that time, the Monitor assumes the worst case and
-// adds the maximum memory use of that request or session to the measured live
-// memory.
+// timeToReachPeakRequestMemory is how long after its start a request or session
+// may still be allocating memory. A measurement would underestimate such recent
+// work. For each request or session younger than this, the Monitor therefore
+// adds its worst-case size to the measured memory.
 const timeToReachPeakRequestMemory = time.Second
 
-// recentlyStartedCount estimates how many of the given number of in-flight
-// requests or sessions are too new to have reached their full memory use. The
-// caller must hold the Monitor's lock.
+// estimateNewlyStartedRequests estimates how many of the given number of
+// in-flight requests or sessions are too new to have reached their full memory
+// use. The caller must hold the Monitor's lock.
 func (k *AdmissionLimiter) estimateNewlyStartedRequests(inFlight int64) int64 {
 	if now := time.Now(); now.Sub(k.inFlightCountSampledAt) >= timeToReachPeakRequestMemory {
 		k.olderInFlightSample, k.newerInFlightSample, k.inFlightCountSampledAt = k.newerInFlightSample, inFlight, now
@@ -265,15 +269,17 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	}()
 }
 
-// inFlightRecheckInterval is how often the Monitor repeats its call of
-// Options.OnInFlightCountChange after that callback has requested updates on a
-// falling number of in-flight requests and sessions.
+// inFlightCountReportInterval is the polling interval for the callback
+// Options.OnInFlightCountChange. The Monitor normally calls the callback only
+// when the number of in-flight requests and sessions rises. While the callback
+// returns false, the Monitor also calls it at this interval, so that the
+// callback notices when the number drops.
 const inFlightCountReportInterval = time.Second
 
-// reportInFlightCountLocked passes the total number of in-flight requests and
-// sessions to Options.OnInFlightCountChange. For each [WorkKind], it also
-// updates the count up to which work is admitted without measuring memory. The
-// caller must hold m.mu.
+// reportInFlightCountLocked calls Options.OnInFlightCountChange with the total
+// number of in-flight requests and sessions. It then updates the admission
+// threshold for each type of traffic. Below that in-flight count, a new request
+// or session is admitted without further checks. The caller must hold m.mu.
 func (m *Monitor) reportInFlightCountLocked() {
 	work := int64(0)
 	for _, k := range m.admissionLimiters {
@@ -295,22 +301,26 @@ func (m *Monitor) reportInFlightCountLocked() {
 	}
 }
 
-// Admit reports whether there is enough memory for a request or session that
-// has just started. n is the number of this kind in flight, including the new
-// one. The address is the remote address of the connection that it arrived on.
+// AdmitIfMemoryAvailable reports whether there is enough memory for a request
+// or session that has just started. n is the number of this kind in flight,
+// including the new one. The address is the remote address of the connection
+// that it arrived on.
 func (k *AdmissionLimiter) AdmitIfMemoryAvailable(n int64, client netip.AddrPort) bool {
 	return k == nil || n <= k.fastPathInFlightLimit.Load() || k.admitAfterCheckingMemory(client)
 }
 
-// forcedGCDelayFactor sets the minimum time between forced garbage collections,
-// as a multiple of the duration of the last one.
+// forcedGCIntervalToDurationRatio sets the minimum time between forced garbage
+// collections, as a multiple of the duration of the last one.
 const forcedGCIntervalToDurationRatio = 20
 
-// admitSlowPath reports whether there is enough memory for a new request or
-// session, when the in-flight count alone is not conclusive. If memory is
-// exhausted, one caller forces a garbage collection. Concurrent callers do not
-// wait for that collection, because waiting requests would use more memory than
-// it frees.
+// admitAfterCheckingMemory reports whether there is enough memory to admit a
+// new request or session from the given client. It is called when the in-flight
+// count is above the threshold for admission without checks.
+//
+// If memory is exhausted, it forces a garbage collection, and then tries to
+// reset another client's tunnel. Only one caller runs the collection.
+// Concurrent callers do not wait for it, because the waiting requests would use
+// more memory than it frees.
 func (k *AdmissionLimiter) admitAfterCheckingMemory(client netip.AddrPort) bool {
 	m := k.memoryMonitor
 	if k.inFlightCountFitsInMemory() {
@@ -327,8 +337,9 @@ func (k *AdmissionLimiter) admitAfterCheckingMemory(client netip.AddrPort) bool 
 	return m.tryForceGC() && k.inFlightCountFitsInMemory() || m.opts.TunnelEvictor != nil && m.opts.TunnelEvictor.EvictTunnelFor(client)
 }
 
-// fitsInMemory reports whether the number of in-flight requests or sessions of
-// this kind is within the maximum that fits in memory.
+// inFlightCountFitsInMemory reports whether the number of in-flight requests or
+// sessions that k counts is at most the limit computed from the last memory
+// measurement.
 func (k *AdmissionLimiter) inFlightCountFitsInMemory() bool {
 	return k.inFlightCount.Load() <= k.maxInFlightThatFitsInMemory.Load()
 }

@@ -21,10 +21,10 @@ func (t *fakeTunnels) ShedStream() bool {
 
 var testClientAddr = netip.MustParseAddrPort("10.0.0.1:1234")
 
-// TestAdmissionFollowsMemoryLimit verifies that new requests are admitted while
-// they fit in memory, and that a minimum number is always admitted. Beyond
-// that, a request is admitted only if another client's tunnel is reset to free
-// memory.
+// TestAdmissionFollowsMemoryLimit verifies when the Monitor admits a new
+// request. A minimum number of requests is always admitted. More are admitted
+// while their estimated memory fits under the limit. After that, a request is
+// admitted only if another client's tunnel can be reset to free memory.
 func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	const limit = 512 << 20

@@ -7,9 +7,10 @@ import (
 	"testing"
 )
 
-// A singleBlockReader is a fake [BlockReader] that returns all its data in one
-// zero-copy buffer. It also serves as that buffer, and counts the calls to
-// Free.
+// A singleBlockReader is a fake for testing zero-copy body reads. It implements
+// both [ZeroCopyReader] and [Block], the buffer type that a ZeroCopyReader
+// returns. A read returns the singleBlockReader itself, holding all the data.
+// It counts how often the buffer is freed.
 type singleBlockReader struct {
 	data      []byte
 	freeCount int

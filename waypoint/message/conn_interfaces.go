@@ -2,7 +2,7 @@ package message
 
 import "io"
 
-// A Conn is the byte stream underneath a codec: a tunnel, a TCP or TLS
+// A TransportConn is the byte stream underneath a codec: a tunnel, a TCP or TLS
 // connection, or one of these inside another.
 //
 // One goroutine may read while another writes. Close and Reset may be called
@@ -29,7 +29,7 @@ type TransportConn interface {
 	OnReset(f func(*ResetError))
 }
 
-// A ReadStopper is a [Conn] or [Stream] that can stop reading while it
+// A ReadStopper is a [TransportConn] or [Stream] that can stop reading while it
 // continues to write.
 type ReadStopper interface {
 	// StopReading makes pending and future Read calls fail, and discards
@@ -51,8 +51,8 @@ type Block interface {
 	Free()
 }
 
-// A BlockReader is a [Conn] or [Stream] that can return received bytes without
-// copying them.
+// A ZeroCopyReader is a [TransportConn] or [Stream] that can return received
+// bytes without copying them.
 type ZeroCopyReader interface {
 	// ReadBlock blocks like Read and returns the next received bytes, at most
 	// limit of them. If it returns a nil Block and a nil error, the caller must
@@ -61,17 +61,18 @@ type ZeroCopyReader interface {
 	ReadBlock(limit int64) (Block, error)
 }
 
-// A BlockWriter is a [Conn] or [Stream] that accepts a [Block] without copying
-// it.
+// A BlockWriter is a [TransportConn] or [Stream] that accepts a [Block] without
+// copying it.
 type BlockWriter interface {
 	// WriteBlock is like Write for the bytes of b. It takes ownership of b,
 	// even if it fails.
 	WriteBlock(b Block) error
 }
 
-// A FramedWriter is a [Conn] that can write part of a body together with its
-// framing, such as a chunk-size line and the trailing CRLF. If the connection
-// itself uses frames, everything is sent in one frame when it fits.
+// A PrefixSuffixWriter is a [TransportConn] that can write part of a body
+// together with its framing, such as a chunk-size line and the trailing CRLF.
+// If the connection itself uses frames, everything is sent in one frame when it
+// fits.
 type PrefixSuffixWriter interface {
 	// WriteFramed writes before, p and after, any of which may be empty. If b
 	// is not nil, p holds the bytes of b, and WriteFramed takes ownership of b,

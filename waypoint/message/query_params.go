@@ -11,7 +11,7 @@ import (
 // whether it is present.
 //
 // Names and values are decoded with the given function, which is
-// [IdentityDecode] or [PercentDecode]. Envoy's routes compare the raw query,
+// [NoopQueryDecoder] or [PercentDecode]. Envoy's routes compare the raw query,
 // while its filters compare the decoded query.
 func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {
 	_, query, _ := strings.Cut(h.Path, "?")
@@ -46,7 +46,7 @@ func (h *Head) DelQueryParam(name string) {
 	h.Path = out.String()
 }
 
-// IdentityDecode returns s unchanged. It is a decoder for [Head.QueryParam].
+// NoopQueryDecoder returns s unchanged. It is a decoder for [Head.QueryParam].
 func NoopQueryDecoder(s string) string { return s }
 
 // PercentDecode decodes the %XX escapes in s. As in Envoy, everything else,

@@ -21,18 +21,19 @@ type CertificateMonitor struct {
 	ProxyStartTime time.Time // when the waypoint started
 }
 
-// renewalWarningLifetimeDivisor determines when a certificate that has not been
-// renewed is first reported as a problem. That happens when its remaining
-// validity falls to its lifetime divided by this number.
+// certLifetimeDivisorForWarning sets when the proxy warns that its certificate
+// has not been renewed. The value 4 means that the warning starts when a
+// quarter of the certificate's lifetime remains.
 const certLifetimeDivisorForWarning = 4
 
-// notReadyLeadTimeBeforeExpiry is how long before its certificate expires a pod
-// reports that it is not ready. Kubernetes takes a minute to notice, because
-// Istio's waypoint template probes every 15 s and requires four failures. For a
-// short-lived certificate, a tenth of the lifetime is used instead.
+// failReadinessBeforeCertExpiry is how long before its certificate expires a
+// pod reports that it is not ready. Kubernetes takes a minute to notice,
+// because Istio's waypoint template probes every 15 s and requires four
+// failures. For a short-lived certificate, a tenth of the lifetime is used
+// instead.
 const failReadinessBeforeCertExpiry = 75 * time.Second
 
-// maxCertBackdating is how far a CA may backdate a certificate to tolerate
+// maxNotBeforeBackdating is how far a CA may backdate a certificate to tolerate
 // clock skew. istiod backdates by two minutes.
 const maxNotBeforeBackdating = 2*time.Minute + 10*time.Second
 
@@ -41,17 +42,19 @@ type validityPeriod struct{ notBefore, notAfter time.Time }
 
 func (v *validityPeriod) lifetime() time.Duration { return v.notAfter.Sub(v.notBefore) }
 
-// podNotReadyTime returns the time at which the pod stops being ready unless
-// the certificate is renewed.
+// whenReadinessStartsFailing returns the time at which the pod stops being
+// ready unless the certificate is renewed.
 func (v *validityPeriod) whenReadinessStartsFailing() time.Time {
 	return v.notAfter.Add(-min(failReadinessBeforeCertExpiry, v.lifetime()/10))
 }
 
-// currentValidity returns the validity period of the workload certificate. If
-// there is no certificate yet, it returns nil and the cause, if known. For a
-// newly issued certificate, the period starts at the time of receipt instead of
-// at NotBefore. The CA backdates NotBefore, which would make a 30-second
-// certificate look nearly expired from the start.
+// currentValidity returns the start and end of the workload certificate's
+// validity. If there is no certificate yet, it returns nil, along with the
+// reason if that is known.
+//
+// For a newly issued certificate, the start is the time when the proxy received
+// it. NotBefore is not used because the CA sets it to a time in the past, which
+// would make a fresh 30-second certificate look nearly expired.
 func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) {
 	secret := c.Store.Status(identity.WorkloadCertSecretName)
 	if secret.Warming {
@@ -77,7 +80,7 @@ func (c *CertificateMonitor) CheckExpiry() error {
 	return nil
 }
 
-// Problems implements [Source].
+// Problems implements [CheckFunc].
 func (c *CertificateMonitor) Problems() []Problem {
 	p := Problem{
 		Kind: CertificateUnavailable, TrafficImpact: ServesAll,
@@ -110,8 +113,10 @@ func (c *CertificateMonitor) Problems() []Problem {
 	return []Problem{p}
 }
 
-// handshakeFailureTTL is how long a certificate rejection is reported after its
-// last occurrence. It is long because clients without traffic rarely reconnect.
+// handshakeFailureTTL is how long a TLS handshake that failed because of a
+// certificate stays in the list of current problems, unless the failure recurs.
+// The time is long because a client with little traffic rarely tries to
+// reconnect.
 const handshakeFailureTTL = 5 * time.Minute
 
 // A HandshakeMonitor reports TLS handshakes that fail because of certificates,
@@ -125,8 +130,10 @@ type HandshakeMonitor struct {
 	proxyCertRejections  handshakeFailures // a client rejected the waypoint
 }
 
-// handshakeFailures summarizes a series of failed handshakes of one kind. The
-// series ends after handshakeFailureTTL without a failure.
+// handshakeFailures summarizes the recent TLS handshakes that failed for the
+// same kind of reason. It holds their count, the times of the first and last,
+// and the last client and error. The summary expires after handshakeFailureTTL
+// without another failure.
 type handshakeFailures struct {
 	firstAt, lastAt time.Time
 	count           int
@@ -160,7 +167,7 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	h.ProblemNotifier.Notify()
 }
 
-// Problems implements [Source].
+// Problems implements [CheckFunc].
 func (h *HandshakeMonitor) Problems() []Problem {
 	h.mu.Lock()
 	defer h.mu.Unlock()

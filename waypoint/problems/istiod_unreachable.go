@@ -11,9 +11,10 @@ import (
 // a new pod, or to accept a reconnection, before a problem is reported.
 const istiodUnreachableGracePeriod = 5 * time.Second
 
-// IstiodSource returns a [Source] that reports a problem while the given xDS
-// client cannot reach istiod. The time argument is the waypoint's start time.
-// The callback reports whether the waypoint has a configuration to serve.
+// NewIstiodReachabilityCheck returns a [CheckFunc] that reports a problem while
+// the given xDS client cannot reach istiod. The time argument is the waypoint's
+// start time. The callback reports whether the waypoint has a configuration to
+// serve.
 func NewIstiodReachabilityCheck(client *xdsclient.Client, started time.Time, serving func() bool) CheckFunc {
 	return func() []Problem {
 		st := client.Status()

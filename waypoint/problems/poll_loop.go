@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// A Notifier wakes a goroutine that has work to do, such as [List.Run]. It lets
-// that goroutine sleep instead of polling, so that an idle waypoint uses no
-// CPU.
+// A Notifier is a channel that tells a background goroutine, such as
+// [Tracker.Run], that there is new work. The goroutine can block on the channel
+// instead of polling, so an idle waypoint uses no CPU.
 type Notifier chan struct{}
 
 // NewNotifier returns a new Notifier. It is typically passed both to [New] and
-// to each [Source], which uses it to signal a new problem.
+// to each [CheckFunc], which uses it to signal a new problem.
 func NewNotifier() Notifier { return make(Notifier, 1) }
 
 // Notify wakes the goroutine that waits on b, for example because a problem may

@@ -10,9 +10,10 @@ import (
 	"time"
 )
 
-// TestRunPollsOnlyWhenNeeded verifies that List.Run does not poll for problems
-// while the waypoint is healthy. After a notification, or when a problem
-// becomes active, it polls every second until the problem is resolved.
+// TestRunPollsOnlyWhenNeeded verifies that [Tracker.Run] stays asleep while the
+// waypoint has no problems. Run must wake up when it is notified, or when a
+// predicted problem is due. It must then check every second until no problem
+// remains.
 func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var (

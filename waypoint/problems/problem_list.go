@@ -3,7 +3,7 @@
 // traffic is served in the meantime.
 //
 // Components of the waypoint act as sources that report their current problems,
-// and [List] tracks when each problem began. The list feeds the proxy's log,
+// and [Tracker] tracks when each problem began. The list feeds the proxy's log,
 // the responses to istiod, /census, /top, the admin UI, and the
 // waypoint_problems metric with its alerts. Failures of individual requests are
 // handled by package diagnosis.
@@ -18,20 +18,21 @@ import (
 	"time"
 )
 
-// A Kind is a category of problem. Its string value appears in metrics and
+// A Category is a category of problem. Its string value appears in metrics and
 // JSON.
 type Category string
 
 // The kinds of problems.
 const (
-	IstiodUnreachable      Category = "istiod_away"        // no configuration updates arrive
-	CertificateUnavailable Category = "certificate"        // missing, or expiring without renewal
-	CertificateRejected    Category = "clients_refused"    // by the waypoint or by its clients
-	ServiceDown            Category = "service_down"       // a service that filters call is down
-	PortClosed             Category = "port_closed"        // a port cannot be opened
-	ConfigFailsClosed      Category = "config_refused"     // invalid or unsupported; requests fail
-	ConfigStale            Category = "config_behind"      // invalid or unsupported; last good is used
-	ConfigPartlySupported  Category = "config_not_exactly" // applied, but not exactly as specified
+	IstiodUnreachable      Category = "istiod_away"     // no configuration updates arrive
+	CertificateUnavailable Category = "certificate"     // missing, or expiring without renewal
+	CertificateRejected    Category = "clients_refused" // by the waypoint or by its clients
+	ServiceDown            Category = "service_down"    // a service that filters call is down
+	PortClosed             Category = "port_closed"     // a port cannot be opened
+	ConfigFailsClosed      Category = "config_refused"  // invalid or unsupported; requests fail
+	// Invalid or unsupported; last good is used.
+	ConfigStale           Category = "config_behind"
+	ConfigPartlySupported Category = "config_not_exactly" // applied, but not exactly as specified
 )
 
 // AllKinds lists every [Kind].
@@ -51,7 +52,7 @@ var logMessagesByKind = map[Category]string{
 	ConfigPartlySupported:  "some configuration is not fully supported",
 }
 
-// A ServingState describes how the affected traffic is served while a problem
+// A TrafficImpact describes how the affected traffic is served while a problem
 // lasts.
 type TrafficImpact string
 
@@ -77,24 +78,26 @@ type Problem struct {
 	AffectedScope string        `json:"affects,omitempty"`
 	TrafficImpact TrafficImpact `json:"serves"`
 	// Since is the time at which the problem began. If a source leaves it zero,
-	// the [List] fills it in.
+	// the [Tracker] fills it in.
 	Since time.Time `json:"since"`
-	// BecomesProblemAt is the time at which the condition becomes a problem if
-	// it persists. It is not reported before then. The zero value means
+	// ReportAfter is the time at which the condition becomes a problem if it
+	// persists. It is not reported before then. The zero value means
 	// immediately.
 	ReportAfter time.Time `json:"-"`
 }
 
-// A Source is a function that checks one component of the waypoint and returns
-// its current problems. It also returns conditions that will become problems if
-// they persist (see [Problem.BecomesProblemAt]). When a problem begins that was
-// not announced in this way, the component must signal the [Notifier] of the
-// [List].
+// A CheckFunc is a function that checks one component of the waypoint and
+// returns its problems. It may also return future problems, such as an upcoming
+// certificate expiry, by setting [Problem.ReportAfter].
+//
+// The [Tracker] does not poll a healthy component. If a problem starts that the
+// Source has not returned as a future problem, the component must wake the List
+// through its [Notifier].
 type CheckFunc func() []Problem
 
-// A List tracks the waypoint's ongoing problems, such as an unreachable istiod,
-// by polling a set of [Source] functions. Its methods may be called from any
-// goroutine.
+// A Tracker tracks the waypoint's ongoing problems, such as an unreachable
+// istiod, by polling a set of [CheckFunc] functions. Its methods may be called
+// from any goroutine.
 type Tracker struct {
 	log      *slog.Logger
 	notifier Notifier
@@ -112,8 +115,9 @@ type problemKey struct {
 	reason, affectedScope string
 }
 
-// New returns a List that gets its problems from the given [Source] functions,
-// which it may call from any goroutine. The notifier wakes [List.Run].
+// New returns a List that gets its problems from the given [CheckFunc]
+// functions, which it may call from any goroutine. The notifier wakes
+// [Tracker.Run].
 func New(log *slog.Logger, notifier Notifier, sources ...CheckFunc) *Tracker {
 	return &Tracker{log: log, notifier: notifier, sources: sources}
 }
@@ -124,9 +128,10 @@ func (l *Tracker) Current() []Problem {
 	return all
 }
 
-// pollSources calls every [Source] and returns the active problems, oldest
-// first. It also returns the earliest time at which a reported condition will
-// become a problem, or the zero time if there is no such condition.
+// pollSources calls every [CheckFunc] and returns the current problems, oldest
+// first. A Source can also return a future problem, whose ReportAfter has not
+// been reached. The result due is the earliest such time, or the zero time if
+// there are no future problems.
 func (l *Tracker) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
 	for _, source := range l.sources {

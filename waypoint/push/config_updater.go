@@ -36,7 +36,7 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// Options holds the dependencies of an [Updater].
+// Options holds the dependencies of an [ConfigUpdater].
 type Options struct {
 	CompilerOptions config.Options
 	Secrets         *identity.SecretStore
@@ -48,16 +48,16 @@ type Options struct {
 	// port that could not be bound.
 	ActivateConfig  func(p *compiled.Config, clusters iter.Seq[string]) error
 	MemoryReclaimer *memory.FreeMemoryReleaser
-	ProblemNotifier problems.Notifier // signaled when [Updater.Problems] may have changed
+	ProblemNotifier problems.Notifier // signaled when [ConfigUpdater.Problems] may have changed
 	Log             *slog.Logger
 }
 
-// An Updater turns xDS updates from istiod into the active Config.
+// A ConfigUpdater turns xDS updates from istiod into the active Config.
 //
-// The xDS client calls [Updater.Apply], which validates, stores and compiles
-// each update, so that the response to istiod can report unsupported
-// configuration. [Updater.Run] runs in a separate goroutine. It compiles when
-// endpoints or secrets arrive, and activates the result.
+// The xDS client calls [ConfigUpdater.Apply], which validates, stores and
+// compiles each update, so that the response to istiod can report unsupported
+// configuration. [ConfigUpdater.Run] runs in a separate goroutine. It compiles
+// when endpoints or secrets arrive, and activates the result.
 type ConfigUpdater struct {
 	Options
 	XDS *xdsclient.Client // must be set before Run
@@ -149,8 +149,8 @@ func (u *ConfigUpdater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
-// acceptedResource returns the last accepted version of the named resource, or
-// the zero Resource if there is none.
+// lastAcceptedXDSResource returns the last accepted version of the named
+// resource, or the zero Resource if there is none.
 func (u *ConfigUpdater) lastAcceptedXDSResource(typeURL, name string) config.Resource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -179,9 +179,9 @@ func (u *ConfigUpdater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection
 	return rejected
 }
 
-// RecompileForFilterChange schedules a recompilation because something that a
-// filter was waiting for, such as a Wasm module, has changed. It may be called
-// from any goroutine.
+// ScheduleRecompile schedules a recompilation because something that a filter
+// was waiting for, such as a Wasm module, has changed. It may be called from
+// any goroutine.
 func (u *ConfigUpdater) ScheduleRecompile() {
 	u.mu.Lock()
 	u.pendingChanges[xdsclient.TypeExtensionConfig] = append(u.pendingChanges[xdsclient.TypeExtensionConfig], "")
@@ -218,9 +218,9 @@ func (u *ConfigUpdater) Run(ctx context.Context) error {
 	}
 }
 
-// compileLatest compiles any pending xDS changes and returns the newest Config.
-// It records the names of the recompiled clusters, so that they are updated
-// when that Config is activated.
+// compilePendingXDSChanges compiles any pending xDS changes and returns the
+// newest Config. It records the names of the recompiled clusters, so that they
+// are updated when that Config is activated.
 func (u *ConfigUpdater) compilePendingXDSChanges() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -230,8 +230,8 @@ func (u *ConfigUpdater) compilePendingXDSChanges() *compiled.Config {
 	return p
 }
 
-// nextWarmingTimeout returns a channel that fires at the next deadline of a
-// warming cluster or filter chain, which is one that is waiting for an xDS
+// nextWarmingDeadlineChan returns a channel that fires at the next deadline of
+// a warming cluster or filter chain, which is one that is waiting for an xDS
 // resource. It returns nil if nothing is warming.
 func (u *ConfigUpdater) nextWarmingDeadlineChan() <-chan time.Time {
 	u.mu.Lock()
@@ -289,10 +289,12 @@ func (u *ConfigUpdater) updateSubscriptions() {
 	u.XDS.SetNames(xdsclient.TypeSecret, ads...)
 }
 
-// setSubscription subscribes to the xDS resources of type typeURL with the
-// given sorted names, and discards the stored copies of all others. istiod does
-// not report the deletion of a resource without a subscription, so a stale copy
-// would take effect if its name were used again.
+// setSubscription sets the names of the xDS resources of type typeURL that the
+// proxy subscribes to. The names must be sorted.
+//
+// It also deletes the stored resources of that type with any other name. istiod
+// no longer sends updates or removals for those, so an outdated copy could take
+// effect if its name were used again.
 func (u *ConfigUpdater) setSubscription(typeURL string, names []string) {
 	u.XDS.SetNames(typeURL, names...)
 	maps.DeleteFunc(u.resources.ByType(typeURL, false), func(name string, _ config.Resource) bool {

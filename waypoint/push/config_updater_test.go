@@ -162,8 +162,11 @@ func TestRecreatedClusterWaitsForNewEndpoints(t *testing.T) {
 	})
 }
 
-// TestEmptyConfigIsAppliedAfterDelay verifies that Run reports a delayed empty
-// configuration to istiod, and applies it without a further push.
+// TestEmptyConfigIsAppliedAfterDelay tests a push that removes the last
+// listener. The Updater must keep the old configuration for
+// delayBeforeApplyingEmptyConfig, and report the push to istiod in a NACK
+// during that time. After the delay, it must apply the removal without another
+// push.
 func TestEmptyConfigIsAppliedAfterDelay(t *testing.T) {
 	withUpdater(t, func(t *testing.T, u *testUpdater) {
 		u.pushFirstConfig()

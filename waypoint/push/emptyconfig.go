@@ -11,18 +11,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// emptyConfigDelay is how long an empty configuration is held back. An istiod
-// that has lost its view of the cluster usually recovers within a minute or
-// two. If the Gateway was really deleted, its pods are deleted too.
+// delayBeforeApplyingEmptyConfig is how long an empty configuration is held
+// back. An istiod that has lost its view of the cluster usually recovers within
+// a minute or two. If the Gateway was really deleted, its pods are deleted too.
 const delayBeforeApplyingEmptyConfig = 3 * time.Minute
 
-// An emptyConfigDelayer delays a configuration that would leave the waypoint
-// with no listeners or no clusters. For a serving pod, such a configuration is
-// not intentional; it comes from an istiod that has lost its view of the
-// cluster. Envoy would close its port immediately.
+// An emptyConfigGuard postpones a push that would remove all listeners or all
+// clusters from a serving waypoint. Such a push is presumably a mistake by an
+// istiod that has lost its view of the Kubernetes cluster. Envoy would apply it
+// and close its port immediately.
 //
-// The empty configuration is applied after a delay, or as soon as istiod
-// repeats it on another xDS stream.
+// The push is applied after a delay, or earlier if istiod sends the same empty
+// configuration after a reconnect.
 type emptyConfigGuard struct {
 	log   *slog.Logger
 	delay time.Duration
@@ -34,8 +34,9 @@ type emptyConfigGuard struct {
 	repeatedOnNewXDSStream   bool   // repeated on another stream
 }
 
-// detectEmptyConfig reports whether nextConfig removes every listener or every
-// cluster of activeConfig, and returns a description of the removal.
+// removesAllListenersOrClusters reports whether nextConfig removes every
+// listener or every cluster of activeConfig, and returns a description of the
+// removal.
 func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
 		return config.UnappliedResource{
@@ -51,9 +52,11 @@ func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (c
 	return config.UnappliedResource{}, false
 }
 
-// remainingDelay returns how long nextConfig must still wait, or 0 if it may
-// replace activeConfig now. It starts the delay when it first sees an empty
-// configuration. The argument stream is the number of the current xDS stream.
+// timeUntilConfigMayApply returns how much longer the proxy must wait before it
+// replaces activeConfig with nextConfig. The result is 0 unless nextConfig
+// removes all listeners or all clusters. The first call with such a
+// configuration starts the delay. The argument stream is the sequence number of
+// the current xDS stream, for detecting reconnects.
 func (w *emptyConfigGuard) timeUntilConfigMayApply(activeConfig, nextConfig *compiled.Config, stream uint64) time.Duration {
 	removed, empty := removesAllListenersOrClusters(activeConfig, nextConfig)
 	w.mu.Lock()
@@ -75,11 +78,13 @@ func (w *emptyConfigGuard) timeUntilConfigMayApply(activeConfig, nextConfig *com
 	return max(time.Until(w.applyEmptyConfigAt), time.Millisecond)
 }
 
-// confirmEmptyConfig checks an xDS response while an empty configuration is
-// being delayed. It reports whether this response is the first to confirm that
-// configuration, which istiod does by sending it again on a new xDS stream.
-// nextConfig is the configuration that results from the response, and stream is
-// the sequence number of the xDS stream.
+// confirmEmptyConfig reports whether an xDS response of type typeURL confirms a
+// postponed removal of all listeners or all clusters. istiod confirms the
+// removal by repeating it on a new xDS stream. Only the first confirmation
+// returns true.
+//
+// The argument nextConfig is the configuration that results from the response,
+// and stream is the sequence number of the xDS stream that delivered it.
 func (w *emptyConfigGuard) confirmEmptyConfig(
 	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
 ) bool {
@@ -94,8 +99,9 @@ func (w *emptyConfigGuard) confirmEmptyConfig(
 	return w.repeatedOnNewXDSStream
 }
 
-// unappliedResources returns a description of the delayed empty configuration,
-// or nil if there is none.
+// describeDelayedConfig returns one entry if the proxy is postponing a push
+// that removes all listeners or all clusters. The entry explains when the push
+// will be applied. If no push is being postponed, the result is nil.
 func (w *emptyConfigGuard) describeDelayedConfig() []config.UnappliedResource {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// TestEmptyConfigNeedsDelayOrConfirmation verifies that an empty configuration
-// becomes active after the delay, or when istiod repeats it on another stream.
-// A repetition on the same stream has no effect.
+// TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream verifies that an empty
+// configuration becomes active after the delay, or when istiod repeats it on
+// another stream. A repetition on the same stream has no effect.
 func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 	full := &compiled.Config{Listeners: []*compiled.Listener{{}}, Clusters: map[string]*compiled.Cluster{"c": {}}}
 	noListener, noCluster := &compiled.Config{Clusters: full.Clusters}, &compiled.Config{Listeners: full.Listeners}

@@ -14,15 +14,16 @@ import (
 // lists by name if they were rejected for the same reason.
 const maxConfigPartsListedInNACK = 5
 
-// Behind implements [xdsclient.PartialHandler]. It returns the errors to report
-// to istiod in a NACK for the resource type typeURL. They describe the parts of
-// the configuration that
-//   - are being served from their last good version,
-//   - Envoy would also reject, or
-//   - began to fail closed because of a push.
+// Behind implements [xdsclient.PartialHandler]. It returns the errors for a
+// NACK of the resource type typeURL. A filter chain, cluster or other part of
+// the configuration is listed in any of these cases:
 //
-// It does not report to istiod a feature that is merely unsupported here, if
-// the Service that uses it never had a working configuration.
+//   - The proxy is serving its last valid version instead of the latest one.
+//   - Envoy would also reject it.
+//   - It worked before, and a push made it fail closed.
+//
+// A feature that only this proxy lacks is not reported to istiod if the Service
+// that uses it has never worked.
 func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	u.mu.Lock()
 	latest := u.latestConfig
@@ -62,7 +63,7 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	return out
 }
 
-// latestUnappliedResources returns the parts of the most recently compiled
+// unappliedInLastCompilation returns the parts of the most recently compiled
 // configuration that could not be applied.
 func (u *ConfigUpdater) unappliedInLastCompilation() []config.UnappliedResource {
 	u.mu.Lock()
@@ -70,8 +71,9 @@ func (u *ConfigUpdater) unappliedInLastCompilation() []config.UnappliedResource 
 	return u.compiler.ReportConfigProblems().UnappliedResources
 }
 
-// Problems implements [problems.Source]. It returns the configuration that is
-// not applied or is applied only approximately, and any failure to bind a port.
+// Problems implements [problems.CheckFunc]. It returns the configuration that
+// is not applied or is applied only approximately, and any failure to bind a
+// port.
 func (u *ConfigUpdater) Problems() (all []problems.Problem) {
 	if err := u.BindError(); err != nil {
 		all = append(all, problems.Problem{
@@ -111,11 +113,13 @@ func (u *ConfigUpdater) Problems() (all []problems.Problem) {
 	return all
 }
 
-// troubleshootingHint returns a sentence that tells the operator which Istio
-// resources to check for the unapplied resource b. It returns "" if the
-// affected Service is unknown. istiod does not report which Istio resource set
-// a field, so the hint uses the Service's host at the end of the filter chain
-// or cluster name.
+// troubleshootingHint returns advice on which Istio resources may have produced
+// b, a filter chain or cluster that the proxy could not apply. An example is
+// "Check the DestinationRule for HOST ...".
+//
+// istiod does not report which Istio resource set a field. The hint therefore
+// names the Service's host, which is the last part of the filter chain or
+// cluster name. If the name has no host, the result is "".
 func troubleshootingHint(b *config.UnappliedResource) string {
 	_, host, ok := strings.Cut(b.Resource[max(strings.LastIndexByte(b.Resource, '|'), 0):], "|")
 	switch {
@@ -128,11 +132,13 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 		"HTTPRoute for " + host + "."
 }
 
-// activeConfigReport returns the unsupported-configuration report for the
-// active configuration. While a newer configuration is compiled but not yet
-// active, it returns the result of its previous call. That result is at most a
-// second older than the newer configuration, because this method is polled
-// every second.
+// activeConfigReport returns the report of unsupported settings in the
+// configuration that is serving traffic.
+//
+// The compiler can report only on the configuration that it compiled last. If
+// that configuration is not active yet, this method returns its previous
+// result. The method is polled every second, so that result was computed at
+// most a second before the newer configuration.
 func (u *ConfigUpdater) activeConfigReport() *config.UnsupportedConfigReport {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -142,9 +148,9 @@ func (u *ConfigUpdater) activeConfigReport() *config.UnsupportedConfigReport {
 	return u.unsupportedConfigReport
 }
 
-// unappliedResources returns all configuration from istiod that is not active:
-// a delayed empty configuration, parts that fail closed or use their last good
-// version, and resources that were rejected entirely.
+// allUnappliedXDSResources returns all configuration from istiod that is not
+// active: a delayed empty configuration, parts that fail closed or use their
+// last good version, and resources that were rejected entirely.
 func (u *ConfigUpdater) allUnappliedXDSResources() []config.UnappliedResource {
 	out := append(u.emptyConfigGuard.describeDelayedConfig(), u.activeConfigReport().UnappliedResources...)
 	for _, url := range u.XDS.Types() {

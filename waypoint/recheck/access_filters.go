@@ -6,34 +6,34 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A FilterConfigKey identifies the configuration of a filter. Filters with
+// A FilterConfigHash identifies the configuration of a filter. Filters with
 // equal keys behave alike.
 type FilterConfigHash [16]byte
 
-// AccessFilters lists the HTTP filters or network filters of a filter chain
-// that affect whether a request or connection is allowed. After a configuration
-// push, the old and the new list are compared to decide whether open requests
-// may continue. The list is immutable once built. A nil *AccessFilters is an
-// empty list.
+// AccessControlFilters lists the HTTP filters or network filters of a filter
+// chain that affect whether a request or connection is allowed. After a
+// configuration push, the old and the new list are compared to decide whether
+// open requests may continue. The list is immutable once built. A nil
+// *AccessControlFilters is an empty list.
 type AccessControlFilters struct {
 	nonRBACFilters         []nonRepeatableFilter
 	reevaluableRBACFilters []rbacFilterEntry
 }
 
-// A nonRBACFilter is a filter that can reject a request or change its
+// A nonRepeatableFilter is a filter that can reject a request or change its
 // attributes. Unlike an RBAC filter, it cannot be run again on a request that
 // is already in flight.
 type nonRepeatableFilter struct {
 	configHash FilterConfigHash
-	// canReject is true if the filter can reject a request, or if its output
-	// reaches a filter that can.
+	// canCauseRequestDenial is true if the filter can reject a request, or if
+	// its output reaches a filter that can.
 	canCauseRequestDenial bool
 }
 
 type rbacFilterEntry struct {
 	configHash FilterConfigHash
 	filter     filter.ReevaluablePolicy
-	// precedingFilterCount is the number of stages that run before the policy.
+	// nonRBACFiltersBefore is the number of stages that run before the policy.
 	nonRBACFiltersBefore int
 }
 
@@ -46,18 +46,19 @@ func (p *AccessControlFilters) AddRejectingFilter(key FilterConfigHash) {
 	}
 }
 
-// AddMutatingFilter appends a filter to the list that changes a request's
-// attributes but never rejects the request.
+// AddRequestMutatingFilter appends a filter that can change a request's
+// attributes, such as its headers, but never rejects a request. The argument
+// key is the hash of the filter's configuration.
 func (p *AccessControlFilters) AddRequestMutatingFilter(key FilterConfigHash) {
 	p.nonRBACFilters = append(p.nonRBACFilters, nonRepeatableFilter{configHash: key})
 }
 
-// AddPolicy appends an RBAC filter.
+// AddRBACFilter appends an RBAC filter.
 func (p *AccessControlFilters) AddRBACFilter(key FilterConfigHash, f filter.ReevaluablePolicy) {
 	p.reevaluableRBACFilters = append(p.reevaluableRBACFilters, rbacFilterEntry{key, f, len(p.nonRBACFilters)})
 }
 
-// HaveSameNonRBACFilters reports whether the lists a and b have the same
+// FiltersEqualIgnoringRBAC reports whether the lists a and b have the same
 // filters in the same order, ignoring RBAC filters.
 func FiltersEqualIgnoringRBAC(a, b *AccessControlFilters) bool {
 	return slices.Equal(a.emptyIfNil().nonRBACFilters, b.emptyIfNil().nonRBACFilters)
@@ -79,17 +80,23 @@ func CheckConnection(old, current *AccessControlFilters, c *filter.Conn) Decisio
 	})
 }
 
-// A policyEvaluator evaluates the RBAC filter p again for an in-flight request.
-// The integer argument selects which saved attributes of the request to use:
-// those after that many non-RBAC filters of the old configuration had run. The
-// argument stale is true if the new configuration's filters might have produced
-// different attributes.
+// A reevaluateRBACFunc evaluates the RBAC filter p for a request that is
+// already in flight.
+//
+// The proxy keeps a copy of the request's attributes from before the first
+// filter, and another from after each non-RBAC filter. The argument stages is
+// the index of the copy to evaluate p on. The argument stale is true if the new
+// configuration's filters might have modified the request differently. The
+// result certain is false if no reliable decision is possible.
 type reevaluateRBACFunc func(p filter.ReevaluablePolicy, stages int, stale bool) (denial *filter.Denial, certain bool)
 
-// recheckAgainstNewFilters decides whether a request or connection is kept,
-// drained or denied after its filters have changed. It looks for each current
-// non-RBAC filter among the old filters, in order. It evaluates the current
-// RBAC filters with the callback.
+// recheckAgainstNewFilters decides whether an in-flight request or connection
+// is kept, drained or denied after a push. The argument old lists the filters
+// that it passed, and current lists the filters of the new configuration.
+//
+// Non-RBAC filters cannot be run again. The function only checks that each
+// current one appears among the old ones, in the same order. RBAC filters can
+// be run again, and the function calls evaluate to do so.
 func recheckAgainstNewFilters(old, current *AccessControlFilters, evaluate reevaluateRBACFunc) (result Decision) {
 	if old == current {
 		return result

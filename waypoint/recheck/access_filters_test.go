@@ -34,11 +34,14 @@ func denialOrNil(denied bool) *filter.Denial {
 	return nil
 }
 
-// buildFiltersAndRunRequest builds the [AccessFilters] that the given string
-// describes, and passes a request for /a with "x-user: ann" through them. In
-// the string, guard:NAME is a filter that can reject requests, user:VALUE and
-// path:VALUE modify the request, and deny-user:VALUE and deny-path:VALUE are
-// RBAC policies.
+// buildFiltersAndRunRequest builds a list of test filters, and runs a request
+// for /a with the header "x-user: ann" through them. It returns the list, and
+// the copies of the request's attributes that were saved along the way. The
+// argument filters is a space-separated list of these items:
+//
+//	guard:NAME                        a non-RBAC filter that can reject requests
+//	user:VALUE, path:VALUE            a filter that sets x-user or the path
+//	deny-user:VALUE, deny-path:VALUE  an RBAC policy that denies that user or path
 func buildFiltersAndRunRequest(filters string) (*AccessControlFilters, *SavedRequestAttributes) {
 	plan, snapshots := new(AccessControlFilters), new(SavedRequestAttributes)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}

@@ -7,8 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An Action specifies whether an open request or connection is kept, drained or
-// denied after a configuration push. A greater value is more severe.
+// A KeepDrainOrDeny specifies whether an open request or connection is kept,
+// drained or denied after a configuration push. A greater value is more severe.
 type KeepDrainOrDeny uint8
 
 const (
@@ -21,15 +21,15 @@ const (
 	Deny
 )
 
-// A Result is the outcome of checking an open request or connection against a
+// A Decision is the outcome of checking an open request or connection against a
 // new configuration. The zero value is [Keep].
 type Decision struct {
 	Action KeepDrainOrDeny
-	// Denial describes the policy's decision. It is set only for [Deny].
+	// PolicyDenial describes the policy's decision. It is set only for [Deny].
 	PolicyDenial *filter.Denial
 }
 
-// MoreSevere returns the more severe of two results, or r if they are equally
+// StricterOf returns the more severe of two results, or r if they are equally
 // severe.
 func (r Decision) StricterOf(other Decision) Decision {
 	if other.Action > r.Action {
@@ -42,14 +42,16 @@ func (r Decision) StricterOf(other Decision) Decision {
 // which Envoy closes the connections of a replaced filter chain.
 const DefaultDrainTime = 45 * time.Second
 
-// DrainSettingName names the setting for the drain time in failure messages.
+// DrainSettingName is the name of the setting that controls the drain time. The
+// failure log mentions it when a request is ended because its drain time
+// expired.
 const DrainSettingName = "drainDuration"
 
 // A DrainTimer closes a request or connection when the drain time is over. The
 // zero value is stopped. It is not safe for concurrent use.
 type DrainTimer struct{ timer *time.Timer }
 
-// Start calls f in its own goroutine after drainTime, or after
+// StartIfNotRunning calls f in its own goroutine after drainTime, or after
 // [DefaultDrainTime] if drainTime is zero. It does nothing if the timer is
 // already started, so later pushes do not extend the drain.
 func (t *DrainTimer) StartIfNotRunning(drainTime time.Duration, f func()) {

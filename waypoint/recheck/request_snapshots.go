@@ -11,11 +11,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// RequestSnapshots holds copies of a request's attributes, taken before the
-// first filter and after each non-RBAC filter in [AccessFilters]. If a
-// configuration push adds an RBAC policy while the request is in flight, the
-// policy is evaluated on the copy for its position in the filter chain. The
-// zero value is empty. It is not safe for concurrent use.
+// SavedRequestAttributes records how a request's headers, metadata and filter
+// state looked as it passed through the filter chain. It holds one copy from
+// before the first filter, and one from after each non-RBAC filter listed in
+// [AccessControlFilters].
+//
+// If a push adds an RBAC policy while the request is in flight, the proxy
+// evaluates the policy on the copy that matches the policy's position in the
+// chain. The zero value is empty. It is not safe for concurrent use.
 type SavedRequestAttributes struct{ snapshots []requestSnapshot }
 
 type requestSnapshot struct {
@@ -25,8 +28,8 @@ type requestSnapshot struct {
 }
 
 // Save appends a copy of the current headers, metadata and filter state of the
-// request x. It reuses the memory of snapshots that [RequestSnapshots.Reset]
-// has cleared.
+// request x. It reuses the memory of snapshots that
+// [SavedRequestAttributes.Reset] has cleared.
 func (s *SavedRequestAttributes) Save(x *filter.Exchange) {
 	s.snapshots = slices.Grow(s.snapshots, 1)[:len(s.snapshots)+1]
 	last := &s.snapshots[len(s.snapshots)-1]
@@ -48,9 +51,10 @@ func (s *SavedRequestAttributes) Reset() {
 	s.snapshots = s.snapshots[:0]
 }
 
-// Clone returns a compact copy of the snapshots. A tunnel needs such a copy
-// because it outlives the pooled memory of its CONNECT request. Save and Reset
-// must not be called on the copy.
+// Clone returns a compact deep copy of the saved request attributes in s. A
+// tunnel needs its own copy, because the memory of its CONNECT request is
+// reused while the tunnel is still open. The copy is read-only, so do not call
+// Save or Reset on it.
 func (s *SavedRequestAttributes) Clone() SavedRequestAttributes {
 	list := make([]requestSnapshot, len(s.snapshots))
 	for i := range list {
@@ -67,18 +71,20 @@ func (s *SavedRequestAttributes) Clone() SavedRequestAttributes {
 	return SavedRequestAttributes{list}
 }
 
-// A SnapshotCache lets the tunnels of one connection share the saved attributes
-// of their CONNECT requests. Those attributes are usually equal, and separate
-// copies would be a fifth of an idle tunnel's memory. The cache keeps the
-// latest [RequestSnapshots] of a few connections. The zero value is ready for
+// A ConnectAttributesCache deduplicates the copies of CONNECT requests that
+// open tunnels keep for checking against new policies. The tunnels of one
+// connection usually have identical CONNECT requests, and a separate copy would
+// be a fifth of an idle tunnel's memory. The cache keeps the latest copy for
+// each of a few connections. The zero value is ready to use and safe for
 // concurrent use.
 type ConnectAttributesCache struct {
 	latestAttributesByConnID [64]atomic.Pointer[SavedRequestAttributes]
 }
 
-// Clone returns a compact, read-only copy of the request snapshots s. If the
-// cache holds an equal copy for the given connection, it returns that one
-// instead of allocating.
+// CloneOrReuseEqual returns a read-only copy of s, the saved attributes of a
+// CONNECT request. If the previous tunnel on the same connection had equal
+// attributes and its copy is still cached, Clone returns that copy instead of
+// allocating a new one.
 func (c *ConnectAttributesCache) CloneOrReuseEqual(connectionID uint64, s *SavedRequestAttributes) *SavedRequestAttributes {
 	slot := &c.latestAttributesByConnID[connectionID%uint64(len(c.latestAttributesByConnID))]
 	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, sameSnapshot) {
@@ -89,8 +95,9 @@ func (c *ConnectAttributesCache) CloneOrReuseEqual(connectionID uint64, s *Saved
 	return clone
 }
 
-// sameSnapshot reports whether a and b are equal. It treats snapshots with
-// metadata as different, because a CONNECT request rarely has any.
+// sameSnapshot reports whether two saved copies of a request have equal headers
+// and filter state. It returns false if either has dynamic metadata. CONNECT
+// requests rarely have any, so comparing it is not worthwhile.
 func sameSnapshot(a, b requestSnapshot) bool {
 	return equalRequestHeaders(a.head, b.head) && a.filterState.Equal(&b.filterState) && a.dynamicMetadata.IsEmpty() &&
 		b.dynamicMetadata.IsEmpty()
@@ -108,7 +115,7 @@ func equalRequestHeaders(a, b *message.Head) bool {
 	return sameRequestTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
 }
 
-// ImmutableRequestAttributes holds the attributes of a request that no filter
+// AttributesUnchangedByFilters holds the attributes of a request that no filter
 // changes.
 type AttributesUnchangedByFilters struct {
 	Conn *filter.Conn
@@ -122,9 +129,11 @@ type AttributesUnchangedByFilters struct {
 }
 
 // CheckRequest decides whether an in-flight request is kept, drained or denied
-// after a configuration push. It compares the HTTP filters that originally
-// allowed the request with the current ones. s must hold the attributes that
-// were saved while the request passed the old filters.
+// after a configuration push. The argument old lists the HTTP filters that the
+// request passed, and current lists those of the new configuration. The
+// argument s holds the copies of the request that were saved as it passed the
+// old filters. The argument fixed holds the attributes that no filter can
+// change, such as the connection.
 func CheckRequest(old, current *AccessControlFilters, s *SavedRequestAttributes, fixed AttributesUnchangedByFilters) Decision {
 	return recheckAgainstNewFilters(old, current, func(p filter.ReevaluablePolicy, stages int, stale bool) (*filter.Denial, bool) {
 		if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {

@@ -177,8 +177,9 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 	}
 }
 
-// TestCombinedHashIsRotated verifies that no bit of one hash policy's result is
-// lost when it is combined with the result of the next hash policy.
+// TestCombiningHashPoliciesLosesNoBits verifies how the results of two hash
+// policies are combined. The first hash must be rotated left by one bit and
+// XORed with the second. A plain shift would lose the first hash's top bit.
 func TestCombiningHashPoliciesLosesNoBits(t *testing.T) {
 	f := compileOneRoute(t,
 		`route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
@@ -219,9 +220,9 @@ func TestResponseHeaderMutationsAreDetected(t *testing.T) {
 	}
 }
 
-// TestApplyResponseRestoresRecord verifies that %OPERATOR% values in added
-// response headers can read the current response, and that the request's
-// telemetry record is unchanged afterward.
+// TestAddingResponseHeadersLeavesTelemetryUnchanged verifies that %OPERATOR%
+// values in added response headers can read the current response, and that the
+// request's telemetry record is unchanged afterward.
 func TestAddingResponseHeadersLeavesTelemetryUnchanged(t *testing.T) {
 	r := compileOneRoute(t,
 		`response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)

@@ -93,9 +93,10 @@ func (c *compiler) warnIgnoredField(field, reason string) {
 // lacks. Such an error fails a route rather than the whole configuration.
 var errUnsupported = errors.New("is not supported")
 
-// failRouteIfUnsupported handles an error from compiling a route. If err wraps
-// errUnsupported, the affected routes fail closed and the result is nil. Any
-// other error is returned unchanged.
+// failRouteIfUnsupported keeps an unsupported feature from invalidating the
+// whole route configuration. If err wraps errUnsupported, it makes only the
+// affected routes fail closed, and returns nil. It returns any other error
+// unchanged. The argument path names the xDS field, for messages.
 func (c *compiler) failRouteIfUnsupported(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
 		return err

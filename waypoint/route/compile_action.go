@@ -187,10 +187,13 @@ func ConvertSubstitution(s string, groups int) (string, bool) {
 	return b.String(), true
 }
 
-// compileTimeouts compiles the idle, stream duration and gRPC timeouts of a
-// RouteAction. istiod sets the deprecated max_grpc_timeout to the same value as
-// timeout. If max_stream_duration is set, Envoy ignores max_grpc_timeout, and
-// grpc_timeout_header_max is used in its place here.
+// compileTimeouts compiles the idle timeout, maximum stream duration and gRPC
+// timeout limit of a RouteAction into f.
+//
+// The gRPC limit normally comes from the deprecated max_grpc_timeout, which
+// istiod sets equal to the route's timeout. If max_stream_duration is set,
+// max_grpc_timeout is ignored, as in Envoy. The limit then comes from
+// max_stream_duration.grpc_timeout_header_max.
 func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path string) {
 	f.IdleTimeout, f.MaxStreamDuration = timeoutOverride(a.GetIdleTimeout()),
 		timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())

@@ -57,9 +57,10 @@ func CompileHeaders(
 	return ops, c.ignoredFieldWarnings, err
 }
 
-// compileRateLimits compiles the rate_limits of the message at path. If the
-// error wraps errUnsupported, the caller must fail closed, because ignoring a
-// limit would let requests through.
+// compileRateLimits compiles a list of xDS rate_limits. The argument path is
+// the field path of the enclosing route or virtual host, for warnings. If the
+// returned error wraps errUnsupported, the caller must fail closed. Ignoring
+// the limit would allow requests that it should reject.
 func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]RateLimit, error) {
 	var out []RateLimit
 	for i, l := range list {
@@ -193,10 +194,10 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 	}
 }
 
-// newValueMatchAction returns a rate limit action that produces the descriptor
-// entry key=value for requests that match all the given conditions. If the
-// argument expect, the action's expect_match field, is false, the entry is
-// produced for the requests that do not match instead.
+// newConditionalRateLimitAction returns a rate limit action that produces the
+// descriptor entry key=value for requests that match all the given conditions.
+// If the argument expect, the action's expect_match field, is false, the entry
+// is produced for the requests that do not match instead.
 func newConditionalRateLimitAction[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
 ) descriptorEntryFunc {

@@ -179,9 +179,10 @@ const (
 	RetryGRPCUnavailable
 )
 
-// ParseRetryOn parses a comma-separated list of HTTP and gRPC retry conditions.
-// Like Envoy, it ignores unknown conditions; [Compile] reports them in its
-// notes.
+// ParseRetryOn parses a comma-separated list of HTTP and gRPC retry conditions,
+// such as "5xx,unavailable". It silently ignores unknown conditions, as Envoy
+// does. [Compile] returns a warning for those that appear in a route's
+// retry_on.
 func ParseRetryOn(tokens string) RetryOn {
 	var on RetryOn
 	for tokens != "" {

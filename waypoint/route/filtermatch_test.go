@@ -38,8 +38,9 @@ func TestNameMatcher(t *testing.T) {
 	}
 }
 
-// TestCompileFilterMatch verifies that a filter's rule matches only on the
-// path, headers and query.
+// TestCompileFilterMatch tests a RouteMatch that is part of an HTTP filter's
+// configuration instead of a route. Its conditions on the path, headers and
+// query must apply. Other conditions, such as grpc, must be ignored.
 func TestCompileFilterMatch(t *testing.T) {
 	m, _, err := CompileFilterMatch(filtertest.ParseJSON(t, &routev3.RouteMatch{},
 		`{"path": "/a", "case_sensitive": false, "headers": [{"name": "x-a"}], "query_parameters": [{"name": "q"}], "grpc": {}}`))
@@ -70,9 +71,10 @@ func TestCompileFilterMatch(t *testing.T) {
 	}
 }
 
-// TestFilterConfigsOfAllScopes verifies that per-route configurations are
-// returned least specific first, and that entries for absent filters are
-// dropped.
+// TestFilterConfigsOfAllScopes verifies the order of the
+// typed_per_filter_config entries returned for a route. They must go from least
+// specific (the route configuration) to most specific (the route). Entries for
+// a filter that is not in the chain must be omitted.
 func TestFilterConfigsOfAllScopes(t *testing.T) {
 	cors := func(methods string) string {
 		return `typed_per_filter_config: {other: {"@type": type.googleapis.com/google.protobuf.Duration, value: 1s},

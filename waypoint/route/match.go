@@ -135,15 +135,17 @@ func (m *Match) hasPrefix(path string) bool {
 	return strings.HasPrefix(path, m.Path)
 }
 
-// matchedPrefixLen returns the length of the part of path that the route
-// matched, which is the part that prefix_rewrite replaces. For a regular
-// expression, that is everything before the query.
+// matchedPrefixLen returns how many bytes at the start of path prefix_rewrite
+// should replace. That is the length of the route's path or prefix. For a
+// regular expression route, it is the length of path without the query.
 //
-// It returns false if path does not begin with the matched prefix, in which
-// case the path must not be rewritten. That happens if a filter changed the
-// path without rerouting. It also happens if matching ignored path parameters
-// (ignore_path_parameters_in_path_matching). For example, Envoy does not
-// rewrite /a;v=1/b after it matched /a/b.
+// The second result is false if path does not start with the route's prefix,
+// and must therefore not be rewritten. This can happen in two ways:
+//
+//   - A filter changed the path without selecting a new route.
+//   - The route matched only because of
+//     ignore_path_parameters_in_path_matching. For example, /a;v=1/b matches
+//     the prefix /a/b, but Envoy does not rewrite it.
 func (m *Match) matchedPrefixLen(path string) (int, bool) {
 	switch m.Kind {
 	case PathPrefix, PathExact, PathSeparatedPrefix:
@@ -252,8 +254,9 @@ func (f *Forward) PickCluster(random uint64) *WeightedCluster {
 // request h, or nil if no domain matches.
 func (c *Config) FindVirtualHost(h *message.Head) *VirtualHost { return c.virtualHostsByDomain.find(h) }
 
-// FindRouteByPath returns the first route whose path condition matches the
-// request h, ignoring all other conditions. It returns nil if there is none.
+// FindRouteByPath returns the first route of v that matches the path of the
+// request h, or nil if there is none. It ignores the routes' other match
+// conditions, such as those on headers and query parameters.
 func (v *VirtualHost) FindRouteByPath(h *message.Head) *Route {
 	path := trimQuery(h.Path)
 	if v.Config.IgnorePathParameters {

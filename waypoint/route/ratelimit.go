@@ -42,8 +42,9 @@ const (
 	LimitHeadersOn
 )
 
-// A Descriptor is the rate limit descriptor of a request for one [RateLimit].
-// Requests with equal entries are counted together.
+// A Descriptor is an Envoy rate limit descriptor: the list of key-value pairs
+// that one [RateLimit] generates for a request. Requests with equal pairs count
+// against the same limit.
 type Descriptor struct {
 	Entries []DescriptorEntry
 	// Limit, if non-nil, overrides the limit configured in the rate limit
@@ -77,10 +78,10 @@ const (
 	HostLimitsIgnore
 )
 
-// RateLimits returns the rate limits that apply to the route's requests: first
-// the route's own, then those of its virtual host. The argument selects when
-// the virtual host's limits are included. A route that does not forward
-// requests has none. r may be nil.
+// RateLimits returns the rate limits for requests on the route r, as two lists:
+// the route's own limits and those of its virtual host. The argument o is the
+// filter's vh_rate_limits option, which helps decide whether the virtual host's
+// limits apply. Both lists are nil if r is nil or does not forward requests.
 func (r *Route) RateLimits(o HostLimitMode) (own, host []RateLimit) {
 	if r == nil || r.Forward == nil {
 		return nil, nil
@@ -118,12 +119,13 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 	return append(list, d)
 }
 
-// A rateLimitAction produces one descriptor entry for a request. An entry with
-// an empty key is omitted. If the action returns false, the whole descriptor is
-// dropped.
+// A descriptorEntryFunc produces one descriptor entry for a request. An entry
+// with an empty key is omitted. If the action returns false, the whole
+// descriptor is dropped.
 type descriptorEntryFunc func(x *filter.Exchange) (DescriptorEntry, bool)
 
-// hitsAddend is a compiled hits_addend, which sets the cost of a request.
+// rateLimitRequestCost is a compiled hits_addend, which sets the cost of a
+// request.
 type rateLimitRequestCost struct {
 	fixedCost        uint64
 	costFormatString *format.Format // if nil, fixed is used
@@ -155,8 +157,8 @@ func destinationClusterAction(x *filter.Exchange) (DescriptorEntry, bool) {
 	return DescriptorEntry{"destination_cluster", cluster}, true
 }
 
-// remoteAddress returns the client's address, which may have been taken from
-// x-forwarded-for.
+// downstreamClientIP returns the client's address, which may have been taken
+// from x-forwarded-for.
 func downstreamClientIP(x *filter.Exchange) netip.Addr {
 	return x.Record.DownstreamRemote.Addr().Unmap()
 }
@@ -178,10 +180,13 @@ func newMaskedAddressAction(v4, v6 int) descriptorEntryFunc {
 	}
 }
 
-// optionalDescriptorEntry returns the result of a rate limit action whose value
-// may be missing from the request. If the value is missing, the last argument
-// decides the result: true omits only this entry, and false drops the whole
-// descriptor.
+// descriptorEntryIfPresent returns the rate limit descriptor entry for a
+// request attribute that may be missing, such as a header. If present is true,
+// it returns the entry {key, value} and true.
+//
+// Otherwise it returns an empty entry and the value of skip. True then means
+// that only this entry is omitted. False means that the whole descriptor is
+// dropped.
 func descriptorEntryIfPresent(key, value string, present, skip bool) (DescriptorEntry, bool) {
 	if !present {
 		return DescriptorEntry{}, skip

@@ -235,9 +235,10 @@ func TestMaximumHitsAddendIsAccepted(t *testing.T) {
 	}
 }
 
-// TestUnsupportedHitsOperatorIsAnError verifies that an unsupported operator in
-// hits_addend is an error even if a Report callback is set, because a missing
-// count would disable the limit.
+// TestUnsupportedFormatOperatorInHitsAddendIsRejected verifies that an
+// unsupported %OPERATOR% in hits_addend.format is a compile error. This must
+// hold even with format options under which unsupported operators are normally
+// only warnings. Without a hit count, the rate limit would never apply.
 func TestUnsupportedFormatOperatorInHitsAddendIsRejected(t *testing.T) {
 	l := filtertest.ParseJSON(t, &routev3.RateLimit{},
 		`{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)

@@ -56,9 +56,9 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 	}
 }
 
-// headerMutationOrder returns the header settings of the route, its virtual
-// host and its route configuration, in the order in which they are applied. The
-// last one takes precedence.
+// headerSettingsInApplyOrder returns the header settings of the route, its
+// virtual host and its route configuration, in the order in which they are
+// applied. The last one takes precedence.
 func (r *Route) headerSettingsInApplyOrder() [3]*Scope {
 	l := r.routeVHostAndGlobalSettings()
 	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {
@@ -136,9 +136,10 @@ func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (stri
 	return ensureLeadingSlash(prefix + path[matched:]), true
 }
 
-// applyPathFormat rewrites a request path with the format string f, which is
-// evaluated on the telemetry record rec. The query is kept. It returns false if
-// path is empty, or if the formatted value is empty or unsafe to send.
+// applyPathFormat returns a new request path, made by expanding the format
+// string f with the request attributes in rec. The query of the original path
+// is appended. It returns false if path is empty, or if the expanded value is
+// empty or contains a space or a character that is unsafe in a header.
 func applyPathFormat(path string, f *format.Format, rec *telemetry.Record) (string, bool) {
 	v, _ := f.Value(rec)
 	if path == "" || v == "" || !isSafeHeaderValue(v) || strings.Contains(v, " ") {

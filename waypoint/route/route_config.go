@@ -141,8 +141,8 @@ func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 	return all
 }
 
-// scopes returns the header and per-filter settings of the route, its virtual
-// host and its route configuration, in that order.
+// routeVHostAndGlobalSettings returns the header and per-filter settings of the
+// route, its virtual host and its route configuration, in that order.
 func (r *Route) routeVHostAndGlobalSettings() [3]*Scope {
 	return [...]*Scope{&r.Scope, &r.VirtualHost.Scope, &r.VirtualHost.Config.Scope}
 }

@@ -7,15 +7,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A routeIndex narrows down the routes that a request may match in a virtual
-// host with many routes. For example, thousands of tenants may each have a
-// route, distinguished by a header or a path prefix. The index only selects
-// which routes are tried, and keeps their order, so the result is the same as
-// with a linear search.
+// A candidateRouteIndex speeds up route matching for a virtual host with many
+// routes, such as one route for each of thousands of tenants. It finds a few
+// candidate routes for a request, which are then matched in their original
+// order. The result is the same as that of a linear search.
 //
-// Each route is indexed by one fixed string that a matching request must have
-// as the value or prefix of its path, a header or a query parameter. If there
-// are several, the string that the fewest routes share is used.
+// Each route is indexed under one literal string from its match conditions: an
+// exact value or prefix of the path, a header or a query parameter. If a route
+// has several such strings, the one that the fewest other routes use is chosen.
 type candidateRouteIndex struct {
 	routes           []*Route
 	attributeIndexes []routesByRequestAttribute
@@ -31,7 +30,7 @@ const (
 	maxIndexedAttributes = 16
 )
 
-// An attributeKind identifies the part of a request by which a route is
+// A requestAttributeKind identifies the part of a request by which a route is
 // indexed: the path, a header or a query parameter.
 type requestAttributeKind uint8
 
@@ -41,8 +40,8 @@ const (
 	attrQuery
 )
 
-// An indexKey is a fixed string that a request's path, header or query
-// parameter must equal or start with for a route to match.
+// A requiredRequestValue is a fixed string that a request's path, header or
+// query parameter must equal or start with for a route to match.
 type requiredRequestValue struct {
 	kind              requestAttributeKind
 	headerOrQueryName string // header or query parameter name
@@ -50,9 +49,9 @@ type requiredRequestValue struct {
 	valueOrPrefix     string
 }
 
-// An attributeIndex indexes routes by a fixed string that they require in one
-// request attribute, such as the path or a particular header. The key is a
-// case-insensitive hash of the string. A hash collision only causes an extra
+// A routesByRequestAttribute indexes routes by a fixed string that they require
+// in one request attribute, such as the path or a particular header. The key is
+// a case-insensitive hash of the string. A hash collision only causes an extra
 // route to be tried.
 type routesByRequestAttribute struct {
 	kind              requestAttributeKind
@@ -62,9 +61,10 @@ type routesByRequestAttribute struct {
 	routesByExactValue, routesByPrefix routesByMatchString
 }
 
-// A routesByLiteral finds routes by a fixed string that they match on. It maps
-// the hash of each string to positions in the route list, and records which
-// string lengths occur.
+// A routesByMatchString maps a literal string in a route's match condition,
+// such as the path prefix "/api", to the indexes of the routes that use it. The
+// map is keyed by the string's hash. The lengths of all the strings are stored
+// too, so that a lookup needs to try only those lengths.
 type routesByMatchString struct {
 	sortedStringLengths        []int // ascending
 	routePositionsByStringHash map[uint64][]int32
@@ -117,8 +117,9 @@ func (x *candidateRouteIndex) getOrCreateAttributeIndex(k requiredRequestValue) 
 	return &x.attributeIndexes[len(x.attributeIndexes)-1]
 }
 
-// indexKeys returns the fixed strings that a request's path, headers or query
-// parameters must equal or start with to satisfy m.
+// indexKeys returns the literal strings under which a route with the match
+// conditions m can be indexed. Each is an exact value or a prefix that a
+// matching request must have in its path, a header or a query parameter.
 func (m *Match) indexKeys() (all []requiredRequestValue) {
 	add := func(kind requestAttributeKind, name string, t *stringMatcher) {
 		if t.requiredPrefix != "" {
@@ -193,9 +194,10 @@ func (x *candidateRouteIndex) find(r *Request, path string) *Route {
 	}
 }
 
-// appendCandidates finds the routes that may match the request, judging only by
-// the path, header or query parameter that p indexes. It appends their
-// positions in the route list to the last argument and returns the result.
+// appendCandidates looks up the request h in p, which indexes routes by a
+// single attribute: the path, one header or one query parameter. It appends
+// slices of route indexes to lists and returns the result. These routes may
+// match the request, and the caller must still check all their conditions.
 func (p *routesByRequestAttribute) appendCandidates(h *message.Head, path string, lists [][]int32) [][]int32 {
 	switch p.kind {
 	case attrPath:
@@ -220,10 +222,11 @@ func (p *routesByRequestAttribute) appendCandidates(h *message.Head, path string
 	return lists
 }
 
-// appendCandidatesForValue finds the routes that are indexed by the string v or
-// by a prefix of v. It appends their positions in the route list to the last
-// argument and returns the result. It reads no more of v than the length of the
-// longest indexed string.
+// appendCandidateRoutes finds the routes whose indexed condition accepts v,
+// which is a request's path, header value or query parameter value. The
+// condition either equals v or is a prefix of v. The method appends slices of
+// route indexes to lists and returns the result. Its cost is bounded by the
+// longest indexed string, however long v is.
 func (p *routesByRequestAttribute) appendCandidateRoutes(v string, lists [][]int32) [][]int32 {
 	_, known := slices.BinarySearch(p.routesByExactValue.sortedStringLengths, len(v))
 	lengths := p.routesByPrefix.sortedStringLengths

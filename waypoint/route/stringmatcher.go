@@ -7,9 +7,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A stringMatcher is a compiled StringMatcher. Besides the [authz.Pattern], it
-// stores a prefix and a substring that every matching value must have, which
-// speed up matching. Either is empty if the pattern guarantees none.
+// A stringMatcher is the compiled form of an xDS StringMatcher. The embedded
+// [authz.Pattern] does the matching. The other fields allow most non-matching
+// values to be rejected quickly. They hold a prefix and a substring that every
+// matching value must contain, and are empty if the pattern has none.
 type stringMatcher struct {
 	authz.Pattern
 	requiredPrefix string // common to all matches, ignoring case

@@ -6,9 +6,10 @@ import (
 	"testing"
 )
 
-// TestRegexLiteralsPreserveResults verifies that the literals extracted from a
-// regular expression occur in every matching value, so that they never change a
-// result.
+// TestRegexLiteralsPreserveResults tests the optimization that checks a value
+// for a required prefix and substring before running a regular expression on
+// it. With random expressions and values, it verifies that the check never
+// rejects a value that the expression matches.
 func TestRegexLiteralsPreserveResults(t *testing.T) {
 	fragments := []string{
 		"a", "b", "ab", ".*", ".+", ".", "(a|b)", "(ab)", "(.*)", "a?", "(?i:a)", "[ab]", "(?:a.*b)", "^", "$", `\b`,
@@ -58,8 +59,11 @@ func TestRegexLiteralExtraction(t *testing.T) {
 	}
 }
 
-// BenchmarkRegexMatcher measures a failed match against a long header. With
-// hundreds of routes, most of them cost only this substring search.
+// BenchmarkRegexMatcher measures matching a regular expression, such as
+// ".*user=anna.*", against a 50 KiB header that does not match. The matcher can
+// reject the header with a plain substring search for "user=anna". With
+// hundreds of regular expression routes, this is the cost that a request pays
+// for most of them.
 func BenchmarkRegexMatcher(b *testing.B) {
 	field := strings.Repeat("version=12345; ", 50<<10/15)
 	for name, expr := range map[string]string{"word": ".*user=anna.*", "class": "[a-z]+=[0-9]+.*user=anna"} {

@@ -25,8 +25,9 @@ type virtualHostTable struct {
 	vhostHeader string
 }
 
-// A sameLengthWildcards holds the wildcard domains whose fixed part has a given
-// length.
+// A wildcardDomainGroup holds the virtual hosts whose wildcard domains have the
+// same length, not counting the "*". The map key is the domain without the "*",
+// such as ".example.com" for "*.example.com".
 type wildcardDomainGroup struct {
 	domainLenWithoutWildcard     int
 	hostsByDomainWithoutWildcard map[string]*VirtualHost

@@ -34,15 +34,15 @@ import (
 // usual limit.
 const maxMessageSize = 4 << 20
 
-// A Service is a compiled grpc_service. It is immutable.
+// A GRPCService is a compiled grpc_service. It is immutable.
 type GRPCService struct {
 	Cluster   string // only a name for logs if DirectTarget is set
 	Authority string
 	// DirectTarget is set if the service is configured by address
 	// (google_grpc).
 	DirectTarget *cluster.GoogleGRPCTarget
-	// Metadata holds the headers that are sent with each call, as alternating
-	// names and values.
+	// InitialMetadataPairs holds the headers that are sent with each call, as
+	// alternating names and values.
 	InitialMetadataPairs []string
 }
 
@@ -70,7 +70,7 @@ func NewService(g *corev3.GrpcService) (*GRPCService, error) {
 	return s, nil
 }
 
-// WithMetadata returns a copy of s with additional metadata, given as
+// WithInitialMetadata returns a copy of s with additional metadata, given as
 // alternating names and values. A new entry replaces existing entries with the
 // same name.
 func (s *GRPCService) WithInitialMetadata(metadata []string) *GRPCService {
@@ -149,8 +149,9 @@ func findCluster(clusters *cluster.Manager, name string) (*cluster.Cluster, erro
 	return c, nil
 }
 
-// IsUnprocessed reports whether err means that the service did not process the
-// call because it was closing the connection. Such a call is safe to retry.
+// IsUnprocessedCallError reports whether err means that the service did not
+// process the call because it was closing the connection. Such a call is safe
+// to retry.
 func IsUnprocessedCallError(err error) bool {
 	reset, ok := errors.AsType[*message.ResetError](err)
 	return ok && reset.IsRefusedStream()
@@ -168,9 +169,9 @@ func wrapCallError(ctx context.Context, name string, err error) error {
 	return fmt.Errorf("cluster %q: %w", name, err)
 }
 
-// A leasedStream is a stream that one HTTP or gRPC call has borrowed from a
-// cluster's connection pool. If the call's context is canceled before the
-// stream is returned, the stream is reset.
+// A pooledUpstreamStream is a stream that one HTTP or gRPC call has borrowed
+// from a cluster's connection pool. If the call's context is canceled before
+// the stream is returned, the stream is reset.
 type pooledUpstreamStream struct {
 	ctx                     context.Context //nolint:containedctx // the call's context
 	lease                   cluster.ReservedUpstreamStream

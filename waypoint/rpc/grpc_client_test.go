@@ -171,7 +171,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 
 const deadAddress = "192.0.2.1:80"
 
-// A deadNodeDialer blocks on dials to deadAddress, as if that node had died.
+// A hangingDialer blocks on dials to deadAddress, as if that node had died.
 type hangingDialer struct{ net.Dialer }
 
 func (d *hangingDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
@@ -243,8 +243,10 @@ func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 	}
 }
 
-// TestWithMetadataReplacesByName verifies that an entry is replaced only by one
-// with the same name, and not by a value that equals its name.
+// TestWithMetadataReplacesByName verifies that WithInitialMetadata replaces an
+// existing gRPC metadata entry only if a new entry has the same key. Keys and
+// values alternate in one slice, so a new value that happens to equal an
+// existing key must not be mistaken for that key.
 func TestWithMetadataReplacesByName(t *testing.T) {
 	s := &GRPCService{InitialMetadataPairs: []string{"tenant", "a", "token", "b"}}
 	if got := s.WithInitialMetadata([]string{"key", "token", "tenant", "c"}).InitialMetadataPairs; !slices.Equal(got,

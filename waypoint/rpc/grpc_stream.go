@@ -34,7 +34,7 @@ type Stream struct {
 // Open starts a streaming call to method, such as "/package.Service/Method",
 // and sends firstMessage unless it is nil. It does not wait for the response
 // headers. The call is canceled when ctx is done. The callback trace, if
-// non-nil, adds tracing headers as in [Service.Call].
+// non-nil, adds tracing headers as in [GRPCService.Call].
 func (s *GRPCService) Open(
 	ctx context.Context, clusters *cluster.Manager, method string, firstMessage proto.Message,
 	trace func(*message.Head),

@@ -25,7 +25,7 @@ var (
 	ErrNoMemory         = errors.New("not enough memory for the response body")
 )
 
-// BodyLimit restricts the response body that DoHTTPWithLimit buffers.
+// ResponseBodyLimit restricts the response body that DoHTTPWithLimit buffers.
 type ResponseBodyLimit struct {
 	// MaxBytes is the maximum size. A larger body results in
 	// ErrResponseTooLarge.

@@ -183,9 +183,9 @@ func parseSNIExtension(b tlsFieldReader) (string, bool) {
 	return LowercaseSNI(string(name)), true
 }
 
-// LowerServerName converts the ASCII letters in name to lower case, as Envoy
-// does, and leaves all other bytes unchanged. Unicode case mapping would turn
-// the Kelvin sign into "k", which would let a client send a name that a policy
+// LowercaseSNI converts the ASCII letters in name to lower case, as Envoy does,
+// and leaves all other bytes unchanged. Unicode case mapping would turn the
+// Kelvin sign into "k", which would let a client send a name that a policy
 // mistakes for another.
 func LowercaseSNI(name string) string {
 	b := []byte(name)

@@ -38,8 +38,8 @@ func (o *Inspector) SetTimeout(timeout time.Duration) {
 	}
 }
 
-// BufferedBytes returns the bytes that have been read from the connection. It
-// returns nil if o is nil.
+// BufferedBytes returns the initial bytes that the Inspector has read from the
+// connection to detect its protocol. It returns nil if o is nil.
 func (o *Inspector) BufferedBytes() []byte {
 	if o == nil {
 		return nil

@@ -52,21 +52,25 @@ func (o *Inspector) DetectProtocol() (compiled.SniffedProtocol, error) {
 	}
 }
 
-// classifyProtocol determines the protocol from the first bytes of a
-// connection. done is false if more bytes are needed.
+// classifyProtocol determines whether b, the first bytes of a connection, is
+// HTTP/1.0, HTTP/1.1, HTTP/2 or another protocol. The result done is false if
+// more bytes are needed.
 //
-// As in Envoy's inspector, an unknown method counts as HTTP. Every version
-// other than 1.1 counts as HTTP/1.0, and so does a line without a version
-// (HTTP/0.9). If istiod has no chain for HTTP/1.0, such traffic reaches the TCP
-// chain. There, ALLOW rules on method or path match nothing, and DENY rules
-// deny every client that they could apply to.
+// As in Envoy's HTTP inspector, an unknown method still counts as HTTP. A
+// request line with a version other than 1.1, or with no version (HTTP/0.9),
+// counts as HTTP/1.0. If there is no filter chain for HTTP/1.0, that traffic is
+// handled as TCP. ALLOW rules on the method or path then never match, and DENY
+// rules deny every client that they could apply to.
 //
-// There are two differences from Envoy. First, a word that is not in upper case
-// is not a method, so that a client of another protocol does not wait for a
-// line that never ends. Second, a line that is almost HTTP/1.1, such as one
-// with a space in its path or the version HTTP/1.10, counts as HTTP/1.1 and is
-// rejected by the codec. Envoy forwards it as opaque bytes, although a server
-// might parse it as a request.
+// There are two differences from Envoy:
+//
+//   - A first word that is not in upper case is not treated as a method.
+//     Clients of other protocols therefore do not hang while the proxy waits
+//     for the end of a line.
+//   - A slightly malformed HTTP/1.1 request line, for example with a space in
+//     the path or the version HTTP/1.10, counts as HTTP/1.1 and is then
+//     rejected. Envoy forwards it as plain TCP, although the server might parse
+//     it as a request.
 func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	if b, done = skipEmptyLines(b); !done {
 		return compiled.UnknownProtocol, false
@@ -109,7 +113,8 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	return compiled.UnknownProtocol, true
 }
 
-// isNonHTTP11Version reports whether w is an HTTP version other than HTTP/1.1.
+// isHTTPVersionOtherThan11 reports whether w is an HTTP version other than
+// HTTP/1.1.
 func isHTTPVersionOtherThan11(w []byte) bool {
 	_, _, ok := http.ParseHTTPVersion(string(w))
 	return ok && string(w) != "HTTP/1.1"

@@ -34,9 +34,11 @@ const (
 	idleSweepInterval = time.Second
 )
 
-// A Budget limits the total size of the kernel buffers of sockets that are
-// transferring data. The total can exceed the limit by 16 KiB or four TCP
-// segments per buffer, whichever is more. A Budget is safe for concurrent use.
+// A Budget limits the kernel memory for the send and receive buffers of all
+// active sockets, by shrinking the buffers when their total is too large. No
+// buffer is shrunk below 16 KiB or four TCP segments, whichever is larger, so
+// the total can exceed the limit by that much per buffer. A Budget is safe for
+// concurrent use.
 type Budget struct {
 	limitBytesFunc func() int64
 
@@ -59,7 +61,7 @@ func (b *Budget) TotalBytes() int64 {
 	return b.totalSocketBufferBytes
 }
 
-// A Direction selects the receive buffer or the send buffer of a socket.
+// A ReceiveOrSend selects the receive buffer or the send buffer of a socket.
 type ReceiveOrSend uint8
 
 // The directions of a socket buffer.
@@ -74,7 +76,7 @@ type Buffer struct {
 	budget *Budget
 	kernel kernelBuffer
 
-	// Only the goroutine that calls RecordTransfer uses these fields.
+	// Only the goroutine that calls CountBytesAndMaybeResize uses these fields.
 	bytesUntilNextResizeCheck int
 	autotuneOff               bool
 
@@ -107,9 +109,9 @@ func (b *Budget) Track(socket syscall.RawConn, d ReceiveOrSend) *Buffer {
 	return &Buffer{budget: b, kernel: kernel, bytesUntilNextResizeCheck: bytesBeforeFirstSizeCheck}
 }
 
-// RecordTransfer records that n bytes were read from or written to the socket,
-// and periodically adjusts the buffer's size to the budget. Calls for one
-// Buffer must not overlap.
+// CountBytesAndMaybeResize records that n bytes were read from or written to
+// the socket, and periodically adjusts the buffer's size to the budget. Calls
+// for one Buffer must not overlap.
 func (f *Buffer) CountBytesAndMaybeResize(n int) {
 	if f == nil {
 		return
@@ -119,8 +121,8 @@ func (f *Buffer) CountBytesAndMaybeResize(n int) {
 	}
 }
 
-// resizeIfNeeded shrinks the buffer if the budget requires it, and lets it grow
-// again when the budget allows.
+// resizeToFitMemoryBudget shrinks the buffer if the budget requires it, and
+// lets it grow again when the budget allows.
 func (f *Buffer) resizeToFitMemoryBudget() {
 	size := f.kernel.size()
 	allowed, scarce := f.budget.accountBufferSize(f, size, max(minBufferSize, minSegmentsPerBuffer*f.kernel.segmentSize()))
@@ -137,10 +139,10 @@ func (f *Buffer) resizeToFitMemoryBudget() {
 	f.bytesUntilNextResizeCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstSizeCheck), maxBytesBetweenSizeChecks))
 }
 
-// accountBufferSize records the current size of the socket buffer f in the
-// budget, and returns the size that the buffer may have. The second result is
-// true if memory is scarce, in which case the caller must resize the buffer.
-// The allowed size is then at least the argument floor.
+// accountBufferSize records that the kernel socket buffer f now has the given
+// size, and returns the size that f is allowed to have. If all buffers together
+// are near the memory limit, scarce is true, and the caller must resize f to
+// the allowed size. That size is never less than floor.
 func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -165,9 +167,10 @@ func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64,
 	return allowed, scarce
 }
 
-// sweepIdleBuffersLocked stops counting buffers that are idle and empty, such
-// as those of pooled connections. They count again when data moves. The caller
-// must hold b.mu.
+// sweepIdleBuffersLocked removes idle, empty socket buffers from the budget's
+// total, because they use no kernel memory. The buffers of pooled connections
+// are an example. A buffer is counted again when its socket transfers data. The
+// caller must hold b.mu.
 func (b *Budget) sweepIdleBuffersLocked(now time.Time) {
 	if now.Sub(b.lastIdleSweep) < idleSweepInterval {
 		return

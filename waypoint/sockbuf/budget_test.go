@@ -72,9 +72,10 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 	}
 }
 
-// TestIdleSocketsDoNotSlowNewOnes verifies that the large buffers of pooled
-// connections stop counting against the budget, because empty buffers use no
-// memory.
+// TestIdleSocketsDoNotSlowNewOnes verifies that a new socket's kernel buffer is
+// not restricted because of many idle sockets with large buffer sizes. Their
+// buffers are empty and use no memory, so they must not count against the
+// memory limit.
 func TestIdleSocketsDoNotSlowNewOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBudget()

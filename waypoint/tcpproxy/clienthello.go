@@ -21,18 +21,18 @@ func (s *Session) EnableHelloInspection(timeout time.Duration) {
 	s.clientHelloTimeout = timeout
 }
 
-// unlimitedHelloTimeout is the timeout for reading a TLS ClientHello if
+// clientHelloTimeoutIfDisabled is the timeout for reading a TLS ClientHello if
 // listener_filters_timeout is 0, which means no limit.
 const clientHelloTimeoutIfDisabled = 24 * time.Hour
 
-// inspectClientHello reads the server name from the client's TLS ClientHello
-// before the ClientHello is forwarded. The upstream server may send data in the
-// meantime.
+// inspectClientHello waits for the client's TLS ClientHello on a session that
+// is already established, and reads the SNI from it before it is forwarded. The
+// upstream server may send data during the wait.
 //
-// Usually only logs need the server name. A policy may also need it, if the
-// policy is newer than the session or the client sent nothing during the
-// initial inspection. The network filters then run again, and may end the
-// session.
+// Usually the SNI is needed only for logs. A policy needs it if the policy was
+// added after the session started, or if the client sent nothing during
+// protocol detection. In those cases the network filters run again, and may end
+// the session.
 func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	if s.clientHelloTimeout == 0 {
 		return
@@ -68,9 +68,10 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	}
 }
 
-// recordDeniedServerName reads the server name for the access log of a session
-// that was denied before the name was known. It waits at most one second,
-// because a TLS client sends its ClientHello immediately.
+// recordDeniedServerName reads the SNI from the client of a denied TCP session,
+// so that the access log can show it. It is used if the denial came before the
+// TLS ClientHello was read. It waits at most one second, because a TLS client
+// sends its ClientHello immediately.
 func (s *Session) recordDeniedServerName(o *sniff.Inspector, chain *compiled.Chain) {
 	if s.clientHelloTimeout == 0 || chain.TCP == nil || len(chain.TCP.AccessLogs) == 0 {
 		return

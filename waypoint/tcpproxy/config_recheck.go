@@ -6,7 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// A ChainResolver finds the filter chain of a session.
+// A FilterChainResolver looks up the filter chain that the current
+// configuration selects for a proxied TCP connection. The connection uses it to
+// check whether it may stay open after a configuration push.
 type FilterChainResolver interface {
 	// Current returns the session's chain in the active configuration, or nil
 	// if there is none, and the recheck result for the session's tunnel. It
@@ -42,10 +44,11 @@ func (s *Session) Recheck() {
 	}
 }
 
-// recheckAgainstChainLocked decides whether the session is kept, drained or
-// denied under the given filter chain, by comparing that chain with the one
-// that originally allowed the session. It also returns the reason to log if the
-// session is still open after the drain time.
+// recheckAgainstChainLocked decides whether an open TCP session is kept,
+// drained or denied now that chain is its filter chain. It compares the network
+// filters of chain with those that originally allowed the session. The second
+// result is the reason to log if a drained session has to be closed when its
+// drain time expires.
 func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.Decision, reason *filter.Denial) {
 	if d := validateTCPChain(chain); d != nil {
 		return recheck.Decision{Action: recheck.Drain}, d

@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// A chainResolverFunc adapts a function that returns a filter chain to
-// [ChainResolver]. It never reports that the enclosing tunnel must be drained
-// or denied.
+// A filterChainResolverFunc adapts a function that returns a filter chain to
+// [FilterChainResolver]. It never reports that the enclosing tunnel must be
+// drained or denied.
 type filterChainResolverFunc func() *compiled.Chain
 
 func (f filterChainResolverFunc) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
@@ -42,10 +42,10 @@ func (p *fixedDecisionPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial
 	}, true
 }
 
-// accessFiltersFor returns the [recheck.AccessFilters] for the given network
-// filters. It treats every non-RBAC filter as one that can reject a connection.
-// Two filters count as having the same configuration if they have the same
-// memory address.
+// accessFiltersFor describes the given network filters in the form that the
+// proxy compares before and after a configuration push. Each non-RBAC filter is
+// marked as able to reject connections. A filter's pointer takes the place of
+// its configuration hash, so only the same filter object counts as unchanged.
 func accessFiltersFor(filters ...filter.NetworkFilter) *recheck.AccessControlFilters {
 	plan := new(recheck.AccessControlFilters)
 	for _, f := range filters {

@@ -112,9 +112,10 @@ func clientHelloFor(name string) string {
 	return string(b[:n])
 }
 
-// TestLateHelloIsCheckedBeforeForwarding verifies that the ClientHello is
-// inspected as it passes through. A policy on the server name that was added in
-// the meantime must be evaluated before the server receives the ClientHello.
+// TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy tests a client that sends
+// its TLS ClientHello only after the TCP session is established. The proxy must
+// still read the SNI. If an SNI policy has been added since the session
+// started, it must be evaluated before the ClientHello reaches the server.
 func TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy(t *testing.T) {
 	good, bad := clientHelloFor("good.example"), clientHelloFor("bad.example")
 	for name, c := range map[string]struct {
@@ -211,7 +212,7 @@ func TestSessionRejectedWithoutMemory(t *testing.T) {
 	}
 }
 
-// newOutOfMemoryAdmission returns a [memory.WorkKind] that rejects every
+// newOutOfMemoryLimiter returns a [memory.AdmissionLimiter] that rejects every
 // session for lack of memory, as long as the simulated clock does not advance.
 func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
 	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit

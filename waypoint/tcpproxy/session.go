@@ -45,7 +45,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// Env holds the dependencies and state that all sessions share.
+// SharedSessionState holds the dependencies and state that all sessions share.
 type SharedSessionState struct {
 	Clusters *cluster.Manager
 	// LookupPeer returns the workload of ep, or nil if it is unknown. peerInfo
@@ -53,7 +53,7 @@ type SharedSessionState struct {
 	// and may be nil.
 	LookupPeer func(ep *compiled.Endpoint, peerInfo *hbone.PeerInfo) *telemetry.Peer
 	Stats      Stats
-	// MemoryAdmission decides whether there is enough memory for another
+	// SessionMemoryLimiter decides whether there is enough memory for another
 	// session. If it is nil, all sessions are admitted.
 	SessionMemoryLimiter *memory.AdmissionLimiter
 	// RouteMetrics counts sessions while the counts are being watched. It may
@@ -94,8 +94,8 @@ type Session struct {
 	// recheckMu guards info and the fields in this group. It is taken before
 	// mu.
 	recheckMu sync.Mutex
-	// admittingFilterChain is the chain whose filters allowed the session. It
-	// is nil until they have.
+	// chainThatAllowedSession is the chain whose filters allowed the session.
+	// It is nil until they have.
 	chainThatAllowedSession *compiled.Chain
 	lastRecheckedChain      *compiled.Chain // the chain that result applies to
 	decisionAfterConfigPush recheck.Decision
@@ -109,18 +109,19 @@ type Session struct {
 	mu                           sync.Mutex
 	upstream                     message.TransportConn
 	clusterSettingsVersionAtDial cluster.HostDialConfigVersion // at the time upstream was dialed
-	proxyTerminationReason       *filter.Denial                // nil unless the proxy ended the session
-	closed                       bool
+	// nil unless the proxy ended the session.
+	proxyTerminationReason *filter.Denial
+	closed                 bool
 }
 
 // NewSession returns a session for the given downstream tunnel. Call
-// [Session.Serve] to run it.
+// [Session.ProxyUntilClosed] to run it.
 func (env *SharedSessionState) NewSession(down message.TransportConn, info *filter.Conn, chains FilterChainResolver) *Session {
 	return &Session{env: env, downstream: down, connInfo: info, chainResolver: chains}
 }
 
-// Serve runs the session until it ends. o holds the bytes that have already
-// been read from the client, and is nil if there are none.
+// ProxyUntilClosed runs the session until it ends. o holds the bytes that have
+// already been read from the client, and is nil if there are none.
 func (s *Session) ProxyUntilClosed(o *sniff.Inspector) {
 	defer s.stopDrain()
 	chain, tunnel := s.chainResolver.ChainAndRecheckResult()
@@ -213,10 +214,10 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 	return nil
 }
 
-// runExternalAuthzChecks calls the external services, such as ext_authz, that
-// the network filters of chain require. If they all allow the session, it marks
-// the session as allowed by chain and returns nil. Otherwise it returns the
-// denial.
+// runExternalAuthzChecks makes the calls to external authorization services
+// that the network filters have scheduled for this TCP session. It returns the
+// denial if a service denies the session. Otherwise it records the given filter
+// chain as the one that allowed the session, and returns nil.
 func (s *Session) runExternalAuthzChecks(chain *compiled.Chain) *filter.Denial {
 	checks := s.connInfo.PendingExtAuthzChecks
 	if len(checks) > 0 {
@@ -493,7 +494,10 @@ func (s *Session) copyDirection(src, dst message.TransportConn, prefix []byte, c
 // %METADATA(...)% log operator. A session has no other metadata.
 type logMetadata struct{ cluster, endpoint *corev3.Metadata }
 
-// Lookup implements [telemetry.Metadata].
+// Lookup implements [telemetry.Metadata] for the access log of a TCP session.
+// It returns the value at the given namespace and path in the metadata of the
+// upstream cluster or endpoint, as selected by source. It returns nil if there
+// is no such value.
 func (m *logMetadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
 	var from *corev3.Metadata
 	switch source {

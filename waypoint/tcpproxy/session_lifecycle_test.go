@@ -30,9 +30,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// TestCloseAndResetPropagate verifies that each side of a session sees the
-// other side's data, half-close and reset, and that a push ends the session
-// when it must.
+// TestCloseAndResetPropagate verifies that a proxied TCP connection passes
+// data, half-closes and resets from each side to the other. It also verifies
+// that the connection is closed after a configuration push that no longer
+// allows it.
 func TestCloseAndResetPropagate(t *testing.T) {
 	long := strings.Repeat("0123456789", 30000)
 	for name, do := range map[string]func(m *testMesh){
@@ -308,7 +309,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 	}
 }
 
-// A recordingReporter is a [filter.SessionReporter] that records its reports.
+// A recordingReporter is a [filter.TCPSessionObserver] that records its
+// reports.
 type recordingReporter struct {
 	networkFilterFunc
 	period  time.Duration
@@ -330,9 +332,10 @@ func newTestMetadata(value string) *corev3.Metadata {
 	}
 }
 
-// TestSessionRecordAndReports verifies every field of the telemetry record of a
-// TCP session. It also verifies that the record reaches the network filters
-// that report metrics, the route metrics and the live traffic tap.
+// TestTCPSessionTelemetryIsCompleteAndReported verifies every field of the
+// telemetry record of a TCP session. It also verifies that the record reaches
+// the network filters that report metrics, the route metrics and the live
+// traffic tap.
 func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		client, verdict := &telemetry.Peer{Name: "client"},
@@ -425,7 +428,7 @@ func (*unwritableConn) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 func (*unwritableConn) CloseWrite() error         { return io.ErrClosedPipe }
 func (d *unwritableConn) Reset(message.ResetCode) { d.resets++ }
 
-// A stringConn is a connection that returns a fixed string and then EOF.
+// A fixedContentConn is a connection that returns a fixed string and then EOF.
 type fixedContentConn struct {
 	message.TransportConn
 	reader *strings.Reader

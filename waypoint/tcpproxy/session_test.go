@@ -44,8 +44,10 @@ func (e *pipeConn) Close() error {
 	return nil
 }
 
-// An echoServerFixture is a dialer for an echo server that closes when its
-// client does. It also serves as the chain's filter and access log.
+// An echoServerFixture is a test fake with three roles for a TCP session. As
+// the upstream dialer, it connects to an echo server that closes when its
+// client closes. It also acts as the session's network filter and as its access
+// log, and counts the calls that it receives.
 type echoServerFixture struct {
 	dialCount, reportCount int
 	deniesConnections      bool
@@ -354,7 +356,7 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 	}
 }
 
-// TestUnreadableHelloDeniedOnlyBySNIPolicy verifies that an unparsable
+// TestInvalidClientHelloRejectedOnlyIfPolicyUsesSNI verifies that an unparsable
 // ClientHello is rejected only if a policy matches on the server name.
 func TestInvalidClientHelloRejectedOnlyIfPolicyUsesSNI(t *testing.T) {
 	for _, reads := range []bool{false, true} {

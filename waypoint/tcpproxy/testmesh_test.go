@@ -271,7 +271,7 @@ func (m *testMesh) checkTranscriptsAndAccessLog(client, server, log string) {
 	}
 }
 
-// networkFilterFunc adapts a function to [filter.Network].
+// networkFilterFunc adapts a function to [filter.NetworkFilter].
 type networkFilterFunc func(*filter.Conn) *filter.Denial
 
 func (networkFilterFunc) Name() string                            { return "gate" }

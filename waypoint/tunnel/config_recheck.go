@@ -9,8 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
 )
 
-// Recheck applies the active configuration to open TCP sessions, in-flight
-// requests and HBONE connections. It runs no filter and calls no service.
+// ApplyConfigToOpenTraffic checks all open TCP sessions, in-flight requests and
+// HBONE connections against the active configuration. It drains or closes those
+// that the configuration no longer allows. It does not run filters again or
+// call external services.
 func (s *Server) ApplyConfigToOpenTraffic() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
@@ -26,36 +28,38 @@ func (s *Server) ApplyConfigToOpenTraffic() {
 	}
 }
 
-// A tunnelConfigView describes how one version of the configuration applies to
-// an open tunnel: which filter chains serve it, and whether it must be drained
-// or closed. It is immutable.
+// A resolvedTunnelConfig describes how one version of the configuration applies
+// to an open tunnel: which filter chains serve it, and whether it must be
+// drained or closed. It is immutable.
 type resolvedTunnelConfig struct {
 	config *compiled.Config
 	// connectChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the configuration has none.
 	connectChain, destinationChain *compiled.Chain
-	// recheckResult applies to everything that is in flight in the tunnel.
+	// inFlightTrafficDecision applies to everything that is in flight in the
+	// tunnel.
 	inFlightTrafficDecision recheck.Decision
 
 	// The following fields concern new HTTP requests in the tunnel.
 
-	// rejectsNewRequests is true if the tunnel accepts no more requests.
+	// closedToNewRequests is true if the tunnel accepts no more requests.
 	closedToNewRequests bool
 	// mustRerunNetworkFilters is true if the tunnel must first pass a network
 	// filter that was added or changed.
 	mustRerunNetworkFilters bool
-	// drainDeadline, if not nil, is when the tunnel stops accepting requests
-	// because a guard for CONNECT requests was added or changed.
+	// stopAcceptingRequestsAt, if not nil, is when the tunnel stops accepting
+	// requests because a guard for CONNECT requests was added or changed.
 	stopAcceptingRequestsAt *time.Time
 }
 
-// Current implements [exchange.ChainResolver] and [tcpproxy.ChainResolver].
+// Current implements [exchange.FilterChainResolver] and
+// [tcpproxy.FilterChainResolver].
 func (c *tunneledConn) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
 	v := c.resolveActiveConfig()
 	return v.destinationChain, v.inFlightTrafficDecision
 }
 
-// ForNewRequest implements [exchange.ChainResolver].
+// ForNewRequest implements [exchange.FilterChainResolver].
 func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 	v := c.resolveActiveConfig()
 	if v.mustRerunNetworkFilters {
@@ -67,9 +71,10 @@ func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 	return v.destinationChain
 }
 
-// currentConfigView returns the filter chains that serve the tunnel under the
-// active configuration, and whether the tunnel must be drained or closed. It
-// never waits for an external service.
+// resolveActiveConfig returns how the active configuration applies to this open
+// tunnel: which filter chains serve it, and whether it must be drained or
+// closed. The result is cached until the next configuration push. The method
+// never blocks on an external service.
 func (c *tunneledConn) resolveActiveConfig() *resolvedTunnelConfig {
 	if v := c.resolvedConfig.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
@@ -100,9 +105,11 @@ func (c *tunneledConn) resolveActiveConfig() *resolvedTunnelConfig {
 	return v
 }
 
-// recheckAgainstChainsLocked determines whether the tunnel must be drained or
-// closed, and stores the result in v. It compares the filter chains in v with
-// the filters that originally allowed the tunnel.
+// decideDrainOrCloseLocked decides whether an open tunnel must be drained or
+// closed after a configuration push. The argument v holds the tunnel's filter
+// chains in the new configuration, and receives the decision. The decision is
+// based on how those chains differ from the filters that originally allowed the
+// tunnel.
 func (c *tunneledConn) decideDrainOrCloseLocked(v *resolvedTunnelConfig) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
 		v.inFlightTrafficDecision, v.closedToNewRequests = recheck.Decision{Action: recheck.Drain}, true
@@ -122,22 +129,24 @@ func (c *tunneledConn) decideDrainOrCloseLocked(v *resolvedTunnelConfig) {
 	}
 }
 
-// mustRecheckNetworkFilters reports whether the tunnel itself must check the
-// network filters in v again after a configuration push. That is the case for a
-// tunnel that carries HTTP. For other tunnels, the TCP session performs the
-// check.
+// checksNetworkFiltersAfterPush reports whether c is responsible for checking
+// the destination's network filters again after a configuration push. It
+// returns true for a tunnel that carries HTTP to a valid HTTP filter chain in
+// v. A tunnel that carries plain TCP leaves that check to its
+// [tcpproxy.Session].
 func (c *tunneledConn) checksNetworkFiltersAfterPush(v *resolvedTunnelConfig) bool {
 	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
 		v.destinationChain.ConfigErr == nil
 }
 
-// rerunNetworkFilters checks an open tunnel against network filters that a push
-// has changed, before the tunnel serves a new request. It returns the tunnel's
-// updated state. An external service that has already allowed the tunnel is not
-// called again.
+// rerunNetworkFilters runs network filters again for an open tunnel, if a push
+// has changed them. It is called before the tunnel serves a new request, and
+// returns the tunnel's filter chains and whether it may continue. An external
+// authorization service that has already allowed the tunnel is not called
+// again.
 //
-// Only new requests wait here. The filters run on copies of the connection,
-// because in-flight requests are still reading the original.
+// Requests that are already in flight do not wait for the filters. They keep
+// reading the tunnel's [filter.Conn], so the filters run on copies of it.
 func (c *tunneledConn) rerunNetworkFilters() *resolvedTunnelConfig {
 	c.networkFiltersMu.Lock()
 	defer c.networkFiltersMu.Unlock()
@@ -173,10 +182,13 @@ func (c *tunneledConn) rerunNetworkFilters() *resolvedTunnelConfig {
 	}
 }
 
-// runFiltersOnConnCopy runs the network filters of chain on a copy of conn. It
-// returns the copy and reports whether the filters allow the connection. The
-// second argument lists the filters that have already allowed conn. If chain
-// has the same non-RBAC filters, it runs nothing and returns conn itself.
+// runNetworkFiltersOnConnCopy runs the network filters of chain for an open
+// connection, and reports whether they allow it. The filters run on a copy of
+// conn, and that copy is returned.
+//
+// The argument passed lists the filters that the connection has already passed.
+// If chain has the same non-RBAC filters as that list, no filter runs, and the
+// result is conn itself and true.
 func runNetworkFiltersOnConnCopy(
 	conn *filter.Conn, passed *recheck.AccessControlFilters, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {
@@ -188,10 +200,14 @@ func runNetworkFiltersOnConnCopy(
 	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
 }
 
-// drainDeadline returns the time at which older tunnels stop accepting requests
-// after a change to the non-RBAC filters for CONNECT requests. That is the time
-// of the change plus the drain time. The port remembers the time of the change,
-// because an idle tunnel is not checked until its next request.
+// drainDeadline returns when tunnels that predate a filter change on this port
+// must stop accepting requests. The deadline is the drain time after the last
+// change to the non-RBAC filters that handle CONNECT requests.
+//
+// If the filters of chain differ from those seen in the previous call,
+// drainDeadline records the current time as the time of the change. The port
+// must store that time because an idle tunnel notices the change only at its
+// next request.
 func (p *listeningSocket) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -83,8 +83,9 @@ func (p *listeningSocket) h2Options() h2.Options {
 type hboneClient struct {
 	filter.Conn
 	connectedAt time.Time
-	// lastVerifiedTLSSettings identifies the TLS settings that the client was
-	// last verified against after a push. It is guarded by Server.recheckMu.
+	// tlsSettingsAtLastVerification identifies the TLS settings that the client
+	// was last verified against after a push. It is guarded by
+	// Server.recheckMu.
 	tlsSettingsAtLastVerification identity.ClientVerificationSettings
 }
 
@@ -132,8 +133,8 @@ func (p *listeningSocket) serveConnect(st *h2.Stream, c *hbone.Conn) {
 	p.server.HTTPEnv.ServeStream(st, info, chain, p)
 }
 
-// ForNewRequest implements [exchange.ChainResolver]. It returns the filter
-// chain for CONNECT requests on the port, or nil if there is none.
+// ForNewRequest implements [exchange.FilterChainResolver]. It returns the
+// filter chain for CONNECT requests on the port, or nil if there is none.
 func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
 	l := p.currentListener()
 	if l == nil || l.ConfigErr != nil {
@@ -145,19 +146,19 @@ func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
 	return nil
 }
 
-// Current implements [exchange.ChainResolver].
+// Current implements [exchange.FilterChainResolver].
 func (p *listeningSocket) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
 	return p.ChainForNewRequest(), recheck.Decision{}
 }
 
-// shouldRejectTunnel reports whether to reject a new tunnel on the HBONE
-// connection c. It is called when the received but unread data has reached its
-// memory limit. It is the waypoint's closest equivalent to Envoy's overload
-// manager.
+// shouldRejectTunnel decides whether to reject a new tunnel on the HBONE
+// connection c while the proxy is overloaded. The proxy is overloaded when
+// received but unread data has reached its memory limit. This is the closest
+// equivalent to Envoy's overload manager.
 //
-// If the client has few tunnels, a tunnel of another client is evicted instead.
-// A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that
-// the client may retry.
+// If this client has few tunnels, the method resets another client's tunnel and
+// returns false. Otherwise it counts and logs the rejection and returns true.
+// The new tunnel is then reset with REFUSED_STREAM, so the client can retry.
 func (p *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	info := &c.UserData.(*hboneClient).Conn
 	if p.server.TunnelEvictor.EvictTunnelFor(info.RemoteAddr) {
@@ -181,7 +182,8 @@ func (p *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	return true
 }
 
-// listConnections returns all HBONE connections, for [memory.FairShare].
+// listConnections returns all HBONE connections, for
+// [memory.FairTunnelEvictor].
 func (s *Server) listConnections() (all []memory.HBONEConnection) {
 	for _, a := range s.Acceptors() {
 		for _, c := range a.Conns() {

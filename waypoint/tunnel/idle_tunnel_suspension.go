@@ -6,9 +6,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// awaitDataOrSuspend waits for the client's first bytes. If the tunnel stays
-// idle, it returns true, and the caller must return to release its goroutine. A
-// new goroutine then continues to serve the tunnel when data arrives.
+// awaitDataOrSuspend waits for the client's first bytes in the tunnel, and
+// returns false when they arrive. If the tunnel stays idle for a while, it
+// returns true instead, and the caller must return so that its goroutine exits.
+// The tunnel stays open, and a new goroutine serves it when data arrives.
 func (c *tunneledConn) awaitDataOrSuspend() bool {
 	waits, ok := c.httpConn.Conn.(interface {
 		WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) bool
@@ -16,9 +17,9 @@ func (c *tunneledConn) awaitDataOrSuspend() bool {
 	return ok && waits.WaitReadableOrReleaseGoroutine(c)
 }
 
-// Suspend implements [h2.SuspendableHandler]. It is called before an idle
-// tunnel releases its goroutine, and returns the function that continues to
-// serve the tunnel.
+// Suspend implements [h2.GoroutineReleasingHandler]. It is called before an
+// idle tunnel releases its goroutine, and returns the function that continues
+// to serve the tunnel.
 func (c *tunneledConn) Suspend() (resume func()) {
 	return func() { c.server.serveWithHTTPCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
 }

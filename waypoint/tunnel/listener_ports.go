@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// A listenerPort is one address on which the server listens. It looks up the
+// A listeningSocket is one address on which the server listens. It looks up the
 // listener's configuration for each new connection, so a configuration push
 // takes effect without reopening the socket.
 type listeningSocket struct {
@@ -29,13 +29,16 @@ type listeningSocket struct {
 	// configuration.
 	lastListenerConfig atomic.Pointer[compiled.Listener]
 
-	mu                         sync.Mutex
-	connectRequestAuthzFilters *recheck.AccessControlFilters // of the HTTP filters for CONNECT requests
-	nonRBACFiltersChangedAt    time.Time                     // when the non-RBAC filters last changed
+	mu sync.Mutex
+	// Of the HTTP filters for CONNECT requests.
+	connectRequestAuthzFilters *recheck.AccessControlFilters
+	// When the non-RBAC filters last changed.
+	nonRBACFiltersChangedAt time.Time
 }
 
-// Bind opens and closes listening sockets to match the listeners in the given
-// configuration. It returns an error if an address could not be bound.
+// SyncListeningSockets opens and closes listening sockets to match the
+// listeners in the given configuration. It returns an error if an address could
+// not be bound.
 //
 // A listener whose certificate has not arrived is not bound yet; Bind is called
 // again when it arrives. Keeping the port closed is safer, because a client

@@ -94,8 +94,10 @@ func configWithListeners(addresses ...string) *compiled.Config {
 
 const hboneAddress, otherAddress = "127.0.0.1:15008", "0.0.0.0:15008"
 
-// TestBindFollowsListeners verifies that a push keeps the socket of an
-// unchanged address, and closes a removed one before it opens a new one.
+// TestBindFollowsListeners verifies that the server opens and closes listening
+// ports to match the configured listeners. A push that keeps a listener's
+// address must leave the port open. A push that changes the address must close
+// the old port before it opens the new one.
 func TestBindFollowsListeners(t *testing.T) {
 	s := newTestServer(t)
 	testutil.NoError(t, s.activateConfig(configWithListeners(hboneAddress)))

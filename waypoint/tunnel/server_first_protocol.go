@@ -12,19 +12,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// A serverFirstDetector detects server-first protocols, such as MySQL and SMTP,
-// on ports that are treated as HTTP. On such a port the proxy does not connect
-// upstream until the client sends data, while the client waits for the server.
-// The connection hangs, but no request fails.
+// A serverFirstProtocolDetector diagnoses a Service port that is configured as
+// HTTP but serves a server-first protocol, such as MySQL or SMTP. Connections
+// to such a port hang without any error. The proxy waits for the client to send
+// a request, and the client waits for the server's greeting.
 //
-// If a client has been silent for a while and the service has never responded
-// to a request, the detector connects to an endpoint and waits for a greeting.
-// Most silent clients have only opened a connection for later use, and their
-// servers send nothing.
+// The detector acts if a client has sent nothing for a while and the Service
+// has never responded to a request. It then connects to an endpoint itself, to
+// see whether the server sends a greeting. That test is needed because most
+// silent clients have just opened a connection for later use.
 type serverFirstProtocolDetector struct {
 	mu sync.Mutex
-	// lastProbeTimeByChain maps a filter chain name to the time of its last
-	// probe. A time in the future marks a server-first service.
+	// lastProbeTimeByFilterChain maps a filter chain name to the time of its
+	// last probe. A time in the future marks a server-first service.
 	lastProbeTimeByFilterChain map[string]time.Time
 }
 
@@ -42,10 +42,11 @@ const (
 	neverReprobeDelay = 100 * 365 * 24 * time.Hour
 )
 
-// watchSilentClient starts monitoring the tunnel c, whose client has not sent
-// data yet. It logs a failure if the client stays silent and the service is
-// server-first. The cost is negligible for a service that has already responded
-// to requests.
+// watchSilentClient starts a check for a server-first protocol on the tunnel c,
+// whose client has not sent data yet. If the client keeps waiting and the
+// Service's server turns out to send a greeting, a failure is logged. For a
+// Service that has already responded to HTTP requests, the method returns
+// almost immediately.
 func (k *serverFirstProtocolDetector) watchSilentClient(s *Server, c *tunneledConn, chain *compiled.Chain) {
 	if chain == nil {
 		return
@@ -92,8 +93,8 @@ func (k *serverFirstProtocolDetector) setLastProbeTime(chain string, at time.Tim
 	k.mu.Unlock()
 }
 
-// probeServerFirst connects to an endpoint of upstream and reports whether it
-// sends data before receiving any.
+// upstreamSendsDataFirst connects to an endpoint of upstream and reports
+// whether it sends data before receiving any.
 func upstreamSendsDataFirst(upstream *cluster.Cluster) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), serverGreetingTimeout)
 	defer cancel()

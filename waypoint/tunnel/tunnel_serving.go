@@ -76,7 +76,7 @@ type Options struct {
 // tunnels that clients open on them.
 type Server struct {
 	Options
-	// FairShare evicts tunnels in favor of clients that have fewer of them.
+	// TunnelEvictor evicts tunnels in favor of clients that have fewer of them.
 	TunnelEvictor *memory.FairTunnelEvictor
 	// OverloadRejectedTunnels counts the tunnels that were rejected because no
 	// other tunnel could be evicted.
@@ -95,7 +95,8 @@ type Server struct {
 	lastConnID                  atomic.Uint64
 }
 
-// New returns a Server that is not listening yet; see [Server.Bind].
+// New returns a Server that is not listening yet; see
+// [Server.SyncListeningSockets].
 func New(o Options) *Server {
 	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
 	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*listeningSocket{}}
@@ -108,13 +109,14 @@ func New(o Options) *Server {
 // connection.
 func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
 
-// newTunnelHandler returns the handler for a CONNECT request, or nil if it has
-// no destination. It is called before the response is sent.
+// newTunnelHandler returns the handler for the traffic inside the tunnel that a
+// CONNECT request opens. It is called before the CONNECT response is sent. It
+// returns nil if it can already tell that no filter chain matches the
+// destination, and the client then gets a 503.
 //
-// Like Envoy, the proxy rejects a tunnel without a destination in one of two
-// ways. Without protocol detection, the chain is selected immediately and a
-// missing chain results in a 503. With protocol detection, the 200 is sent
-// first and the tunnel is then reset.
+// If the choice of filter chain depends on protocol detection, the proxy must
+// send the 200 first. If no chain matches after that, it resets the tunnel.
+// Envoy behaves the same way in both cases.
 func (s *Server) newTunnelHandler(
 	x *filter.Exchange, a *exchange.TunnelAuthzState, to *compiled.InternalListener,
 ) exchange.ConnectTunnelHandler {
@@ -175,8 +177,8 @@ type tunneledConn struct {
 	clientSentDataOrClosed   atomic.Bool             // the client sent data or disconnected
 	httpConn                 exchange.DownstreamConn // used only for HTTP
 
-	// internalListener and protocolMatch are the results of routing the CONNECT
-	// request. Serve clears them.
+	// internalListener and filterChainsByProtocol are the results of routing
+	// the CONNECT request. Serve clears them.
 	internalListener       *compiled.InternalListener
 	filterChainsByProtocol *compiled.ProtocolMatch
 
@@ -186,16 +188,17 @@ type tunneledConn struct {
 	// involve calling a service. It is taken before mu.
 	networkFiltersMu sync.Mutex
 	// mu is held while a view is computed. It guards admission and
-	// passedNetworkFilters.
+	// networkFiltersThatAllowedConn.
 	mu sync.Mutex
 	// The network filters that an HTTP tunnel has passed.
 	networkFiltersThatAllowedConn *recheck.AccessControlFilters
-	resolvedConfig                atomic.Pointer[resolvedTunnelConfig] // nil until it is first needed
+	// nil until it is first needed.
+	resolvedConfig atomic.Pointer[resolvedTunnelConfig]
 	// Saves an allocation while no push arrives.
 	preallocatedResolvedConfig resolvedTunnelConfig
 }
 
-// Serve implements [exchange.TunnelHandler].
+// Serve implements [exchange.ConnectTunnelHandler].
 func (c *tunneledConn) Serve(t message.TransportConn) {
 	s, to, leaf := c.server, c.internalListener, c.filterChainsByProtocol
 	// A long-lived tunnel must not keep an old configuration alive.
@@ -256,14 +259,14 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 	}
 }
 
-// canServeAfterSniffError reports whether a connection can still be served
+// canServeAsTCPAfterSniffError reports whether a connection can still be served
 // after protocol detection has failed with err. If so, the connection is
 // treated as opaque TCP, which is neither HTTP nor TLS.
 func canServeAsTCPAfterSniffError(err error, to *compiled.InternalListener) bool {
 	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
 }
 
-// inspectionResetCode returns the reset code for a tunnel whose inspection
+// resetCodeForSniffError returns the reset code for a tunnel whose inspection
 // failed with err. A client that simply closed the connection gets NO_ERROR.
 func resetCodeForSniffError(err error) message.ResetCode {
 	if errors.Is(err, io.EOF) {
@@ -311,8 +314,10 @@ type resetNotifier interface {
 	OnReset(f func(*message.ResetError))
 }
 
-// nopResetNotifier never reports a reset. It is used for a connection that is
-// already serving requests, whose codec owns the OnReset callback.
+// nopResetNotifier is a reset notifier that never fires. It is passed to
+// network filters that run again on a connection that is already serving HTTP
+// requests. The real connection cannot be passed, because its only OnReset
+// callback is in use by the HTTP codec.
 type nopResetNotifier struct{}
 
 func (nopResetNotifier) OnReset(func(*message.ResetError)) {}

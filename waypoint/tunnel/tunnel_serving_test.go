@@ -78,9 +78,10 @@ func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
 	return nil
 }
 
-// TestAddedNetworkFilterChecksOpenTunnel verifies that a network filter that a
-// push adds runs once before the next request of an open tunnel, and that its
-// denial closes the tunnel.
+// TestAddedNetworkFilterChecksOpenTunnel tests a push that adds a network
+// filter while a tunnel is open. The new filter must run once, before the
+// tunnel's next request. If the filter denies the connection, the tunnel must
+// be closed.
 func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 	for name, denial := range map[string]*filter.Denial{"allowed": nil, "denied": {}} {
 		t.Run(name, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 //go:embed fields.txt
 var embeddedFieldsTxt string
 
-// A SupportClass specifies how the proxy handles an xDS field that is set.
+// A SupportLevel specifies how the proxy handles an xDS field that is set.
 type SupportLevel uint8
 
 // The support classes, in order of increasing severity.
@@ -54,41 +54,42 @@ func (c *SupportLevel) UnmarshalText(text []byte) error {
 	return fmt.Errorf("unknown field class %q", text)
 }
 
-// A Rule classifies one xDS field or extension type. It is either a line of
-// fields.txt or a default for an unlisted field.
+// A FieldSupportRule classifies one xDS field or extension type. It is either a
+// line of fields.txt or a default for an unlisted field.
 type FieldSupportRule struct {
 	// Path is the message's full name, a dot and the field name. Types that
 	// exist only as a TypedStruct have the prefix "struct:".
 	Path   string
 	Class  SupportLevel
 	Reason string
-	// FailsClosedInCompiler is true if the code that compiles the field fails
-	// closed for it, possibly for less than the whole chain.
+	// CompilerHandlesFailClosed is true if the code that compiles the field
+	// fails closed for it, possibly for less than the whole chain.
 	CompilerHandlesFailClosed bool
-	// CoversSubfields is true if the code that supports the field also handles
-	// all fields nested in it, so that they have no rules.
+	// AppliesToNestedFields is true if the code that supports the field also
+	// handles all fields nested in it, so that they have no rules.
 	AppliesToNestedFields bool
-	// ValueRules overrides the rule for specific values of the field.
+	// OverridesByFieldValue overrides the rule for specific values of the
+	// field.
 	OverridesByFieldValue map[string]*FieldSupportRule
 }
 
-// A Table lists which xDS fields and extension types the proxy supports. It is
-// the parsed content of fields.txt and must not be modified.
+// A FieldSupportTable lists which xDS fields and extension types the proxy
+// supports. It is the parsed content of fields.txt and must not be modified.
 type FieldSupportTable struct {
 	Rules map[string]*FieldSupportRule // by path
 	// ExtensionTypeRules holds the rules that apply to an entire extension, by
 	// configuration type.
 	ExtensionTypeRules map[string]*FieldSupportRule
-	// ListedMessages holds the names of the messages that have a section in
-	// fields.txt.
+	// ListedProtoMessageNames holds the names of the messages that have a
+	// section in fields.txt.
 	ListedProtoMessageNames map[string]bool
-	// failClosedPrefixes lists the prefixes of message names whose unlisted
-	// fields fail closed.
+	// failClosedMessageNamePrefixes lists the prefixes of message names whose
+	// unlisted fields fail closed.
 	failClosedMessageNamePrefixes []string
 }
 
-// Load returns the table of supported xDS fields. It parses fields.txt on the
-// first call.
+// LoadFieldSupportTable returns the table of supported xDS fields. It parses
+// fields.txt on the first call.
 var LoadFieldSupportTable = sync.OnceValue(func() *FieldSupportTable {
 	t, err := parseFieldSupportTable(embeddedFieldsTxt)
 	if err != nil {
@@ -110,14 +111,15 @@ func (t *FieldSupportTable) RuleForField(fd protoreflect.FieldDescriptor) *Field
 	return t.DefaultRuleForUnlistedField(message, path)
 }
 
-// parseTable parses the content of fields.txt, whose lines have these forms:
+// parseFieldSupportTable parses the content of fields.txt, whose lines have
+// these forms:
 //
 //	[message]
 //	field, field = VALUE | class | location or reason
 //	secure | prefix
 //	whole | message | class | reason
 //
-// See [Rule.Path] for how the rules are keyed.
+// See [FieldSupportRule.Path] for how the rules are keyed.
 func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
 	t := &FieldSupportTable{Rules: map[string]*FieldSupportRule{}, ExtensionTypeRules: map[string]*FieldSupportRule{}, ListedProtoMessageNames: map[string]bool{}}
 	message := ""
@@ -219,10 +221,11 @@ func (t *FieldSupportTable) addFieldRule(r *FieldSupportRule) error {
 	return nil
 }
 
-// DefaultRuleForUnlistedField returns the rule for an xDS field that fields.txt
-// does not list. The field has the given path and belongs to the given protobuf
-// message type. The rule's class is FailClosed if that type is security
-// sensitive, and IgnoredAndReported otherwise.
+// DefaultRuleForUnlistedField returns how to handle an xDS field that is not in
+// fields.txt, the table of supported fields. The argument message is the
+// protobuf type that contains the field, and path is the field's full name. If
+// that type is security sensitive, the rule is to fail closed. Otherwise the
+// rule is to ignore the field and report it.
 func (t *FieldSupportTable) DefaultRuleForUnlistedField(message protoreflect.FullName, path string) *FieldSupportRule {
 	for _, p := range t.failClosedMessageNamePrefixes {
 		if strings.HasPrefix(string(message), p) {

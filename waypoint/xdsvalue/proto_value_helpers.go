@@ -49,10 +49,10 @@ func Fraction(p *typev3.FractionalPercent) (numerator, denominator uint32) {
 	return p.GetNumerator(), 100
 }
 
-// CompileEach converts each element of a repeated xDS field with the given
-// function and returns the results. It stops at the first error, and wraps it
-// with errFormat, which receives the element's index and the error, as in
-// "rules[%d]: %w".
+// ConvertRepeatedField converts each element of a repeated xDS field with the
+// given function and returns the results. It stops at the first error, and
+// wraps it with errFormat, which receives the element's index and the error, as
+// in "rules[%d]: %w".
 func ConvertRepeatedField[M, C any](errFormat string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := slices.Grow([]C(nil), len(list))
 	for i, m := range list {

@@ -50,8 +50,8 @@ func (s *shardedMap[K, V]) beginEdit() *shardedMapTransaction[K, V] {
 	return &shardedMapTransaction[K, V]{base: s, copiedShards: make(map[int]map[K]V)}
 }
 
-// A mapTransaction is a set of changes to a shardedMap that is invisible to
-// readers until commit is called.
+// A shardedMapTransaction is a set of changes to a shardedMap that is invisible
+// to readers until commit is called.
 type shardedMapTransaction[K comparable, V any] struct {
 	base         *shardedMap[K, V]
 	copiedShards map[int]map[K]V
@@ -65,8 +65,10 @@ func (e *shardedMapTransaction[K, V]) get(k K) (V, bool) {
 	return e.base.get(k)
 }
 
-// writableShard returns the edit's private copy of the shard for k, and creates
-// the copy on first use.
+// writableShard returns a Go map in which the transaction e can modify the key
+// k. The full map is split by key hash into smaller maps (shards). The first
+// call for a shard copies it, so that readers do not see the changes until
+// commit.
 func (e *shardedMapTransaction[K, V]) writableShard(k K) map[K]V {
 	i := e.base.shardIndex(k)
 	m, ok := e.copiedShards[i]
@@ -84,7 +86,9 @@ func (e *shardedMapTransaction[K, V]) writableShard(k K) map[K]V {
 func (e *shardedMapTransaction[K, V]) set(k K, v V) { e.writableShard(k)[k] = v }
 func (e *shardedMapTransaction[K, V]) remove(k K)   { delete(e.writableShard(k), k) }
 
-// commit publishes the modified shards to readers, one shard at a time.
+// commit makes the transaction's changes visible to readers of the map. The map
+// is split by key hash into smaller maps, and commit replaces each modified one
+// separately. A concurrent reader may therefore see only some of the changes.
 func (e *shardedMapTransaction[K, V]) commit() {
 	for i, m := range e.copiedShards {
 		if len(m) == 0 {

@@ -36,19 +36,21 @@ func (t *Table) ByUID(uid string) *Workload {
 	return w
 }
 
-// ByAddr returns the workload that has the address addr. It returns nil if
-// there is none or the address is ambiguous. If several workloads have the
-// address, the following rules apply:
-//   - If any of them are in the proxy's own network, only those are considered.
-//   - A pod is preferred to a manually defined WorkloadEntry or ServiceEntry
-//     endpoint. The exception is a host-network pod that shares its address
-//     with other host-network workloads.
-//   - Otherwise, a workload that has its own address is preferred to workloads
-//     that use their node's address (HOST_NETWORK).
-//   - Among several pods, the most recently added or updated one is preferred,
-//     because a deleted pod's address can be reused before its removal arrives.
-//   - If there are only host-network workloads, and more than one, the address
-//     is ambiguous.
+// ByAddr returns the workload with the IP address addr, or nil if there is none
+// or the address is ambiguous.
+//
+// If several workloads have the address, ByAddr considers only those in the
+// proxy's own network, if there are any. It then chooses in this order:
+//
+//   - A pod, in preference to a WorkloadEntry or ServiceEntry endpoint. A
+//     host-network pod does not qualify if other host-network workloads have
+//     the same address.
+//   - A workload with its own address, in preference to workloads that use
+//     their node's address (HOST_NETWORK).
+//
+// Among several pods, the most recently added or updated one wins, because a
+// deleted pod's address can be reused before the proxy learns of the deletion.
+// If all of the workloads use the host network, the address is ambiguous.
 func (t *Table) ByAddr(addr netip.Addr) *Workload {
 	all, _ := t.byAddr.get(addr.Unmap())
 	if len(all) == 1 {

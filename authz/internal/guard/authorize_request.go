@@ -44,15 +44,16 @@ func (v *Decision) LogMessage() string {
 	return "request denied"
 }
 
-// maxExplainedClauses limits the number of clauses that are examined to explain
-// a denial. That many take about ten microseconds, so clients that are denied
-// repeatedly cannot keep the server busy. The waypoint's denial log uses the
-// same limit.
+// maxClausesToExplainDenial limits the number of clauses that are examined to
+// explain a denial. That many take about ten microseconds, so clients that are
+// denied repeatedly cannot keep the server busy. The waypoint's denial log uses
+// the same limit.
 const maxClausesToExplainDenial = 1000
 
-// Decide evaluates chain for each of requests, which are the possible
-// interpretations of one client request. The client request is allowed only if
-// all of them are. Decide denies the request if chain has no policies or if a
+// AuthorizeRequest authorizes one client request against the policies in chain.
+// The argument requests holds every way in which a server might read that
+// request, for example with a differently decoded path. The policies must allow
+// all of them. Decide also denies the request if chain has no policies or if a
 // CUSTOM policy matches.
 func AuthorizeRequest(chain authz.Chain, requests ...*authz.Request) Decision {
 	if !hasPolicies(chain) {
@@ -79,8 +80,10 @@ func AuthorizeRequest(chain authz.Chain, requests ...*authz.Request) Decision {
 	return decideDryRun(chain, requests)
 }
 
-// decideDryRun evaluates the dry-run policies for a request that the enforced
-// policies allow, and returns the final decision.
+// decideDryRun returns the decision for a request that the enforced policies
+// have already allowed. The result always allows the request. If a dry-run
+// policy would deny it, the result also has DeniedByDryRun set and includes the
+// reason.
 func decideDryRun(chain authz.Chain, requests []*authz.Request) Decision {
 	if !slices.ContainsFunc(chain, func(s authz.Stage) bool { return s.Shadow != nil && s.Provider == "" }) {
 		return Decision{Allowed: true}
@@ -148,8 +151,8 @@ func ValidateSPIFFEID(identity string) error {
 	return nil
 }
 
-// IdentityFilterState is an [authz.FilterState] that contains only the client's
-// identity.
+// PeerIdentityFilterState is an [authz.FilterState] that contains only the
+// client's identity.
 type PeerIdentityFilterState string
 
 // FilterState implements [authz.FilterState].
@@ -167,8 +170,8 @@ func SetPeerIdentity(r *authz.Request, identity string) {
 	r.FilterState = PeerIdentityFilterState(identity)
 }
 
-// ClaimsMetadata returns the metadata for the claims of a verified token. It
-// returns nil if claims is nil, which means that there is no token.
+// JWTClaimsToMetadata returns the metadata for the claims of a verified token.
+// It returns nil if claims is nil, which means that there is no token.
 func JWTClaimsToMetadata(claims map[string]any) (authz.Metadata, error) {
 	if claims == nil {
 		return nil, nil //nolint:nilnil // a missing token is not an error

@@ -204,8 +204,9 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 	})
 }
 
-// TestNoUnwantedDependencies verifies that authz and policyfile depend on
-// neither gRPC nor net/http, and that httpauthz does not depend on gRPC.
+// TestPackagesAvoidNeedlessGRPCAndHTTPImports verifies that authz and
+// policyfile depend on neither gRPC nor net/http, and that httpauthz does not
+// depend on gRPC.
 func TestPackagesAvoidNeedlessGRPCAndHTTPImports(t *testing.T) {
 	for pkg, without := range map[string][]string{
 		"authz": {"google.golang.org/grpc", "net/http"}, "authz/policyfile": {"google.golang.org/grpc", "net/http"},

@@ -8,7 +8,7 @@
 // The package never guesses at rules. Each recovered policy is compiled again
 // with package istio and must produce the same RBAC as the input. If a rule
 // does not have the structure that istiod generates, its policy is returned
-// with a DecompileProblem and with the original RBAC rules for inspection.
+// with a FailureReason and with the original RBAC rules for inspection.
 //
 // RBAC does not record the targets of a policy, so the caller must add
 // targetRefs. It also does not distinguish equivalent ways of writing a rule,

@@ -166,11 +166,13 @@ func policyValuesFromPrincipal(p *rbacv3.Principal) policyValuesByAttribute {
 	return nil
 }
 
-// policyValuesFromIdentityMatcher recovers the AuthorizationPolicy value from a
-// string matcher that istiod generated for a principal, namespace, service
-// account or trust domain. Whether names are regexp-quoted depends on the
-// istiod version. The quoting is always removed, and the recovered policy is
-// later recompiled to confirm the result.
+// policyValuesFromIdentityMatcher converts an Envoy string matcher for a client
+// identity back to the AuthorizationPolicy value that produced it. The value
+// may be a principal, a namespace, a service account or a trust domain.
+//
+// Only some istiod versions escape names in regular expressions, so the
+// function simply removes any escaping. The recovered policy is later
+// recompiled to confirm that it is correct.
 func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) policyValuesByAttribute {
 	plain := func(s string) string {
 		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")

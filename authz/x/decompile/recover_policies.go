@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A Filter holds the enforced and shadow rule sets of an RBAC filter.
+// A RBACFilterRules holds the enforced and shadow rule sets of an RBAC filter.
 type RBACFilterRules struct {
 	Rules, ShadowRules *rbacv3.RBAC
 	// IsCustomAction is true for the filter that precedes an ext_authz filter.
@@ -26,11 +26,11 @@ type RBACFilterRules struct {
 	IsNetworkFilter bool
 }
 
-// A Policy is an AuthorizationPolicy recovered from RBAC rules. It has no
-// selector or targetRefs, because RBAC does not record them.
+// A RecoveredPolicy is an AuthorizationPolicy recovered from RBAC rules. It has
+// no selector or targetRefs, because RBAC does not record them.
 type RecoveredPolicy struct {
 	istio.Policy
-	// DecompileProblem explains why the rules could not be recovered, in which
+	// FailureReason explains why the rules could not be recovered, in which
 	// case Spec has none. It is empty if compiling Spec produces the same RBAC.
 	FailureReason string
 	// OriginalRBACPolicies holds the original RBAC rules of the policy, keyed
@@ -115,9 +115,10 @@ func policyAction(a rbacv3.RBAC_Action) securityv1beta1.AuthorizationPolicy_Acti
 	return securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// recoverRules reconstructs p.Spec.Rules from p.OriginalRBACPolicies, and
-// verifies that they compile to the same RBAC. It returns a description of the
-// problem, or "" on success.
+// recoverRules converts the Envoy RBAC policies in p.OriginalRBACPolicies back
+// to AuthorizationPolicy rules, and stores them in p.Spec.Rules. It then
+// recompiles the rules to verify that they yield the same RBAC policies. It
+// returns an error message, or "" on success.
 func (p *RecoveredPolicy) recoverRules() string {
 	rules := map[int]*rbacv3.Policy{}
 	for name, r := range p.OriginalRBACPolicies {

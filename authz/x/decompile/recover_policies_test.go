@@ -118,8 +118,8 @@ func formatRBAC(rules map[string]*rbacv3.Policy) string {
 	return string(raw)
 }
 
-// TestForeignRBACIsNotDecompiled verifies that RBAC which istiod would not
-// generate is reported as a problem and yields no rules.
+// TestRBACNotGeneratedByIstiodIsNotDecompiled verifies that RBAC which istiod
+// would not generate is reported as a problem and yields no rules.
 func TestRBACNotGeneratedByIstiodIsNotDecompiled(t *testing.T) {
 	for name, text := range map[string]string{
 		"a name of its own":    `{"rules": {"policies": {"mine": {"permissions": [{"any": true}], "principals": [{"any": true}]}}}}`,

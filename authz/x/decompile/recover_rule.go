@@ -14,10 +14,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// An attributeConstraint is one operand of an RBAC "and". It requires a request
-// attribute to match one of several values or, if negated, none of them.
-// Different AuthorizationPolicy attributes can produce the same RBAC, so the
-// values are stored for each attribute that is possible.
+// A recoveredRuleCondition is one condition decoded from an Envoy RBAC policy,
+// such as "the path is /a or /b". If negated is set, the request must match
+// none of the values.
+//
+// Different AuthorizationPolicy attributes can compile to the same RBAC
+// matcher, so the original attribute may be uncertain. The map has one entry
+// for each candidate attribute, with the values as they would be written for
+// it.
 type recoveredRuleCondition struct {
 	valuesByPossibleAttribute map[string][]string
 	negated                   bool
@@ -157,10 +161,13 @@ func parsePrincipal(p *rbacv3.Principal) (recoveredRuleCondition, bool, error) {
 	return mergeValuesIntoConstraint(matcherValues, not)
 }
 
-// parsePeerAddress converts m, a matcher on the client address of the HBONE
-// tunnel, to a constraint on source.ip. One matcher holds all IP ranges. For
-// actions other than ALLOW, istiod both inverts the matcher and negates it, and
-// the two cancel out.
+// parsePeerAddress converts the RBAC matcher m for the HBONE client's IP
+// address to a source.ip condition. The matcher holds all of the condition's IP
+// ranges.
+//
+// The argument not is true if m is wrapped in a "not" rule. For actions other
+// than ALLOW, istiod adds such a wrapper and also sets invert_match on m. The
+// two negations cancel out.
 func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (recoveredRuleCondition, error) {
 	var matcherValues []policyValuesByAttribute
 	for _, r := range m.GetRanges() {
@@ -171,10 +178,13 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (recoveredRuleCondi
 	return it, err
 }
 
-// mergeValuesIntoConstraint combines the values that were recovered from the
-// operands of one RBAC "or" into a single constraint, such as "the path is /a
-// or /b". It keeps only the AuthorizationPolicy attributes that could have
-// produced every operand. It returns an error if there is no such attribute.
+// mergeValuesIntoConstraint combines the operands of one RBAC "or" rule into a
+// single condition, such as "the path is /a or /b".
+//
+// Each element of matcherValues describes one operand. It lists the
+// AuthorizationPolicy attributes that could have produced the operand, with
+// their values. The result keeps the attributes that all operands have in
+// common. It is an error if there are none.
 func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool) (recoveredRuleCondition, bool, error) {
 	out := recoveredRuleCondition{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
@@ -196,14 +206,16 @@ func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool
 	return out, false, nil
 }
 
-// splitFieldsAndConditions separates the constraints of an RBAC policy into the
-// fields of "to" or "from" entries and the rule's "when" conditions. Each
-// element of alternatives holds the constraints of one entry. For a rule
-// without such entries, the result fields is nil.
+// splitFieldsAndConditions recovers the "when" conditions and the "to" or
+// "from" entries of an AuthorizationPolicy rule from decoded RBAC. Each element
+// of alternatives lists the constraints that were decoded for one entry. The
+// result fields is nil if the rule has no entries.
 //
-// istiod appends the conditions to every entry, so they form a common suffix.
-// The function picks the shortest suffix that leaves the remaining constraints
-// in the order of fieldKeys.
+// For each entry, istiod emits the entry's own fields in the order of
+// fieldKeys, followed by the rule's "when" conditions. All lists therefore end
+// with the same conditions. The function treats as few trailing constraints as
+// possible as conditions, provided that the others are in the order of
+// fieldKeys.
 func splitFieldsAndConditions(
 	alternatives [][]recoveredRuleCondition, fieldKeys []string,
 ) (fields []map[string]recoveredRuleCondition, when []recoveredRuleCondition, err error) {
@@ -238,10 +250,13 @@ func splitFieldsAndConditions(
 	return nil, nil, errors.New("the conditions are not in the order that istiod generates")
 }
 
-// assignConstraintsToFields maps the operands of an RBAC "and", in order, to
-// the AuthorizationPolicy fields that fieldKeys lists in istiod's order. The
-// result is keyed by field, with the prefix "not " for negative fields such as
-// notPaths. It returns false if the operands do not fit that order.
+// assignConstraintsToFields determines which AuthorizationPolicy field produced
+// each of the decoded RBAC constraints in items. It relies on istiod always
+// emitting fields in the order of fieldKeys, and returns false if items is not
+// in that order.
+//
+// The result is keyed by the elements of fieldKeys. The key of a negated field,
+// such as notPaths, has the prefix "not ".
 func assignConstraintsToFields(items []recoveredRuleCondition, fieldKeys []string) (map[string]recoveredRuleCondition, bool) {
 	out, at := map[string]recoveredRuleCondition{}, 0
 	for _, it := range items {

@@ -11,9 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A RequestAttribute is an attribute that a [Constraint] can restrict. Kind is
-// the type of attribute. Name distinguishes attributes of the same kind, such
-// as different headers.
+// A RequestAttribute is an attribute that a [AttributeConstraint] can restrict.
+// Kind is the type of attribute. Name distinguishes attributes of the same
+// kind, such as different headers.
 type RequestAttribute struct {
 	Kind AttributeKind
 	// Name is the header name in lower case, the claim name (a][b for a nested
@@ -73,8 +73,8 @@ type negatablePolicyField struct {
 	requestAttributeKind AttributeKind
 }
 
-// SourceConstraints returns the constraints of the rule source s. The argument
-// fieldPath is the path of s in the policy.
+// ConstraintsOfRuleSource returns the constraints of the rule source s. The
+// argument fieldPath is the path of s in the policy.
 func ConstraintsOfRuleSource(fieldPath string, s *securityv1beta1.Source) []AttributeConstraint {
 	return fieldConstraints(fieldPath, s.ProtoReflect(), sourceFields)
 }
@@ -85,8 +85,9 @@ func OperationConstraints(fieldPath string, o *securityv1beta1.Operation) []Attr
 	return fieldConstraints(fieldPath, o.ProtoReflect(), operationFields)
 }
 
-// ConditionConstraints returns one constraint for each of a rule's "when"
-// conditions. The argument fieldPath is the path of the rule in the policy.
+// ConstraintsOfWhenConditions returns one constraint for each of a rule's
+// "when" conditions. The argument fieldPath is the path of the rule in the
+// policy.
 func ConstraintsOfWhenConditions(fieldPath string, when []*securityv1beta1.Condition) []AttributeConstraint {
 	var out []AttributeConstraint
 	for i, c := range when {

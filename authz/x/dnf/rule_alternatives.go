@@ -1,8 +1,8 @@
 // Package dnf expands the rules of AuthorizationPolicies into disjunctive
 // normal form. A rule matches a request if any of its from entries, any of its
 // to entries and all of its conditions match. Each pair of a from and a to
-// entry therefore forms a [RuleAlternative], which matches if all of its
-// [Constraint] values are satisfied.
+// entry therefore forms a [ExpandedRule], which matches if all of its
+// [AttributeConstraint] values are satisfied.
 //
 //	for _, a := range dnf.ExpandRules(policies) {
 //		fmt.Println(a.Location(), a.Constraints)
@@ -29,8 +29,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A RuleAlternative is one way in which an AuthorizationPolicy rule can match.
-// It combines one "from" entry and one "to" entry of the rule with all of the
+// An ExpandedRule is one way in which an AuthorizationPolicy rule can match. It
+// combines one "from" entry and one "to" entry of the rule with all of the
 // rule's conditions.
 type ExpandedRule struct {
 	PolicyIndex int // index into the input of ExpandRules
@@ -44,8 +44,9 @@ type ExpandedRule struct {
 	ruleProto *securityv1beta1.Rule // reduced to this alternative
 }
 
-// A Constraint restricts one attribute of a request. The attribute must match
-// one of Values, unless Values is empty, and must match none of NotValues.
+// An AttributeConstraint restricts one attribute of a request. The attribute
+// must match one of Values, unless Values is empty, and must match none of
+// NotValues.
 type AttributeConstraint struct {
 	// FieldOrConditionName is the name used in the AuthorizationPolicy API:
 	// either the positive form of a source or operation field, such as
@@ -61,8 +62,8 @@ type AttributeConstraint struct {
 	HTTPOnly bool
 }
 
-// ExpandRules expands every rule of policies into one [RuleAlternative] for
-// each combination of its "from" and "to" entries, and returns them in order. A
+// ExpandRules expands every rule of policies into one [ExpandedRule] for each
+// combination of its "from" and "to" entries, and returns them in order. A
 // policy without rules yields none.
 func ExpandRules(policies []istio.Policy) []ExpandedRule {
 	var out []ExpandedRule
@@ -96,8 +97,8 @@ func ExpandRules(policies []istio.Policy) []ExpandedRule {
 	return out
 }
 
-// indexesOrMinusOne returns the indexes of a list of length n, or the single
-// index -1 if the list is empty.
+// listIndexesOrSentinelIfEmpty returns the indexes of a list of length n, or
+// the single index -1 if the list is empty.
 func listIndexesOrSentinelIfEmpty(n int) []int {
 	if n == 0 {
 		return []int{-1}
@@ -109,12 +110,13 @@ func listIndexesOrSentinelIfEmpty(n int) []int {
 	return out
 }
 
-// Action returns the action of the policy that contains the alternative.
+// Action returns the action, such as ALLOW or DENY, of the AuthorizationPolicy
+// that this part of a rule belongs to.
 func (a *ExpandedRule) Action() securityv1beta1.AuthorizationPolicy_Action {
 	return a.policy.Spec.GetAction()
 }
 
-// Policy returns the policy that contains the alternative.
+// Policy returns the AuthorizationPolicy that this part of a rule belongs to.
 func (a *ExpandedRule) Policy() *istio.Policy { return a.policy }
 
 // Location returns the name of the policy that a belongs to, followed by the
@@ -124,7 +126,7 @@ func (a *ExpandedRule) Location() string {
 	return a.policy.Namespace + "/" + a.policy.Name + " " + a.LocationInPolicy()
 }
 
-// LocationInPolicy is like [RuleAlternative.Location] but omits the name of the
+// LocationInPolicy is like [ExpandedRule.Location] but omits the name of the
 // policy.
 func (a *ExpandedRule) LocationInPolicy() string {
 	s := fmt.Sprintf("rules[%d]", a.RuleIndex)
@@ -137,9 +139,9 @@ func (a *ExpandedRule) LocationInPolicy() string {
 	return s
 }
 
-// EquivalenceKey returns a key for detecting duplicate rules. Two
-// RuleAlternative values have the same key if they have the same action,
-// namespace and constraints.
+// DeduplicationKey returns a key for detecting duplicate rules. Two
+// ExpandedRule values have the same key if they have the same action, namespace
+// and constraints.
 func (a *ExpandedRule) DeduplicationKey() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
@@ -149,7 +151,7 @@ func (a *ExpandedRule) DeduplicationKey() string {
 	return b.String()
 }
 
-// ConstrainedAttributes returns the request attributes that the alternative
+// TestedRequestAttributes returns the request attributes that the alternative
 // constrains, without duplicates.
 func (a *ExpandedRule) TestedRequestAttributes() []RequestAttribute {
 	var out []RequestAttribute
@@ -168,18 +170,23 @@ type Matcher struct{ policySet *authz.PolicySet }
 // Match reports whether r matches the compiled rule.
 func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Policy != "" }
 
-// CompileMatcher compiles a, which is one "from" and one "to" entry of a rule,
-// into a Matcher for the proxy t. If a request attribute is ambiguous, such as
-// an unknown client address, it does not match in an ALLOW policy, but does
-// match for every other action.
+// CompileMatcher returns a Matcher that tests requests against the receiver, a
+// policy rule reduced to one "from" entry and one "to" entry. The rule is
+// compiled as it would be for the proxy t.
+//
+// The Matcher fails closed. For example, a request with an unknown client
+// address does not match an IP condition in an ALLOW policy, but does match it
+// for every other action.
 func (a *ExpandedRule) CompileMatcher(t istio.Target) (Matcher, error) {
 	return compileRule(a.policy.Namespace, a.ruleProto, a.Action(), t)
 }
 
-// compileRule returns a Matcher for one AuthorizationPolicy rule, by compiling
-// it as the only rule of a policy that applies to t. The action determines how
-// ambiguous request attributes are matched. AUDIT and CUSTOM are treated as
-// DENY.
+// compileRule returns a Matcher that tests requests against a single
+// AuthorizationPolicy rule, compiled for the proxy t.
+//
+// The action matters only for uncertain request attributes, such as an unknown
+// client address. They do not match for ALLOW, and do match for DENY, AUDIT and
+// CUSTOM.
 func compileRule(
 	namespace string, rule *securityv1beta1.Rule, action securityv1beta1.AuthorizationPolicy_Action, t istio.Target,
 ) (Matcher, error) {

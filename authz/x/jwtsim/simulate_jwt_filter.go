@@ -184,8 +184,8 @@ func FormatClaim(v any) string {
 	return string(b)
 }
 
-// A Rule holds the settings of a RequestAuthentication's JWT rule, other than
-// its keys.
+// A JWTRuleSettings holds the settings of a RequestAuthentication's JWT rule,
+// other than its keys.
 type JWTRuleSettings struct {
 	DisplayName          string // names the rule in messages
 	Issuer               string
@@ -227,9 +227,10 @@ func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []JWTRuleSett
 	return out
 }
 
-// VerifiesTokens reports whether a proxy with the given JWT rules verifies
-// tokens. If the manifests in set contain no RequestAuthentication at all, they
-// may be incomplete, so VerifiesTokens assumes that it does.
+// VerifiesTokens reports whether a proxy should be assumed to verify JWTs. It
+// returns true if the proxy has any JWT rules. It also returns true if set
+// contains no RequestAuthentication at all, because the manifests may then be
+// incomplete.
 func VerifiesTokens(set *manifest.Set, rules []JWTRuleSettings) bool {
 	return len(rules) > 0 || len(set.Authentications) == 0
 }
@@ -303,10 +304,13 @@ func splitSpaceDelimitedClaims(claims map[string]any, rules []JWTRuleSettings) m
 	return out
 }
 
-// SimulateJWTFilter simulates the JWT filter for a request whose token is given
-// by q.Claims. It returns the reason why the request is rejected, or "" if it
-// proceeds. In the latter case it sets q.Claims to the claims that policies
-// see.
+// SimulateJWTFilter predicts how the proxy's JWT filter handles the request q.
+// The field q.Claims holds the claims of the request's token, or nil if there
+// is no token.
+//
+// If the filter rejects the request, SimulateJWTFilter returns the reason.
+// Otherwise it returns "" and replaces q.Claims with the claims that
+// authorization policies will see.
 func SimulateJWTFilter(q *query.Query, set *manifest.Set, rules []JWTRuleSettings) string {
 	switch {
 	case q.Claims == nil:

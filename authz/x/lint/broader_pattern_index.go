@@ -7,32 +7,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A broaderPatternIndex finds, among thousands of policy values, the patterns
-// that may match everything that a given value matches. For example, "/api/*"
-// is broader than "/api/v1".
+// A wildcardAndCIDRIndex helps to find wildcard patterns and CIDR ranges that
+// include a given policy value. For example, "/api/*" includes "/api/v1". It
+// avoids comparing thousands of values pairwise.
 //
-// Each value is keyed by its literal part: the whole string, the part before or
-// after its wildcard, or its address range. A lookup therefore needs to try
-// only the prefixes, suffixes or wider ranges of the given value, and only with
-// the lengths that occur in the index.
+// Each value is indexed by its text without the wildcard, such as "/api/", or
+// by its address range. A search for "/api/v1" then looks up only its prefixes
+// and suffixes, and a search for a range looks up only wider ranges. The index
+// records which key lengths exist, so that other lengths are skipped.
 type wildcardAndCIDRIndex struct {
-	// seenKeyKindsAndLengths holds each key that was added, with its literal
-	// field cleared so that only the length remains.
+	// patternLengthsInUse holds each key that was added, with its literal field
+	// cleared so that only the length remains.
 	patternLengthsInUse map[patternLookupKey]bool
 }
 
 type patternLookupKey struct {
 	requestAttribute dnf.RequestAttribute
-	// matchKind is '=' for an exact string, '<' for a prefix, '>' for a suffix
-	// and '/' for an address range.
+	// matchTypeSymbol is '=' for an exact string, '<' for a prefix, '>' for a
+	// suffix and '/' for an address range.
 	matchTypeSymbol       byte
 	lengthWithoutWildcard int
 	literal               string
 }
 
-// add registers v, a policy value for the request attribute d, and returns its
-// lookup key, which is based on the literal part of v. It returns false if v
-// can never make another value redundant.
+// addPolicyValue records the policy value v for the request attribute d, and
+// returns the key under which later searches will look for v. For a pattern
+// such as "/api/*", the key is the text without the wildcard. add returns false
+// if v cannot be indexed because it is not a valid IP range.
 func (k *wildcardAndCIDRIndex) addPolicyValue(d dnf.RequestAttribute, v string) (own patternLookupKey, ok bool) {
 	if own, ok = indexKeyForPolicyValue(d, v); ok {
 		if k.patternLengthsInUse == nil {
@@ -65,7 +66,7 @@ func isIPAttribute(d dnf.RequestAttribute) bool {
 	return d.Kind == dnf.SourceIP || d.Kind == dnf.RemoteIP || d.Kind == dnf.DestinationIP
 }
 
-// forEachBroaderPatternKey calls f with the lookup key of each pattern that
+// forEachPatternThatMayCover calls f with the lookup key of each pattern that
 // could match everything that v matches, such as a shorter prefix or a wider
 // CIDR range. The string v is a policy value for the request attribute d.
 func (k *wildcardAndCIDRIndex) forEachPatternThatMayCover(d dnf.RequestAttribute, v string, f func(patternLookupKey)) {

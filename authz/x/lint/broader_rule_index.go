@@ -8,15 +8,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A broaderRuleIndex speeds up the search for policy rules that make another
-// rule redundant by matching every request that it matches. Rules are indexed
-// separately for each combination of their "from" and "to" entries.
+// A shadowingRuleIndex finds the policy rules that may make a given rule
+// redundant. Rule A makes rule B redundant if A matches every request that B
+// matches. With the index, each of thousands of rules is compared with only a
+// few others.
 //
-// Each combination is stored under the values of its most distinctive field,
-// such as its paths. A broader rule must match every value of the narrower one,
-// so it can be looked up by those values (see broaderPatternIndex). Even with
-// thousands of rules for one target, each is then compared with only a few
-// others.
+// A rule is indexed by the values of its most distinctive field, such as its
+// paths. A rule with the path "/api/*" is then found by a search for "/api/v1";
+// see wildcardAndCIDRIndex. A rule with several "from" or "to" entries is
+// indexed once for each combination of them.
 type shadowingRuleIndex struct {
 	wildcardAndCIDRIndex
 	candidatesByKey       map[patternLookupKey][]possiblyShadowingRule
@@ -72,10 +72,10 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *shadowingRuleIndex {
 	return c
 }
 
-// indexKeysPerConstraint returns the keys under which the policy rule a can be
-// stored in the index, with one list for each of its fields, such as paths or
-// principals. It omits a field if one of its values has no key; see
-// keyForValue.
+// lookupKeysPerRuleField returns the possible lookup keys for a policy rule.
+// The result has one list for each field of the rule, such as paths or
+// principals, with one key per value. A field is omitted if
+// lookupKeyForPolicyValue cannot compute a key for one of its values.
 func (c *shadowingRuleIndex) lookupKeysPerRuleField(a *dnf.ExpandedRule) [][]patternLookupKey {
 	var out [][]patternLookupKey
 	for i := range a.Constraints {
@@ -96,9 +96,10 @@ func (c *shadowingRuleIndex) lookupKeysPerRuleField(a *dnf.ExpandedRule) [][]pat
 	return out
 }
 
-// rulesThatMaySubsume returns, in input order, the indexed policy rules that
-// may match every request that the rule a matches. Each rule is given as one
-// combination of its "from" and "to" entries.
+// rulesThatMayShadow returns the indexed rules that might make the given rule
+// redundant, by matching every request that it matches. The results are only
+// candidates, and are in input order. Here, a "rule" is one combination of the
+// "from" and "to" entries of an AuthorizationPolicy rule.
 func (c *shadowingRuleIndex) rulesThatMayShadow(a *dnf.ExpandedRule) []possiblyShadowingRule {
 	out := slices.Clone(c.rulesWithoutLookupKey)
 	for i := range a.Constraints {
@@ -128,9 +129,13 @@ func (c *shadowingRuleIndex) rulesThatMayShadow(a *dnf.ExpandedRule) []possiblyS
 	})
 }
 
-// keyForValue returns the index key of v, a value of constraint t. The key of a
-// client identity is its namespace and service account, or only its namespace.
-// It returns false for values that can be written in several ways.
+// lookupKeyForPolicyValue returns the lookup key under which a rule is indexed
+// if its field t contains the value v. For a client identity, the key is
+// "namespace/serviceaccount", or "namespace" if the service account is not
+// fixed.
+//
+// lookupKeyForPolicyValue returns false for values that can be written in
+// several ways and so have no unique key, such as JWT claims and metadata.
 func (c *shadowingRuleIndex) lookupKeyForPolicyValue(
 	a *dnf.ExpandedRule, t *dnf.AttributeConstraint, v string,
 ) (patternLookupKey, bool) {

@@ -31,8 +31,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// DisableAnnotation is the annotation that disables lint rules for a policy.
-// Its value is a comma-separated list of rule IDs.
+// DisableLintRulesAnnotation is the annotation that disables lint rules for a
+// policy. Its value is a comma-separated list of rule IDs.
 const DisableLintRulesAnnotation = "lint.gowaypoint.io/disable"
 
 // A Severity indicates how serious a finding is.
@@ -104,13 +104,13 @@ func EscapeControlChars(text string) string {
 type Options struct {
 	// DisabledRules lists the IDs of lint rules to skip.
 	DisabledRules []string
-	// InputHasSeparateExamples indicates that the set is one variant of an
+	// DirectoriesAreIndependent indicates that the set is one variant of an
 	// input that has several, such as a repository of examples. Policies in
 	// different directories are then not assumed to be applied together.
 	DirectoriesAreIndependent bool
 }
 
-// A Rule describes one kind of problem that lint detects.
+// A RuleDefinition describes one kind of problem that lint detects.
 type RuleDefinition struct {
 	ID       string
 	Severity Severity
@@ -137,7 +137,7 @@ func Check(set *manifest.Set, o Options) []Finding {
 // checked.
 const SkippedInputRuleID = "input-skipped"
 
-// reportSkippedInput reports the files that could not be read. A finding has
+// reportUnreadableFiles reports the files that could not be read. A finding has
 // severity Error if the file is known to contain policies, and Info otherwise.
 func (l *linter) reportUnreadableFiles() {
 	if _, on := l.severityByRule[SkippedInputRuleID]; !on {

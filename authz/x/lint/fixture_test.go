@@ -71,8 +71,10 @@ func TestAllRulesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestEveryPitfallHasRule verifies that each pitfall of package istio is either
-// a lint rule or is reported by another lint rule.
+// TestEveryPolicyMisconfigurationHasLintRule verifies that the linter can
+// report every kind of misconfiguration that package istio detects. Each ID
+// from istio.TrapIDs must also be the ID of a lint rule, except for two that
+// the rule principal-form reports.
 func TestEveryPolicyMisconfigurationHasLintRule(t *testing.T) {
 	otherwise := []string{"spiffe-prefix", "address-as-principal"} // reported as principal-form
 	for _, id := range istio.TrapIDs() {

@@ -86,10 +86,13 @@ func (l *linter) checkPath(x policyFieldValue) {
 // path segment, such as [^/]+.
 var segmentRegexpPattern = regexp.MustCompile(`^(\[\^/\][+*]|\[[-0-9A-Za-z_]+\]\+|\\[dw]\+|\.\+|\.\*)$`)
 
-// regexpToPathPatterns converts a regular expression to the closest policy path
-// patterns, or returns nil if there are none. The second result is true if the
-// patterns match the same paths as the expression. Otherwise they could allow
-// or deny requests that the expression was not meant for.
+// regexpToPathPatterns approximates a regular expression with path patterns
+// that an AuthorizationPolicy supports. For example, "/api/.*" becomes
+// "/api/*". It returns nil if there is no approximation.
+//
+// The result same is true if the patterns match exactly the same paths as the
+// expression. If it is false, using the patterns could allow or deny unintended
+// requests.
 func regexpToPathPatterns(expression string) (patterns []string, same bool) {
 	v := strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(expression, "^"), "$"), `\.`, ".")
 	if !strings.HasPrefix(v, "/") {
@@ -163,7 +166,7 @@ func (l *linter) checkHost(x policyFieldValue) {
 	}
 }
 
-// checkWholeValueList runs the lint checks that inspect all values of the
+// checkFieldValuesTogether runs the lint checks that inspect all values of the
 // policy field t together, as opposed to one value at a time.
 func (l *linter) checkFieldValuesTogether(p *lintedPolicy, t dnf.AttributeConstraint) {
 	switch t.Attribute.Kind {
@@ -253,8 +256,10 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 // treat as the same path.
 type equivalentPathSpelling struct{ path, description string }
 
-// equivalentPathSpellings returns other spellings of the path p. Only the last
-// segment is varied, because the preceding segments may have to match exactly.
+// equivalentPathSpellings returns variants of the path p that a server may
+// treat as the same path, such as /admin/, /ADMIN and /admin;x for /admin. Only
+// the last segment is varied, because the earlier segments may have to match
+// exactly.
 func equivalentPathSpellings(p string) []equivalentPathSpelling {
 	at := strings.LastIndexByte(strings.TrimSuffix(p, "/"), '/') + 1
 	head, last := p[:at], p[at:]
@@ -343,9 +348,9 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.AttributeConstraint) {
 	}
 }
 
-// anyRuleMatches reports whether some rule of the policy p matches the request
-// r. If r has no identity and p is an ALLOW policy, a match means that any
-// client may send that request.
+// anyRuleMatches reports whether any rule of the policy p matches the request
+// r. To check whether an ALLOW policy opens a request to all clients, pass a
+// request without a client identity.
 func (l *linter) anyRuleMatches(p *lintedPolicy, r *authz.Request) bool {
 	return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
 		m, err := a.CompileMatcher(l.dummyProxyForCompilingRules())

@@ -73,9 +73,10 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 	return false
 }
 
-// checkAuthenticationEnforced reports ra if no proxy enforces it, for the same
-// reasons that would apply to an AuthorizationPolicy with the same target. It
-// returns true if it found this problem.
+// checkAuthenticationEnforced adds a lint finding if no proxy enforces the
+// RequestAuthentication ra, for example because its selector matches no pods.
+// It uses the same analysis as for an AuthorizationPolicy. It returns true if
+// it added a finding.
 func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication) bool {
 	as := istio.Policy{Namespace: ra.Namespace, Name: ra.Name, Spec: &securityv1beta1.AuthorizationPolicy{
 		Selector: ra.Spec.GetSelector(), TargetRefs: ra.Spec.GetTargetRefs(), TargetRef: ra.Spec.GetTargetRef(),
@@ -134,11 +135,13 @@ func isTokenConstraint(t dnf.AttributeConstraint) bool {
 	return t.Attribute.Kind == dnf.Token || t.Attribute.Kind == dnf.Claim
 }
 
-// pairPoliciesWithAuthentications matches the AuthorizationPolicies that test
-// JWTs with the RequestAuthentications for the same target. The first result is
-// the set of policies for which a RequestAuthentication verifies tokens. The
-// second is the set of RequestAuthentications that an enforced policy depends
-// on.
+// matchJWTPoliciesToRequestAuthn links each AuthorizationPolicy that tests JWT
+// attributes to the RequestAuthentications for the same target. It returns two
+// sets:
+//   - policies holds the linked AuthorizationPolicies, whose tokens are
+//     therefore verified.
+//   - demanded holds the RequestAuthentications that are linked to at least one
+//     policy that is not a dry run.
 func (l *linter) matchJWTPoliciesToRequestAuthn() (
 	policies map[*lintedPolicy]bool, demanded map[*manifest.RequestAuthentication]bool,
 ) {
@@ -200,8 +203,10 @@ func (l *linter) mayApplyToOtherNamespaces(kind, namespace, name string, refs []
 		slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
 }
 
-// reportJWTNotRequired reports a RequestAuthentication whose tokens no policy
-// depends on, unless one of its own JWT rules requires a token.
+// reportJWTNotRequired adds a lint finding that requests without a token are
+// still allowed under the RequestAuthentication ra. The caller must have
+// checked that no AuthorizationPolicy requires a token. No finding is added if
+// a JWT rule of ra makes the token mandatory.
 func (l *linter) reportJWTNotRequired(ra *manifest.RequestAuthentication) {
 	rules := ra.Spec.GetJwtRules()
 	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool {

@@ -1,8 +1,10 @@
 package lint
 
-// Rules returns all lint rules. Their IDs are stable. The last rules in the
-// list, after "custom-field", check which proxies enforce a policy and have the
-// same IDs as the corresponding istio.Pitfall values.
+// AllRuleDefinitions returns all lint rules. Their IDs are stable.
+//
+// The rules after "custom-field" concern where a policy is enforced, such as a
+// policy that targets a Service without a waypoint. They use the same IDs as
+// the warnings from [istio.Mesh.WhoEnforces].
 func AllRuleDefinitions() []RuleDefinition {
 	return []RuleDefinition{
 		{"invalid", Error, "istiod would reject the policy"},

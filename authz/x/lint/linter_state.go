@@ -22,7 +22,7 @@ type linter struct {
 	severityByRule    map[string]Severity // enabled rules, by ID
 	pathNormalization pathnorm.Options
 	findings          []Finding
-	// objectByFindingIndex holds the object of each finding, so that line
+	// sourceObjectPerFinding holds the object of each finding, so that line
 	// numbers can be looked up at the end.
 	sourceObjectPerFinding    []objectWithFieldPositions
 	policyGroups              map[policyScopeAndAction]*sameScopePolicyGroup
@@ -34,12 +34,13 @@ type linter struct {
 	requestSampleCache          map[string]*sampleRequestsWithRules
 	generatedSampleRequestCount int // samples requested; see maxGeneratedRequestSamples
 	proposedEdits               []unverifiedPolicyFix
-	findPolicyEnforcers         func(*istio.Policy) istio.Enforcement // set by checkPoliciesAgainstMesh
-	// Last argument of policyConstraints.
+	// Set by checkPoliciesAgainstMesh.
+	findPolicyEnforcers func(*istio.Policy) istio.Enforcement
+	// Last argument of attributeConstraintsOfPolicy.
 	policyOfCachedConstraints *lintedPolicy
 	constraintsOfLastPolicy   []dnf.AttributeConstraint
 	isVerifyingSuggestedFix   bool // suppresses further proposed edits
-	directoriesAreIndependent bool // from Options.InputHasSeparateExamples
+	directoriesAreIndependent bool // from Options.DirectoriesAreIndependent
 }
 
 // A lintedPolicy is an AuthorizationPolicy together with the facts that the
@@ -53,8 +54,8 @@ type lintedPolicy struct {
 	hasErrorFinding         bool // an Error finding was reported
 	dryRun                  bool
 	actionDryRunProviderKey string
-	// targetsAlwaysAppliedTo lists the targets that the policy is certain to
-	// apply to, regardless of the rest of the mesh.
+	// guaranteedAttachmentTargets lists the targets that the policy is certain
+	// to apply to, regardless of the rest of the mesh.
 	guaranteedAttachmentTargets []manifest.Target
 }
 
@@ -96,9 +97,10 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	return l
 }
 
-// placeholderCompileTarget returns a stand-in proxy description that the linter
-// passes to package istio when it compiles individual policy rules and values.
-// Only its trust domains affect the result.
+// dummyProxyForCompilingRules returns a dummy istio.Target for compiling
+// individual policy rules and values. The compiler requires a description of
+// the proxy, but these checks are not about any particular proxy. Only the
+// trust domains in the Target affect the compiled rules.
 func (l *linter) dummyProxyForCompilingRules() istio.Target {
 	return istio.Target{RootNamespace: l.manifests.RootNamespace(), TrustDomains: l.manifests.TrustDomains()}
 }
@@ -125,8 +127,8 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 	return true
 }
 
-// A fieldLocator is an input object that can return the file position of its
-// fields.
+// An objectWithFieldPositions is an input object that can return the file
+// position of its fields.
 type objectWithFieldPositions interface {
 	LocationToEdit(field string) manifest.SourceLocation
 }
@@ -182,10 +184,10 @@ func (p *lintedPolicy) describeNeverMatchEffect() string {
 	return "so it has no effect"
 }
 
-// policyConstraints returns the restrictions on request attributes, such as
-// lists of paths or principals, from all rules of p. Each is listed once. The
-// last result is cached because consecutive calls are usually for the same
-// policy.
+// attributeConstraintsOfPolicy returns the restrictions on request attributes,
+// such as lists of paths or principals, from all rules of p. Each is listed
+// once. The last result is cached because consecutive calls are usually for the
+// same policy.
 func (l *linter) attributeConstraintsOfPolicy(p *lintedPolicy) []dnf.AttributeConstraint {
 	if l.policyOfCachedConstraints == p {
 		return l.constraintsOfLastPolicy

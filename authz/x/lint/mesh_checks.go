@@ -44,8 +44,9 @@ func (l *linter) checkPoliciesAgainstMesh() {
 	l.reportUnknownEnforcingProxies(unplaced)
 }
 
-// reportPitfalls adds a lint finding for the misconfigurations that package
-// istio detected while it determined which proxies enforce the policy p.
+// reportPolicyMisconfigurations converts warnings about where the policy p is
+// enforced into lint findings. The warnings in traps are produced by package
+// istio. An example is a policy that targets a Service without a waypoint.
 func (l *linter) reportPolicyMisconfigurations(p *lintedPolicy, traps []istio.Pitfall) {
 	for _, t := range traps {
 		field := "spec"
@@ -105,17 +106,19 @@ func (l *linter) hasPodsWithSimilarLabel(p *lintedPolicy) bool {
 	return false
 }
 
-// hasGatewayPods reports whether the input has a gateway in namespace against
-// which a selector can be checked.
+// hasGatewayPods reports whether the manifests define any gateway in namespace.
+// If they do, the linter can check whether a policy's selector matches that
+// gateway's pods.
 func (l *linter) hasGatewayPods(namespace string) bool {
 	return l.manifests.SelectorMatchesGatewayPods(namespace, nil) ||
 		slices.ContainsFunc(l.manifests.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
 }
 
-// isEnforcingProxyUnknown reports whether p is a policy without targetRefs,
-// which waypoints ignore, and the manifests do not show which other proxies
-// enforce it. It returns false if p selects on a gateway label, because the
-// policy is then evidently meant for a gateway.
+// isEnforcingProxyUnknown reports whether the manifests contain too little
+// information to determine which proxy enforces p. That can happen only for a
+// policy without targetRefs, which waypoints ignore. It returns false if the
+// selector uses a gateway label, because the policy is then evidently meant for
+// a gateway.
 func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) bool {
 	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 ||
 		slices.Contains(p.disabledLintRules, "not-at-waypoint") {
@@ -132,9 +135,10 @@ func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) 
 	return true
 }
 
-// reportUnknownEnforcingProxies reports all policies with an unknown enforcer
-// in a single finding. One finding per policy would flood the output for a
-// directory of sidecar policies.
+// reportUnknownEnforcingProxies adds one lint finding that covers all the given
+// policies. For these policies, the manifests do not show which proxy enforces
+// them. A separate finding for each would flood the output for a directory of
+// sidecar policies.
 func (l *linter) reportUnknownEnforcingProxies(unplaced []*lintedPolicy) {
 	if len(unplaced) == 0 {
 		return
@@ -173,9 +177,9 @@ func (l *linter) reportUnknownEnforcingProxies(unplaced []*lintedPolicy) {
 			"add the Namespaces, Services, Gateways and workloads to the input")
 }
 
-// allowsOnlyWaypoints reports whether p is an ALLOW policy that admits only the
-// identities of Gateways in the input. Admitting only the waypoint is the
-// legitimate purpose of a selector policy on pods behind a waypoint.
+// allowsOnlyWaypointIdentities reports whether p is an ALLOW policy that admits
+// only the identities of Gateways in the input. Admitting only the waypoint is
+// the legitimate purpose of a selector policy on pods behind a waypoint.
 func (l *linter) allowsOnlyWaypointIdentities(p *lintedPolicy) bool {
 	if !p.isAllow() || len(p.expandedRules) == 0 {
 		return false
@@ -200,7 +204,8 @@ func (l *linter) allowsOnlyWaypointIdentities(p *lintedPolicy) bool {
 	return true
 }
 
-// hasFinding reports whether the given lint rule has a finding for p.
+// policyHasFindingForLintRule reports whether the given lint rule has a finding
+// for p.
 func (l *linter) policyHasFindingForLintRule(p *lintedPolicy, rule string) bool {
 	return l.hasFindingByRuleAndPolicy[rule+" "+p.name()]
 }
@@ -259,10 +264,10 @@ func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string
 	}
 }
 
-// targetMayBeOutsideInput reports whether o, an object that a targetRef names
-// but the manifests lack, is probably defined in another repository rather than
-// misspelled. That is assumed if the manifests describe only part of a mesh and
-// none of the existing names is similar to o's.
+// targetRefMayBeDefinedElsewhere reports whether o, an object that a targetRef
+// names but the manifests lack, is probably defined in another repository
+// rather than misspelled. That is assumed if the manifests describe only part
+// of a mesh and none of the existing names is similar to o's.
 func (l *linter) targetRefMayBeDefinedElsewhere(o istio.Object, existing []string) bool {
 	return l.manifests.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")
@@ -272,10 +277,13 @@ func (l *linter) targetRefMayBeDefinedElsewhere(o istio.Object, existing []strin
 	})
 }
 
-// describeMissingTarget returns the message and hint for a target o that is not
-// in the input. It returns empty strings unless the input has another resource
-// of that kind in the same namespace or with the same name. Without such a
-// resource, the target is assumed to be defined in another repository.
+// describeMissingTarget returns the lint message and hint for a targetRef to an
+// object o that is not in the manifests. The argument existing lists the
+// objects of the same kind as "namespace/name".
+//
+// The reference is reported only if it looks like a typo, which means that one
+// of those objects has the same namespace or the same name as o. Otherwise o is
+// assumed to be defined in another repository, and both results are empty.
 func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, existing []string) (text, hint string) {
 	if l.manifests.Service(o) != nil || o.Kind == "Gateway" && l.manifests.GatewayByName(o.Namespace, o.Name) != nil ||
 		!slices.ContainsFunc(existing, func(name string) bool {
@@ -303,18 +311,18 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 	return fmt.Sprintf("%s %s/%s does not exist, so the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
 }
 
-// mayShareNamespaceWithTarget reports whether the policy with the given kind
-// and name could end up in the same namespace as its target o. An object
-// without metadata.namespace is created in the namespace that is passed to
-// kubectl.
+// policyMayLandInTargetNamespace reports whether a policy or its target o omits
+// metadata.namespace. If so, the two may be in the same namespace once applied,
+// because kubectl then supplies the namespace. The arguments kind and policy
+// are the policy's kind and name.
 func (l *linter) policyMayLandInTargetNamespace(kind, policy string, o istio.Object) bool {
 	return l.manifests.HasObjectWithoutNamespace(kind, policy) || l.manifests.HasObjectWithoutNamespace(o.Kind, o.Name)
 }
 
-// targetsIngressGateway reports whether p targets a Gateway through which
-// requests enter the mesh and which therefore sees real client addresses. A
-// Gateway that is not in the input is assumed to be of this kind, because
-// policies for a waypoint usually target its Services.
+// targetsIngressGateway reports whether the targetRefs of p include an ingress
+// Gateway. Such a gateway sees the real IP addresses of external clients. A
+// Gateway that is missing from the manifests is assumed to be an ingress,
+// because policies for a waypoint usually target Services instead.
 func (p *lintedPolicy) targetsIngressGateway() bool {
 	return len(p.targetRefs) > 0 &&
 		slices.ContainsFunc(p.guaranteedAttachmentTargets, func(t manifest.Target) bool { return t.Workload != nil })
@@ -586,8 +594,8 @@ func (l *linter) checkProviderConflicts() {
 	}
 }
 
-// checkZtunnelTrustDomain reports cluster.local principals in a policy that
-// only ztunnel enforces, if the mesh has a different trust domain. Envoy
+// checkClusterLocalUsedOnZtunnel reports cluster.local principals in a policy
+// that only ztunnel enforces, if the mesh has a different trust domain. Envoy
 // receives such principals expanded to all of the mesh's trust domains, but
 // ztunnel receives them as written.
 func (l *linter) checkClusterLocalUsedOnZtunnel(p *lintedPolicy, e *istio.Enforcement) {

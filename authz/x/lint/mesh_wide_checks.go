@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// meshWideAllowAllRuleIndex returns the index of a rule with which p allows
+// findMeshWideAllowAllRule returns the index of a rule with which p allows
 // every request in the whole mesh or at all waypoints. It returns -1 if there
 // is no such rule.
 func (l *linter) findMeshWideAllowAllRule(p *lintedPolicy) int {
@@ -30,8 +30,9 @@ func (l *linter) findMeshWideAllowAllRule(p *lintedPolicy) int {
 	return -1
 }
 
-// excludesSomeRequests reports whether the policy field t excludes at least one
-// possible HTTP request, as opposed to matching all of them.
+// excludesSomeRequests reports whether the policy field t is a real
+// restriction. It returns false if every HTTP request satisfies the field, as
+// with methods: ["*"] or paths: ["/*"].
 func excludesSomeRequests(t dnf.AttributeConstraint) bool {
 	always := t.Attribute.Kind == dnf.Method || t.Attribute.Kind == dnf.Host ||
 		t.Attribute.Kind == dnf.Path
@@ -56,10 +57,10 @@ func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
 		"remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}")
 }
 
-// checkSelectorDenyOnTCP reports a DENY rule with HTTP attributes in a policy
-// without targetRefs if the sidecars that enforce it also serve a TCP port.
-// istiod drops the HTTP attributes on that port, so the rule denies more than
-// it appears to.
+// checkL7DenyOnSidecarTCPPorts reports a DENY rule with HTTP attributes in a
+// policy without targetRefs if the sidecars that enforce it also serve a TCP
+// port. istiod drops the HTTP attributes on that port, so the rule denies more
+// than it appears to.
 func (l *linter) checkL7DenyOnSidecarTCPPorts(p *lintedPolicy) {
 	if !p.isDeny() || len(p.targetRefs) > 0 || l.policyHasFindingForLintRule(p, "l7-on-tcp-port") {
 		return
@@ -102,8 +103,9 @@ func (l *linter) checkL7DenyOnSidecarTCPPorts(p *lintedPolicy) {
 	}
 }
 
-// sidecarTCPPorts returns, by Service, the non-HTTP ports of the pods that a
-// policy selects and that may have sidecars.
+// sidecarTCPPorts returns the non-HTTP ports on which a sidecar may enforce the
+// policy p. It considers each Service whose pods p selects and whose pods may
+// have sidecars. The result maps the Service's name to its ports.
 func (l *linter) sidecarTCPPorts(p *lintedPolicy) map[string][]string {
 	ports := map[string][]string{}
 	for i := range l.manifests.Mesh.Services {

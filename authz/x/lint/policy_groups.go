@@ -18,12 +18,14 @@ type policyScopeAndAction struct {
 	actionDryRunProviderKey string
 }
 
-// policyGroupsCoveringTargets returns, in groups, the policies that may apply
-// wherever the policy p does. It considers only policies with the action,
-// dry-run flag and provider that actionKey encodes (see
-// groupKeyForPolicyAction), which may include p itself. The result can contain
-// policies that apply to only some of p's targets; use isWithinScopeOf to
-// filter them out.
+// policiesWithSameOrWiderScope finds the policies that may apply to every proxy
+// that p applies to. They are grouped by the object or pods that they are
+// attached to, and may include p itself. The result can also contain policies
+// that cover only some of those proxies; use targetsAreSubsetOf to remove them.
+//
+// The search is limited to one kind of policy, such as enforced DENY policies.
+// The argument actionKey selects the action, dry-run flag and provider, and
+// must be a result of encodeActionDryRunAndProvider.
 func (l *linter) policiesWithSameOrWiderScope(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
 	if len(p.guaranteedAttachmentTargets) == 0 {
 		return nil
@@ -49,8 +51,8 @@ func (l *linter) policiesWithSameOrWiderScope(p *lintedPolicy, actionKey string)
 	return out
 }
 
-// isWithinScopeOf reports whether the policy o applies to every target that p
-// applies to.
+// targetsAreSubsetOf reports whether the policy o applies to every target that
+// p applies to.
 func (p *lintedPolicy) targetsAreSubsetOf(o *lintedPolicy) bool {
 	if p == o {
 		return true
@@ -63,14 +65,15 @@ func (p *lintedPolicy) targetsAreSubsetOf(o *lintedPolicy) bool {
 	return len(p.guaranteedAttachmentTargets) > 0
 }
 
-// groupKeyForPolicyAction returns a key made of p's action, dry-run flag and
-// provider. A policy can make another one redundant only if their keys are
+// encodeActionDryRunAndProvider returns a key made of p's action, dry-run flag
+// and provider. A policy can make another one redundant only if their keys are
 // equal.
 func encodeActionDryRunAndProvider(p *lintedPolicy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 
-// enforcedDenyGroupKey is the value that groupKeyForPolicyAction returns for a
-// DENY policy that is not a dry run. Such policies take precedence over ALLOW
-// policies.
+// nonDryRunDenyActionKey is the key for looking up enforced DENY policies,
+// which take precedence over ALLOW policies. It has the format of
+// encodeActionDryRunAndProvider: the action, the dry-run flag, and the
+// provider, which is empty.
 const nonDryRunDenyActionKey = "DENY false "

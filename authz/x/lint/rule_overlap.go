@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A ruleOverlapAnalyzer proves facts about pairs of policy rules or values
+// A policyRuleComparer proves facts about pairs of policy rules or values
 // without trying all requests. For example, it proves that one rule matches
 // every request that another matches, or that no request matches both. A false
 // result always means "not proved", not "disproved".
@@ -23,7 +23,7 @@ type policyRuleComparer struct {
 }
 
 // maxCachedMatchers limits the number of compiled matchers that a
-// ruleOverlapAnalyzer caches. A small cache is enough because policies that are
+// policyRuleComparer caches. A small cache is enough because policies that are
 // compared with each other are adjacent in the input.
 const maxCachedMatchers = 2000
 
@@ -43,8 +43,10 @@ func (pr policyRuleComparer) ruleSubsumes(a, b *dnf.ExpandedRule) bool {
 	return true
 }
 
-// isConstraintImplied reports whether every request that matches the policy
-// rule b also satisfies t, which is one field of the rule a, such as its paths.
+// ruleImpliesConstraint reports whether every request that matches rule b also
+// satisfies the field t of another rule. For example, a rule with paths:
+// ["/api/v1"] implies the field paths: ["/api/*"]. The argument a is the rule
+// that contains t.
 func (pr policyRuleComparer) ruleImpliesConstraint(t *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
 	if len(t.Values) > 0 && !pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
 		return len(o.Values) > 0 &&
@@ -77,10 +79,12 @@ func (pr policyRuleComparer) ruleHasMatchingConstraint(
 	return false
 }
 
-// anyValueSubsumes reports whether the values of t, a field of the policy rule
-// a, match every request that the single value v matches. For example, the
-// paths ["/api/*"] subsume "/api/v1". The value v is from the field o of the
-// rule b.
+// fieldPatternsCoverValue reports whether the values in the policy field t
+// include everything that the value v matches. For example, paths: ["/api/*"]
+// includes "/api/v1".
+//
+// The other arguments provide context: a is the rule that contains t, o is the
+// field that contains v, and b is the rule that contains o.
 func (pr policyRuleComparer) fieldPatternsCoverValue(
 	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, v string,
 ) bool {
@@ -123,10 +127,12 @@ func serviceAccountNamespace(account string, a *dnf.ExpandedRule) string {
 	return a.Policy().Namespace
 }
 
-// isDisjointFromExcludedValue reports whether it is certain that no request
-// matches both the value v that one rule requires and the value n that another
-// rule excludes, such as an entry of notPaths. The value n is from the field t
-// of the rule a, and v is from the field o of the rule b.
+// valueNeverMatchesNotValue reports whether one rule's exclusion n certainly
+// has no effect on another rule's value v. For example, notPaths: ["/admin"]
+// excludes no request that matches paths: ["/api"].
+//
+// The other arguments provide context: n is in field t of rule a, and v is in
+// field o of rule b.
 func (pr policyRuleComparer) valueNeverMatchesNotValue(
 	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, n, v string,
 ) bool {
@@ -138,8 +144,10 @@ func (pr policyRuleComparer) valueNeverMatchesNotValue(
 	return fieldValuesAreComparableAsText(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
-// countMatchingRequests returns how many of the given requests satisfy t, which
-// is one field of the policy rule a. It returns -1 if t does not compile.
+// countMatchingRequests returns how many of the requests satisfy the single
+// policy field t, such as a list of paths. It returns -1 if the field cannot be
+// compiled. The argument a is the rule that contains t, and supplies the
+// policy's namespace.
 func (pr policyRuleComparer) countMatchingRequests(
 	t dnf.AttributeConstraint, a *dnf.ExpandedRule, requests []*authz.Request,
 ) int {
@@ -182,9 +190,10 @@ func canonicalFieldName(t *dnf.AttributeConstraint) string {
 	return t.FieldOrConditionName
 }
 
-// fieldsShareValueSyntax reports whether a string has the same meaning in the
-// policy fields t and o, so that their values can be compared as text. The
-// field t belongs to the rule a, and o to the rule b.
+// fieldValuesAreComparableAsText reports whether the values of the policy
+// fields t and o can be compared as strings. For example, two paths fields can
+// be compared, but principals and namespaces cannot. The arguments a and b are
+// the rules that contain t and o.
 func fieldValuesAreComparableAsText(t, o *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
@@ -207,11 +216,13 @@ func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 	return true
 }
 
-// requestsForExactValue returns example requests that match v, a value without
-// wildcards in the policy field t. There is one request for each attribute
-// value that v matches. For example, a principal yields one for each of the
-// mesh's trust domains. The result is nil if the matching values cannot be
-// enumerated.
+// requestsForExactValue returns example requests that match the value v of the
+// policy field t. For example, it returns a request for /api if t is paths and
+// v is "/api". A principal yields one request for each trust domain of the
+// mesh, because it matches all of them.
+//
+// The result is nil if v contains a wildcard, or if the matching values cannot
+// be listed for another reason.
 func (pr policyRuleComparer) requestsForExactValue(t *dnf.AttributeConstraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
@@ -249,9 +260,10 @@ func (pr policyRuleComparer) requestsForExactValue(t *dnf.AttributeConstraint, v
 	return out
 }
 
-// principalInEachTrustDomain returns the principal v in each of the mesh's
-// trust domains. Like istiod, it expands only principals that have five
-// segments.
+// expandPrincipalToAllTrustDomains returns one copy of the principal v for each
+// trust domain of the mesh, with the trust domain replaced. Like istiod, it
+// expands only principals of the form domain/ns/namespace/sa/account. Other
+// values are returned unchanged.
 func (pr policyRuleComparer) expandPrincipalToAllTrustDomains(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
@@ -268,7 +280,7 @@ func (pr policyRuleComparer) expandPrincipalToAllTrustDomains(v string) []string
 	return out
 }
 
-// fullyQualifiedPolicyValues expands v, a value of the policy field t, as
+// expandPrincipalOrServiceAccount expands v, a value of the policy field t, as
 // istiod would. A principal is repeated for each trust domain of the mesh, and
 // a service account without a namespace gets the given one. Other values are
 // returned unchanged.
@@ -284,9 +296,11 @@ func (pr policyRuleComparer) expandPrincipalOrServiceAccount(t *dnf.AttributeCon
 	return []string{v}
 }
 
-// valueSubsumes reports whether the value x of the policy field t matches every
-// request that the value y of the field o matches. Strings must have the same
-// meaning in both fields; see fieldsShareValueSyntax.
+// valueSubsumes reports whether the policy value x matches every request that
+// the value y matches. For example, "/api/*" subsumes "/api/v1".
+//
+// The arguments t and o are the fields that contain x and y. The fields must
+// use the same value format, as checked by fieldValuesAreComparableAsText.
 func (pr policyRuleComparer) valueSubsumes(t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string) bool {
 	return allMatch(pr.expandPrincipalOrServiceAccount(o, y, namespace), func(w string) bool {
 		return anyMatch(pr.expandPrincipalOrServiceAccount(t, x, namespace), func(v string) bool {
@@ -295,9 +309,11 @@ func (pr policyRuleComparer) valueSubsumes(t *dnf.AttributeConstraint, x string,
 	})
 }
 
-// valuesDisjoint reports whether no request matches both the value x of the
-// policy field t and the value y of the field o. Strings must have the same
-// meaning in both fields; see fieldsShareValueSyntax.
+// valuesDisjoint reports whether no request can match both of the policy values
+// x and y. For example, "/api/*" and "/admin" are disjoint.
+//
+// The arguments t and o are the fields that contain x and y. The fields must
+// use the same value format, as checked by fieldValuesAreComparableAsText.
 func (pr policyRuleComparer) valuesDisjoint(t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string) bool {
 	return allMatch(pr.expandPrincipalOrServiceAccount(o, y, namespace), func(w string) bool {
 		return allMatch(pr.expandPrincipalOrServiceAccount(t, x, namespace), func(v string) bool {

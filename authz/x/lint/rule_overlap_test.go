@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// TestRuleOverlapAnalysisHasNoFalsePositives verifies that ruleOverlapAnalyzer
+// TestRuleOverlapAnalysisHasNoFalsePositives verifies that policyRuleComparer
 // never claims a false relation between two random policy rules. It evaluates
 // requests that are generated from the values in the rules. If one rule is said
 // to cover another, it must match every request that the other matches. A rule
@@ -108,8 +108,8 @@ var sampleConditionValues = map[string][]string{
 	"connection.sni":              {"h", "*.h", "*"},
 }
 
-// loosenRule returns a copy of rule with some fields removed and some values
-// replaced. The copy usually matches more requests.
+// randomlyBroadenPolicyRule returns a copy of rule with some fields removed and
+// some values replaced. The copy usually matches more requests.
 func randomlyBroadenPolicyRule(r *rand.Rand, rule *securityv1beta1.Rule) *securityv1beta1.Rule {
 	out := proto.Clone(rule).(*securityv1beta1.Rule)
 	change := func(m protoreflect.Message) {

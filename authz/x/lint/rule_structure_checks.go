@@ -51,10 +51,10 @@ func (l *linter) checkAction(p *lintedPolicy) {
 	}
 }
 
-// nameImpliesDeny reports whether p's name suggests that the requests matching
-// its rules are denied. It returns false for names such as deny-all-but-web and
-// deny-unauthenticated, which describe the requests that the rules do not
-// match.
+// policyNameSuggestsDeny reports whether the policy's name, such as
+// "deny-admin", suggests that its rules describe requests to deny. It returns
+// false for names such as "deny-all-but-web" and "deny-unauthenticated". The
+// rules of such policies describe the exceptions, which are allowed.
 func (p *lintedPolicy) policyNameSuggestsDeny() bool {
 	words := strings.FieldsFunc(p.Name, func(r rune) bool { return r == '-' || r == '.' || r == '_' })
 	has := func(some string) bool {
@@ -110,11 +110,12 @@ var publicPathPattern = regexp.MustCompile(
 // usual ports of Prometheus exporters. Their clients are rarely in the mesh.
 const metricsAndProbePorts = "15014 15020 15021 15090 9090 9091 9100 9102 9464"
 
-// isPublicEndpointRule reports whether the rule r looks as if it were meant to
-// be open to all clients. Such a rule has only "to" entries. Each entry lists
-// mostly public paths such as /healthz, only metrics and probe ports, or only
-// the OPTIONS method. Browsers use that method for CORS preflight requests,
-// which carry no token.
+// isPublicEndpointRule reports whether the rule r appears to be intentionally
+// open to all clients. The rule must have no "from" or "when" section. Each of
+// its "to" entries must list one of the following:
+//   - mostly well-known public paths, such as /healthz;
+//   - only ports for metrics and probes;
+//   - only the OPTIONS method, because CORS preflight requests carry no token.
 func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 || len(r.GetWhen()) > 0 || len(r.GetTo()) == 0 {
 		return false
@@ -139,9 +140,10 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	})
 }
 
-// describeIncompleteRuleEffect returns the part of a lint message that states
-// what an incomplete rule of p does to requests. The argument parts lists the
-// sections that the rule has, out of "from", "to" and "when".
+// describeRuleLackingFromOrTo returns a phrase for a lint message about a rule
+// of p that lacks some of the sections "from", "to" and "when". The argument
+// parts names the sections that the rule does have. An example result is `has
+// only "from", so it allows every request from these clients`.
 func (p *lintedPolicy) describeRuleLackingFromOrTo(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
 	if !p.isAllow() && !p.isDeny() {
@@ -161,7 +163,7 @@ func (p *lintedPolicy) describeRuleLackingFromOrTo(parts string) string {
 		"checking the conditions of the other rule"
 }
 
-// presentRuleSectionNames returns which of "from", "to" and "when" r has,
+// whichOfFromToWhenAreSet returns which of "from", "to" and "when" r has,
 // separated by spaces.
 func whichOfFromToWhenAreSet(r *securityv1beta1.Rule) string {
 	var out []string
@@ -177,9 +179,9 @@ func whichOfFromToWhenAreSet(r *securityv1beta1.Rule) string {
 	return strings.Join(out, " ")
 }
 
-// checkOnlyNegativeFields reports rule i of the ALLOW policy p if the rule can
-// match through negative fields only, such as notPaths, without any positive
-// field.
+// checkAllowRuleOnlyExcludes reports rule i of the ALLOW policy p if the rule
+// can match through negative fields only, such as notPaths, without any
+// positive field.
 func (l *linter) checkAllowRuleOnlyExcludes(p *lintedPolicy, i int) {
 	if !p.isAllow() {
 		return
@@ -214,9 +216,10 @@ func (l *linter) checkAllowRuleOnlyExcludes(p *lintedPolicy, i int) {
 	}
 }
 
-// excludedValuesAreListedElsewhere reports whether every value that the field t
-// excludes, such as an entry of notPaths, is also listed in a positive field
-// elsewhere in the policy p. If so, the author has considered both cases.
+// notValuesAppearInPositiveFields reports whether the policy p explicitly
+// matches every value that its field t excludes. For example, it returns true
+// if t is notPaths: ["/admin"] and a rule of p has paths: ["/admin"]. The
+// author has then considered both cases.
 func (p *lintedPolicy) notValuesAppearInPositiveFields(t *dnf.AttributeConstraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
@@ -280,10 +283,13 @@ func negativeFieldName(t *dnf.AttributeConstraint) string {
 	return t.NotValuesFieldPath[strings.LastIndexByte(t.NotValuesFieldPath, '.')+1:]
 }
 
-// isValueExcluded reports whether v, an exact value that the policy field t
-// requires, is ruled out by n, a value that the field o excludes. The two
-// fields may differ. For example, an entry of notNamespaces can rule out a
-// principal.
+// isValueExcluded reports whether the exclusion n rules out every request that
+// matches the value v. For example, notNamespaces: ["shop"] rules out the
+// principal "cluster.local/ns/shop/sa/web". The value v must not contain a
+// wildcard.
+//
+// The arguments t and o are the policy fields that contain v and n, and a is
+// the rule that contains both fields.
 func (pr policyRuleComparer) isValueExcluded(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule, n, v string) bool {
 	r := pr.requestsForExactValue(t, v)
 	if r == nil {
@@ -294,9 +300,9 @@ func (pr policyRuleComparer) isValueExcluded(t, o *dnf.AttributeConstraint, a *d
 	return pr.countMatchingRequests(only, a, r) == len(r)
 }
 
-// constraintsDisjoint reports whether the policy fields t and o require values
-// that no request can have at the same time. Negative lists such as notPaths
-// are ignored.
+// constraintsDisjoint reports whether no request can satisfy both of the policy
+// fields t and o, as with paths: ["/a"] and paths: ["/b"]. Excluded values,
+// such as notPaths, are not considered.
 func (pr policyRuleComparer) constraintsDisjoint(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule) bool {
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
@@ -355,10 +361,10 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	}
 }
 
-// checkSplitAllowPolicies reports two ALLOW policies for the same target if one
-// restricts only the clients and the other only the operations. ALLOW policies
-// are combined with "or", so a request needs to satisfy only one of the two
-// restrictions.
+// checkFromAndToInSeparatePolicies reports two ALLOW policies for the same
+// target if one restricts only the clients and the other only the operations.
+// ALLOW policies are combined with "or", so a request needs to satisfy only one
+// of the two restrictions.
 func (l *linter) checkFromAndToInSeparatePolicies() {
 	const listed = 5 // maximum findings per policy
 	only := map[*sameScopePolicyGroup]map[string][]*lintedPolicy{}
@@ -394,7 +400,7 @@ func (l *linter) checkFromAndToInSeparatePolicies() {
 	}
 }
 
-// soleRuleSectionName returns "from" or "to" if every rule of p has only that
+// fromOnlyOrToOnly returns "from" or "to" if every rule of p has only that
 // section. Otherwise it returns "".
 func (p *lintedPolicy) fromOnlyOrToOnly() string {
 	out := ""

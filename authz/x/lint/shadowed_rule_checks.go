@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// checkShadowedRules reports policy rules that can never affect a decision,
-// because other rules already match all of their requests.
+// reportRedundantPolicyRules reports policy rules that can never affect a
+// decision, because other rules already match all of their requests.
 func (l *linter) reportRedundantPolicyRules() {
 	pr := newRuleOverlapAnalyzer(l.dummyProxyForCompilingRules())
 	type ruleRef struct {
@@ -50,7 +50,8 @@ func (l *linter) reportRedundantPolicyRules() {
 			return isRedundant[ruleRef{p, rule}]
 		})
 	}
-	l.requestSampleCache = map[string]*sampleRequestsWithRules{} // release the samples, which are large
+	// Release the samples, which are large.
+	l.requestSampleCache = map[string]*sampleRequestsWithRules{}
 }
 
 // ruleAlternatives returns the ways in which the rule of p with the given index
@@ -65,11 +66,13 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.ExpandedRule {
 	return out
 }
 
-// checkShadowedRule adds a finding if a policy rule is redundant because other
-// rules match all of its requests, and reports whether it is. The argument
-// ownAlternatives lists the rule's combinations of "from" and "to" entries,
-// each of which another rule must match completely. If two rules make each
-// other redundant, only the later one gets a finding.
+// checkShadowedRule adds a lint finding if other rules already match every
+// request that one rule matches. It returns true if that rule is redundant. Of
+// two equivalent rules, only the later one is reported.
+//
+// The rule is rules[rule] of l.policies[index]. The argument ownAlternatives
+// lists its combinations of one "from" and one "to" entry. Each combination
+// must be fully covered by a single other rule.
 func (l *linter) checkShadowedRule(
 	pr policyRuleComparer, index, rule int, ownAlternatives []*dnf.ExpandedRule,
 ) bool {
@@ -121,7 +124,7 @@ func (l *linter) checkShadowedRule(
 	return true
 }
 
-// conditionalFindingPrefix starts the message of a finding about two policies
+// ifBothAppliedMessagePrefix starts the message of a finding about two policies
 // that are not necessarily applied together.
 const ifBothAppliedMessagePrefix = "If both policies are applied: "
 
@@ -133,9 +136,10 @@ func (l *linter) areInDifferentExampleManifests(p, o *lintedPolicy) bool {
 		filepath.Dir(p.FieldLocation("").File) != filepath.Dir(o.FieldLocation("").File)
 }
 
-// checkDenyCoversAllow adds a finding if DENY rules match every request that
-// the given ALLOW rule of p matches, and reports whether they do.
-// ownAlternatives lists the rule's combinations of "from" and "to" entries.
+// checkAllowRuleShadowedByDeny adds a lint finding if an ALLOW rule has no
+// effect because DENY rules match all of its requests. It returns true in that
+// case. The argument rule is the rule's index in p, and ownAlternatives lists
+// the rule's combinations of one "from" and one "to" entry.
 func (l *linter) checkAllowRuleShadowedByDeny(
 	pr policyRuleComparer, p *lintedPolicy, rule int, ownAlternatives []*dnf.ExpandedRule,
 ) bool {
@@ -183,19 +187,23 @@ const (
 	maxCachedRequestSamples = 24
 )
 
-// A requestSample holds test requests that the linter uses to find out whether
-// a rule has any effect. They are generated from the values, such as paths and
-// principals, in policies that apply to the same target. The sample also holds
-// a matcher for each rule of those policies.
+// A sampleRequestsWithRules holds generated test requests for detecting
+// redundant rules. A rule is needed if some request matches only that rule. The
+// requests are built from the paths, principals and other values in a group of
+// policies for the same target. The sample also holds a compiled matcher for
+// each rule of those policies.
 type sampleRequestsWithRules struct {
 	requests           []*authz.Request
 	policyRuleMatchers []ruleMatcher
 }
 
-// findRulesThatMayShadow returns, in input order, the rules that may match
-// every request that the rule a of policy p matches. It searches the policies
-// that apply wherever p does. The argument kind limits the search to policies
-// with one action; see groupKeyForPolicyAction.
+// findRulesThatMayShadow returns the rules that might match every request that
+// the given rule of p matches. The results are only candidates, and are in
+// input order. They belong to policies that apply to every proxy that p applies
+// to.
+//
+// The argument kind selects the policies to search, such as enforced DENY
+// policies. It must be a result of encodeActionDryRunAndProvider.
 func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.ExpandedRule) []possiblyShadowingRule {
 	var out []possiblyShadowingRule
 	for _, peers := range l.policiesWithSameOrWiderScope(p, kind) {
@@ -222,9 +230,11 @@ type ruleMatcher struct {
 	ruleIndex int
 }
 
-// checkPossiblyShadowed reports the given rule of p if every generated request
-// that matches it also matches another rule. It ignores the other rules for
-// which isRedundant returns true.
+// checkRuleRedundantBySampling adds a lint finding if a rule of p appears to be
+// redundant when tested with generated requests. That is the case if every
+// request that matches the rule also matches some other rule. The argument rule
+// is the rule's index in p. Other rules do not count if isRedundant returns
+// true for them.
 func (l *linter) checkRuleRedundantBySampling(
 	pr policyRuleComparer, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) {
@@ -256,10 +266,11 @@ func (l *linter) checkRuleRedundantBySampling(
 	}
 }
 
-// findRequestMatchingOnlyRule reports whether some generated test request in c
-// matches the given rule of p and no other rule, which proves that the rule has
-// an effect. If there is no such request, the second result is the number of
-// test requests that the rule matches.
+// hasRequestUniqueToRule searches the generated requests for one that matches
+// rules[rule] of p and no other rule. It returns true if it finds one, which
+// proves that the rule is needed. Otherwise it returns false and the number of
+// requests that match the rule. Other rules do not count if isRedundant returns
+// true for them.
 func (c *sampleRequestsWithRules) hasRequestUniqueToRule(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
@@ -282,10 +293,10 @@ func (c *sampleRequestsWithRules) hasRequestUniqueToRule(
 	return false, matched
 }
 
-// isDisjointFromOtherRules reports whether the given rule of p is certainly
-// needed, because one of its combinations of "from" and "to" entries shares no
-// request with any other rule. The argument members lists the policies whose
-// rules are compared with it.
+// ruleIsProvablyNeeded reports whether part of rules[rule] of p overlaps with
+// no other rule, which proves that the rule is needed. A part is one
+// combination of a "from" and a "to" entry. The other rules are those of the
+// policies in members, except rules for which isRedundant returns true.
 func (pr policyRuleComparer) ruleIsProvablyNeeded(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
@@ -302,8 +313,8 @@ func (pr policyRuleComparer) ruleIsProvablyNeeded(
 	})
 }
 
-// alternativesDisjoint reports whether a and b require different values for
-// some attribute, which proves that no request matches both.
+// noRequestMatchesBothRules reports whether a and b require different values
+// for some attribute, which proves that no request matches both.
 func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) bool {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
@@ -331,10 +342,12 @@ func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) b
 	return false
 }
 
-// policiesWithSameActionAndScope returns the policies that have the same action
-// as p and apply wherever p does, including p. It returns nil if there is
-// nothing to compare or too much: their rules must have between 2 and
-// maxComparedRuleAlternatives combinations of "from" and "to" entries in total.
+// policiesWithSameActionAndScope returns p and the other policies with the same
+// action that apply to every proxy that p applies to.
+//
+// It returns nil if these policies have too few or too many rules to compare.
+// The total must be between 2 and maxComparedRuleAlternatives, where a rule
+// counts once for each combination of its "from" and "to" entries.
 func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
@@ -358,11 +371,12 @@ func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy
 	return out
 }
 
-// sampleRequests generates up to limit test requests from the values, such as
-// paths and principals, in the given policies. It also compiles a matcher for
-// each rule alternative of those policies. It returns nil if the policies do
-// not compile or if the linter has already requested more than
-// maxGeneratedRequestSamples samples.
+// sampleRequests generates up to limit test requests from the paths, principals
+// and other values in the policies in members. The result also holds compiled
+// matchers for the rules of those policies.
+//
+// It returns nil if the policies do not compile, or if the linter has already
+// requested more than maxGeneratedRequestSamples samples.
 func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *sampleRequestsWithRules {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy

@@ -35,9 +35,9 @@ metadata: {name: direct, namespace: shop, labels: {istio.io/use-waypoint: none}}
 spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
 `
 
-// TestRulesInSeparateExamplesAreNotRedundant verifies that, in a repository of
-// examples, lint does not advise removing a rule because of a policy in another
-// example.
+// TestRulesInIndependentDirectoriesAreNotRedundant verifies that, in a
+// repository of examples, lint does not advise removing a rule because of a
+// policy in another example.
 func TestRulesInIndependentDirectoriesAreNotRedundant(t *testing.T) {
 	policy := func(name string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +

@@ -21,7 +21,7 @@ import (
 // may appear, and decisions may change only for requests that involve the
 // corrected value. A suggestion that cannot be verified is reported as a hint.
 
-// An Edit is a machine-readable change to a policy that fixes a finding.
+// A PolicyEdit is a machine-readable change to a policy that fixes a finding.
 type PolicyEdit struct {
 	// FieldPath is the path of the value or rule to change, such as
 	// spec.rules[0].to[0].operation.paths[1].
@@ -50,31 +50,35 @@ func (e *PolicyEdit) removesRule() bool {
 	return len(e.ReplacementValues) == 0 && strings.Count(e.FieldPath, ".") == 1
 }
 
-// A proposedEdit is an edit that becomes the fix of a finding if it passes
-// verification.
+// A unverifiedPolicyFix is an edit that becomes the fix of a finding if it
+// passes verification.
 type unverifiedPolicyFix struct {
 	indexOfFindingToFix int // index into linter.findings
 	policy              *lintedPolicy
 	PolicyEdit
 }
 
-// maxVerifiedFixes limits the number of edits that are verified. Each takes
-// about a millisecond, and users do not read more than this. The remaining
-// findings have only hints.
+// maxSuggestedFixesToVerify limits the number of edits that are verified. Each
+// takes about a millisecond, and users do not read more than this. The
+// remaining findings have only hints.
 const maxSuggestedFixesToVerify = 2000
 
-// proposeEdit suggests a fix for the most recent lint finding. The fix replaces
-// the value at the given field path of policy p with the given values. Pass
-// false for the argument reported if no finding was added; proposeEdit then
-// does nothing.
+// proposeEdit records a candidate fix for the lint finding that was just added.
+// The fix replaces the value at the path field in the policy p, such as
+// spec.rules[0].to[0].operation.paths[1], with values.
+//
+// The argument reported specifies whether the caller actually added a finding.
+// If it is false, proposeEdit does nothing.
 func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
 	if reported && !l.isVerifyingSuggestedFix {
 		l.proposedEdits = append(l.proposedEdits, unverifiedPolicyFix{len(l.findings) - 1, p, PolicyEdit{field, values}})
 	}
 }
 
-// attachVerifiedFixes verifies the proposed edits and attaches those that pass
-// to their findings.
+// verifyFixesAndAddToFindings checks each candidate fix that proposeEdit
+// recorded, up to maxSuggestedFixesToVerify. If a fix resolves its lint finding
+// and has no side effects, the fix is stored in that finding to be shown to the
+// user.
 func (l *linter) verifyFixesAndAddToFindings() {
 	type place struct {
 		p    *lintedPolicy
@@ -107,10 +111,10 @@ func (l *linter) verifyFixesAndAddToFindings() {
 	}
 }
 
-// resolvesFinding reports whether an edit reduced the number of findings for
-// the given lint rule without adding findings for any rule. Both maps hold the
-// number of findings per lint rule, one from before the edit and one from after
-// it.
+// editFixesFindingAndAddsNone reports whether an edit reduced the number of
+// findings for the given lint rule without adding findings for any rule. Both
+// maps hold the number of findings per lint rule, one from before the edit and
+// one from after it.
 func editFixesFindingAndAddsNone(rule string, before, after map[string]int) bool {
 	for other, n := range after {
 		if n > before[other] {
@@ -120,9 +124,10 @@ func editFixesFindingAndAddsNone(rule string, before, after map[string]int) bool
 	return after[rule] < before[rule]
 }
 
-// countFindingsInIsolation lints p by itself, with spec in place of its own,
-// and returns the number of findings per lint rule. Findings of severity Info
-// are not counted, except those of duplicate-value.
+// lintSinglePolicyAndCountFindings lints a copy of the policy p whose spec is
+// replaced with spec, ignoring all other policies. It returns the number of
+// findings for each lint rule ID. Findings of severity Info are not counted,
+// except for the rule duplicate-value.
 func (l *linter) lintSinglePolicyAndCountFindings(
 	p *lintedPolicy, spec *securityv1beta1.AuthorizationPolicy,
 ) map[string]int {
@@ -149,11 +154,11 @@ func (l *linter) lintSinglePolicyAndCountFindings(
 	return out
 }
 
-// editHasNoSideEffects reports whether the suggested fix o changes only the
-// decisions that it is meant to change. It evaluates generated requests against
-// the policy specs from before and after the edit. Every request whose decision
-// changes must involve the corrected value. If the edit removes a value or a
-// rule, no decision may change.
+// fixChangesOnlyIntendedDecisions reports whether the suggested fix o changes
+// only the decisions that it is meant to change. It evaluates generated
+// requests against the policy specs from before and after the edit. Every
+// request whose decision changes must involve the corrected value. If the edit
+// removes a value or a rule, no decision may change.
 func (l *linter) fixChangesOnlyIntendedDecisions(o *unverifiedPolicyFix, before, after *securityv1beta1.AuthorizationPolicy) bool {
 	// Ignore errors in the values next to the edited one.
 	if len(o.ReplacementValues) > 0 && strings.HasSuffix(o.FieldPath, "]") {
@@ -236,9 +241,10 @@ func (l *linter) isRuleRedundant(o *unverifiedPolicyFix, rule int) bool {
 	return !matters
 }
 
-// oldAndNewValueMatchers returns two request matchers for the suggested fix o:
-// one for the policy value that the fix replaces, and one for the replacement.
-// It returns false if they cannot be built.
+// oldAndNewValueMatchers compiles the policy value before and after the
+// suggested fix o. Each returned matcher reports whether a request matches that
+// version of the value. The result ok is false if the value cannot be found or
+// compiled.
 func (l *linter) oldAndNewValueMatchers(o *unverifiedPolicyFix) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutTrailingIndex(o.FieldPath)
 	for _, t := range l.attributeConstraintsOfPolicy(o.policy) {
@@ -299,11 +305,13 @@ func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1
 	}
 }
 
-// reduceSpecToSingleValue returns a copy of the policy spec s with only the
-// rule, the entry and the value that the field path names, such as
-// spec.rules[1].to[0].operation.paths[2]. The rule keeps all its "when"
-// conditions, because all of them must match. The second result is the value's
-// field path in the copy.
+// policySpecWithOnlyValueAtPath returns a copy of the policy spec s in which
+// each list along the path field has only the indexed element. For example,
+// spec.rules[1].to[0].operation.paths[2] keeps only that rule, that "to"
+// element and that path. All "when" conditions of the rule are kept, because
+// all of them must match.
+//
+// The second result is the path of the remaining value in the copy.
 func policySpecWithOnlyValueAtPath(
 	s *securityv1beta1.AuthorizationPolicy, field string,
 ) (*securityv1beta1.AuthorizationPolicy, string) {

@@ -19,10 +19,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// TestFixesResolveFindings applies every fix offered for the test data to the
-// YAML text, as a user would. The finding must disappear, and no new finding
-// may appear. A diff of the two files must show only decisions that the fixed
-// policy changed, and none at all if the fix removed a redundant value or rule.
+// TestFixesResolveFindings applies each fix that the linter suggests for the
+// files in testdata, by editing the YAML text as a user would. It then verifies
+// the following:
+//   - The finding is gone, and there are no new findings.
+//   - Any authorization decision that changed is attributed to the fixed
+//     policy.
+//   - No decision changed if the fix only removed a redundant value or rule.
 func TestFixesResolveFindings(t *testing.T) {
 	files, err := filepath.Glob("testdata/*/*.txt")
 	if err != nil {
@@ -69,8 +72,8 @@ func TestFixesResolveFindings(t *testing.T) {
 	}
 }
 
-// countSimilarFindings returns the number of findings with the same rule and
-// object as f.
+// countFindingsForSameRuleAndObject returns the number of findings with the
+// same rule and object as f.
 func countFindingsForSameRuleAndObject(findings []lint.Finding, f lint.Finding) int {
 	n := 0
 	for _, g := range findings {

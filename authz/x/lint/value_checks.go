@@ -73,8 +73,8 @@ func (x policyFieldValue) reportFinding(l *linter, rule, text, hint string) bool
 	return l.reportFinding(x.policy, rule, x.fieldPath, text, hint)
 }
 
-// reportWithReplacement adds a lint finding for the policy value x, with a
-// suggested fix that replaces x with the given values.
+// reportFindingAndSuggestValues adds a lint finding for the policy value x,
+// with a suggested fix that replaces x with the given values.
 func (x policyFieldValue) reportFindingAndSuggestValues(l *linter, rule, text string, values ...string) {
 	edit := PolicyEdit{x.fieldPath, values}
 	l.proposeEdit(x.reportFinding(l, rule, text,
@@ -82,8 +82,10 @@ func (x policyFieldValue) reportFindingAndSuggestValues(l *linter, rule, text st
 		x.policy, x.fieldPath, values...)
 }
 
-// describeNeverMatchEffect returns the part of a lint message that states the
-// consequence for requests if the policy value x never matches.
+// describeEffectIfNeverMatched returns the closing phrase of a lint message
+// about a policy value that can never match, such as "so this value allows
+// nothing". The phrase depends on the policy's action, and on whether the value
+// is in a negated field such as notPaths.
 func (x policyFieldValue) describeEffectIfNeverMatched() string {
 	if x.inNegativeField {
 		return "so the exception has no effect"
@@ -97,9 +99,10 @@ func (x policyFieldValue) describeEffectIfNeverMatched() string {
 	return "so this value has no effect"
 }
 
-// checkInnerWildcard reports a * that is matched literally because it is in the
-// middle of x or is its second wildcard. Only namespaces support inner
-// wildcards. It returns true if x has such a *.
+// checkInnerWildcard adds a lint finding if the policy value x contains a "*"
+// that Istio matches literally, as in "/a/*/b" or "*foo*". Istio supports only
+// one wildcard, at the start or end of a value; only namespace values may have
+// others. checkInnerWildcard returns true if x contains such a "*".
 func (l *linter) checkInnerWildcard(x policyFieldValue) bool {
 	v := x.value
 	inner := strings.TrimSuffix(strings.TrimPrefix(v, "*"), "*")
@@ -128,8 +131,8 @@ func (l *linter) checkInnerWildcard(x policyFieldValue) bool {
 	return true
 }
 
-// wildcardsToTemplate converts a path whose wildcards are whole segments, such
-// as /a/*/b or /a/**, to a path template. It returns "" if there is no
+// wildcardPathToURITemplate converts a path whose wildcards are whole segments,
+// such as /a/*/b or /a/**, to a path template. It returns "" if there is no
 // equivalent template, for example if a wildcard is only part of a segment.
 func wildcardPathToURITemplate(v string) string {
 	if !strings.HasPrefix(v, "/") {

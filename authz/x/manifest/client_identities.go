@@ -9,9 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A podAndHostLookupIndex holds the Pod addresses, ServiceEntry hosts and
-// CronJobs from the manifests, which are needed to identify the clients and
-// destinations of observed traffic.
+// A trafficPeerIndex holds the Pod addresses, ServiceEntry hosts and CronJobs
+// from the manifests, which are needed to identify the clients and destinations
+// of observed traffic.
 type trafficPeerIndex struct {
 	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
 	serviceEntriesByHost map[string][]istio.Object
@@ -26,7 +26,8 @@ type CronJob struct {
 	Schedule string
 }
 
-// addPodOrCronJob records the addresses of a Pod or the schedule of a CronJob.
+// recordPodIPsOrCronSchedule records the addresses of a Pod or the schedule of
+// a CronJob.
 func (c *trafficPeerIndex) recordPodIPsOrCronSchedule(o *kubeObject, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {
@@ -72,8 +73,8 @@ func (c *trafficPeerIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts
 	}
 }
 
-// Principal returns the identity of a service account in the format used in
-// policies.
+// ServiceAccountPrincipal returns the identity of a service account in the
+// format used in policies.
 func (s *Set) ServiceAccountPrincipal(namespace, serviceAccount string) string {
 	return s.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + serviceAccount
 }
@@ -88,9 +89,9 @@ func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
 	return s.ServiceAccountPrincipal(waypoint.Namespace, account)
 }
 
-// PrincipalForIP returns the identity of the Pod with the given address. It
-// returns "" if the input has no such Pod, has several, or shows that it is not
-// in the mesh.
+// PrincipalOfPodWithIP returns the identity of the Pod with the given address.
+// It returns "" if the input has no such Pod, has several, or shows that it is
+// not in the mesh.
 func (s *Set) PrincipalOfPodWithIP(address netip.Addr) string {
 	w := s.parsedMeshResources.trafficPeers.podsByIP[address.Unmap()]
 	if w == nil || s.parsedMeshResources.dataplaneMode(w) == istio.NotInMesh {

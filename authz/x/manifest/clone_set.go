@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// Clone returns a copy of s that the caller can modify to simulate a change to
-// the mesh. The caller may replace elements of the copy's Policies,
-// Authentications and Mesh lists, but only before it calls any other method of
-// the copy.
+// Clone returns a copy of s in which the given namespace has the labels
+// namespaceLabels. Use it to simulate a change to the mesh.
 //
-// In the copy, the labels of the given namespace are replaced with
-// namespaceLabels. The Services and workloads in Mesh are not computed again,
-// so the new labels affect only properties that the manifests leave
-// unspecified.
+// The Services and workloads in Mesh are copied, not recomputed from the new
+// labels. The new labels therefore affect only the properties that the
+// manifests left unspecified.
+//
+// The caller may replace elements in the copy's Policies, Authentications and
+// Mesh lists, but only before calling any method on the copy.
 func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
 		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),

@@ -8,15 +8,15 @@ import (
 	"runtime"
 )
 
-// A parseQueue parses files concurrently on all CPUs and passes them to the
-// reader in input order. For large directories, parsing takes much longer than
-// interpreting the result.
+// An orderedFileParseQueue parses files concurrently on all CPUs and passes
+// them to the reader in input order. For large directories, parsing takes much
+// longer than interpreting the result.
 type orderedFileParseQueue struct {
 	parsedFileConsumer           *manifestReader
 	pendingCallbacksInInputOrder []func(*manifestReader)
 }
 
-// maxFilesParsedAhead returns how many manifest files may be parsed in the
+// backgroundParseFileLimit returns how many manifest files may be parsed in the
 // background before the manifestReader processes them. The limit keeps all CPUs
 // busy while a large file is being parsed, and keeps memory use low.
 func backgroundParseFileLimit() int { return 16 * runtime.GOMAXPROCS(0) }

@@ -14,9 +14,10 @@ import (
 // placeholders. Such an object is omitted if it was found in a directory and no
 // policy depends on it.
 
-// An invalidObject is a Kubernetes object that was found in a directory and
-// failed to decode. Its errors are held back until all policies have been read,
-// and are reported only if the object turns out to matter to them.
+// An invalidObject is a Kubernetes object that was found while scanning a
+// directory and that failed to decode. Its errors are saved until all policies
+// have been read. They are then reported only if the object is a waypoint or a
+// policy depends on it, for example as a targetRef.
 type invalidObject struct {
 	istio.Object
 	isWaypoint bool
@@ -24,17 +25,22 @@ type invalidObject struct {
 	objectText []byte
 }
 
-// maySkipCurrentFile reports whether the file being read may be skipped if it
-// is invalid. That is the case if [Options.SkipUnreadableInput] is set and the
-// file was found by walking a directory, rather than named by the caller.
+// canSkipCurrentFileIfInvalid reports whether the file being read may be
+// skipped if it is invalid. That is the case if [Options.SkipUnreadableInput]
+// is set and the file was found by walking a directory, rather than named by
+// the caller.
 func (r *manifestReader) canSkipCurrentFileIfInvalid() bool {
 	return r.fileFoundByDirectoryWalk && r.options.SkipUnreadableInput
 }
 
-// deferObjectErrors holds back the errors of the invalid Kubernetes object n if
-// the object can be omitted. It moves r.errors[firstErrorIndex:] to
-// r.invalidObjects. The errors are reported after all if a policy turns out to
-// depend on the object.
+// postponeErrorsOfInvalidObject postpones the errors of an invalid Kubernetes
+// object n, so that an object unrelated to authorization does not make loading
+// fail. The object's errors are r.errors[firstErrorIndex:], and they are moved
+// to r.invalidObjects. They are reported later if a policy depends on the
+// object.
+//
+// The errors are not postponed if ignoring n could change authorization
+// decisions, for example because n is a policy.
 func (r *manifestReader) postponeErrorsOfInvalidObject(firstErrorIndex int, n *documentNode) {
 	if n.kind != kindObject {
 		return
@@ -56,10 +62,11 @@ func (r *manifestReader) postponeErrorsOfInvalidObject(firstErrorIndex int, n *d
 	})
 }
 
-// omissionMayAffectAuthorization reports whether omitting the invalid object n
-// could change authorization decisions. That is the case if n is a policy,
-// possibly with a misspelled kind, or contains a MeshConfig that a cluster
-// could accept. firstErr is the object's first error.
+// omissionMayAffectAuthorization reports whether ignoring the invalid
+// Kubernetes object n could change authorization decisions. It returns true if
+// n is a policy, even one with a misspelled kind. It also returns true if n
+// contains a MeshConfig, unless firstErr, the object's first error, shows that
+// its apiVersion is invalid.
 func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 	kind, spec := n.stringField("kind"), n.memberValue("spec")
 	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||
@@ -70,10 +77,10 @@ func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 			(n.memberValue("data").memberValue("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
 }
 
-// resolveInvalidObjects decides what happens to the Kubernetes objects that
-// failed to decode, once all policies have been read. It reports the errors of
-// waypoints and of objects that a policy depends on. All other invalid objects
-// are omitted.
+// reportOrOmitInvalidObjects reports or discards the saved errors of Kubernetes
+// objects that failed to decode. It must be called after all policies have been
+// read. The errors are reported if the object is a waypoint or if a policy
+// depends on it. Other invalid objects are ignored.
 func (r *manifestReader) reportOrOmitInvalidObjects() {
 	if len(r.invalidObjects) == 0 {
 		return
@@ -112,9 +119,10 @@ func (r *manifestReader) reportOrOmitInvalidObjects() {
 	}
 }
 
-// readDeferredEnvoyConfigs reads the Envoy configurations found in a
-// repository, but only if the repository has no policies. Otherwise the
-// configurations would be evaluated instead of the policies.
+// readDeferredEnvoyConfigs handles the Envoy configuration files that were
+// found while scanning a directory. It reads them only if no
+// AuthorizationPolicies were found. Otherwise it skips them, because a loaded
+// Envoy configuration would be evaluated in place of the policies.
 func (r *manifestReader) readDeferredEnvoyConfigs() {
 	for _, d := range r.deferredEnvoyConfigs {
 		if len(r.manifestsReadSoFar.Policies) > 0 {

@@ -19,8 +19,9 @@ type documentNode struct { // 80 bytes; large inputs have millions
 	listItems           []*documentNode
 }
 
-// originalText returns the number or boolean n as it was spelled in the
-// manifest. If that spelling differs from the JSON form, the parser keeps it in
+// originalText returns the scalar n exactly as it was written in the YAML
+// manifest, such as "0x10" instead of "16". If the spelling of a number or
+// boolean differs from its JSON form, the parser stores the spelling in
 // n.objectMembers[0].name.
 func (n *documentNode) originalText() string {
 	if (n.kind == kindNumber || n.kind == kindBool) && len(n.objectMembers) > 0 {

@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// WithDryRunsEnforced returns a copy of the set in which the dry-run policies
-// are enforced. It returns nil if the set has no dry-run policy.
+// CopyWithDryRunPoliciesEnforced returns a copy of the set in which the dry-run
+// policies are enforced. It returns nil if the set has no dry-run policy.
 func (s *Set) CopyWithDryRunPoliciesEnforced() *Set {
 	// The copy shares the finished index, which holds only positions.
 	s.lazyLookupTables()

@@ -23,8 +23,8 @@ import (
 // Set.DefinitionConflicts and cause an error only if the caller chooses the
 // object as a target.
 
-// A DefinitionConflict describes an object that has several definitions in the
-// input which differ in a way that is relevant to authorization.
+// A DuplicateObjectConflict describes an object that has several definitions in
+// the input which differ in a way that is relevant to authorization.
 type DuplicateObjectConflict struct {
 	// Object identifies the object. A Namespace has its name in Object.Name. A
 	// Pod or pod controller has the kind Workload.
@@ -39,7 +39,7 @@ func (t DuplicateObjectConflict) String() string {
 		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.FirstDefinition, t.SecondDefinition)
 }
 
-// A firstObjectDefinition records where an object was first defined.
+// A firstDefinitionLocation records where an object was first defined.
 type firstDefinitionLocation struct {
 	SourceLocation
 	indexInSet int // in the Set's list; policies and Gateways only
@@ -155,9 +155,12 @@ func (r *manifestReader) resolveServices() {
 	}
 }
 
-// resolveWorkloads adds the workloads to the mesh. Pods with the same owner are
-// added once. Otherwise every distinct definition of a workload is added,
-// because its pods could match any of them.
+// addDistinctWorkloadsToMesh determines the waypoint and data plane mode of
+// each parsed workload, and adds the workload to Set.Mesh.
+//
+// Duplicates are added only once: identical definitions, and Pods with the same
+// owner. If the manifests define one workload in several different ways, all
+// definitions are added, because any of them could be the deployed one.
 func (r *manifestReader) addDistinctWorkloadsToMesh() {
 	m := &r.manifestsReadSoFar.Mesh
 	versions := map[string][]int{}
@@ -204,8 +207,9 @@ func (s *Set) conflictError(o istio.Object) error {
 	return nil
 }
 
-// nextIndexForKind returns the position that the next Kubernetes object of the
-// given kind will have in the Set's slice for that kind, such as s.Policies.
+// nextSliceIndexForKubeKind returns the position that the next Kubernetes
+// object of the given kind will have in the Set's slice for that kind, such as
+// s.Policies.
 func (s *Set) nextSliceIndexForKubeKind(kind string) int {
 	switch kind {
 	case "AuthorizationPolicy":

@@ -36,7 +36,7 @@ type FilterChain struct {
 	Location SourceLocation
 }
 
-// A Filter is a network or HTTP filter of a [FilterChain].
+// An EnvoyFilterConfig is a network or HTTP filter of a [FilterChain].
 type EnvoyFilterConfig struct {
 	// Name is the filter's name. TypeName is its type URL without the part up
 	// to the last slash, or "" if the filter has no configuration.
@@ -132,8 +132,10 @@ func isFilterChain(n *documentNode) bool {
 	return n.memberValue("kind") == nil && n.memberValue("filters") != nil
 }
 
-// isFilter reports whether n is a standalone filter or only the typed
-// configuration of an RBAC filter.
+// isStandaloneEnvoyFilterConfig reports whether the parsed document n is a
+// single Envoy filter. It recognizes any object with a typed_config field, and
+// also the bare configuration of an HTTP or network RBAC filter, which has an
+// "@type" field.
 func isStandaloneEnvoyFilterConfig(n *documentNode) bool {
 	if n.memberValue("kind") != nil {
 		return false

@@ -10,10 +10,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 )
 
-// TestReadFixtures runs the fixtures in testdata. A fixture starts with a
-// description, followed by cases. Each case has the input files as "-- name --"
-// sections and a "-- result --" section with the expected errors or a
-// description of the Set. A "-- case: ... --" line starts the next case.
+// TestReadManifestsMatchesGoldenFiles runs the fixtures in testdata. A fixture
+// starts with a description, followed by cases. Each case has the input files
+// as "-- name --" sections and a "-- result --" section with the expected
+// errors or a description of the Set. A "-- case: ... --" line starts the next
+// case.
 func TestReadManifestsMatchesGoldenFiles(t *testing.T) {
 	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		var out strings.Builder

@@ -15,8 +15,8 @@ import (
 
 const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
 
-// A fluxKustomizationDir is a directory that Flux applies, together with its
-// targetNamespace.
+// A fluxDirAndTargetNamespace is a directory that Flux applies, together with
+// its targetNamespace.
 type fluxDirAndTargetNamespace struct{ dir, namespace string }
 
 // absPath returns path as an absolute path, which is the key under which the
@@ -128,14 +128,16 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 	}
 }
 
-// resolveFluxPath finds the directory that path, the spec.path of a Flux
-// Kustomization, refers to. The path is relative to the repository's top level,
-// which is unknown, so the function tries dir and its parents, up to the
-// directory that contains .git. It returns "" if there is no match.
+// resolveFluxPath returns the local directory for path, the spec.path of a Flux
+// Kustomization, or "" if there is none.
 //
-// If there are several matches under root, the path passed to Load, the
-// outermost one wins. A cluster's directory often repeats the names of
-// top-level directories.
+// The path is relative to the top of the Git repository, whose location is
+// unknown. The function therefore looks for path in dir and in each parent of
+// dir, up to the directory that contains .git.
+//
+// If path exists in several places under root, the directory being loaded, the
+// outermost match is used. Inner matches are usually accidental, because
+// per-cluster directories often reuse the names of top-level directories.
 func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
 	path = filepath.Clean(strings.TrimLeft(path, "/"))
 	if !filepath.IsLocal(path) || path == "." {
@@ -156,10 +158,11 @@ func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
 	}
 }
 
-// namespacesOfFiles returns, for each file that a kustomization or Flux
-// applies, the namespaces that the file is applied to. An empty namespace means
-// that the file's objects keep their own. As in kustomize, the outermost
-// setting wins.
+// namespacesOfFiles returns a map from each manifest file to the namespaces
+// that kustomize or Flux deploys it into. A file has several namespaces if
+// several kustomizations include it. The namespace "" means that the objects
+// keep their own metadata.namespace. If nested kustomizations each set a
+// namespace, the outermost one is used, as in kustomize.
 func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 	namespaces := map[string][]string{}
 	visited := map[fluxDirAndTargetNamespace]bool{}
@@ -205,9 +208,9 @@ func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 	return namespaces
 }
 
-// recordUnlistedPolicyFile records a policy file that the kustomization in its
-// directory does not list. The file is still read, because it may be applied by
-// other means.
+// notePolicyNotInKustomization records a policy file that the kustomization in
+// its directory does not list. The file is still read, because it may be
+// applied by other means.
 func (w *inputFileWalker) notePolicyNotInKustomization(file string) {
 	if !w.parsedFileConsumer.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
 		!hasPolicies(readFileWithinLimit(file)) {
@@ -247,10 +250,13 @@ func copyNodeWithField(n *documentNode, name string, value *documentNode) *docum
 	return &out
 }
 
-// recordSkippedPatches handles a kustomization k that was not built, so that
-// its patches are not applied. It adds the patches and replacements that modify
-// policies to Set.SkippedInputs, and reports whether there are any. For a Flux
-// Kustomization, dir is empty.
+// recordSkippedPatches records that the policy patches in a kustomization file
+// were not applied, because kustomize was not run. It adds each patch or
+// replacement that modifies a policy to Set.SkippedInputs, and returns true if
+// there was any.
+//
+// The argument k is the parsed kustomization, and dir is its directory. For a
+// Flux Kustomization resource, dir is empty.
 func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *documentNode) (found bool) {
 	if !w.parsedFileConsumer.options.SkipUnreadableInput {
 		return false
@@ -279,11 +285,13 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 	return found
 }
 
-// recordUnavailableResources adds to Set.SkippedInputs the resources that the
-// kustomization k refers to outside the repository. It is used when kustomize
-// was not run on k, so that those resources were never fetched. They are
-// assumed to possibly contain policies if dir was passed to Load, or if k
-// patches policies or sets a namespace.
+// recordUnavailableResources adds the remote resources and Helm charts of the
+// kustomization k to Set.SkippedInputs. They were never fetched, because
+// kustomize was not run.
+//
+// Such a resource is marked as possibly containing policies in three cases: k
+// patches policies, k sets a namespace, or its directory dir was passed
+// directly to Load.
 func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
 	if !w.parsedFileConsumer.options.SkipUnreadableInput || w.isExcluded(file) {
 		return

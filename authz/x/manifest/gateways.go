@@ -56,8 +56,8 @@ func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 	return out
 }
 
-// SelectsGateway reports whether selector matches the pods of an ingress or
-// egress Gateway in namespace.
+// SelectorMatchesGatewayPods reports whether selector matches the pods of an
+// ingress or egress Gateway in namespace.
 func (s *Set) SelectorMatchesGatewayPods(namespace string, selector map[string]string) bool {
 	return slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool {
 		return g.Namespace == namespace && !g.IsWaypoint() &&

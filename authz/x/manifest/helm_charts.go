@@ -59,9 +59,9 @@ func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []templatedPoli
 	return scopes
 }
 
-// chartHelpersAndValues returns, concatenated, the other parts of a Helm chart
-// that the given template depends on: the helper templates and the values that
-// it can use. It returns nil if file is not in a templates directory.
+// readHelmTemplateDependencies returns, concatenated, the other parts of a Helm
+// chart that the given template depends on: the helper templates and the values
+// that it can use. It returns nil if file is not in a templates directory.
 func readHelmTemplateDependencies(file string, template []byte) []byte {
 	dir := filepath.Dir(file)
 	for filepath.Base(dir) != "templates" {

@@ -20,8 +20,8 @@ type OverlayManifests struct {
 	// OverlayPath is the directory or file that identifies the variant. It is
 	// empty if the input has no conflicting definitions.
 	OverlayPath string
-	// IsBuiltOverlay is true if the variant is the output of the kustomization
-	// in Dir.
+	// IsKustomizeBuildOutput is true if the variant is the output of the
+	// kustomization in Dir.
 	IsKustomizeBuildOutput bool
 	*Set
 }
@@ -30,12 +30,15 @@ type OverlayManifests struct {
 // LoadPerOverlay loads. Each of them requires reading the manifests again.
 const maxLoadedOverlays = 30
 
-// LoadPerOverlay is like [Load], but accepts a repository that defines the same
-// policies, Gateways or MeshConfigs differently in several overlays or
-// environments. It returns the manifests of each overlay separately, so that
-// every definition is in at least one result. If dir is not empty, it returns
-// only the overlay in that directory. It is an error if there are more than 30
-// overlays or if one file has conflicting definitions.
+// LoadPerOverlay is like [Load], but returns a separate set of manifests for
+// each kustomize overlay or environment directory, such as staging and prod.
+// Use it for a repository in which those directories define the same policies,
+// Gateways or MeshConfigs differently. Every definition appears in at least one
+// result.
+//
+// If dir is not empty, only the overlay in that directory is returned.
+// LoadPerOverlay returns an error if there are more than 30 overlays, or if a
+// single file contains conflicting definitions.
 func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, error) {
 	if overlay := findOverlay(paths, dir); overlay != "" && o.BuildKustomization != nil {
 		set, err := loadOverlay(paths, o, overlay)
@@ -171,17 +174,20 @@ func (e *UnknownOverlayError) Error() string {
 		"choose one of these with --variant:\n  " + strings.Join(e.KnownDirs, "\n  ")
 }
 
-// A conflictingDirLoader loads a repository in which several directories define
-// the same objects differently. It tracks which directories conflict, and loads
-// combinations of directories that do not.
+// A multiEnvironmentLoader loads a repository whose directories define the same
+// Kubernetes object in different ways, such as staging/ and prod/. It records
+// which pairs of directories conflict, so that the two are never loaded
+// together.
 type multiEnvironmentLoader struct {
 	conflictingDirs         []string // in input order
 	dirsDefiningSameObjects map[[2]string]bool
 }
 
-// recordConflicts records the pairs of conflicting directories that err
-// reports. It returns false if err includes any other problem, or a conflict
-// within a single file.
+// recordConflictingDirsFromError extracts from the load error err the pairs of
+// directories that define the same object differently, and stores them in v. It
+// returns false if loading the directories separately would not fix err. That
+// is the case if err includes any other problem, or if both definitions are in
+// one file.
 func (v *multiEnvironmentLoader) recordConflictingDirsFromError(err error) bool {
 	var all Errors
 	if !errors.As(err, &all) {
@@ -202,7 +208,7 @@ func (v *multiEnvironmentLoader) recordConflictingDirsFromError(err error) bool 
 	return true
 }
 
-// pathsUpToFirstDifference returns the paths a and b up to and including the
+// truncateWherePathsDiverge returns the paths a and b up to and including the
 // first element in which they differ.
 func truncateWherePathsDiverge(a, b string) (string, string) {
 	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
@@ -215,9 +221,11 @@ func truncateWherePathsDiverge(a, b string) (string, string) {
 	return join(x), join(y)
 }
 
-// load loads the manifests of the overlay or environment in variantDir,
-// together with every directory whose definitions do not conflict with it. It
-// also returns the list of directories that it included.
+// loadEnvironmentManifests reads the manifests for one environment, such as the
+// directory prod/ given in variantDir. It reads everything under paths, but
+// skips directories that define the same objects differently, such as staging/.
+// The second result lists variantDir and the other directories with known
+// conflicts that were included.
 func (v *multiEnvironmentLoader) loadEnvironmentManifests(paths []string, o Options, variantDir string) (*Set, []string, error) {
 	for {
 		taken, left := []string{variantDir}, map[string]bool{}

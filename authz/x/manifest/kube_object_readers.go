@@ -10,8 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A kindHandler describes a supported Kubernetes kind and reads the body of its
-// objects after the header has been decoded.
+// A kubeKindReader describes how to read one supported Kubernetes kind, such as
+// Service. Its readObject function decodes the rest of an object after
+// apiVersion, kind and metadata have been decoded.
 type kubeKindReader struct {
 	apiGroup            string   // API group
 	supportedVersions   []string // supported API versions

@@ -79,9 +79,10 @@ func policiesInFile(path string) []*parsedDocument {
 	return out
 }
 
-// readKustomizationPolicyPatches returns the policy patches of the
-// kustomization in dir: the documents of its merge patch files, and the
-// locations of all other patches.
+// readKustomizationPolicyPatches finds the patches that the kustomization in
+// dir applies to policies. The result merged holds the parsed contents of the
+// merge patch files. The result others holds only the source locations of the
+// remaining patches, such as inline and JSON patches.
 func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, others []SourceLocation) {
 	n, file := findKustomization(dir)
 	for _, field := range kustomizationPatchFields {
@@ -104,8 +105,8 @@ func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, other
 	return merged, others
 }
 
-// A kustomizeProvenance records the sources from which a kustomization built
-// one policy.
+// A kustomizedPolicySources records the sources from which a kustomization
+// built one policy.
 type kustomizedPolicySources struct {
 	policyAfterBuild           *documentNode
 	baseManifestThenPatches    []*parsedDocument // the base object, then its patches
@@ -147,10 +148,13 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizedPolicySources 
 	}
 }
 
-// locationToEdit returns the file and line that a user must edit to change the
-// given field of a policy that kustomize built. It searches the base manifest
-// and its patches for the last one that sets the field to its final value. If
-// none does, it returns the location of the patch that most likely set it.
+// locationThatSetsField returns the source file and line that set the given
+// field of a policy built by kustomize. The user must edit that line to change
+// the field.
+//
+// It searches the base manifest and the patches for the last document that
+// contains the field's final value. If there is none, it returns the location
+// of the patch that most likely set the value.
 func (w *kustomizedPolicySources) locationThatSetsField(field string) SourceLocation {
 	built, by := w.policyAfterBuild.valueAtPath(field), w.baseManifestThenPatches[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")

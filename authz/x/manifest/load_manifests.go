@@ -119,14 +119,16 @@ type inputFileWalker struct {
 	runKustomize func(folder string) ([]byte, error)
 
 	workDir                        string
-	walkedDirs, seenFilesByAbsPath map[string]bool                    // keyed by absolute path
-	unbuiltKustomizationDirs       []string                           // directories that were not built
-	dirsAppliedByFlux              map[fluxDirAndTargetNamespace]bool // applied by Flux Kustomizations
+	walkedDirs, seenFilesByAbsPath map[string]bool // keyed by absolute path
+	// Directories that were not built.
+	unbuiltKustomizationDirs []string
+	// Applied by Flux Kustomizations.
+	dirsAppliedByFlux map[fluxDirAndTargetNamespace]bool
 }
 
-// A foundFile is an input file that has been found but not read yet. Reading
-// waits until all kustomizations are known, because one of them may list the
-// file as a patch rather than a complete manifest.
+// A unreadInputFile is an input file that has been found but not read yet.
+// Reading waits until all kustomizations are known, because one of them may
+// list the file as a patch rather than a complete manifest.
 type unreadInputFile struct {
 	name string
 	size int64
@@ -201,9 +203,10 @@ func (w *inputFileWalker) addFoundFile(name string, size int64) {
 	}
 }
 
-// readFoundFiles reads the files that were found under root and the files that
-// they refer to. Each file is read once for each namespace that it is applied
-// to.
+// readFoundFiles reads the manifest files that the scan of the directory root
+// found. It also reads the files that kustomizations and Flux resources among
+// them refer to. If kustomize or Flux deploys a file into several namespaces,
+// the file is read once for each namespace.
 func (w *inputFileWalker) readFoundFiles(root string) {
 	var applied map[string][]string
 	if w.parsedFileConsumer.options.SkipUnreadableInput {
@@ -325,8 +328,9 @@ func errorWithoutPath(err error) string {
 	return err.Error()
 }
 
-// A manifestReader collects the objects from all documents and assembles them
-// into a Set.
+// A manifestReader holds the state for loading Kubernetes manifests. It decodes
+// the objects in each YAML or JSON document, collects errors, and builds the
+// resulting [Set].
 type manifestReader struct {
 	options            Options
 	kindHandlers       map[string]kubeKindReader
@@ -524,10 +528,10 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	}
 }
 
-// isOtherToolConfig reports whether the document n is the configuration file of
-// an unrelated tool rather than a Kubernetes object. It returns false for a
-// Kubernetes object that only lacks a line such as its kind, because that error
-// must be reported to the author.
+// isOtherToolConfig reports whether the YAML document n is not a Kubernetes
+// object at all, but a file for another tool, such as Helm's Chart.yaml. It
+// returns false for a Kubernetes object that is merely missing a field such as
+// kind, so that the error is still reported.
 func (r *manifestReader) isOtherToolConfig(n *documentNode, kind string) bool {
 	if n.kind != kindObject {
 		return true

@@ -195,9 +195,10 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 	}
 }
 
-// TestLoadRepositoryWithPatchesAndCharts loads a repository with files that are
-// never applied as written: patches in any directory, charts and their values,
-// and objects with several definitions.
+// TestLoadRepositoryWithPatchesAndCharts verifies that Load can read a
+// repository that contains more than plain manifests. The repository has
+// kustomize patches in various directories, Helm charts and values files, and
+// objects that are defined more than once.
 func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	deployment := func(app string) string {
 		return "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {selector: {}, template: " +
@@ -302,9 +303,10 @@ func TestServiceWithoutNamespaceGivesError(t *testing.T) {
 	}
 }
 
-// TestUnbuiltKustomizationErrors verifies the errors for a directory that
-// contains only a kustomization of external files, and for a target whose
-// namespace an unbuilt kustomization may change.
+// TestUnbuiltKustomizationErrors verifies two error messages for loading a
+// kustomize directory without running kustomize. In the first case, the
+// directory has no manifests, only references to other locations. In the second
+// case, a Service is not found because only kustomize would set its namespace.
 func TestUnbuiltKustomizationErrors(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{
 		"env/kustomization.yaml":  "namespace: shop\nresources: [../base, https://example.invalid/crds]\n",

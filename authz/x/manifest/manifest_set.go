@@ -39,14 +39,14 @@ type Set struct {
 	// DefinitionConflicts lists the Namespaces, Services and workloads that
 	// have conflicting definitions in the input.
 	DefinitionConflicts []DuplicateObjectConflict
-	// MatchedExcludePatterns lists the entries of Options.Exclude that matched
-	// a file or directory.
+	// ExcludePatternsThatMatchedFiles lists the entries of Options.Exclude that
+	// matched a file or directory.
 	ExcludePatternsThatMatchedFiles []string
 	// UnbuiltKustomizations lists the directories whose kustomization modifies
 	// objects but was not built. The applied objects differ from the files in
 	// these directories.
 	UnbuiltKustomizations []string
-	// unbuiltOverlaysPatchingPolicies lists the unbuilt kustomizations that
+	// overlaysWithUnappliedPolicyPatches lists the unbuilt kustomizations that
 	// patch policies.
 	overlaysWithUnappliedPolicyPatches []string
 
@@ -72,8 +72,8 @@ type RequestAuthentication struct {
 	objectSourceFileInfo
 }
 
-// An IgnoredInput is an object or file that was not used, together with the
-// reason.
+// An UnusedFileOrObject is an object or file that was not used, together with
+// the reason.
 type UnusedFileOrObject struct {
 	SourceLocation
 	ObjectOrFileName string // such as "ConfigMap shop/settings"
@@ -84,8 +84,8 @@ func (i UnusedFileOrObject) String() string {
 	return fmt.Sprintf("%s: %s: %s", i.SourceLocation, i.ObjectOrFileName, i.Reason)
 }
 
-// An objectOrigin records where an object was read from, so that the lines of
-// its fields can be found.
+// An objectSourceFileInfo records where an object was read from, so that the
+// lines of its fields can be found.
 type objectSourceFileInfo struct {
 	location        SourceLocation
 	sourceSpan      sourceSpan
@@ -120,7 +120,7 @@ func (o objectSourceFileInfo) LocationToEdit(field string) SourceLocation {
 	return o.FieldLocation(field)
 }
 
-// HasField reports whether field is present in the object's source.
+// SourceContainsField reports whether field is present in the object's source.
 func (o objectSourceFileInfo) SourceContainsField(field string) bool {
 	if o.fieldLineFinder == nil {
 		return false
@@ -129,8 +129,8 @@ func (o objectSourceFileInfo) SourceContainsField(field string) bool {
 	return exists
 }
 
-// HasCommentBeforeItem reports whether a comment directly precedes a list item,
-// such as spec.rules[1].
+// HasYAMLCommentBeforeListItem reports whether a comment directly precedes a
+// list item, such as spec.rules[1].
 func (o objectSourceFileInfo) HasYAMLCommentBeforeListItem(field string) bool {
 	if o.fieldLineFinder == nil {
 		return false

@@ -27,10 +27,13 @@ const (
 
 type labels = map[string]string
 
-// A parsedMeshResources holds the Namespaces, Services and workloads that have
-// been read from the manifests. They are kept here until the labels of all
-// namespaces are known, because a Namespace may appear after its contents. It
-// also keeps the details for which istio.Mesh has no fields.
+// A parsedMeshResources holds the Namespaces, Services and workloads that were
+// read from manifests. Services and workloads are added to istio.Mesh only
+// after all files have been read. They depend on their namespace's labels, and
+// the Namespace may appear later in the input.
+//
+// The struct also stores details that istio.Mesh has no fields for, such as
+// target ports.
 type parsedMeshResources struct {
 	namespaceLabels       map[string]labels
 	conflictingNamespaces map[string]bool // defined with different labels
@@ -50,9 +53,14 @@ type parsedMeshResources struct {
 	podLabelsByGateway              map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
-// An objectPortKey identifies a named container port of a workload or a
-// numbered port of a Service. In parsedMeshResources.targetPortMappings it maps
-// to a port number or, for a Service, possibly to the name of a container port.
+// A workloadOrServicePort is the map key for resolving a Service port to a
+// container port. It identifies one of two things:
+//   - a Service and a port number, which map to the targetPort (a number or a
+//     name);
+//   - a workload and the name of a container port, which map to that port's
+//     number.
+//
+// The map is parsedMeshResources.targetPortMappings.
 type workloadOrServicePort struct {
 	workloadOrService istio.Object
 	portNameOrNumber  string
@@ -316,8 +324,8 @@ func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
 	return err == nil && uses
 }
 
-// NamespaceMode returns the data plane mode of the pods in namespace that do
-// not override it.
+// NamespaceDataplaneMode returns the data plane mode of the pods in namespace
+// that do not override it.
 func (s *Set) NamespaceDataplaneMode(namespace string) istio.Mode {
 	return s.parsedMeshResources.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
 }

@@ -18,10 +18,11 @@ func isMeshConfig(n *documentNode) bool {
 	return n.memberValue("meshConfig") != nil || slices.ContainsFunc(n.objectMembers, isMeshConfigField)
 }
 
-// hasMostlyMeshConfigFields is a stricter form of isMeshConfig for files that
-// were not named explicitly. It requires a meshConfig key or a majority of
-// MeshConfig fields, because the values of other charts share some keys with
-// MeshConfig.
+// hasMostlyMeshConfigFields reports whether the document n has a meshConfig
+// key, or whether more than half of its keys are MeshConfig fields. It is used
+// instead of the more lenient isMeshConfig for files that were found by
+// scanning a directory. Such files may be Helm values for other charts, which
+// share some keys with MeshConfig.
 func hasMostlyMeshConfigFields(n *documentNode) bool {
 	count := 0
 	for _, m := range n.objectMembers {
@@ -117,7 +118,7 @@ var policyRelevantFields = []string{
 	"rootNamespace", "trustDomain", "trustDomainAliases", "extensionProviders", "pathNormalization",
 }
 
-// dropIrrelevantInvalidFields returns a copy of the MeshConfig n without the
+// dropUndecodableNonAuthzFields returns a copy of the MeshConfig n without the
 // fields that cannot be decoded and do not affect authorization. A repository
 // can contain MeshConfigs for many Istio releases.
 func (r *manifestReader) dropUndecodableNonAuthzFields(path string, n *documentNode, at SourceLocation) *documentNode {

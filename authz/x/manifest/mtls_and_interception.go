@@ -115,8 +115,9 @@ const (
 	annotationExcludeOutbound = "traffic.sidecar.istio.io/excludeOutboundPorts"
 )
 
-// savePodAnnotations saves the pod annotations before resolveWaypoints discards
-// them.
+// savePodAnnotations copies each parsed workload's pod annotations to the
+// resulting Set, keyed by workload. It must run before resolveWaypoints, which
+// discards the parsed workloads' annotations.
 func (r *manifestReader) savePodAnnotations() {
 	r.manifestsReadSoFar.podAnnotations = map[istio.Object]labels{}
 	for i := range r.manifestsReadSoFar.parsedMeshResources.workloads {
@@ -126,9 +127,11 @@ func (r *manifestReader) savePodAnnotations() {
 	}
 }
 
-// SidecarBypassAnnotation returns the name of the annotation that makes inbound
-// connections to port bypass the sidecar of w, or "" if there is none. If port
-// is 0, it returns an annotation that does so for some port.
+// SidecarBypassAnnotation checks whether a pod annotation of w excludes the
+// given inbound port from the sidecar's traffic interception. It returns the
+// annotation's name, such as traffic.sidecar.istio.io/excludeInboundPorts, or
+// "" if the port is intercepted. Pass port 0 to check whether any port is
+// excluded.
 func (s *Set) SidecarBypassAnnotation(w *istio.Workload, port uint16) string {
 	annotations := s.podAnnotations[workloadObject(w.Namespace, w.Name)]
 	// The exclusions apply only if all ports are included.

@@ -24,8 +24,8 @@ func (s *Set) Targets() []istio.Object {
 	return append(out, s.objectsInPolicyTargetRefs()...)
 }
 
-// HasKindInNamespace reports whether the input has an object of the given kind
-// in namespace. The kind must be Service, ServiceEntry or Gateway.
+// NamespaceHasObjectOfKind reports whether the input has an object of the given
+// kind in namespace. The kind must be Service, ServiceEntry or Gateway.
 func (s *Set) NamespaceHasObjectOfKind(kind, namespace string) bool {
 	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool {
 		return o.Kind == kind && o.Namespace == namespace
@@ -48,10 +48,12 @@ func (s *Set) HasNamespace(name string) bool {
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 
-// HasObjectWithoutNamespace reports whether the input has an object with the
-// given kind and name that does not specify a namespace. Such an object is
-// assumed to be in "default", but kubectl could apply it to any namespace. The
-// kind "Workload" with an empty name matches any workload.
+// HasObjectWithoutNamespace reports whether the manifests define an object with
+// the given kind and name that has no metadata.namespace. The Set places such
+// an object in "default", although kubectl could apply it to any namespace.
+//
+// To check for any workload without a namespace, pass the kind "Workload" and
+// an empty name.
 func (s *Set) HasObjectWithoutNamespace(kind, name string) bool {
 	return s.objectsWithoutNamespace[kind+"/"+name]
 }

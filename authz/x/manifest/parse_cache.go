@@ -46,10 +46,13 @@ func (c *ParseCache) parse(s SourceFile) parsedFile {
 	return out
 }
 
-// cachedSpec returns the protobuf message that was previously decoded from the
-// parsed YAML node n. If there is none, it calls decode(msg) and returns msg.
-// Only messages that decode successfully are cached. Their nodes are then
-// emptied, because in a large directory they would take up half of the cache.
+// decodeSpecWithCache returns the protobuf message for the parsed YAML node n,
+// using the cache c. On a cache miss, it calls decode to fill in msg and
+// returns msg.
+//
+// If decode returns true, decodeSpecWithCache stores msg in the cache and
+// deletes the child nodes of n to save memory. In a large directory, those
+// nodes would use half of the cache's memory.
 func decodeSpecWithCache[M proto.Message](c *ParseCache, n *documentNode, msg M, decode func(M) bool) M {
 	if c == nil || n == nil {
 		decode(msg)

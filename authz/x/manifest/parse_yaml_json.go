@@ -105,7 +105,7 @@ func (p *documentParser) parseYAML(text []byte) *documentNode {
 	return p.convertYAMLNode(doc.Content[0])
 }
 
-// FindCopyPasteCharacter looks for characters that editors or web pages
+// FindCharacterThatBreaksYAML looks for characters that editors or web pages
 // introduce into YAML and that parser errors do not identify, such as tabs and
 // no-break spaces. It returns the 1-based line number and a description, or 0
 // if there is no such character. Call it only for text that failed to parse.

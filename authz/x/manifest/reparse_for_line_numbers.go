@@ -9,15 +9,16 @@ type sourceSpan struct {
 	lineOffset      int  // lines in the file before data
 	isJSON          bool // data is a JSON stream, not YAML
 	jsonStreamIndex int  // index in the JSON stream
-	// listItemNumber is the object's 1-based position in a List, or 0 if the
-	// object is the document itself.
+	// positionInKubeList is the object's 1-based position in a List, or 0 if
+	// the object is the document itself.
 	positionInKubeList int
 }
 
-// A sourceReparser parses an object's source again when a caller needs the line
-// number of a field. Keeping the nodes of every policy in a large directory
-// would use more memory than everything else combined. The last document is
-// cached because the next lookup is usually in the same document.
+// A fieldLineFinder finds the line number of a field by parsing the object's
+// YAML text again on demand. The alternative, keeping every policy's syntax
+// tree, would use more memory than all other data combined. The most recently
+// parsed document is cached, because the next lookup is usually in the same
+// document.
 type fieldLineFinder struct {
 	mu         sync.Mutex
 	cachedSpan sourceSpan

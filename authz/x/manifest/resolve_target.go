@@ -120,10 +120,12 @@ func AmbiguousTargetError(all []istio.Object) error {
 		strings.Join(names, "\n  "))
 }
 
-// checkServiceExists returns an error if the Service o is not in the input, no
-// policy refers to it, and the input has other Services in its namespace. The
-// name is then probably misspelled, and evaluating it would give a misleading
-// result.
+// checkServiceExists returns an error if the Service name in o is probably
+// misspelled, because evaluating requests for it would give a misleading
+// result. The name is considered misspelled if all of the following are true:
+//   - The manifests do not define the Service.
+//   - No policy refers to it.
+//   - The manifests define other Services in its namespace.
 func (s *Set) checkServiceExists(o istio.Object) error {
 	if o.Kind != "Service" || s.findService(o) != nil || s.IsTargetRefOfAnyPolicy(o) {
 		return nil
@@ -233,10 +235,10 @@ func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 	return o, nil
 }
 
-// didYouMeanTargetSuffix returns the end of an error message about an invalid
-// target name, with an example of the valid form, such as ", such as
-// Service/shop/cart". To build the example, it interprets name as a Service's
-// namespace and name, its host name, or only its name.
+// didYouMeanTargetSuffix returns a suggestion to append to the error message
+// for an invalid target name. For example, "shop/cart" and "cart.shop" both
+// yield ", such as Service/shop/cart". The argument name is interpreted as a
+// Service's namespace and name, its host name, or its bare name.
 func didYouMeanTargetSuffix(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {
@@ -254,10 +256,12 @@ func didYouMeanTargetSuffix(name string) string {
 	return fmt.Sprintf(", such as Service/%s/%s", namespace, service)
 }
 
-// CandidateTargets returns the objects for which requests can be evaluated,
-// sorted by name. They include the Services and ServiceEntries that policies
-// refer to or that use a waypoint. They also include the Gateways that policies
-// refer to and that no known Service uses.
+// CandidateTargets returns the destinations that a user can evaluate requests
+// for, sorted by name. The list contains:
+//   - every Service and ServiceEntry that a policy refers to or that uses a
+//     waypoint;
+//   - every Gateway that a policy refers to, unless a known Service uses it as
+//     its waypoint.
 func (s *Set) CandidateTargets() []istio.Object {
 	var out []istio.Object
 	served, known := map[istio.Object]bool{}, map[istio.Object]bool{}
@@ -290,12 +294,13 @@ func (s *Set) CandidateTargets() []istio.Object {
 	return out
 }
 
-// referencedTargets returns the objects that policies list in targetRefs.
+// objectsInPolicyTargetRefs returns the objects that policies list in
+// targetRefs.
 func (s *Set) objectsInPolicyTargetRefs() []istio.Object {
 	return s.lazyLookupTables().objectsInPolicyTargetRefs
 }
 
-// IsInTargetRefs reports whether any policy lists o in its targetRefs.
+// IsTargetRefOfAnyPolicy reports whether any policy lists o in its targetRefs.
 func (s *Set) IsTargetRefOfAnyPolicy(o istio.Object) bool {
 	return s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: o}] != nil
 }
@@ -368,8 +373,8 @@ func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
 	return slices.Compact(indexes)
 }
 
-// Port returns the port of the Service o with the given number. It returns
-// false if the input has no such port.
+// FindServicePort returns the port of the Service o with the given number. It
+// returns false if the input has no such port.
 func (s *Set) FindServicePort(o istio.Object, number uint16) (istio.Port, bool) {
 	if svc := s.findService(o); svc != nil {
 		for _, p := range svc.Ports {
@@ -412,10 +417,13 @@ func (s *Set) waypointConfiguredForService(o istio.Object) *istio.Object {
 	return nil
 }
 
-// waypointOf returns the waypoint that serves the destination t, or the one
-// named by waypointOverride if that is not empty. If the manifests do not show
-// which waypoint serves t but contain only one candidate, it returns that
-// candidate and adds a note to t.
+// waypointOf returns the waypoint that handles requests to the destination t. A
+// non-empty waypointOverride, in the form "name" or "namespace/name", takes
+// precedence over the manifests.
+//
+// If the manifests do not assign a waypoint to t but there is only one
+// candidate, waypointOf returns that one. It records the assumption in
+// t.AssumptionNotes.
 func (s *Set) waypointOf(t *Target, waypointOverride string) (istio.Object, error) {
 	if waypointOverride != "" {
 		namespace, name, ok := strings.Cut(waypointOverride, "/")

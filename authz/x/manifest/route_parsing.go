@@ -99,10 +99,10 @@ func (r *manifestReader) readVirtualService(at SourceLocation, n *documentNode) 
 	}
 }
 
-// virtualServiceMatches converts the "match" entries of one VirtualService rule
-// and assigns each a precedence. In a VirtualService the first matching entry
-// wins, so the entries rank after the precedingCount entries of the earlier
-// rules.
+// virtualServiceMatches parses the "match" list of one VirtualService HTTP
+// route. Each entry gets its position in the whole VirtualService as its
+// precedence, because the first matching entry wins. The argument
+// precedingCount is the number of entries in the earlier routes.
 func virtualServiceMatches(all []*documentNode, precedingCount int) []routeMatch {
 	if len(all) == 0 {
 		all = []*documentNode{{}}
@@ -140,10 +140,12 @@ func virtualServiceMatches(all []*documentNode, precedingCount int) []routeMatch
 // backreferencePattern matches an RE2 backreference such as \1.
 var backreferencePattern = regexp.MustCompile(`\\(\d)`)
 
-// addRoute stores a route that rewrites the host or path under each of its
-// destination Services. It ignores a route that rewrites nothing. The argument
-// mesh is true if the route applies to traffic within the mesh. If such a route
-// also has gateways, a second copy without them is stored for that traffic.
+// addRoute stores a route that rewrites the host or path, indexed by each of
+// its destination Services. A route without a rewrite is ignored.
+//
+// The argument mesh is true if the route applies to traffic inside the mesh. A
+// route that applies both to gateways and to the mesh is stored twice. The copy
+// for mesh traffic has no Gateways.
 func (r *manifestReader) addRoute(one URLRewriteRoute, mesh bool) {
 	if len(one.Destinations) == 0 || one.rewrittenHost == "" && one.rewrite == (pathRewrite{}) {
 		return
@@ -251,10 +253,11 @@ func (r *manifestReader) readHTTPRoute(at SourceLocation, n *documentNode) {
 	}
 }
 
-// httpRouteMatches reads the match conditions of an HTTPRoute rule that follows
-// precedingCount other matches. They are ranked as the Gateway API specifies:
-// by exact path, longest prefix, method, most headers, most query parameters,
-// and finally order.
+// httpRouteMatches parses the "matches" list of one HTTPRoute rule and assigns
+// a precedence to each entry. Precedence follows the Gateway API: exact path,
+// longest prefix, method, most headers, most query parameters, and finally
+// position in the HTTPRoute. The argument precedingCount is the number of
+// entries in the earlier rules.
 func httpRouteMatches(all []*documentNode, precedingCount int) []routeMatch {
 	if len(all) == 0 {
 		all = []*documentNode{{}}

@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A RewriteRoute is a rule of a VirtualService or HTTPRoute that rewrites the
-// path or host of requests. The next proxy evaluates its policies against the
-// rewritten request. Other routing features do not affect authorization, so
+// A URLRewriteRoute is a rule of a VirtualService or HTTPRoute that rewrites
+// the path or host of requests. The next proxy evaluates its policies against
+// the rewritten request. Other routing features do not affect authorization, so
 // this package neither reads nor validates them.
 type URLRewriteRoute struct {
 	Name string // such as "VirtualService shop/cart"
@@ -29,13 +29,14 @@ type URLRewriteRoute struct {
 	matches       []routeMatch // at least one must match
 	rewrite       pathRewrite
 	rewrittenHost string // "" keeps the original host
-	// siblingRouteMatches holds the matches of all rules among which the proxy
-	// chooses, including rules that rewrite nothing.
+	// matchesOfCompetingRoutes holds the matches of all rules among which the
+	// proxy chooses, including rules that rewrite nothing.
 	matchesOfCompetingRoutes *[]routeMatch
 }
 
-// A routeMatch holds the conditions of a route match that can be evaluated from
-// a request.
+// A routeMatch is one parsed match entry of a VirtualService or an HTTPRoute.
+// It holds the entry's conditions on the path, method, host, headers and query
+// parameters.
 type routeMatch struct {
 	path, method, host   stringMatch
 	headers, queryParams []headerOrParamMatch
@@ -43,7 +44,7 @@ type routeMatch struct {
 	// cannot be evaluated, such as the client's labels. Such a match may or may
 	// not apply, so it never hides another rule.
 	hasUnknownConditions bool
-	// precedenceRank orders the matches that apply to a request. The lowest
+	// precedenceSortKey orders the matches that apply to a request. The lowest
 	// rank wins.
 	precedenceSortKey [6]int
 }
@@ -138,9 +139,10 @@ func (p *pathRewrite) apply(path string, matchedCondition *stringMatch) string {
 	return path
 }
 
-// Rewrite returns the host and path of q after the route is applied. The result
-// changed is false if the route does not match q, if another rule takes
-// precedence, or if the rewrite has no effect.
+// Rewrite applies the route's host and path rewrite to the request q and
+// returns the new host and path. The result changed is false if they stay the
+// same. That includes requests that the route does not match, and requests that
+// a rule with higher precedence handles.
 func (r *URLRewriteRoute) Rewrite(q *query.Query) (host, path string, changed bool) {
 	name, _, _ := strings.Cut(strings.ToLower(q.Host), ":")
 	if len(r.hosts) > 0 && !slices.ContainsFunc(r.hosts, func(h string) bool { return matchesHost(h, name) }) {
@@ -165,9 +167,9 @@ func (m *routeMatch) precedes(other *routeMatch) bool {
 	return slices.Compare(m.precedenceSortKey[:], other.precedenceSortKey[:]) < 0
 }
 
-// GuessRequestsBeforeRewrite inverts the route's rewrite. It returns requests
-// that a client might send so that the destination receives q. They are
-// guesses, which the caller must verify.
+// GuessOriginalRequests inverts the route's rewrite. It returns requests that a
+// client might send so that the destination receives q. They are guesses, which
+// the caller must verify.
 func (r *URLRewriteRoute) GuessOriginalRequests(q query.Query) []query.Query {
 	var out []query.Query
 	for i := range r.matches {
@@ -198,7 +200,7 @@ func (r *URLRewriteRoute) GuessOriginalRequests(q query.Query) []query.Query {
 	return out
 }
 
-// DeduplicationKey returns a string that is equal for routes with the same
+// BehaviorFingerprint returns a string that is equal for routes with the same
 // behavior, regardless of where they are defined.
 func (r *URLRewriteRoute) BehaviorFingerprint() string {
 	var b strings.Builder
@@ -228,14 +230,16 @@ func matchesHost(pattern, name string) bool {
 		strings.HasSuffix(pattern, ".cluster.local") && name == short
 }
 
-// RewriteRoutesTo returns the routes that rewrite requests to the given
-// Service.
+// URLRewriteRoutesForService returns the routes that rewrite requests to the
+// given Service.
 func (s *Set) URLRewriteRoutesForService(service istio.Object) []*URLRewriteRoute {
 	return s.parsedMeshResources.rewriteRoutesByService[service]
 }
 
-// HasGatewayRoutes reports whether a route that rewrites requests is attached
-// to a gateway for which the manifests contain no Gateway API Gateway.
+// HasURLRewriteAtUnknownGateway reports whether any route with a host or path
+// rewrite is attached to a gateway that the manifests do not define as a
+// Gateway API resource. An example is a VirtualService that is bound to a
+// classic Istio Gateway.
 func (s *Set) HasURLRewriteAtUnknownGateway() bool {
 	for _, all := range s.parsedMeshResources.rewriteRoutesByService {
 		for _, r := range all {

@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A manifestSetIndex holds lookup tables for a Set, so that the cost of a
+// A manifestLookupTables holds lookup tables for a Set, so that the cost of a
 // lookup does not grow with the size of the input. It is built on first use.
 type manifestLookupTables struct {
 	once                             sync.Once
@@ -135,7 +135,7 @@ func (s *Set) Policy(namespace, name string) *Policy {
 	return nil
 }
 
-// Gateway returns the named Gateway, or nil if it is not in the input.
+// GatewayByName returns the named Gateway, or nil if it is not in the input.
 func (s *Set) GatewayByName(namespace, name string) *istio.Gateway {
 	if i, ok := s.lazyLookupTables().gatewayIndexByName[namespace+"/"+name]; ok {
 		return &s.Mesh.Gateways[i]
@@ -143,12 +143,12 @@ func (s *Set) GatewayByName(namespace, name string) *istio.Gateway {
 	return nil
 }
 
-// HasGatewayTargetRefs reports whether any policy has a Gateway in its
+// AnyPolicyTargetsGateway reports whether any policy has a Gateway in its
 // targetRefs.
 func (s *Set) AnyPolicyTargetsGateway() bool { return s.lazyLookupTables().hasGatewayTargetRefs }
 
-// SelectorPolicies returns the policies with a non-empty selector that can
-// apply to pods in namespace, including those in the root namespace.
+// PoliciesWithWorkloadSelector returns the policies with a non-empty selector
+// that can apply to pods in namespace, including those in the root namespace.
 func (s *Set) PoliciesWithWorkloadSelector(namespace string) []*Policy {
 	indexes := s.lazyLookupTables().selectorPoliciesByNamespace[namespace]
 	if root := s.RootNamespace(); root != namespace {
@@ -187,9 +187,9 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 	return out
 }
 
-// HasServiceSelecting reports whether namespace has a Service whose selector
-// includes all of the given labels, and which therefore routes to pods with
-// those labels.
+// HasServiceForPodLabels reports whether a Service in namespace has all of the
+// given labels in its selector. The pods behind such a Service must have those
+// labels.
 func (s *Set) HasServiceForPodLabels(namespace string, labels map[string]string) bool {
 	if len(labels) == 0 {
 		return slices.ContainsFunc(s.Mesh.Services, func(one istio.Service) bool {
@@ -207,10 +207,13 @@ func (s *Set) HasServiceForPodLabels(namespace string, labels map[string]string)
 // releases match the Gateway by name only.
 const minVersionForNamespacedGatewayRefs istio.Version = 25 << 8
 
-// PoliciesFor returns the policies that may apply to t, in input order. These
-// are the policies that target t or its waypoint and, if t is a workload's
-// proxy, the policies without targetRefs in its namespace and in the root
-// namespace. Package istio would ignore all other policies.
+// PoliciesFor returns the policies that may apply to the proxy t, in input
+// order. It is a prefilter: compiling only these policies gives the same result
+// as compiling all of them.
+//
+// The result includes policies whose targetRefs name t or its waypoint. If t is
+// a workload's own proxy, it also includes policies without targetRefs from the
+// workload's namespace and the root namespace.
 func (s *Set) PoliciesFor(t *istio.Target) []istio.Policy {
 	var out []istio.Policy
 	for _, i := range s.PolicyIndexesFor(t) {
@@ -236,13 +239,16 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	return slices.Compact(indexes)
 }
 
-// An AttachmentScope identifies what a policy is attached to: either an object
-// that targetRefs names, or a group of pods. A group of pods is represented as
-// an Object of kind Workload without a name. It contains the pods of a
-// namespace, optionally only those with one label.
+// A PolicyAttachmentScope is a key for looking up policies by the resource or
+// pods that they apply to. It has two forms:
+//   - For a policy with targetRefs, Object is the referenced resource, such as
+//     a Service.
+//   - For a policy without targetRefs, Object has the kind "Workload", a
+//     namespace and no name. It means all pods in that namespace, or only those
+//     with LastPodSelectorLabel if that is set.
 type PolicyAttachmentScope struct {
 	istio.Object
-	// SelectorLabel is the selector's last label in sort order, such as
+	// LastPodSelectorLabel is the selector's last label in sort order, such as
 	// app=cart.
 	LastPodSelectorLabel string
 }
@@ -253,9 +259,10 @@ func (s *Set) PolicyIndexesInScope(scope PolicyAttachmentScope) []int {
 	return s.lazyLookupTables().policiesByScope[scope]
 }
 
-// AttachmentScopesFor returns the objects and groups of pods to which a policy
-// may be attached in order to apply to the proxy t. Pass them to
-// [Set.PolicyIndexesInScope] to find all such policies.
+// PolicyScopesThatApplyToProxy returns the keys for looking up the policies
+// that may apply to the proxy t. Each key is a possible policy target, such as
+// one of the proxy's Services, its Gateway, or the pods with one of its labels.
+// Pass each key to [Set.PolicyIndexesInScope] to get the policies.
 func (s *Set) PolicyScopesThatApplyToProxy(t *istio.Target) []PolicyAttachmentScope {
 	out := make([]PolicyAttachmentScope, 0, 8) // enough for a pod with three labels
 	for _, o := range t.Objects {

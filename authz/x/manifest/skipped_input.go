@@ -12,8 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A SkippedInputImpact classifies a manifest that could not be evaluated, such
-// as a Helm template, by how it could change authorization decisions.
+// A SkippedManifestAuthzImpact classifies a manifest that could not be
+// evaluated, such as a Helm template, by how it could change authorization
+// decisions.
 type SkippedManifestAuthzImpact uint8
 
 // The classes of skipped input, from the least to the most significant.
@@ -30,9 +31,9 @@ const (
 	ImpactPolicy
 )
 
-// A SkippedInput describes relevant input that could not be evaluated, such as
-// a policy in a Helm template. A caller that sets [Options.SkipUnreadableInput]
-// must report it.
+// A SkippedManifest describes relevant input that could not be evaluated, such
+// as a policy in a Helm template. A caller that sets
+// [Options.SkipUnreadableInput] must report it.
 type SkippedManifest struct {
 	File string `json:"file"`
 	// Line starts at 1. It is 0 if the whole file was skipped.
@@ -44,13 +45,13 @@ type SkippedManifest struct {
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
 
-	// policyScopes has one entry per skipped policy. If it is empty, the
+	// skippedPolicies has one entry per skipped policy. If it is empty, the
 	// policies can apply to any target.
 	skippedPolicies []templatedPolicySummary
-	// possiblyDefinedObjects lists the Services, Gateways and Namespaces that
-	// the skipped input may define.
+	// objectsItMayDefine lists the Services, Gateways and Namespaces that the
+	// skipped input may define.
 	objectsItMayDefine []istio.Object
-	// placeholderNames lists the names of the ${...} placeholders in the
+	// templateVariableNames lists the names of the ${...} placeholders in the
 	// skipped input.
 	templateVariableNames []string
 	// kustomizationDir is the directory of the kustomization that the skipped
@@ -58,7 +59,7 @@ type SkippedManifest struct {
 	kustomizationDir string
 }
 
-// A skippedPolicyScope holds the namespace, action and target Services of a
+// A templatedPolicySummary holds the namespace, action and target Services of a
 // policy that was skipped because it contains template placeholders. A field is
 // empty if its value is not a literal and is therefore unknown.
 type templatedPolicySummary struct {
@@ -71,26 +72,28 @@ func (k *SkippedManifest) Location() SourceLocation {
 	return SourceLocation{File: k.File, Line: k.Line}
 }
 
-// CanOnlyDenyMore reports whether applying k, a manifest that could not be
-// evaluated, could only cause additional requests to be denied, and could not
-// allow any.
+// CannotAllowMoreRequests reports whether k, a manifest that could not be
+// loaded, is known to contain only DENY and CUSTOM policies. Such a manifest
+// could cause more requests to be denied, but could not cause any to be
+// allowed.
 func (k *SkippedManifest) CannotAllowMoreRequests() bool {
 	return len(k.skippedPolicies) > 0 && !slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
 	})
 }
 
-// OnlyAddsPolicies reports whether the skipped input consists of complete
-// policies, as opposed to patches that may modify the policies that were read.
+// HasOnlyWholePoliciesNotPatches reports whether k, a manifest that could not
+// be loaded, is known to contain only complete policies. It returns false if k
+// may contain patches, which could change the policies that were loaded.
 func (k *SkippedManifest) HasOnlyWholePoliciesNotPatches() bool {
 	return len(k.skippedPolicies) > 0 &&
 		!slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
 }
 
-// SkippedInputAffects reports whether k, a manifest that could not be
-// evaluated, could change an authorization decision for the given target. The
-// optional argument waypoint names a waypoint to consider in addition to the
-// one that the target's labels select.
+// SkippedManifestMayAffectTarget reports whether k, a manifest that could not
+// be evaluated, could change an authorization decision for the given target.
+// The optional argument waypoint names a waypoint to consider in addition to
+// the one that the target's labels select.
 func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Object, waypoint ...istio.Object) bool {
 	if k.Impact < ImpactUnknown {
 		return slices.ContainsFunc(k.objectsItMayDefine, func(o istio.Object) bool {
@@ -117,7 +120,8 @@ func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Ob
 	})
 }
 
-// textUnlessPlaceholder returns text, or "" if text contains a placeholder.
+// emptyIfHasTemplateVariable returns text, or "" if text contains an unexpanded
+// template variable such as ${NAMESPACE} or {{ .Values.namespace }}.
 func emptyIfHasTemplateVariable(text string) string {
 	if placeholderPattern.MatchString(text) {
 		return ""
@@ -125,8 +129,10 @@ func emptyIfHasTemplateVariable(text string) string {
 	return text
 }
 
-// skippedPolicyScopeOf extracts the literal namespace, action and target
-// Services from the policy n, which contains placeholders.
+// summarizeTemplatedPolicy estimates which requests the policy n could affect,
+// when n cannot be loaded because it contains template variables such as
+// ${NAMESPACE}. It returns the policy's namespace, action and target Services,
+// as far as they are written without variables.
 func summarizeTemplatedPolicy(n *documentNode) templatedPolicySummary {
 	scope := templatedPolicySummary{
 		namespace: emptyIfHasTemplateVariable(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
@@ -175,7 +181,7 @@ func hasPolicies(text []byte) bool {
 		(contains("security.istio.io") || !contains("linkerd.io"))
 }
 
-// recordSkippedInput adds k, a manifest that could not be evaluated, to
+// recordSkippedManifest adds k, a manifest that could not be evaluated, to
 // Set.SkippedInputs. It computes k.Digest from text, the manifest's content.
 func (r *manifestReader) recordSkippedManifest(k SkippedManifest, text []byte) {
 	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
@@ -210,8 +216,10 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	r.recordSkippedManifest(k, append(readHelmTemplateDependencies(file, text), text...))
 }
 
-// objectsInUnparsedText returns the Services, Gateways and Namespaces that
-// unparsed text may define.
+// guessKubeObjectsInRawText returns the kinds and names of the Services,
+// ServiceEntries, Gateways and Namespaces in a manifest that could not be
+// parsed. It searches the raw text with regular expressions, so the result is
+// only an estimate.
 func guessKubeObjectsInRawText(text []byte) []istio.Object {
 	var objects []istio.Object
 	documents, _ := SplitDocuments(text)
@@ -227,8 +235,8 @@ func guessKubeObjectsInRawText(text []byte) []istio.Object {
 	return objects
 }
 
-// skipPolicy adds the policy o to Set.SkippedInputs instead of evaluating it,
-// because it contains an unresolved template placeholder.
+// skipTemplatedPolicy adds the policy o to Set.SkippedInputs instead of
+// evaluating it, because it contains an unresolved template placeholder.
 func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	r.recordNonManifestInput(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")
@@ -239,7 +247,7 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	}, o.rootNode.toJSON())
 }
 
-// recordPlaceholderValues remembers values that Flux may substitute for
+// recordFluxSubstitutionValues remembers values that Flux may substitute for
 // placeholders.
 func (r *manifestReader) recordFluxSubstitutionValues(values *documentNode) {
 	for name, value := range stringMap(values) {
@@ -247,10 +255,13 @@ func (r *manifestReader) recordFluxSubstitutionValues(values *documentNode) {
 	}
 }
 
-// finalizeSkippedInputs sorts the manifests that could not be evaluated by
-// their possible impact on decisions, highest first. It also adds the values of
-// their ${...} variables to their digests, so that a changed value is detected
-// as a change to the policies that use it.
+// sortAndHashSkippedManifests post-processes Set.SkippedInputs, the list of
+// manifests that could not be loaded. It sorts the list by possible impact on
+// authorization decisions, highest first.
+//
+// It also mixes the values of each manifest's ${...} variables into the
+// manifest's Digest, a hash that is used to detect changes. Changing a variable
+// then counts as changing the manifest.
 func (r *manifestReader) sortAndHashSkippedManifests() {
 	slices.SortStableFunc(r.manifestsReadSoFar.SkippedInputs, func(a, b SkippedManifest) int {
 		return cmp.Compare(b.Impact, a.Impact)

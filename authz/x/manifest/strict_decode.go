@@ -28,8 +28,8 @@ func (p *objectDecoder) addErrorAt(path, format string, args ...any) {
 
 func listItemPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
 
-// ignoredField is the type of a struct field that is accepted in the input but
-// not read.
+// acceptedButUnreadField is the type of a struct field that is accepted in the
+// input but not read.
 type acceptedButUnreadField struct{}
 
 // A nodeUnmarshaler decodes itself from a node. Its method returns an error

@@ -37,9 +37,9 @@ func TestReadTextEncodings(t *testing.T) {
 	}
 }
 
-// TestPasteArtifactsAreDiagnosed verifies that errors identify characters
-// introduced by copying from an editor or web page. The YAML parser's own
-// message does not mention them.
+// TestYAMLErrorsNameCopyPastedCharacters verifies that errors identify
+// characters introduced by copying from an editor or web page. The YAML
+// parser's own message does not mention them.
 func TestYAMLErrorsNameCopyPastedCharacters(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
 		"shop}\nspec:\n  action: DENY\n  rules: [{}]\n"

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A Resource is a Kubernetes object whose spec is not decoded yet. The
+// A UndecodedResource is a Kubernetes object whose spec is not decoded yet. The
 // "waypoint demo" command needs more kinds than a [Set] holds, and reads them
 // as Resources in order to share this package's parser, types and error
 // messages.
@@ -20,7 +20,7 @@ type UndecodedResource struct {
 	APIVersion, Kind string
 	// Namespace is "default" if the object does not set one.
 	Namespace, Name string
-	// Labels is set by [Resource.DecodeMetadata].
+	// Labels is set by [UndecodedResource.DecodeMetadata].
 	Labels map[string]string
 
 	root *documentNode
@@ -117,9 +117,12 @@ func (r *UndecodedResource) DecodeMetadata(extra ...string) error {
 	})
 }
 
-// DecodeSpec decodes the spec into the struct that v points to. Fields are
-// matched by their json tags, and an unknown field is an error. A blank field
-// with the tag `others:"a b"` accepts the fields a and b without reading them.
+// DecodeSpec decodes the resource's spec into the struct that v points to,
+// using the json tags of its fields. It returns an error if the spec has a key
+// that the struct lacks.
+//
+// To accept and ignore some keys, list them in the "others" tag of a field
+// named _. For example, the tag `others:"a b"` ignores the keys a and b.
 func (r *UndecodedResource) DecodeSpec(v any) error {
 	return r.collectDecodeErrors(func(p *objectDecoder) {
 		if spec := r.root.memberValue("spec"); spec != nil {
@@ -137,8 +140,8 @@ func (r *UndecodedResource) DecodeProtoSpec(m proto.Message) error {
 // JSON returns the whole object as JSON.
 func (r *UndecodedResource) JSON() []byte { return r.root.toJSON() }
 
-// RawJSON is a field of any type that [Resource.DecodeSpec] stores as JSON. It
-// is nil if the field is absent or null.
+// RawJSON is a field of any type that [UndecodedResource.DecodeSpec] stores as
+// JSON. It is nil if the field is absent or null.
 type RawJSON []byte
 
 func (j *RawJSON) unmarshalNode(n *documentNode) string {
@@ -202,7 +205,7 @@ type ContainerPortInfo struct {
 }
 
 // DecodePods decodes the spec of a Pod, or of a controller with a pod template.
-// [Resource.DecodeMetadata] must be called first.
+// [UndecodedResource.DecodeMetadata] must be called first.
 func (r *UndecodedResource) DecodePods() (*PodInfo, error) {
 	var spec workloadSpec
 	info, pod, path := &PodInfo{Replicas: 1, Labels: r.Labels}, &spec.Template.Spec, "spec"

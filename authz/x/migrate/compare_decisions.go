@@ -11,18 +11,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// A migrationState describes which steps of a namespace's migration from
-// sidecars to a waypoint have been completed.
+// A sidecarMigrationProgress describes which steps of a namespace's migration
+// from sidecars to a waypoint have been completed.
 type sidecarMigrationProgress struct {
-	appliedManifestFileCount   int  // number of Plan.Files applied
+	appliedManifestFileCount   int  // number of SidecarToWaypointPlan.Files applied
 	servicesSwitchedToWaypoint bool // the Services use the waypoint
 	podsRestarted              bool // the pods no longer have sidecars
-	oldResourcesDeleted        bool // Plan.ReplacedResources has been deleted
+	oldResourcesDeleted        bool // SidecarToWaypointPlan.ReplacedResources has been deleted
 }
 
-// meshAtMigrationState returns the manifests of the mesh as they would be after
-// the migration steps that s marks as completed. It parses the plan's generated
-// files, so the result contains exactly the manifests that the user applies.
+// manifestsAfterCompletedSteps returns the manifests of the mesh as they would
+// be after the migration steps that s marks as completed. It parses the plan's
+// generated files, so the result contains exactly the manifests that the user
+// applies.
 func (p *SidecarToWaypointPlan) manifestsAfterCompletedSteps(s sidecarMigrationProgress) (*manifest.Set, error) {
 	var sources []manifest.SourceFile
 	for _, f := range p.Files[:s.appliedManifestFileCount] {
@@ -74,15 +75,16 @@ func (p *SidecarToWaypointPlan) manifestsAfterCompletedSteps(s sidecarMigrationP
 	return set, nil
 }
 
-// A DecisionDifference lists the decisions that the migration changes for one
-// destination.
+// A DecisionDifference lists the requests to one destination that would be
+// allowed or denied differently after migrating from sidecars to a waypoint.
 type DecisionDifference struct {
-	// Target is a Service, a Gateway, or a workload whose pods are called
-	// directly.
+	// DestinationName is a Service, a Gateway, or a workload whose pods are
+	// called directly.
 	DestinationName string                      `json:"target"`
 	TCP             bool                        `json:"tcp"`
 	Changes         []policydiff.DecisionChange `json:"changes"`
-	// SearchLimitReached is true if the search for changes reached its limit.
+	// ChangeListIsIncomplete is true if the search for changes reached its
+	// limit.
 	ChangeListIsIncomplete bool `json:"truncated,omitempty"`
 }
 
@@ -140,8 +142,8 @@ func (p *SidecarToWaypointPlan) CompareDecisions() ([]DecisionDifference, error)
 	return differences, nil
 }
 
-// callableTargets returns the Services, workloads and Gateways in the namespace
-// that a client can call.
+// requestDestinationsInNamespace returns the Services, workloads and Gateways
+// in the namespace that a client can call.
 func (p *SidecarToWaypointPlan) requestDestinationsInNamespace() (targets []istio.Object) {
 	add := func(o istio.Object) {
 		if o.Namespace == p.Namespace && !slices.Contains(targets, o) {

@@ -37,9 +37,10 @@ func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
 	}
 }
 
-// recordEnforcementGaps records a limitation in the plan for each case in which
-// the resource s is not enforced in the same way after the migration. The
-// argument covered lists the Services whose waypoint will enforce s.
+// recordEnforcementGaps adds a warning to the migration plan wherever the
+// sidecar policy s will be enforced differently after the move to a waypoint.
+// The argument covered lists the Services for which the waypoint will enforce
+// s.
 func (p *migrationPlanner) recordEnforcementGaps(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
 	selectsAny := slices.ContainsFunc(p.services, func(svc *serviceWithWorkloads) bool {
 		return svc.selectsNoneSomeOrAllPods(s.selector) != selectsNoPods
@@ -111,8 +112,10 @@ func (p *migrationPlanner) addWaypointAuthentications(s sidecarPolicyResource, c
 	}
 }
 
-// addWaypointPolicies adds the waypoint policies that replace s. Services whose
-// port mappings yield the same rules share one policy.
+// addWaypointPolicies converts one sidecar policy to waypoint policies for the
+// Services in covered, and adds them to the migration plan. Pod ports in the
+// rules are translated to each Service's ports. Services that end up with
+// identical rules share one policy.
 func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
 	type group struct {
 		spec     *securityv1beta1.AuthorizationPolicy
@@ -147,10 +150,11 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 	}
 }
 
-// addZtunnelPolicy adds to the migration plan an L4 policy that replaces the
-// sidecar policy s for clients that connect to the pods directly, bypassing the
-// waypoint. If s could have denied any request on such a connection, the new
-// policy denies the connection.
+// addZtunnelPolicy converts a sidecar policy to an L4 policy for ztunnel, and
+// adds it to the migration plan. The new policy protects the pods from clients
+// that connect directly and bypass the waypoint. ztunnel cannot see individual
+// requests, so the new policy denies a whole connection if the sidecar policy
+// could have denied any request on it.
 func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
 		return // A dry-run policy protects nothing.

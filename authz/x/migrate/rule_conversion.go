@@ -8,7 +8,8 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// l4Source returns the part of a source that ztunnel can evaluate.
+// ruleSourceWithoutL7Fields returns the part of a source that ztunnel can
+// evaluate.
 func ruleSourceWithoutL7Fields(s *securityv1beta1.Source) *securityv1beta1.Source {
 	s = proto.CloneOf(s)
 	if s != nil {
@@ -17,7 +18,8 @@ func ruleSourceWithoutL7Fields(s *securityv1beta1.Source) *securityv1beta1.Sourc
 	return s
 }
 
-// l4Operation returns the part of an operation that ztunnel can evaluate.
+// ruleOperationWithoutL7Fields returns the part of an operation that ztunnel
+// can evaluate.
 func ruleOperationWithoutL7Fields(o *securityv1beta1.Operation) *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()}
 }
@@ -55,9 +57,10 @@ func stripL7Conditions(r *securityv1beta1.Rule) {
 	dropEmptySourcesAndOperations(r)
 }
 
-// dropEmptySourcesAndOperations removes from r a "from" or "to" list that has
-// an empty entry. Such a list is meant to match everything, but Istio rejects
-// it.
+// dropEmptySourcesAndOperations removes the "from" list of r if any of its
+// sources is empty, and the "to" list if any of its operations is empty. An
+// empty entry is meant to match everything, but Istio rejects it. Omitting the
+// list has the intended meaning and is valid.
 func dropEmptySourcesAndOperations(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
 		r.From = nil
@@ -78,12 +81,13 @@ func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
 	})
 }
 
-// A servicePortsByPodPort maps each pod port to the Service ports that route to
+// A podToServicePortMap maps each pod port to the Service ports that route to
 // it.
 type podToServicePortMap map[uint64][]string
 
-// portMappingOf returns the mapping from pod ports to the ports of the Service
-// s. It returns nil if a target port is unknown or differs between workloads.
+// mapPodPortsToServicePorts returns the mapping from pod ports to the ports of
+// the Service s. It returns nil if a target port is unknown or differs between
+// workloads.
 func (p *migrationPlanner) mapPodPortsToServicePorts(s *serviceWithWorkloads) podToServicePortMap {
 	ports := podToServicePortMap{}
 	for _, port := range s.Ports {
@@ -119,8 +123,10 @@ func (m podToServicePortMap) translateRulePorts(r *securityv1beta1.Rule) bool {
 	return canMatch
 }
 
-// translatePortLists translates a list of ports and its negated counterpart in
-// place. It returns false if the positive list becomes empty as a result.
+// rewritePortsAndNotPorts replaces the pod ports in a rule's ports and notPorts
+// lists with the corresponding Service ports. Pod ports that the Service does
+// not expose are dropped. It returns false if ports was not empty and all of
+// its entries were dropped.
 func (m podToServicePortMap) rewritePortsAndNotPorts(ports, notPorts *[]string) bool {
 	hadPorts := len(*ports) > 0
 	for _, list := range []*[]string{ports, notPorts} {

@@ -27,7 +27,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A Plan describes the migration of one namespace from sidecars to a waypoint.
+// A SidecarToWaypointPlan describes the migration of one namespace from
+// sidecars to a waypoint.
 type SidecarToWaypointPlan struct {
 	Namespace string
 	// Waypoint is the name of the waypoint's Gateway. The plan creates the
@@ -49,14 +50,14 @@ type SidecarToWaypointPlan struct {
 	originalMesh *manifest.Set
 }
 
-// A File holds the manifests for one step of the migration.
+// A StepManifestFile holds the manifests for one step of the migration.
 type StepManifestFile struct {
 	Name string
 	Kind FileKind
 	YAML []byte
 }
 
-// A FileKind describes the contents of a [File].
+// A FileKind describes the contents of a [StepManifestFile].
 type FileKind int
 
 const (
@@ -72,8 +73,8 @@ const (
 	DenyDirectAccessFile
 )
 
-// A migratedService is a Service in the migrated namespace, together with the
-// workloads that it selects.
+// A serviceWithWorkloads is a Service in the migrated namespace, together with
+// the workloads that it selects.
 type serviceWithWorkloads struct {
 	*istio.Service
 	workloads []*istio.Workload
@@ -88,8 +89,9 @@ type serviceWithWorkloads struct {
 // that the namespace's sidecars enforce and that must be converted.
 type sidecarPolicyResource struct {
 	istio.Object
-	selector                  *typev1beta1.WorkloadSelector
-	policy                    *istio.Policy                          // nil for a RequestAuthentication
+	selector *typev1beta1.WorkloadSelector
+	// nil for a RequestAuthentication.
+	policy                    *istio.Policy
 	requestAuthenticationSpec *securityv1beta1.RequestAuthentication // nil for a policy
 }
 
@@ -140,10 +142,11 @@ func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan,
 	return p.SidecarToWaypointPlan, nil
 }
 
-// assumeSidecarsInNamespace returns set, or a copy in which the pods of
-// namespace are assumed to have sidecars if the input does not show their data
-// plane mode. It returns an error if the input shows that there are no
-// sidecars.
+// assumeSidecarsInNamespace returns the manifests to use as the starting point
+// for migrating namespace from sidecars. If the manifests show that the
+// namespace has sidecars, it returns set unchanged. If they show that it has
+// none, it returns an error. If they show neither, it returns a copy of set
+// with sidecar injection enabled for the namespace.
 func assumeSidecarsInNamespace(set *manifest.Set, namespace string) (*manifest.Set, error) {
 	mode := set.NamespaceDataplaneMode(namespace)
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
@@ -189,8 +192,10 @@ func (p *migrationPlanner) addGateway() error {
 	return nil
 }
 
-// resourcesToConvert returns the resources without targetRefs in the migrated
-// namespace and in the root namespace, except those that select only gateways.
+// resourcesToConvert returns the sidecar policies that must be converted for
+// the waypoint. These are the policies without targetRefs in the namespace
+// being migrated and in the root namespace. Policies that select only gateway
+// pods are excluded.
 func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource) {
 	add := func(s sidecarPolicyResource, spec manifest.PolicyAttachmentSpec) {
 		if s.Namespace == p.Namespace {
@@ -225,8 +230,9 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 	return sources
 }
 
-// A selectorPodCoverage indicates whether a selector matches none, some or all
-// of a Service's pods.
+// A selectedPodsExtent is the result of comparing a policy's label selector
+// with the pods behind a Service. The selector matches none, some or all of
+// those pods.
 type selectedPodsExtent int
 
 const (

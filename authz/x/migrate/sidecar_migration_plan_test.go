@@ -111,14 +111,15 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 	return decision
 }
 
-// TestMigrationPreservesDecisions verifies the following for random sidecar
-// meshes and random requests:
-//
-//   - Every changed decision is reported for its destination.
-//   - A Service that uses the waypoint keeps all of its decisions, unless a
-//     mesh-wide DENY policy, which cannot be replaced, also applies to the
-//     waypoint's connections.
-//   - No step of the migration allows a request that the sidecars denied.
+// TestMigrationPreservesDecisions plans the migration of random sidecar meshes
+// to a waypoint, and evaluates random requests before and after. It verifies
+// the following:
+//   - The plan reports every changed allow or deny decision under the request's
+//     destination.
+//   - No decision changes for a Service that uses the waypoint. The exception
+//     is a mesh-wide DENY policy that also matches the waypoint's own
+//     connections, because the migration cannot replace it.
+//   - No intermediate step allows a request that the sidecars denied.
 func TestMigrationPreservesDecisions(t *testing.T) {
 	words := map[proxypath.AuthzDecision]string{
 		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied,

@@ -3,7 +3,7 @@
 // sets, and groups the requests whose decision changes by the policies that
 // decide them.
 //
-//	target := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}}
+//	target := proxypath.ClientAndDestinationOptions{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}}
 //	before := policydiff.PolicyRevision{Set: oldSet, Options: target}
 //	after := policydiff.PolicyRevision{Set: newSet, Options: target}
 //	report, err := policydiff.Compare(before, after, policydiff.Options{})
@@ -52,7 +52,7 @@ type Options struct {
 	Ports []uint16
 	// ExtraClientIdentities lists additional client identities to try because
 	// their requests may pass through different proxies. See
-	// proxypath.ClientsWithDistinctProxyPaths.
+	// proxypath.RepresentativeClientIdentities.
 	ExtraClientIdentities []string
 	// MaxRequests is the maximum number of requests to generate. Zero means
 	// witness.DefaultMaxRequests.
@@ -85,7 +85,7 @@ type DecisionChange struct {
 	sampleRequests []query.Query // used to find the edits responsible
 }
 
-// A Decision is the outcome of a request under either the old or the new
+// An AuthzOutcome is the outcome of a request under either the old or the new
 // policies.
 type AuthzOutcome struct {
 	// Result is one of [Allowed], [Denied], [DelegatedToProvider] and
@@ -96,8 +96,8 @@ type AuthzOutcome struct {
 	// DecidedBy names the deciding policy and rule, such as "shop/readers
 	// rules[0]", or explains that no policy matched.
 	DecidedBy string `json:"by"`
-	// Source identifies the deciding rule. It is the zero value if no rule
-	// matched.
+	// DecidingRule identifies the deciding rule. It is the zero value if no
+	// rule matched.
 	DecidingRule authz.Source `json:"source,omitzero"`
 }
 
@@ -224,10 +224,13 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	return report, nil
 }
 
-// requestsBeforeRouteRewrite returns the requests that a client would have to
-// send so that route rewrites turn them into the given requests. They are
-// needed because test requests are generated from the paths and hosts in
-// policies, which a proxy matches after the rewrite.
+// requestsBeforeRouteRewrite reverses route rewrites for the given test
+// requests. For example, if a route rewrites /v1/cart to /cart, a request for
+// /cart yields a request for /v1/cart.
+//
+// Test requests are generated from the paths and hosts in policies. A proxy may
+// see those values only after a rewrite, so the client's original requests must
+// be tested too.
 func requestsBeforeRouteRewrite(all []query.Query, sides ...*oldOrNewPolicyEvaluator) []query.Query {
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
@@ -242,9 +245,9 @@ func requestsBeforeRouteRewrite(all []query.Query, sides ...*oldOrNewPolicyEvalu
 	return out
 }
 
-// queryComplexity measures how many attributes q specifies. A client without an
-// identity counts as more complex than one with an identity, because it is less
-// plausible.
+// requestComplexityScore measures how many attributes q specifies. A client
+// without an identity counts as more complex than one with an identity, because
+// it is less plausible.
 func requestComplexityScore(q *query.Query) int {
 	n := len(q.CheckCommandArgs())
 	if q.ClientIdentity == "" {
@@ -253,21 +256,24 @@ func requestComplexityScore(q *query.Query) int {
 	return n
 }
 
-// maxSamplesPerChange limits how many requests of a DecisionChange are
-// evaluated again to find out which policy edits cause it.
+// maxSamplesPerChange is the maximum number of example requests that are kept
+// for each changed decision (DecisionChange). The examples are evaluated again
+// for each policy edit, to find which edits cause the change.
 const maxSamplesPerChange = 50
 
-// maxRequestsPerClient limits how many of the generated requests are evaluated
-// again for each client whose traffic passes through different proxies. The
-// requests that exercise each rule are generated first, so they are within the
-// limit.
+// maxRequestsPerClient limits the cost of testing additional clients whose
+// traffic passes through different proxies. Each such client repeats at most
+// this many of the generated test requests. The requests that exercise
+// individual rules are generated first, so the limit does not drop them.
 const maxRequestsPerClient = 5000
 
-// markIfEditChangesDecisions sets e.ChangesDecisions if the policy edit e
-// causes one of the decision changes in the report. It tests the edit in
-// isolation, by applying it to the old policies and by reverting it in the new
-// ones. The edit is a cause if either step alters the decision for one of the
-// sampled requests.
+// flagEditIfItCausesDecisionChange sets e.ChangesDecisions if the policy edit e
+// is responsible for any changed authorization decision in the report. The
+// arguments was and is evaluate the old and the new policies.
+//
+// The edit is tested in two ways: it is applied alone to the old policies, and
+// reverted alone in the new policies. It is responsible if either test changes
+// the decision for one of the report's example requests.
 func (r *Report) flagEditIfItCausesDecisionChange(e *PolicyEdit, was, is *oldOrNewPolicyEvaluator) error {
 	for _, side := range [][2]*oldOrNewPolicyEvaluator{{was, is}, {is, was}} {
 		swapped := side[0].withOnePolicyReplaced(e, side[1].Manifests)
@@ -291,9 +297,10 @@ func (v AuthzOutcome) permissiveness() int {
 	return map[string]int{Denied: 0, DependsOnProxyPath: 1, DelegatedToProvider: 2, Allowed: 3}[v.Result]
 }
 
-// diffPolicies matches the old and new policies by name and returns the edits
-// between them. It also returns all old and new policies in one list, starting
-// with those that differ.
+// diffPolicies compares the policies in before and after, pairing them by
+// namespace and name. The result edits lists the policies that were added,
+// removed or changed. The result all combines the old and new policies in one
+// list, with the edited ones first.
 func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio.Policy) {
 	var same []istio.Policy
 	byName := func(list []istio.Policy) map[[2]string]*istio.Policy {
@@ -326,7 +333,7 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 	return edits, append(all, same...)
 }
 
-// PermissivenessDelta returns a positive number if c makes the policies more
+// ChangeInPermissiveness returns a positive number if c makes the policies more
 // permissive, and a negative number if it makes them more restrictive.
 func (c *DecisionChange) ChangeInPermissiveness() int {
 	return c.After.permissiveness() - c.Before.permissiveness()

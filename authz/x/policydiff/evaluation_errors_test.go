@@ -9,11 +9,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// TestCompareReportsEvaluationError verifies that Compare returns an error if a
-// request cannot be evaluated against either the old or the new policies. It
-// must not report the request as unchanged. The invalid policy in the test
-// applies to a sidecar that the target's port bypasses, so only requests to
-// another port reach it.
+// TestCompareReportsEvaluationError verifies that Compare returns an error,
+// instead of reporting "no change", if a request cannot be evaluated against
+// the old or the new policies.
+//
+// The test uses an invalid sidecar policy. The target's own port bypasses the
+// sidecar, so the error occurs only when Compare tries a request to another
+// port.
 func TestCompareReportsEvaluationError(t *testing.T) {
 	const mesh = `apiVersion: v1
 kind: Namespace

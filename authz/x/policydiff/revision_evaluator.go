@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A revisionEvaluator evaluates requests against one of the two policy sets
-// that are being compared: the one before the change or the one after it.
+// An oldOrNewPolicyEvaluator evaluates requests against one of the two policy
+// sets that are being compared: the one before the change or the one after it.
 type oldOrNewPolicyEvaluator struct {
 	proxypath.Evaluator
 	options                 proxypath.ClientAndDestinationOptions
@@ -62,14 +62,14 @@ func (j *oldOrNewPolicyEvaluator) allProxiesBeforeDestination() []*proxypath.Pro
 	return out
 }
 
-// ComparisonKey helps a caller that compares many destinations to avoid
-// redundant calls to [Compare]. Destinations with equal keys have equal
-// results.
+// DestinationPolicyFingerprint returns a cache key for the result of [Compare]
+// on before and after. When comparing many Services or workloads, call Compare
+// only once per key.
 //
-// The second result is true if Compare can be skipped entirely, because the
-// same proxies enforce the same, unchanged policies before and after. The
-// callback isPolicyChanged reports whether the policy with the given
-// namespace/name has changed.
+// The result same is true if there is no need to call Compare at all, because
+// the same proxies enforce the same, unchanged policies before and after. The
+// callback isPolicyChanged receives a policy's "namespace/name" and must report
+// whether that policy was edited.
 func DestinationPolicyFingerprint(
 	before, after PolicyRevision, isPolicyChanged func(policy string) bool,
 ) (key string, same bool, err error) {
@@ -89,14 +89,15 @@ func DestinationPolicyFingerprint(
 	return a + "\n" + b, same, nil
 }
 
-// decisionEquivalenceKey returns a summary of the proxies and policies that
-// apply to the evaluator's destination. Two evaluators with equal keys make the
-// same decisions, provided that the contents of their policies are unchanged.
+// fingerprintProxiesAndPolicies returns a string that identifies the proxies,
+// policy names and route rewrites that apply to requests for j's destination.
+// If two evaluators have the same key and none of those policies was edited,
+// they decide every request in the same way.
 func (j *oldOrNewPolicyEvaluator) fingerprintProxiesAndPolicies() string {
 	return j.fingerprintProxyPaths(j.proxyPathsToDestination) + j.fingerprintURLRewrites()
 }
 
-// rewriteRoutesCacheKey returns a summary of the routes that rewrite requests
+// fingerprintURLRewrites returns a summary of the routes that rewrite requests
 // before they reach the destination. Two evaluators have equal keys if their
 // routes perform the same rewrites.
 func (j *oldOrNewPolicyEvaluator) fingerprintURLRewrites() string {
@@ -134,9 +135,10 @@ func (j *oldOrNewPolicyEvaluator) fingerprintProxyPaths(plan *proxypath.Possible
 	return b.String()
 }
 
-// cacheKeyForClient returns a string that is equal for clients whose requests
-// are evaluated by the same proxies. It returns "" if client takes the same
-// path as an unknown client.
+// fingerprintProxiesUsedByClient returns a key that groups client identities by
+// the proxies that their requests pass through. Clients with the same key are
+// subject to the same policies. The key is "" for a client that uses the
+// default proxies, which are those assumed when no client is specified.
 func (j *oldOrNewPolicyEvaluator) fingerprintProxiesUsedByClient(client string) string {
 	o := j.options
 	o.ClientIdentity = client
@@ -151,10 +153,10 @@ func (j *oldOrNewPolicyEvaluator) fingerprintProxiesUsedByClient(client string) 
 	return j.fingerprintProxyPaths(plan)
 }
 
-// requestGenerationTarget returns the settings for generating test requests:
-// the Istio version, the trust domains, the root namespace and the protocol. It
-// names no proxy, because the requests are generated as the client sends them,
-// regardless of which proxies enforce the policies.
+// settingsForGeneratingRequests returns the settings for generating test
+// requests: the Istio version, the trust domains, the root namespace and the
+// protocol. It names no proxy, because the requests are generated as the client
+// sends them, regardless of which proxies enforce the policies.
 func (j *oldOrNewPolicyEvaluator) settingsForGeneratingRequests() istio.Target {
 	t := istio.Target{
 		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Manifests.RootNamespace(),
@@ -166,9 +168,10 @@ func (j *oldOrNewPolicyEvaluator) settingsForGeneratingRequests() istio.Target {
 	return t
 }
 
-// withOnePolicyReplaced returns a copy of j in which one policy, identified by
-// e, is replaced with its version from the manifest set passed as the second
-// argument. If that set does not have the policy, the copy omits it.
+// withOnePolicyReplaced returns a copy of the evaluator j that uses another
+// version of one policy. The edit e names the policy, and the argument other
+// holds the manifests with the version to use. If those manifests do not
+// contain the policy, the copy evaluates requests without it.
 func (j *oldOrNewPolicyEvaluator) withOnePolicyReplaced(e *PolicyEdit, other *manifest.Set) *oldOrNewPolicyEvaluator {
 	out := *j
 	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, URLPathNormalization: j.URLPathNormalization,

@@ -16,7 +16,7 @@
 //	    web: [allow, deny]
 //	    nobody: deny
 //
-// [Parse] reads a table and documents its format. [Environment.Run] evaluates
+// [Parse] reads a table and documents its format. [MeshUnderTest.Run] evaluates
 // the cases. The [Result] lists each failure with its most likely reason, and
 // the rules that no case exercises.
 //
@@ -38,7 +38,7 @@ type Case struct {
 	File string
 	Line int
 	// TargetName is the target, such as Service/shop/cart. If it is empty,
-	// [Environment.TargetOptions] selects the target.
+	// [MeshUnderTest.TargetOptions] selects the target.
 	TargetName string
 	Query      query.Query
 	Expect     Expectation

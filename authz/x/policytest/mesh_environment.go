@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-// An Environment is the mesh, as described by its manifests, against which test
-// cases are run.
+// A MeshUnderTest is the mesh, as described by its manifests, against which
+// test cases are run.
 type MeshUnderTest struct {
 	Manifests *manifest.Set
 	// TargetOptions selects the target for cases that do not name one.
@@ -21,8 +21,10 @@ type MeshUnderTest struct {
 	DefaultPodMode istio.Mode
 }
 
-// Run evaluates each case at every proxy that its request passes through. If a
-// policy is invalid, it returns an error that includes the policy's location.
+// Run runs the given policy test cases and returns their results. Each case's
+// request is checked against the policies of every proxy on its route, such as
+// the waypoint and the destination's ztunnel. If a policy is invalid, Run
+// returns an error with the policy's file and line.
 func (a *MeshUnderTest) Run(cases []Case) (*Result, error) {
 	policies := a.Manifests.IstioPolicies()
 	// Report invalid policies even if no case exercises them.
@@ -46,8 +48,9 @@ func (a *MeshUnderTest) Run(cases []Case) (*Result, error) {
 	return out, nil
 }
 
-// reasonInPolicyTerms rewrites r, the reason why a clause did or did not match,
-// so that it uses AuthorizationPolicy terms instead of those of Envoy RBAC.
+// translateRBACReasonToIstioTerms rewrites r, the reason why a clause did or
+// did not match, so that it uses AuthorizationPolicy terms instead of those of
+// Envoy RBAC.
 func translateRBACReasonToIstioTerms(r authz.Reason) authz.Reason {
 	// istiod compiles a policy without rules to a rule that matches nothing.
 	if r.Attribute == "any" {

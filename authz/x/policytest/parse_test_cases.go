@@ -120,7 +120,7 @@ type testTableParser struct {
 	yamlMergeKeyCount    int
 }
 
-// A namedClientOrOperation is one entry of a test case's "from" list (a client)
+// A testCaseFromOrToEntry is one entry of a test case's "from" list (a client)
 // or "to" list (an operation), together with the name under which test reports
 // show it.
 type testCaseFromOrToEntry struct {
@@ -234,11 +234,13 @@ func joinNonEmpty(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ", ")
 }
 
-// parseDecisionMatrix parses n, the "expect" field of a test case, and returns
-// the expected decisions with one row per client and one column per operation.
-// The field is either a single decision for all requests or a map from client
-// names to decisions. In the latter case, *clients is replaced with the clients
-// of the map.
+// parseDecisionMatrix parses the YAML node n, the "expect" field of a policy
+// test case. In the result, element [i][j] is the expected decision when client
+// i sends operation j.
+//
+// The field is either one decision for all requests, or a map from client names
+// to decisions. If it is a map, parseDecisionMatrix sets *clients to the
+// clients that the map names.
 func (p *testTableParser) parseDecisionMatrix(
 	n *yaml.Node, at string, clients *[]testCaseFromOrToEntry, operations int, hasFrom bool,
 ) [][]Decision {
@@ -378,7 +380,7 @@ func (p *testTableParser) parseOperation(n *yaml.Node, at string) testCaseFromOr
 	return testCaseFromOrToEntry{n.Value, f}
 }
 
-// requestFieldSetters holds the functions that apply the request fields of an
+// testRequestOverrides holds the functions that apply the request fields of an
 // object to a Case, in order.
 type testRequestOverrides struct{ setters []func(*Case) }
 
@@ -390,8 +392,8 @@ func (f *testRequestOverrides) applyToTestCase(c *Case) {
 	}
 }
 
-// describe returns a display name for a test case's client or operation, made
-// of the request fields that f sets.
+// displayName returns a display name for a test case's client or operation,
+// made of the request fields that f sets.
 func (f *testRequestOverrides) displayName() string {
 	var c Case
 	f.applyToTestCase(&c)

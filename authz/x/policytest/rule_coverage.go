@@ -8,11 +8,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// Coverage describes which parts of the policies the test cases exercise. It
-// counts each combination of a rule's "from" and "to" entries separately. A
-// combination is covered if a test request matches it and is not stopped by a
-// policy that is evaluated earlier. For example, a request that a DENY policy
-// denies covers no ALLOW rule.
+// PolicyRuleCoverage reports how much of the authorization policies the test
+// cases exercise.
+//
+// The unit of coverage is a rule alternative: one combination of a rule's
+// "from" and "to" entries. For example, a rule with two sources and three
+// operations has six alternatives. An alternative is covered if a test request
+// reaches its policy and matches it. A request that a DENY policy denies never
+// reaches the ALLOW policies, so it covers none of their rules.
 type PolicyRuleCoverage struct {
 	// RuleAlternativeCount is the number of alternatives in the policies that
 	// target a Service or Gateway, or that select the pods of some case.
@@ -37,8 +40,9 @@ type UncoveredRuleAlternative struct {
 	Reason string `json:"why,omitempty"`
 }
 
-// Percent returns the percentage of the rules' "from" and "to" combinations
-// that the test cases exercise, or 100 if the policies have none.
+// Percent returns the test coverage of the policies as a percentage from 0 to 100.
+// Each combination of a rule's "from" and "to" entries counts as one unit. If
+// there is nothing to cover, Percent returns 100.
 func (c PolicyRuleCoverage) Percent() float64 {
 	if c.RuleAlternativeCount == 0 {
 		return 100
@@ -72,9 +76,11 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 	}
 }
 
-// A ruleCoverageProbe detects the test requests that exercise one combination
-// of a rule's "from" and "to" entries. It holds the combination's matcher,
-// compiled for one proxy, and pointers to its flags in the coverageTracker.
+// A ruleCoverageRecorder measures test coverage for one part of a policy rule
+// at one proxy. The part is one combination of the rule's "from" and "to"
+// entries. When a test request matches that part, the probe sets the booleans
+// that isRuleCoveredByTest and isPolicyExercisedByTest point to. The
+// coverageTracker owns those booleans.
 type ruleCoverageRecorder struct {
 	ruleMatcher             dnf.Matcher
 	policyActionPrecedence  int // see actionOrder
@@ -87,10 +93,10 @@ func actionOrder(action string) int {
 	return map[string]int{"CUSTOM": 0, "AUDIT": 1, "DENY": 2, "ALLOW": 3}[action]
 }
 
-// recordHit marks the probe's part of a rule as covered if the test request r
-// matches it. The verdict v for the request must show that evaluation reached
-// the rule's action. For example, a request that a DENY policy denies covers no
-// ALLOW rule.
+// recordHit updates the test coverage of one part of a policy rule. It marks
+// the part as covered if the test request r matches it and r was not denied
+// before the rule was evaluated. For example, a request that a DENY policy
+// denies covers no ALLOW rule. The argument v is the proxy's decision for r.
 func (a *ruleCoverageRecorder) recordHit(r *authz.Request, v *authz.Verdict) {
 	if *a.isRuleCoveredByTest || !a.ruleMatcher.Match(r) {
 		return
@@ -100,7 +106,7 @@ func (a *ruleCoverageRecorder) recordHit(r *authz.Request, v *authz.Verdict) {
 	}
 }
 
-// decidingAction returns the action of the policy that produced v.
+// actionOfDecidingPolicy returns the action of the policy that produced v.
 func actionOfDecidingPolicy(v *authz.Verdict) string {
 	if v.Source.Provider != "" {
 		return "CUSTOM"
@@ -108,9 +114,11 @@ func actionOfDecidingPolicy(v *authz.Verdict) string {
 	return v.Action.String()
 }
 
-// probesForPolicies returns the coverage probes for the policies that have the
-// given indexes and apply to the proxy t. There is one probe for each
-// combination of a rule's "from" and "to" entries.
+// newRecordersForPolicyRules prepares to measure test coverage at the proxy t.
+// For each combination of a rule's "from" and "to" entries, it returns a
+// compiled matcher that marks the combination as covered when a request
+// matches. The argument indexes selects policies from c.policies. Policies that
+// do not apply to t are skipped.
 func (c *coverageTracker) newRecordersForPolicyRules(indexes []int, t istio.Target) ([]ruleCoverageRecorder, error) {
 	var out []ruleCoverageRecorder
 	for _, i := range indexes {
@@ -175,10 +183,10 @@ func hasTargetRefs(p *istio.Policy) bool {
 	return p.Spec.GetTargetRef() != nil || len(p.Spec.GetTargetRefs()) > 0
 }
 
-// ruleAlternativeFieldPath returns the policy field to point to in a report
-// about a, which is one combination of a rule's "from" and "to" entries. It is
-// the most specific field that distinguishes a from the policy's other
-// combinations.
+// ruleAlternativeFieldPath returns the field path that identifies a part of a
+// rule in a coverage report, such as spec.rules[0].to[1]. The part is one
+// combination of the rule's "from" and "to" entries. The path names the entry
+// that best distinguishes this combination from the rule's others.
 func ruleAlternativeFieldPath(a *dnf.ExpandedRule) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {

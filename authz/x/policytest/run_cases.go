@@ -48,7 +48,7 @@ func (r *Result) FailedCount() int {
 	return n
 }
 
-// A policyTestRunner holds the state of one call to [Environment.Run].
+// A policyTestRunner holds the state of one call to [MeshUnderTest.Run].
 type policyTestRunner struct {
 	*MeshUnderTest
 	evaluator                    proxypath.Evaluator
@@ -112,9 +112,9 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 	return o, nil
 }
 
-// recordCoverage marks the parts of policy rules that a test request exercises,
-// at each proxy that the request reaches. The argument a is the result of
-// evaluating the request.
+// recordCoverage updates the policy test coverage with one evaluated test
+// request. For each proxy that the request reached, it marks the matching parts
+// of that proxy's policy rules as covered.
 func (r *policyTestRunner) recordCoverage(a *proxypath.AuthzResultsByPath) error {
 	for _, proxyResult := range a.ResultsByPathAndProxy {
 		for i := range proxyResult {
@@ -149,9 +149,10 @@ func (r *policyTestRunner) recordCoverage(a *proxypath.AuthzResultsByPath) error
 	return nil
 }
 
-// describeDecisionSource returns the name of the policy rule that made the
-// decision d, in the format of [Expectation.DecidedBy]. If no rule matched, it
-// returns a text such as "none: no ALLOW policy matches".
+// nameOfDecidingRule returns the policy rule that made the decision d, such as
+// "shop/cart[0]" for the first rule of the policy cart in namespace shop.
+// [Expectation.DecidedBy] uses the same format. If no rule matched, it returns
+// an explanation such as "none: no ALLOW policy matches".
 func nameOfDecidingRule(d authz.Decision, v authz.Verdict) string {
 	switch {
 	case !d.Source.IsZero():

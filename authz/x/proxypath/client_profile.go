@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A clientProfile describes how a client's requests enter the mesh.
+// A clientDataplaneConfig describes how a client's requests enter the mesh.
 type clientDataplaneConfig struct {
 	// waypointBypassReason explains why the client's requests bypass waypoints.
 	// It is empty if they do not.
@@ -25,7 +25,7 @@ type clientDataplaneConfig struct {
 	// gatewayName is the namespace/name of the client's Gateway. It is empty
 	// for a classic gateway, whose routes cannot be identified.
 	gatewayName string
-	// sidecarExcludedOutboundPorts lists the destination ports that bypass the
+	// outboundPortsBypassingSidecar lists the destination ports that bypass the
 	// client's sidecar.
 	outboundPortsBypassingSidecar string
 }
@@ -41,9 +41,11 @@ func (c clientDataplaneConfig) proxyPathCacheKey() string {
 		c.outboundPortsBypassingSidecar)
 }
 
-// classifyClient returns the profile of the client with the given identity,
-// based on the pods and gateways in the input that have that identity. It also
-// recognizes classic gateways by the name of their service account.
+// classifyClient determines how the client with the given SPIFFE identity sends
+// its traffic: for example through a sidecar, as a gateway, or from outside the
+// mesh. It looks for pods and gateways in the manifests that use the identity's
+// service account. It also recognizes a classic Istio gateway by the service
+// account's name alone.
 func classifyClient(set *manifest.Set, called istio.Object, identity string) clientDataplaneConfig {
 	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
 	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" {
@@ -99,10 +101,10 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	return clientDataplaneConfig{}
 }
 
-// ClientsWithDistinctProxyPaths returns client identities from the manifests
-// whose requests may pass through different proxies than those of an unknown
-// client. The result includes the gateways, one client with a sidecar, and one
-// client outside the mesh.
+// RepresentativeClientIdentities returns example identities for the kinds of
+// client whose traffic is routed specially, for example past the waypoint. The
+// result has the identity of each gateway in the manifests, one client with a
+// sidecar, and one client outside the mesh, if they exist.
 func RepresentativeClientIdentities(set *manifest.Set) []string {
 	var out []string
 	known := map[string]bool{}

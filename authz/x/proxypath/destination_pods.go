@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A destinationPodCandidate describes pods that may be the destination of a
+// A possibleDestinationPods describes pods that may be the destination of a
 // request.
 type possibleDestinationPods struct {
 	istio.Workload
@@ -97,10 +97,12 @@ func formatLabels(labels map[string]string) string {
 	return strings.Join(out, ",")
 }
 
-// servicePods returns the pods that may be behind the destination Service. If
-// the manifests contain no matching workload, only the labels in the Service's
-// selector are known. The result then also includes hypothetical pods with the
-// additional labels that policies select.
+// servicePods returns the pods that may back the destination Service.
+//
+// If the manifests define no workload that matches the Service's selector, the
+// pods may have other, unknown labels. servicePods then returns several
+// guesses: a pod with only the Service's selector labels, and pods that also
+// have the labels that a policy selects.
 func (f *pathFinder) servicePods() []possibleDestinationPods {
 	o := f.foundPaths.Destination
 	svc := f.manifests.Service(o)
@@ -149,11 +151,13 @@ func (f *pathFinder) guessPodsByName() []possibleDestinationPods {
 	})
 }
 
-// withHypotheticalPodLabels lists the possibilities for destination pods whose
-// labels are only partly known. It returns base, followed by one copy for each
-// policy selector that the pods could match, with that selector's labels added.
-// The callback canHaveLabels reports whether the pods can have the labels of a
-// selector.
+// guessPodLabelsFromSelectors lists guesses for a destination pod whose labels
+// are only partly known. The argument base is the pod with its known labels,
+// and is the first result. For each policy whose selector could match that pod,
+// the result also has a copy of the pod with the selector's labels added.
+//
+// A selector is skipped if the callback canHaveLabels returns false for its
+// labels.
 func (f *pathFinder) guessPodLabelsFromSelectors(
 	base possibleDestinationPods, canHaveLabels func(labels map[string]string) bool,
 ) []possibleDestinationPods {
@@ -200,9 +204,10 @@ func labelsConflict(labels, selector map[string]string) bool {
 	return false
 }
 
-// addPathsToPods adds one sequence of proxies to the result for each of the
-// possible destination pods. Each sequence starts with precedingProxies. Pods
-// that are subject to the same policies share one sequence.
+// addPathsToPods adds to f.plan the routes that a request can follow to the
+// possible destination pods in cases. A route is a list of proxies: first
+// precedingProxies, such as a waypoint, and then the pod's sidecar or ztunnel.
+// Pods with the same policies share one route.
 func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDestinationPods) {
 	type group struct {
 		path ProxySequence
@@ -265,9 +270,10 @@ func joinConditionDescriptions(a, b string) string {
 	return a + ", and " + b
 }
 
-// possibleDataplaneModes returns the data plane modes that the pods c may have.
-// Pods behind a waypoint are assumed to be in ambient mode if their mode is
-// unknown.
+// possibleDataplaneModes returns the data plane modes, such as ambient or
+// sidecar, that the destination pod c may run in. If neither the manifests nor
+// the options specify the mode, both ambient and sidecar are returned. The
+// exception is a pod behind a waypoint, which is assumed to be ambient.
 func (f *pathFinder) possibleDataplaneModes(c *possibleDestinationPods, behindWaypoint bool) []istio.Mode {
 	switch {
 	case f.manifests.IsGateway(c.Namespace, c.Labels):
@@ -293,9 +299,11 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.GatewayOrWorkload.Namespace, account)
 }
 
-// proxyForPods returns the sidecar, ztunnel or gateway that serves the
-// candidate pods c in the given data plane mode. The second result lists the
-// policies that this proxy enforces, and is "" if there are none.
+// proxyServingDestinationPods returns the proxy that receives traffic for the
+// destination pod c if the pod runs in the given data plane mode. That proxy is
+// a sidecar, a ztunnel, or the pod itself if it is a gateway. The string
+// enforced lists the policies that the proxy enforces, and is empty if there
+// are none.
 func (f *pathFinder) proxyServingDestinationPods(
 	c *possibleDestinationPods, mode istio.Mode, precedingProxies []Proxy,
 ) (p Proxy, enforced string) {

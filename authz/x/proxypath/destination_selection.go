@@ -26,7 +26,8 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 			return f.inferDestinationFromSelectors()
 		}
 		if len(f.manifests.CandidateTargets()) == 0 && f.hasGatewayClassPolicy() {
-			return f.destinationsOfGatewayClassPolicy()[0], nil // the same policies apply to all of them
+			// The same policies apply to all of them.
+			return f.destinationsOfGatewayClassPolicy()[0], nil
 		}
 		return f.manifests.ChooseTarget(f.TargetOptions)
 	}
@@ -86,11 +87,13 @@ func (f *pathFinder) serviceNames(namespace string) []string {
 	return out
 }
 
-// checkTargetName returns an error if the destination o is not in the manifests
-// and is probably misspelled, because evaluating it would give a misleading
-// result. A misspelling is assumed if a similar name exists, if the manifests
-// have nothing in o's namespace, or if they have other objects of the same kind
-// there.
+// checkTargetName returns an error if the name of the destination o is probably
+// misspelled, because evaluating requests for it would give a misleading
+// result. A destination that is missing from the manifests is considered
+// misspelled in any of these cases:
+//   - The manifests contain a similar name.
+//   - They contain nothing in the namespace of o.
+//   - They contain other objects of the same kind in that namespace.
 func (f *pathFinder) checkTargetName(o istio.Object) error {
 	all := f.manifests.Targets()
 	if slices.Contains(all, o) || o.Name == anyNamespaceOrGatewayName {
@@ -127,8 +130,8 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 		manifest.ObjectName(o), near)
 }
 
-// isUsedAsWaypoint reports whether a label in the input selects gateway as a
-// waypoint.
+// isGatewayNamedByUseWaypointLabel reports whether a label in the input selects
+// gateway as a waypoint.
 func (f *pathFinder) isGatewayNamedByUseWaypointLabel(gateway istio.Object) bool {
 	inherited, _ := f.manifests.NamespaceWaypoint(gateway.Namespace)
 	return inherited != nil && *inherited == gateway ||
@@ -137,18 +140,20 @@ func (f *pathFinder) isGatewayNamedByUseWaypointLabel(gateway istio.Object) bool
 		})
 }
 
-// A selectorPolicyTarget is a destination to which policies without targetRefs
-// apply. Its modeAndPoliciesKey identifies the data plane mode and the policies
-// that are enforced there.
+// A destinationOfSelectorPolicies is a Service or workload whose pods are
+// covered by a policy with a label selector, or by a namespace-wide or
+// mesh-wide policy. Two such destinations have the same enforcementFingerprint
+// if they have the same data plane mode and the same policies.
 type destinationOfSelectorPolicies struct {
 	istio.Object
 	enforcementFingerprint string
 }
 
-// defaultTargetForSelectorPolicies chooses a default destination for manifests
-// whose policies select pods instead of using targetRefs. It returns the
-// destination to which those policies apply. It returns an error if there is
-// none, or if there are several that are enforced differently.
+// inferDestinationFromSelectors picks the Service or workload to evaluate when
+// the user names none and the policies use selectors instead of targetRefs. It
+// returns a destination that those policies apply to. It returns an error if
+// there is no such destination, or if the candidates differ in their policies
+// or data plane mode.
 func (f *pathFinder) inferDestinationFromSelectors() (istio.Object, error) {
 	all := f.destinationsMatchedBySelectors(false)
 	switch {
@@ -167,7 +172,8 @@ func (f *pathFinder) inferDestinationFromSelectors() (istio.Object, error) {
 	return all[0].Object, nil
 }
 
-// Targets returns the destinations that a policy change can affect:
+// DestinationsAffectedByPolicies returns the destinations that a policy change
+// can affect:
 //
 //   - the Services, ServiceEntries and Gateways that policies refer to or that
 //     use a waypoint,
@@ -211,10 +217,14 @@ func DestinationsAffectedByPolicies(set *manifest.Set) []istio.Object {
 	return out
 }
 
-// gatewayClassTargets returns the destinations that a policy on the waypoint
-// GatewayClass may apply to, other than Services that are labeled to use a
-// waypoint. These are, in order, the Services whose waypoint is unknown, the
-// waypoints, and a placeholder that represents any waypoint.
+// destinationsOfGatewayClassPolicy returns additional destinations for
+// evaluating a policy that targets the waypoint GatewayClass, and therefore all
+// waypoints. Services that are labeled to use a waypoint are not included. The
+// result lists, in order:
+//   - the Services for which the manifests do not show whether they use a
+//     waypoint;
+//   - the waypoint Gateways;
+//   - a dummy Gateway that represents any other waypoint.
 func (f *pathFinder) destinationsOfGatewayClassPolicy() []istio.Object {
 	var out []istio.Object
 	for i := range f.manifests.Mesh.Services {
@@ -232,10 +242,13 @@ func (f *pathFinder) destinationsOfGatewayClassPolicy() []istio.Object {
 	})
 }
 
-// selectorPolicyTargets returns the Services whose pods are selected by
-// policies without targetRefs. If there are none, or if the argument all is
-// true, it also returns the workloads without a Service and the pods that are
-// known only from the selector of a policy.
+// destinationsMatchedBySelectors returns the destinations that are covered by
+// policies without targetRefs, which apply to pods by label or by namespace.
+//
+// Normally the destinations are the Services of those pods. If there are no
+// such Services, or if the argument all is true, the result also has two other
+// kinds of destination. These are workloads without a Service, and dummy
+// workloads that are built from a policy's matchLabels.
 func (f *pathFinder) destinationsMatchedBySelectors(all bool) []destinationOfSelectorPolicies {
 	var out []destinationOfSelectorPolicies
 	known := map[istio.Object]bool{}
@@ -299,10 +312,10 @@ func (f *pathFinder) hasPodsWithLabels(namespace string, labels map[string]strin
 		f.manifests.HasServiceForPodLabels(namespace, labels)
 }
 
-// addSyntheticWorkloadTargets calls add for each policy without targetRefs,
-// with a synthetic workload that has the labels of the policy's selector. A
-// policy without a selector yields a workload that represents its whole
-// namespace.
+// addSyntheticWorkloadTargets creates a dummy workload for each policy without
+// targetRefs, and passes it to the callback add. The workload has exactly the
+// labels that the policy selects. For a policy without a selector, the workload
+// has no labels and represents any pod in the namespace.
 func (f *pathFinder) addSyntheticWorkloadTargets(all bool, add func(istio.Object, istio.Workload)) {
 	for i := range f.manifests.Policies {
 		p := &f.manifests.Policies[i]

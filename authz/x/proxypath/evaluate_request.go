@@ -61,12 +61,12 @@ type ProxyRules struct {
 	JWTRules         []jwtsim.JWTRuleSettings
 }
 
-// A Result holds the authorization outcome of a request for each sequence of
-// proxies that the request may pass through.
+// An AuthzResultsByPath holds the authorization outcome of a request for each
+// sequence of proxies that the request may pass through.
 type AuthzResultsByPath struct {
 	*PossiblePaths
-	// ProxyResults holds the result of each proxy on each of the plan's paths,
-	// indexed by path and then by proxy.
+	// ResultsByPathAndProxy holds the result of each proxy on each of the
+	// plan's paths, indexed by path and then by proxy.
 	ResultsByPathAndProxy [][]ProxyResult
 }
 
@@ -85,7 +85,7 @@ type ProxyResult struct {
 	Verdict      authz.Verdict
 }
 
-// A Decision is the overall outcome of a request.
+// An AuthzDecision is the overall outcome of a request.
 type AuthzDecision string
 
 // The possible decisions.
@@ -151,9 +151,9 @@ func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 	return out, nil
 }
 
-// Plan returns the sequences of proxies that a request may pass through between
-// the client and the destination that o describes. It is like [Find], but
-// caches its results for later calls.
+// PossibleProxyPaths returns the sequences of proxies that a request may pass
+// through between the client and the destination that o describes. It is like
+// [FindPossiblePaths], but caches its results for later calls.
 func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*PossiblePaths, error) {
 	client := o.ClientIdentity
 	o.ClientIdentity = ""
@@ -196,7 +196,7 @@ func (j *Evaluator) findPathsWithCache(key possiblePathsCacheKey, o ClientAndDes
 	return plan, nil
 }
 
-// RulesFor returns the compiled rules that p enforces.
+// CompiledRulesForProxy returns the compiled rules that p enforces.
 func (j *Evaluator) CompiledRulesForProxy(p *Proxy) (*ProxyRules, error) {
 	if r := j.rulesByProxy[p]; r != nil {
 		return r, nil
@@ -228,7 +228,7 @@ func (j *Evaluator) CompiledRulesForProxy(p *Proxy) (*ProxyRules, error) {
 	return out, nil
 }
 
-// compiledRulesCacheKey returns a key that is equal for proxies that enforce
+// authzConfigFingerprint returns a key that is equal for proxies that enforce
 // the same rules and can see the same request attributes.
 func (p *Proxy) authzConfigFingerprint() string {
 	t := &p.Target
@@ -240,9 +240,9 @@ func (p *Proxy) authzConfigFingerprint() string {
 	return key
 }
 
-// DecidingProxy returns the result of the proxy that determines a request's
-// outcome, given the results of all proxies that the request passes through. It
-// returns the first of these that exists:
+// ResultOfDecidingProxy returns the result of the proxy that determines a
+// request's outcome, given the results of all proxies that the request passes
+// through. It returns the first of these that exists:
 //
 //   - a proxy that denies or rejects the request
 //   - a proxy that delegates the request to an extension provider
@@ -281,11 +281,14 @@ func (s *ProxyResult) Decision() AuthzDecision {
 	return Allow
 }
 
-// Decision returns the overall decision for the request. If the decision
-// differs between the possible sequences of proxies, it returns
-// [DependsOnProxyPath]. The second result is the deciding proxy of the first
-// sequence that has any policy. It is nil if no proxy enforces anything or if
-// the decision is DependsOnProxyPath.
+// Decision returns the overall authorization decision for the request, and the
+// result of the proxy that made it.
+//
+// If the manifests leave open which proxies the request passes through, every
+// possible route was evaluated. If the routes disagree, Decision returns
+// [DependsOnProxyPath] and nil. If they agree, the proxy is chosen from the
+// first route that has any policy. The proxy is nil if nothing is enforced on
+// any route.
 func (a *AuthzResultsByPath) Decision() (AuthzDecision, *ProxyResult) {
 	out, by := AuthzDecision(""), (*ProxyResult)(nil)
 	for _, results := range a.ResultsByPathAndProxy {

@@ -10,21 +10,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A pathFinder holds the state of one call to [Find].
+// A pathFinder holds the state of one call to [FindPossiblePaths].
 type pathFinder struct {
 	ClientAndDestinationOptions
 	manifests  *manifest.Set
 	foundPaths *PossiblePaths
 	client     clientDataplaneConfig
-	// assumedWaypointNote is a pending note that the waypoint's name was
+	// guessedWaypointNameWarning is a pending note that the waypoint's name was
 	// guessed. It is added to the plan only if a later proxy checks the
 	// waypoint's identity.
 	guessedWaypointNameWarning string
 }
 
-// Find returns the paths that a request can take from the client to the
-// destination that o describes. If the destination is ambiguous or unknown, the
-// error lists the options or suggests a similar name.
+// FindPossiblePaths returns the paths that a request can take from the client
+// to the destination that o describes. If the destination is ambiguous or
+// unknown, the error lists the options or suggests a similar name.
 func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*PossiblePaths, error) {
 	f := &pathFinder{ClientAndDestinationOptions: o, manifests: set, foundPaths: &PossiblePaths{DestinationPort: o.Port}}
 	var err error
@@ -62,8 +62,9 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 	return f.foundPaths, nil
 }
 
-// firstProxyKind returns the kind of the plan's first proxy, such as
-// "waypoint", for use in a message.
+// firstProxyTypeName returns the kind of the first proxy that the request
+// passes through, such as "waypoint", for use in a message. If there is no
+// proxy, it returns the generic word "proxy".
 func (p *PossiblePaths) firstProxyTypeName() string {
 	for _, w := range p.Paths {
 		if len(w.Proxies) > 0 {
@@ -77,8 +78,9 @@ func (f *pathFinder) addNote(format string, args ...any) {
 	f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, fmt.Sprintf(format, args...))
 }
 
-// newTarget returns a target for o with the mesh-wide settings needed to
-// compile a proxy's rules.
+// newTarget returns a description of the proxy for the destination o, as input
+// to the policy compiler. It fills in only the common settings: the Istio
+// version, the root namespace, the protocol and the trust domains.
 func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	t := manifest.Target{
 		Object: o, Target: istio.Target{
@@ -91,8 +93,9 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	return t
 }
 
-// addPath adds w, one sequence of proxies that the request may pass through, to
-// the result. It first sets the extension providers of those proxies.
+// addProxySequenceToResult appends w to f.plan.Paths, the possible routes of
+// the request through the mesh's proxies. It first configures each proxy in w
+// with the mesh's extension providers, which CUSTOM policies need.
 func (f *pathFinder) addProxySequenceToResult(w ProxySequence) {
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
@@ -133,9 +136,10 @@ func (f *pathFinder) findGatewayPaths() {
 	f.addProxySequenceToResult(ProxySequence{Proxies: []Proxy{p}})
 }
 
-// gatewayTarget returns the description of the Gateway o for which its policies
-// are compiled. Set selectorsApply for an ingress or egress gateway, because
-// policies with a selector also apply to its pods.
+// gatewayTarget returns a description of the Gateway o as input to the policy
+// compiler. If selectorsApply is true, the description includes the labels of
+// the gateway's pods, so that policies with a selector can match. Pass true for
+// an ingress or egress gateway, and false for a waypoint.
 func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest.Target {
 	t := f.newTarget(o)
 	t.Gateway = istio.Object{Namespace: o.Namespace, Name: o.Name}
@@ -269,10 +273,11 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 	return ""
 }
 
-// rewritingRoutes returns the VirtualService and HTTPRoute rules that may
-// rewrite a request before the next proxy sees it. The result has one list for
-// each proxy that applies such rules. That proxy is the client's sidecar or
-// gateway or, if behindWaypoint is true, the waypoint.
+// urlRewriteRoutesPerProxy returns the VirtualService and HTTPRoute rules that
+// may rewrite the request's host or path on its route to the destination. The
+// result has up to two lists, in the order in which they apply. The first has
+// the rules of the client, if it is a gateway. The second has the mesh rules,
+// which apply if the client has a sidecar or if behindWaypoint is true.
 func (f *pathFinder) urlRewriteRoutesPerProxy(behindWaypoint bool) [][]*manifest.URLRewriteRoute {
 	var ofGateway, ofMesh []*manifest.URLRewriteRoute
 	for _, r := range f.manifests.URLRewriteRoutesForService(f.foundPaths.Destination) {

@@ -8,10 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// An EnforcementLoss describes a policy that is enforced for an object in one
-// state of the mesh but by no proxy in the next state.
+// A NoLongerEnforcedPolicy reports that a change to the mesh, such as removing
+// a waypoint, would leave a policy unenforced. Before the change, some proxy
+// enforces Policy for requests to Target. After the change, no proxy does.
 type NoLongerEnforcedPolicy struct {
-	// Policy identifies the AuthorizationPolicy or RequestAuthentication.
+	// PolicyRef identifies the AuthorizationPolicy or RequestAuthentication.
 	PolicyRef istio.Object
 	// Target is the Service or ServiceEntry whose requests the policy no longer
 	// applies to. It is the zero value if the policy is no longer enforced for
@@ -29,10 +30,10 @@ func (l NoLongerEnforcedPolicy) String() string {
 	return text
 }
 
-// LostEnforcement compares two states of a mesh and returns the policies that a
-// change of labels, Gateways or policies leaves unenforced. Both sets must
-// contain all resources that the change affects. A policy that was not enforced
-// before is not reported.
+// FindPoliciesNoLongerEnforced compares two states of a mesh and returns the
+// policies that a change of labels, Gateways or policies leaves unenforced.
+// Both sets must contain all resources that the change affects. A policy that
+// was not enforced before is not reported.
 func FindPoliciesNoLongerEnforced(before, after *manifest.Set) ([]NoLongerEnforcedPolicy, error) {
 	var out []NoLongerEnforcedPolicy
 	reported := map[istio.Object]bool{}

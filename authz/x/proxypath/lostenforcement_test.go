@@ -55,8 +55,9 @@ metadata: {name: pods, namespace: shop}
 spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {namespaces: [shop]}}]}]}
 `
 
-// TestLostEnforcement verifies that a change of labels or Gateways reports the
-// policies that stop being enforced, but not those that were never enforced.
+// TestReportsPoliciesThatChangeLeavesUnenforced verifies that a change of
+// labels or Gateways reports the policies that stop being enforced, but not
+// those that were never enforced.
 func TestReportsPoliciesThatChangeLeavesUnenforced(t *testing.T) {
 	read := func(namespace, cart, traffic string, without ...string) *manifest.Set {
 		t.Helper()

@@ -1,7 +1,7 @@
 // Package proxypath determines which proxies a request passes through between
 // its client and a service, and which policies each of them enforces.
 //
-//	plan, err := proxypath.Find(set, proxypath.Options{
+//	plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{
 //		TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"},
 //		Client: "cluster.local/ns/web/sa/front",
 //	})
@@ -35,7 +35,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Options describes the client and the destination of a request.
+// ClientAndDestinationOptions describes the client and the destination of a
+// request.
 type ClientAndDestinationOptions struct {
 	// TargetOptions selects the destination. Here its TargetName field may also
 	// name a workload, as Deployment/<namespace>/<name> or
@@ -44,8 +45,8 @@ type ClientAndDestinationOptions struct {
 	// Port is the port that the client dials. If it is 0 and the Service has
 	// exactly one port, that port is used.
 	Port uint16
-	// Client is the client's identity, with or without the spiffe:// prefix. It
-	// is empty for a client that is only known to be in the mesh.
+	// ClientIdentity is the client's identity, with or without the spiffe://
+	// prefix. It is empty for a client that is only known to be in the mesh.
 	ClientIdentity string
 	// DefaultPodMode is the data plane mode of pods for which the input does
 	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
@@ -57,13 +58,14 @@ type ClientAndDestinationOptions struct {
 	SkipTargetNameCheck bool
 }
 
-// A Plan lists the sequences of proxies that a request may pass through to
-// reach its destination.
+// A PossiblePaths lists the sequences of proxies that a request may pass
+// through to reach its destination.
 type PossiblePaths struct {
 	// Destination is the object that the client calls: a Service, ServiceEntry,
 	// Gateway or Workload.
 	Destination istio.Object
-	// Port is Options.Port or, if that is 0, the Service's only port.
+	// DestinationPort is Options.Port or, if that is 0, the Service's only
+	// port.
 	DestinationPort uint16
 	// TCP is true if the port is not an HTTP port or if the options specified
 	// TCP.
@@ -71,8 +73,9 @@ type PossiblePaths struct {
 	// Paths has one element, unless the input leaves something unspecified or
 	// the destination's pods differ.
 	Paths []ProxySequence
-	// PathVariesByPod is true if the input leaves nothing unspecified, so that
-	// the path of a request depends only on which pod receives it.
+	// DependsOnlyOnReceivingPod is true if the input leaves nothing
+	// unspecified, so that the path of a request depends only on which pod
+	// receives it.
 	DependsOnlyOnReceivingPod bool
 	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
 	MayRequireMTLS bool
@@ -81,8 +84,8 @@ type PossiblePaths struct {
 	AssumptionNotes []string
 }
 
-// A Path is the sequence of proxies that evaluate a request. It has no proxies
-// if no policy is enforced.
+// A ProxySequence is the sequence of proxies that evaluate a request. It has no
+// proxies if no policy is enforced.
 type ProxySequence struct {
 	// ConditionDescription describes when a request takes this path, such as
 	// "the pods have sidecars". It is empty if the path is certain.
@@ -110,16 +113,16 @@ type Proxy struct {
 	// RejectionReason explains why the proxy closes the connection before it
 	// evaluates any policy. It is empty if the proxy accepts the connection.
 	RejectionReason string
-	// RewriteRoutes holds the routes that rewrite the path and host before the
-	// proxy sees the request. It has one list for each preceding proxy, in
-	// order.
+	// URLRewritesByEarlierProxies holds the routes that rewrite the path and
+	// host before the proxy sees the request. It has one list for each
+	// preceding proxy, in order.
 	URLRewritesByEarlierProxies [][]*manifest.URLRewriteRoute
 }
 
-// RequestAsSeenByProxy returns the client's request q as the proxy p sees it.
-// Earlier proxies may have changed the request. For example, a route may have
-// rewritten the path, and behind a waypoint the client identity is that of the
-// waypoint.
+// RequestAfterEarlierProxies returns the client's request q as the proxy p sees
+// it. Earlier proxies may have changed the request. For example, a route may
+// have rewritten the path, and behind a waypoint the client identity is that of
+// the waypoint.
 func (p *Proxy) RequestAfterEarlierProxies(q query.Query) query.Query {
 	q.IsTCPConnection = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port

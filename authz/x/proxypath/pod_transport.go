@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A podTransport describes how a connection arrives at a pod: with mutual TLS
-// or in plaintext, and through the pod's sidecar or bypassing it.
+// An inboundConnectionMode describes how a connection arrives at a pod: with
+// mutual TLS or in plaintext, and through the pod's sidecar or bypassing it.
 type inboundConnectionMode struct {
 	// conditionDescription describes when this transport is used. It is empty
 	// if this is the only possible transport.
@@ -19,7 +19,8 @@ type inboundConnectionMode struct {
 	bypassesSidecar bool
 	// plaintext is true if the connection has no client identity.
 	plaintext bool
-	// rejectionReason explains why the proxy closes the connection, if it does.
+	// reasonProxyClosesConnection explains why the proxy closes the connection,
+	// if it does.
 	reasonProxyClosesConnection string
 }
 
@@ -28,18 +29,19 @@ const (
 	mtlsModeConditionPrefix    = "the mTLS mode is "
 )
 
-// IsPortCondition reports whether a [Path] with the given ConditionDescription
-// depends on a per-port setting: the mutual TLS mode, or whether the sidecar
-// intercepts the port.
+// PathDependsOnPerPortSetting reports whether condition mentions a setting that
+// can vary by port: the mutual TLS mode, or whether the sidecar intercepts the
+// port. Pass the ConditionDescription field of a [Path], which is the text that
+// explains when a request follows that path.
 func PathDependsOnPerPortSetting(condition string) bool {
 	return strings.Contains(condition, sidecarBypassConditionText) ||
 		strings.Contains(condition, mtlsModeConditionPrefix)
 }
 
-// possibleTransports returns the ways in which a connection may arrive at the
-// sidecar or ztunnel p: with mutual TLS, in plaintext, or bypassing the
-// sidecar. They depend on PeerAuthentications and on the ports that sidecars
-// intercept.
+// possibleInboundConnectionModes returns the ways in which a connection may
+// arrive at the sidecar or ztunnel p: with mutual TLS, in plaintext, or
+// bypassing the sidecar. They depend on PeerAuthentications and on the ports
+// that sidecars intercept.
 func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectionMode {
 	w := p.Target.Workload
 	if w == nil || p.Enforcer == istio.ByGateway {
@@ -88,8 +90,8 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 	return all
 }
 
-// sendsPlaintext reports whether the client connects to a pod without mutual
-// TLS.
+// clientConnectsWithoutMTLS reports whether the client connects to a pod
+// without mutual TLS.
 func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 	if f.client.outsideMesh {
 		return true

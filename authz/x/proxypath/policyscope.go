@@ -7,19 +7,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// placeholderName represents an arbitrary namespace or Gateway that is not in
-// the input.
+// anyNamespaceOrGatewayName represents an arbitrary namespace or Gateway that
+// is not in the input.
 const anyNamespaceOrGatewayName = "*"
 
-// TargetsPolicyAlwaysAppliesTo returns destinations to which a policy certainly
-// applies, regardless of the rest of the mesh. The policy, which may be a
-// RequestAuthentication, is given by its namespace and spec.
+// GuaranteedDestinationsOfPolicy returns representative proxies that a policy
+// applies to, whatever else the mesh contains. Use the result to compare the
+// scope of policies: a second policy that applies to all returned proxies
+// applies wherever the first one does.
 //
-// For a policy with targetRefs, the destinations are the referenced objects,
-// each with the waypoint that the manifests assign to it. Otherwise the
-// destination is a pod with exactly the labels of the selector. If another
-// policy applies to all of these destinations, it applies wherever this policy
-// does.
+// The arguments namespace and spec describe an AuthorizationPolicy or a
+// RequestAuthentication. If it has targetRefs, the result has each referenced
+// object, together with that object's waypoint. Otherwise the result is one pod
+// with exactly the labels in the selector.
 func GuaranteedDestinationsOfPolicy(
 	set *manifest.Set, namespace string, spec manifest.PolicyAttachmentSpec,
 ) []manifest.Target {
@@ -56,10 +56,13 @@ func GuaranteedDestinationsOfPolicy(
 	return out
 }
 
-// targetsSelectorAlwaysMatches implements [TargetsPolicyAlwaysAppliesTo] for a
-// spec without targetRefs. The target is a pod in ambient mode, or a pod with a
-// sidecar if ztunnel would not enforce the policy. Sidecars enforce every
-// policy that ztunnel does.
+// guaranteedDestinationsOfSelector returns one dummy pod that has exactly the
+// labels in the policy's selector. It implements
+// [GuaranteedDestinationsOfPolicy] for a policy without targetRefs.
+//
+// The pod is in ambient mode if ztunnel would enforce the policy, and has a
+// sidecar otherwise. One pod is enough, because sidecars enforce every policy
+// that ztunnel does.
 func (f *pathFinder) guaranteedDestinationsOfSelector(namespace string, spec manifest.PolicyAttachmentSpec) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
 	if namespace == f.manifests.RootNamespace() {
@@ -73,9 +76,10 @@ func (f *pathFinder) guaranteedDestinationsOfSelector(namespace string, spec man
 	return []manifest.Target{t}
 }
 
-// PoliciesMayOverlap reports whether two resources, each an AuthorizationPolicy
-// or a RequestAuthentication, may apply to the same request. If the input is
-// inconclusive, it returns true.
+// PoliciesMayOverlap reports whether two policies may apply to the same
+// request. Each is an AuthorizationPolicy or a RequestAuthentication, given by
+// its namespace and spec. If the manifests in set are not sufficient to rule
+// out an overlap, PoliciesMayOverlap returns true.
 func PoliciesMayOverlap(
 	set *manifest.Set, namespace string, spec manifest.PolicyAttachmentSpec, otherNamespace string,
 	other manifest.PolicyAttachmentSpec,
@@ -95,8 +99,9 @@ func PoliciesMayOverlap(
 		!labelsConflict(spec.GetSelector().GetMatchLabels(), other.GetSelector().GetMatchLabels())
 }
 
-// mayUseGateway reports whether t is a Service with an unknown waypoint and
-// refs includes a Gateway that could be that waypoint.
+// serviceMayUseReferencedWaypoint reports whether a policy with the targetRefs
+// refs might apply to the Service t through its waypoint. It returns true if
+// refs names any Gateway and the manifests do not show which waypoint t uses.
 func serviceMayUseReferencedWaypoint(set *manifest.Set, t *manifest.Target, refs []istio.Object) bool {
 	if len(t.Objects) == 0 || t.Gateway.Name != "" {
 		return false

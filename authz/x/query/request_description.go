@@ -26,8 +26,8 @@ import (
 // A Query describes one HTTP request or, if TCP is set, one connection. A field
 // with the zero value means that the attribute is absent.
 type Query struct {
-	// TCP is true for a non-HTTP connection. The fields from Method to Claims
-	// are then ignored.
+	// IsTCPConnection is true for a non-HTTP connection. The fields from Method
+	// to Claims are then ignored.
 	IsTCPConnection bool
 
 	// ClientIdentity is the client's identity, with or without the spiffe://

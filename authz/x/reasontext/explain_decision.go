@@ -51,16 +51,16 @@ func Explain(w authz.Why) string {
 		explainedRuleName(p), describeMismatch(p.Reasons))
 }
 
-// neverMatches reports whether a rule can never match any request, given the
-// reasons why it did not match. Such a rule is a negation of Envoy's "any"
-// matcher, which is then the only reason.
+// neverMatches reports whether reasons explain a rule that no request can ever
+// match. In Envoy RBAC, such a rule is written as "not any". Its explanation
+// consists of a single reason with the attribute "any".
 func neverMatches(reasons []authz.Reason) bool {
 	return len(reasons) == 1 && reasons[0].Attribute == "any"
 }
 
-// RuleName returns the name of the rule s as users write it, such as "shop/read
-// rules[0]". If s is zero because istiod did not generate the rule, it returns
-// name unchanged.
+// PolicyRuleDisplayName returns the name of the rule s as users write it, such
+// as "shop/read rules[0]". If s is zero because istiod did not generate the
+// rule, it returns name unchanged.
 func PolicyRuleDisplayName(name string, s authz.Source) string {
 	if s.IsZero() {
 		return name

@@ -71,11 +71,12 @@ var (
 
 const spiffePrefix = "spiffe://"
 
-// FormatExpectedValue converts the value that a rule expects for a request
-// attribute from matcher notation to AuthorizationPolicy notation. For example,
-// prefix "/api" becomes "/api*". The arguments are the attribute's name and the
-// expected value, which is one pattern or several joined by "or", "and" and
-// "not".
+// FormatExpectedValue rewrites the description of a matcher in the syntax of an
+// AuthorizationPolicy. For example, `prefix "/api"` becomes `"/api*"`.
+//
+// The argument text is the description. It may combine several patterns with
+// "or", "and" and "not". The argument name is the request attribute that the
+// matcher tests.
 func FormatExpectedValue(name, text string) string {
 	// A claim may be a string or a list of strings. Both are described in the
 	// same way.
@@ -98,8 +99,9 @@ func FormatExpectedValue(name, text string) string {
 	return dedupeOperands(dedupeOperands(text, " or "), " and ")
 }
 
-// dedupeOperands removes repeated operands from text, a list separated by
-// joiner. The expected value of a claim appears twice, once as a string and
+// dedupeOperands splits text at the separator joiner, removes duplicate items
+// and joins the rest again. For example, "a or a or b" becomes "a or b".
+// Duplicates occur because a JWT claim is matched twice, once as a string and
 // once as a list element.
 func dedupeOperands(text, joiner string) string {
 	var out []string
@@ -141,9 +143,11 @@ func formatPathTemplate(text string) string {
 	return strings.Join(parts, "/")
 }
 
-// formatIdentityPattern describes a matcher that istiod generated for
-// principals, namespaces, serviceAccounts or trustDomains in terms of the
-// original field.
+// formatIdentityPattern converts a matcher on the client's SPIFFE ID to a
+// readable description, such as `trust domain "example.org"`. It reverses
+// istiod's translation of the policy fields principals, namespaces,
+// serviceAccounts and trustDomains. The argument kind is the type of matcher,
+// such as "prefix" or "regex", and value is its pattern.
 func formatIdentityPattern(kind, value string) string {
 	unescape := func(s string) string { return strings.ReplaceAll(strings.ReplaceAll(s, ".*", "*"), `\`, "") }
 	if kind != "regex" {
@@ -198,7 +202,7 @@ func FormatActualValue(name, text string) string {
 	return text
 }
 
-// UnknownValue is shown for an attribute that every request has but whose value
-// was not provided. An ALLOW rule does not match such a value, and a DENY rule
-// does.
+// UnknownAttributeValueText is shown for an attribute that every request has
+// but whose value was not provided. An ALLOW rule does not match such a value,
+// and a DENY rule does.
 const UnknownAttributeValueText = "unknown"

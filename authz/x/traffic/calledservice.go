@@ -9,15 +9,16 @@ import (
 // have fewer Services.
 const maxTrackedServices = 100_000
 
-// setOriginallyCalledService sets e.ServiceHost to the Service that the client
-// called. A waypoint's log names the Service that the request was routed to.
-// That is a different Service if an HTTPRoute selects another backend, and none
-// at all if the route responds directly.
+// setServiceHostBeforeRouting sets e.ServiceHost to the Service that the client
+// originally called. A waypoint logs the backend Service instead. That can be a
+// different Service if an HTTPRoute selects another backend, or empty if the
+// route responds directly.
 //
-// The address that the client dialed belongs to exactly one Service. The
-// LogReader learns this mapping from requests whose host names the Service that
-// they were routed to. Until it has seen such a request, it uses the host if
-// that is a Service name.
+// The original Service is identified by the destination IP address, which
+// belongs to exactly one Service. The LogReader learns each Service's address
+// from earlier entries whose Host header matches the logged backend. For an
+// address that it has not learned yet, it uses the Host header if that is a
+// Service name.
 func (r *LogReader) setServiceHostBeforeRouting(e *LogEntry) {
 	known := r.servicesByIP[e.DestinationIP]
 	switch {

@@ -64,7 +64,7 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 	return nil
 }
 
-// cloneForTrialParse returns a LogReader with the same settings for trial
+// cloneWithSeparateStats returns a LogReader with the same settings for trial
 // parsing. Using it does not affect r's statistics.
 func (r *LogReader) cloneWithSeparateStats() *LogReader {
 	names := *r.jsonFieldMapper
@@ -118,8 +118,10 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 	}
 }
 
-// readLogLineFromCSVCells looks for a whole log line in the cells of the CSV
-// row, longest cell first, and calls onEntry for the line's entries.
+// readLogLineFromCSVCells handles a CSV row that has a complete access log line
+// in one of its cells. It tries to parse the cells, longest first, and stops at
+// the first one that succeeds. It calls onEntry for each request logged in that
+// cell and returns their number.
 func (r *LogReader) readLogLineFromCSVCells(row []string, depth int, onEntry func(*LogEntry)) int {
 	for _, i := range sortCSVColumnsByValueLength(row) {
 		if strings.ContainsAny(row[i], " {/") {
@@ -194,7 +196,7 @@ func setNestedValue(object map[string]any, path []string, value string) {
 	object[path[0]] = value
 }
 
-// columnIndexesLongestFirst returns the indexes of row, ordered from the
+// sortCSVColumnsByValueLength returns the indexes of row, ordered from the
 // longest string to the shortest.
 func sortCSVColumnsByValueLength(row []string) []int {
 	out := make([]int, len(row))

@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// service returns the Service or ServiceEntry o from the input, or nil if it is
-// missing.
+// findServiceInManifests returns the Service or ServiceEntry o from the input,
+// or nil if it is missing.
 func (s *PolicyGenerator) findServiceInManifests(o istio.Object) *istio.Service {
 	if s.Mesh == nil {
 		return nil
@@ -17,9 +17,10 @@ func (s *PolicyGenerator) findServiceInManifests(o istio.Object) *istio.Service 
 	return s.Mesh.Service(o)
 }
 
-// enforcementPoint decides whether a generated rule for the logged request e
-// must be enforced at the waypoint of the Service o or at its pods. It also
-// returns the port that the enforcing proxy sees, or zero if that is unknown.
+// enforcementPoint decides where a generated policy must allow the logged
+// request e to the Service o: at the Service's waypoint or at its pods. It also
+// returns the destination port as the enforcing proxy sees it, or 0 if that
+// port is unknown.
 func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (generatedPolicyTarget, uint16) {
 	svc := s.findServiceInManifests(o)
 	// Sidecars and gateways bypass waypoints.
@@ -56,8 +57,9 @@ func (s *PolicyGenerator) usesZtunnel(to generatedPolicyTarget) bool {
 	return to.targetsPodsNotWaypoint && s.findServiceInManifests(to.Object) != nil && s.Mesh.NamespaceDataplaneMode(to.Namespace) == istio.Ambient
 }
 
-// hasSeveralPorts reports whether the given destination has more than one port,
-// so that its HTTP rules must specify ports to be exact.
+// hasSeveralPorts reports whether the destination has more than one port,
+// according to its Service definition or the logs. If so, a generated HTTP rule
+// must name its port, or it would also allow requests to the other ports.
 func (s *PolicyGenerator) hasSeveralPorts(to generatedPolicyTarget) bool {
 	if svc := s.findServiceInManifests(to.Object); svc != nil && len(svc.Ports) > 1 {
 		return true
@@ -84,9 +86,10 @@ func formatPorts(ports []uint16) (names []string) {
 	return names
 }
 
-// policiesFor generates the AuthorizationPolicies that allow the observed
-// traffic to the Service o, at its waypoint and at its pods. The map holds the
-// request counts for all destinations.
+// policiesFor generates the AuthorizationPolicies that allow the logged traffic
+// to the Service o. There may be one policy for the Service's waypoint and one
+// for its pods. The argument all holds the count of each distinct logged
+// request, grouped by destination.
 func (s *PolicyGenerator) policiesFor(
 	o istio.Object, all map[generatedPolicyTarget]map[observedRequestKey]int,
 ) (out []GeneratedPolicy) {

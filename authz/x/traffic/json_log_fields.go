@@ -56,7 +56,8 @@ var (
 	}
 )
 
-// fieldsByFlagName maps the names that the --field flag accepts to log fields.
+// logFieldsByCLIName maps the names that the --field flag accepts to log
+// fields.
 var logFieldsByCLIName = map[string]logField{
 	"method": fieldMethod, "path": fieldPath, "host": fieldHost, "identity": fieldIdentity, "address": fieldRemoteAddr,
 	"destination": fieldLocalAddr, "cluster": fieldCluster, "status": fieldStatus,
@@ -73,8 +74,8 @@ type jsonKeyMapping struct {
 type jsonFieldMapper struct {
 	fieldsByName       map[string]jsonKeyMapping // by normalized key
 	fieldNameByJSONKey map[string]string         // key in the log to field name, for display
-	// longestValueInLastObject is the longest string value in the most recently
-	// parsed object.
+	// longestStringInLastJSONObject is the longest string value in the most
+	// recently parsed object.
 	longestStringInLastJSONObject string
 }
 
@@ -115,9 +116,13 @@ type jsonFieldCandidate struct {
 	enclosingJSONKeyPath string // keys of the enclosing objects
 }
 
-// parseObject parses a JSON object into e and reports whether the object is a
-// log entry. If it is not, text is a string value that may hold a log line for
-// the caller to parse, or "" if there is none.
+// parseObject fills in e from a JSON object whose keys are access log fields,
+// and reports whether that succeeded.
+//
+// Some objects only wrap a log line, as in the output of a log collector. For
+// such an object, ok is false and text is the string that probably holds the
+// line, which the caller should parse. The text is "" if there is no such
+// string.
 func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bool, text string) {
 	all := map[logField]jsonFieldCandidate{}
 	n.longestStringInLastJSONObject = ""

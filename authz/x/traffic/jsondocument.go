@@ -7,11 +7,12 @@ import (
 	"io"
 )
 
-// isJSONDocument reports whether a log file is a JSON document, as opposed to
-// JSON Lines with one value per line. It inspects only the first bytes of the
-// file, which are passed as the argument. A document is recognized by a first
-// line that ends in an opening bracket, as jq and editors write it, or by being
-// one very long line, as log services return it.
+// isJSONDocument reports whether a log file is a single JSON document rather
+// than JSON Lines. The argument start holds the first bytes of the file.
+//
+// Two layouts are recognized. In indented JSON, as written by jq and editors,
+// the first line ends with "{" or "[". In compact JSON, as returned by log
+// services, the file is one very long line.
 func isJSONDocument(start []byte) bool {
 	start = bytes.TrimLeft(start, " \t\r\n")
 	if len(start) == 0 || start[0] != '[' && start[0] != '{' {

@@ -10,10 +10,10 @@
 // by kubectl logs --timestamps and --prefix.
 //
 // A log contains only some of the attributes that policies use.
-// [LogEntry.LoggedAttributes] lists them, and the other attributes are never
-// guessed. [Replayer] reports a request as allowed or denied only if that is
-// the decision for any value of the missing attributes. Otherwise the decision
-// is [Unknown].
+// [LogEntry.AttributesPresentInLog] lists them, and the other attributes are
+// never guessed. [Replayer] reports a request as allowed or denied only if that
+// is the decision for any value of the missing attributes. Otherwise the
+// decision is [Unknown].
 //
 // Logs contain client-controlled strings, so these are quoted whenever they are
 // printed.
@@ -32,8 +32,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// An AttributeSet is a bit set of request attributes that policies can match
-// on.
+// A RequestAttributeMask is a bit set of request attributes that policies can
+// match on.
 type RequestAttributeMask uint16
 
 // The request attributes that a log may contain.
@@ -51,8 +51,8 @@ const (
 	attributeNeverLogged // tokens, other headers and metadata
 )
 
-// fieldDisplayNames holds the user-facing name of each AttributeSet bit, in bit
-// order.
+// fieldDisplayNames holds the user-facing name of each RequestAttributeMask
+// bit, in bit order.
 var fieldDisplayNames = []string{
 	"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address",
 	"SNI", "user agent", "tokens or other headers",
@@ -71,8 +71,8 @@ func (f RequestAttributeMask) String() string {
 // A LogEntry is one logged request or, if TCP is set, one logged connection.
 type LogEntry struct {
 	query.Query
-	// LoggedAttributes is the set of attributes that the log contains. The
-	// other fields of Query are meaningless.
+	// AttributesPresentInLog is the set of attributes that the log contains.
+	// The other fields of Query are meaningless.
 	AttributesPresentInLog RequestAttributeMask
 	// ServiceHost is the host name of the destination, taken from the cluster
 	// or route name. It is empty if the log does not identify the destination.
@@ -94,7 +94,7 @@ type LogEntry struct {
 	// route, which may have sent the request to a different Service than the
 	// one that was called.
 	loggedAtWaypoint bool
-	// loggedByDestinationProxy is true if the entry was logged by the
+	// isFromDestinationSidecarOrZtunnel is true if the entry was logged by the
 	// destination's sidecar or ztunnel.
 	isFromDestinationSidecarOrZtunnel bool
 	// loggedByClientProxy is true if the entry was logged by the client's
@@ -226,9 +226,9 @@ func (e *LogEntry) parseClusterName(name string) {
 	}
 }
 
-// deriveAndValidate completes the log entry e after all fields of its line have
-// been parsed. It sets the request attributes that depend on several fields,
-// and reports whether e is a valid entry.
+// fillDerivedFieldsAndValidate completes the log entry e after all fields of
+// its line have been parsed. It sets the request attributes that depend on
+// several fields, and reports whether e is a valid entry.
 func (e *LogEntry) fillDerivedFieldsAndValidate() (ok bool) {
 	if e.malformed {
 		return false

@@ -68,7 +68,7 @@ type ReadStats struct {
 	// JSONFieldNames describes which keys of a JSON log were used for which
 	// fields, such as `host is "authority"`.
 	JSONFieldNames []string
-	// ObservationWindows describe the periods covered by the output of
+	// ObservedTimeRanges describe the periods covered by the output of
 	// "waypoint authz observe".
 	ObservedTimeRanges []ObservationWindow
 }
@@ -281,9 +281,11 @@ func (e *LogEntry) isValidUTF8() bool {
 var proxyLogPattern = regexp.MustCompile(
 	`(\t|\\t|\dZ +)(debug|info|warn|warning|error|critical|fatal)(\t|\\t| )|(^|")\[[0-9-]+[ T][0-9:.]+\]\[\d+\]\[[a-z]+\]|\blevel=[A-Z]+ msg=`)
 
-// jsonLevelPattern matches a proxy's application log line in JSON format.
-// Collectors also add a level to access logs, so a line that matches
-// httpRequestLinePattern is not treated as an application log line.
+// jsonLogLevelFieldPattern and httpRequestLinePattern distinguish a proxy's own
+// JSON log messages from its access log. The first matches a "level" key, and
+// the second matches text such as "GET / HTTP/1". A line is a proxy message if
+// it matches only the first. The second check is needed because log collectors
+// also add a level to access log lines.
 var jsonLogLevelFieldPattern, httpRequestLinePattern = regexp.MustCompile(`"level": ?"[A-Za-z]+"`),
 	regexp.MustCompile(`[A-Z] /\S* HTTP/\d`)
 

@@ -36,11 +36,13 @@ func findObjectStart(text string) int {
 	}
 }
 
-// readJSONValue calls onEntry for every log entry in the JSON value v and
-// returns their number. An object can be an entry, contain a log line, or
-// contain lists of either. Log services return such lists: the events of `aws
-// logs filter-log-events`, Elasticsearch hits, Splunk results, and Loki values,
-// in which each line follows its timestamp.
+// readJSONValue finds the access log entries in the decoded JSON value v, calls
+// onEntry for each, and returns their number.
+//
+// An object may be an entry itself, wrap a text log line, or contain lists of
+// either kind. Such lists occur in the output of log services: `aws logs
+// filter-log-events`, Elasticsearch, Splunk and Loki. In Loki's lists, each
+// line is preceded by its timestamp.
 func (r *LogReader) readJSONValue(v any, depth int, onEntry func(*LogEntry)) (n int) {
 	if depth > maxNestingDepth {
 		return 0
@@ -114,9 +116,10 @@ func (r *LogReader) readNestedObject(v map[string]any, depth int, onEntry func(*
 	return 0
 }
 
-// readNestedLists calls onEntry for the log entries in all lists within v, at
-// any depth. Objects outside of lists are not treated as entries, because they
-// describe the log service's response.
+// readNestedLists searches the JSON value v for arrays at any depth, and calls
+// onEntry for the access log entries in them. It returns the number of entries.
+// Objects that are not inside an array are never treated as entries, because
+// they hold metadata of the log service's response.
 func (r *LogReader) readNestedLists(v any, depth int, onEntry func(*LogEntry)) (n int) {
 	if depth > maxNestingDepth {
 		return 0

@@ -27,7 +27,7 @@ type ObservationWindow struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// A Period is a span of time.
+// A TimeRange is a span of time.
 type TimeRange struct {
 	Start time.Time `json:"start"`
 	End   time.Time `json:"end"`
@@ -37,8 +37,8 @@ func (p TimeRange) String() string {
 	return p.Start.UTC().Format(time.RFC3339) + " to " + p.End.UTC().Format(time.RFC3339)
 }
 
-// The values of [ClientDestinationPair.Reporter], which are those of Istio's
-// reporter label.
+// The values of [ClientDestinationPair.IstioReporterLabel], which are those of
+// Istio's reporter label.
 const (
 	ReporterWaypoint    = "waypoint"
 	ReporterDestination = "destination" // ztunnel or a sidecar
@@ -99,9 +99,10 @@ type jsonLineTypeFields struct {
 	RecordKind     string `json:"kind"`
 }
 
-// WriteCalls writes the output of "waypoint authz observe" as JSON Lines: the
-// observed time period and the calls between clients and destinations in it.
-// Each line names the format, so files can be concatenated and filtered.
+// WriteObservedCallsAsJSONLines writes the output of "waypoint authz observe"
+// as JSON Lines: the observed time period and the calls between clients and
+// destinations in it. Each line names the format, so files can be concatenated
+// and filtered.
 func WriteObservedCallsAsJSONLines(w io.Writer, window ObservationWindow, calls []ObservedCall) error {
 	out := json.NewEncoder(w)
 	err := out.Encode(struct {
@@ -122,9 +123,10 @@ func isObservedCallsLine(v map[string]any) bool {
 	return strings.HasPrefix(format, "gowaypoint.calls/")
 }
 
-// readObservedCallsLine reads one line of the output of "waypoint authz
-// observe" and passes its log entry, if any, to onEntry. It returns 1 if the
-// line is valid and 0 otherwise.
+// readObservedCallsLine processes v, one decoded JSON line from the output of
+// "waypoint authz observe". If the line describes a call between services, it
+// is converted to a LogEntry and passed to onEntry. The result is the number of
+// valid lines read, 1 or 0.
 func (r *LogReader) readObservedCallsLine(v map[string]any, onEntry func(*LogEntry)) int {
 	if v["format"] != ObservedCallsFormatID {
 		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.currentFileName, r.lineNumber,

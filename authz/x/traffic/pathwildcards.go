@@ -34,11 +34,13 @@ func replaceIDsWithWildcards(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// replaceIDsWithWildcardsStrictly replaces the segments of path that look like
-// identifiers with wildcards, for use in a generated policy. A wildcard there
-// allows any other value, so the function is more cautious than
-// replaceIDsWithWildcards. It keeps page names, and it keeps a path with only
-// one segment, because /{*} would allow every top-level page of the server.
+// wildcardObviousIDsInPath replaces the path segments that look like IDs with
+// wildcards, so that /orders/123 becomes /orders/{*}. The result is used in
+// generated policies, where a wildcard allows any value.
+//
+// The function is therefore more cautious than replaceIDsWithWildcards. It does
+// not replace file names such as 123.php. It also leaves single-segment paths
+// unchanged, because /{*} would allow every top-level path.
 func wildcardObviousIDsInPath(path string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
@@ -55,9 +57,10 @@ func isSingleSegment(segments []string) bool {
 	return len(segments) == 2 || len(segments) == 3 && segments[2] == ""
 }
 
-// scriptAndConfigFileExtensions lists the file extensions of scripts,
-// configuration files and backups. Each such file is a distinct page, and
-// scanners request hundreds of them.
+// scriptAndConfigFileExtensions is a space-separated list of the file
+// extensions of scripts, configuration files and backups. A path segment with
+// such an extension is treated as a specific file name, not as an ID that a
+// wildcard may replace. Vulnerability scanners request hundreds of such files.
 const scriptAndConfigFileExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm " +
 	"bak old orig " +
 	"swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "

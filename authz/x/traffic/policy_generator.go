@@ -37,8 +37,8 @@ type PolicyGenerator struct {
 	portsByDestination map[generatedPolicyTarget]map[string][]uint16
 }
 
-// A policyDestination identifies what one generated policy protects: either a
-// Service, for which the waypoint enforces the policy, or the Service's pods.
+// A generatedPolicyTarget identifies what one generated policy protects: either
+// a Service, for which the waypoint enforces the policy, or the Service's pods.
 type generatedPolicyTarget struct {
 	istio.Object
 	targetsPodsNotWaypoint bool
@@ -177,9 +177,10 @@ const (
 	firstSegmentWildcardThresholdFactor = 5 // multiplies the threshold
 )
 
-// wildcardHighCardinalitySegments replaces a path segment with a wildcard if it
-// has more than threshold distinct values among paths that are otherwise
-// identical. It returns the merged request counts.
+// wildcardHighCardinalitySegments merges logged paths that differ only in one
+// segment, if that segment has more than threshold distinct values. For
+// example, /users/ann, /users/bob and many more become /users/{*}. It returns
+// the request counts for the merged paths.
 func wildcardHighCardinalitySegments(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
 	for changed := true; changed; {
 		changed = false
@@ -251,8 +252,8 @@ type GeneratedPolicy struct {
 	Rules        []GeneratedRule `json:"rules"`
 	// Name is the name of the AuthorizationPolicy.
 	Name string `json:"name"`
-	// SelectsPods is true if the policy selects the Service's pods instead of
-	// being enforced at its waypoint.
+	// UsesWorkloadSelector is true if the policy selects the Service's pods
+	// instead of being enforced at its waypoint.
 	UsesWorkloadSelector bool `json:"pods,omitempty"`
 	// Selector holds the labels of the Service's pods, if the mesh is known.
 	Selector map[string]string `json:"selector,omitempty"`
@@ -263,9 +264,9 @@ type GeneratedPolicy struct {
 	// policy for the pods admits. The policy's other rules are for clients that
 	// bypass the waypoint.
 	WaypointIdentity string `json:"waypoint,omitempty"`
-	// PodsUnprotected is true if the policy is enforced at a waypoint and no
-	// policy was generated for the pods, because the Service is not in the
-	// input.
+	// LacksPolicyForDirectPodAccess is true if the policy is enforced at a
+	// waypoint and no policy was generated for the pods, because the Service is
+	// not in the input.
 	LacksPolicyForDirectPodAccess bool `json:"podsOpen,omitempty"`
 	// OmittedRareRequests lists the infrequent requests that the rules do not
 	// allow, and AllowedRareRequests lists those that they do.
@@ -283,7 +284,7 @@ type GeneratedRule struct {
 	RequestCount int                   `json:"requests"`
 }
 
-// An Operation is a set of methods on a set of paths or, for non-HTTP
+// A PolicyRuleOperation is a set of methods on a set of paths or, for non-HTTP
 // connections, a set of ports.
 type PolicyRuleOperation struct {
 	Methods              []string `json:"methods,omitempty"`
@@ -322,9 +323,10 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	return out
 }
 
-// maxRareRequestsPerClient is the maximum number of distinct, rarely seen
-// requests that a generated policy allows for one client. A batch job has a few
-// such requests, whereas a vulnerability scanner has hundreds.
+// maxRareRequestsPerClient limits how many different, rarely logged requests
+// from one client a generated policy will allow. The limit separates legitimate
+// rare calls from probing. A batch job sends a few different requests, whereas
+// a vulnerability scanner sends hundreds.
 const maxRareRequestsPerClient = 20
 
 func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observedRequestKey]int) GeneratedPolicy {
@@ -415,8 +417,9 @@ func compareRequestKeys(a, b observedRequestKey) int {
 	return cmp.Or(cmp.Compare(a.client, b.client), cmp.Compare(a.path, b.path), cmp.Compare(a.method, b.method))
 }
 
-// literalPathsByTemplate maps each wildcard path among the given requests to
-// the observed literal paths that it also matches.
+// literalPathsByTemplate finds the overlaps between wildcard paths and exact
+// paths in the logged requests. For example, if the requests include /users/{*}
+// and /users/admin, the result maps "/users/{*}" to ["/users/admin"].
 func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string {
 	found := map[string]bool{}
 	var wide pathTemplateTrie
@@ -434,13 +437,14 @@ func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string 
 	return out
 }
 
-// buildOperations converts the observed requests of one client to the "to"
-// operations of a policy rule. Paths that were requested with the same methods
-// share one operation.
+// buildOperations converts one client's logged requests to the "to" operations
+// of a policy rule. Paths that were requested with the same methods share one
+// operation.
 //
-// The second argument maps each wildcard path to the literal paths that it also
-// matches. Such a literal path is excluded from the operation unless the client
-// requested it with the operation's methods.
+// The argument literal maps each wildcard path to the exact paths that it
+// overlaps, such as /users/{*} to /users/admin. Such an exact path is added to
+// the operation's notPaths, unless this client also requested it with the
+// operation's methods.
 func buildOperations(counts map[observedRequestKey]int, literal map[string][]string) []PolicyRuleOperation {
 	methods, count := map[string][]string{}, map[string]int{}
 	var out []PolicyRuleOperation

@@ -10,9 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// TestGeneratorSkipsPathsOverLimit verifies that a log with more distinct paths
-// than can be tracked is read in linear time. The excess paths must be counted
-// as skipped without collapsing the tracked paths again for each entry.
+// TestGeneratorSkipsPathsOverLimit feeds the policy generator a log with more
+// distinct paths than it can store. The extra paths must be counted as skipped,
+// and the log must be read in linear time. In particular, the generator must
+// not try to merge its stored paths into wildcards again for every extra entry.
 func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 	const pages = 230_000
 	var log strings.Builder

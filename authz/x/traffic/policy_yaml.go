@@ -139,9 +139,12 @@ metadata:
 	}
 }
 
-// annotationsYAML returns the policy's annotations as YAML. If a wildcard path
-// has exceptions, the annotations disable the path-bypass lint rule: the
-// exceptions can be bypassed, but removing them would allow more.
+// annotationsYAML returns the generated policy's metadata.annotations entries
+// as YAML.
+//
+// If the policy uses notPaths to narrow a wildcard path, one annotation
+// disables the lint rule path-bypass. That rule would warn that notPaths can be
+// bypassed, but removing notPaths would allow even more requests.
 func (p *GeneratedPolicy) annotationsYAML() string {
 	var text string
 	if p.DryRun {

@@ -100,8 +100,8 @@ func utf16Text(s string) string {
 	return string(b)
 }
 
-// TestClientCannotForgeFields verifies that a crafted user agent cannot
-// override the fields that follow it in the line.
+// TestCraftedUserAgentCannotForgeAccessLogFields verifies that a crafted user
+// agent cannot override the fields that follow it in the line.
 func TestCraftedUserAgentCannotForgeAccessLogFields(t *testing.T) {
 	forged := `x" "id" "other:80" "10.1.1.1:1" inbound-vip|80|http|other.shop.svc.cluster.local 10.0.0.1:1 10.96.0.1:80 10.0.0.2:1 - default`
 	all, _ := readLog(t, traffic.LogReaderOptions{}, strings.Replace(istioLogLine, "curl/8", forged, 1))
@@ -322,8 +322,8 @@ func TestReroutedRequestKeepsCalledService(t *testing.T) {
 	}
 }
 
-// TestReadIndentedJSONLog verifies that multi-line JSON objects, as jq and
-// editors write them, are read both by themselves and in arrays.
+// TestReadsMultiLineJSONLogEntries verifies that multi-line JSON objects, as jq
+// and editors write them, are read both by themselves and in arrays.
 func TestReadsMultiLineJSONLogEntries(t *testing.T) {
 	one := "{\n  \"method\": \"GET\",\n  \"path\": \"/cart\"\n}"
 	for name, c := range map[string]struct {
@@ -347,9 +347,12 @@ func TestReadsMultiLineJSONLogEntries(t *testing.T) {
 	}
 }
 
-// TestReplayCustomPolicyOnUnloggedHeader verifies that a CUSTOM policy with a
-// condition on an unlogged header can be replayed. Such a rule cannot be
-// disabled with an identity condition, which CUSTOM policies do not support.
+// TestReplayCustomPolicyOnUnloggedHeader verifies that access logs can be
+// checked against a CUSTOM policy that tests a header missing from the logs.
+//
+// To simulate that such a rule does not match, the replay replaces it with a
+// rule that never matches. The usual replacement tests the client's identity,
+// which is invalid in a CUSTOM policy, so a different one is needed.
 func TestReplayCustomPolicyOnUnloggedHeader(t *testing.T) {
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(`
 apiVersion: security.istio.io/v1

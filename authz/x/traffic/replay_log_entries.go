@@ -48,31 +48,32 @@ type Replayer struct {
 	TargetOptions  manifest.TargetOptions
 	DefaultPodMode istio.Mode // used if the input does not specify one
 	PathOptions    pathnorm.Options
-	// AssumptionNotes describes the assumptions that were made during
+	// EvaluationAssumptions describes the assumptions that were made during
 	// evaluation.
 	EvaluationAssumptions []string
 
 	evaluatorCacheByLogFieldSet map[RequestAttributeMask]*worstAndBestCaseEvaluators
 }
 
-// A strictAndPermissiveEvaluators holds two policy evaluators for access log
-// entries that lack some request attributes. Where a policy tests a missing
-// attribute, the strict evaluator assumes the result that favors denying the
-// request, and the permissive evaluator the result that favors allowing it.
+// A worstAndBestCaseEvaluators evaluates logged requests for the worst and the
+// best case. This is necessary because a log may lack attributes that policies
+// test, such as a header. The strict evaluator assumes that each such test
+// leads toward denying the request. The permissive evaluator assumes that it
+// leads toward allowing the request.
 type worstAndBestCaseEvaluators struct {
 	strict, permissive *proxypath.Evaluator
 	// Unknown attributes the proxy's policies use.
 	neededAttributesMissingFromLog func(*proxypath.Proxy) RequestAttributeMask
 }
 
-// maxCachedProxies limits the number of proxies for which a Replayer caches
-// results from one log entry to the next. Logs may name more Services and
-// clients than fit in memory.
+// maxCachedProxies is the maximum number of proxies in a Replayer's cache,
+// which saves work across log entries. The limit is needed because a log can
+// mention more Services and clients than fit in memory.
 const maxCachedProxies = 10_000
 
-// IsForTarget reports whether the log entry e may be a request to the
-// destination selected by p.TargetOptions. It returns false if the log shows
-// that another Service was called.
+// EntryMayBeForSelectedService reports whether the log entry e may be a request
+// to the destination selected by p.TargetOptions. It returns false if the log
+// shows that another Service was called.
 func (p *Replayer) EntryMayBeForSelectedService(e *LogEntry) bool {
 	if p.TargetOptions.TargetName == "" || e.ServiceHost == "" {
 		return true
@@ -88,13 +89,13 @@ func (p *Replayer) EntryMayBeForSelectedService(e *LogEntry) bool {
 	return true
 }
 
-// Decide evaluates one log entry. It returns an error if the policies are
-// invalid or if the entry's destination is unknown.
+// Decide returns the decision that the policies would make for the logged
+// request e. It returns an error if the policies are invalid or the request's
+// destination is unknown.
 //
-// The entry is evaluated twice: once with the attributes that the log lacks
-// assumed to favor the request, and once with them assumed to count against it.
-// If both evaluations agree, that is the decision. Otherwise the decision is
-// [Unknown].
+// A policy may test an attribute that the log does not contain, such as a
+// header. Decide therefore evaluates both the best case and the worst case for
+// the missing attributes. If the two disagree, the decision is [Unknown].
 func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	if e.ResolveIdentity(p.Manifests) {
 		p.addNote(ClientIdentifiedByIPWarning)
@@ -158,9 +159,10 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	return out, nil
 }
 
-// requestAsSentByClient returns the request e as its client sent it. This
-// undoes two distortions: sidecars and ztunnel log the pod's port instead of
-// the Service's, and ztunnel logs every request as a TCP connection.
+// requestAsSentByClient reconstructs the client's original request from the log
+// entry e. It corrects two differences. Sidecars and ztunnel log the pod's
+// port, which is mapped back to the Service port. ztunnel also logs all traffic
+// as TCP, even if it is HTTP.
 func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query {
 	q := e.Query
 	q.IsTCPConnection = q.IsTCPConnection && !e.protocolUnknown
@@ -182,10 +184,10 @@ func (p *Replayer) addNote(text string) {
 	}
 }
 
-// evaluatorsFor returns two policy evaluators for log entries that contain only
-// the request attributes in loggedFields. Where a policy tests a missing
-// attribute, one evaluator assumes the result that favors denying the request,
-// and the other the result that favors allowing it.
+// evaluatorsForLogFields returns two policy evaluators for log entries that
+// contain only the request attributes in loggedFields. Where a policy tests a
+// missing attribute, one evaluator assumes the result that favors denying the
+// request, and the other the result that favors allowing it.
 func (p *Replayer) evaluatorsForLogFields(loggedFields RequestAttributeMask) *worstAndBestCaseEvaluators {
 	if j := p.evaluatorCacheByLogFieldSet[loggedFields]; j != nil {
 		return j
@@ -218,10 +220,11 @@ func (p *Replayer) evaluatorsForLogFields(loggedFields RequestAttributeMask) *wo
 	return j
 }
 
-// attributesKnownAtProxy returns the request attributes for which replaying a
-// log entry at the proxy p needs no assumptions. They are the attributes in
-// loggedFields, plus those that p cannot see anyway, such as HTTP attributes at
-// a ztunnel. The port is included only if p.Port is set.
+// attributesLoggedOrInvisibleToProxy returns the request attributes that do not
+// have to be guessed when a log entry is evaluated at the proxy p. These are
+// the attributes in loggedFields, and those that p cannot see and that
+// therefore do not matter, such as the path at a ztunnel. The port counts as
+// known only if p.Port is set.
 func attributesLoggedOrInvisibleToProxy(p *proxypath.Proxy, loggedFields RequestAttributeMask) RequestAttributeMask {
 	if p.Port != 0 {
 		loggedFields |= Port
@@ -247,10 +250,12 @@ func attributesLoggedOrInvisibleToProxy(p *proxypath.Proxy, loggedFields Request
 	return loggedFields
 }
 
-// combineResults merges two evaluations of a logged request, each with one
-// result per proxy that the request passes through. strictResult assumes that
-// unlogged attributes work against the request, and permissiveResult assumes
-// that they work in its favor. The decision is Unknown if they disagree.
+// mergeIntoSingleDecision derives one decision from the worst-case and
+// best-case evaluations of a logged request. In strictResult, attributes
+// missing from the log were assumed to lead toward denial. In permissiveResult,
+// they were assumed to lead toward allowing the request. Each slice has one
+// element per proxy on the request's route. If the two evaluations disagree,
+// the decision is Unknown.
 func (j *worstAndBestCaseEvaluators) mergeIntoSingleDecision(
 	strictResult, permissiveResult []proxypath.ProxyResult,
 ) ReplayResult {

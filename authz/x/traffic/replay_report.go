@@ -12,8 +12,8 @@ import (
 // A ReplayReport summarizes the decisions that policies would make for the
 // requests in a log.
 type ReplayReport struct {
-	// AllowedCount, DeniedCount and UnknownCount count the requests with each
-	// decision.
+	// AllowedCount, DeniedCount and UndecidableRequestCount count the requests
+	// with each decision.
 	AllowedCount            int `json:"allowed"`
 	DeniedCount             int `json:"denied"`
 	UndecidableRequestCount int `json:"unknown"`
@@ -26,15 +26,15 @@ type ReplayReport struct {
 	// "" counts requests to which no policy applies, or that are allowed only
 	// because no DENY policy matches.
 	AllowedCountByRule map[string]int `json:"allowedBy"`
-	// UngroupedCount counts the requests that are not in Groups because the
-	// limit of 1,000 groups was reached.
+	// RequestsBeyondGroupLimit counts the requests that are not in Groups
+	// because the limit of 1,000 groups was reached.
 	RequestsBeyondGroupLimit int `json:"more,omitempty"`
 
 	groupsByKey map[requestGroupKey]*SimilarRequestGroup
 }
 
-// A RequestGroup is a set of similar requests from one client that all have the
-// same decision.
+// A SimilarRequestGroup is a set of similar requests from one client that all
+// have the same decision.
 type SimilarRequestGroup struct {
 	requestGroupKey
 	Count int `json:"count"`
@@ -46,8 +46,8 @@ type SimilarRequestGroup struct {
 	// Example describes the first request in the group, as formatted by
 	// [query.Query.String].
 	Example string `json:"example"`
-	// FromMetrics is true if the requests were derived from metrics, which have
-	// no method or path.
+	// IsDerivedFromMetrics is true if the requests were derived from metrics,
+	// which have no method or path.
 	IsDerivedFromMetrics bool `json:"summary,omitempty"`
 }
 
@@ -66,7 +66,7 @@ type requestGroupKey struct {
 	// Path is the request path, with numbers and other identifiers replaced by
 	// {*}.
 	Path string `json:"path,omitempty"`
-	// DecidedBy is the deciding rule. It is empty if no rule matches.
+	// DecidingPolicyRule is the deciding rule. It is empty if no rule matches.
 	DecidingPolicyRule string `json:"by,omitempty"`
 }
 

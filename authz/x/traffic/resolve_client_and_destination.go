@@ -21,9 +21,11 @@ func (e *LogEntry) ResolveIdentity(set *manifest.Set) bool {
 	return principal != ""
 }
 
-// Destination returns the Service or ServiceEntry that was called. A call to a
-// pod's own address belongs to the first Service that selects the pod. If set
-// is nil, only the host names of Services are recognized.
+// Destination returns the Service or ServiceEntry that the logged request was
+// sent to, and reports whether one was found. For a request sent directly to a
+// pod's IP address, it returns the first Service in set that selects the pod.
+// If set is nil, Destination can only derive a Service from the logged host
+// name.
 func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
 	o, isService := e.ServiceObject()
 	if set == nil || isService && set.Service(o) != nil {
@@ -44,9 +46,10 @@ func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
 	return o, isService
 }
 
-// Target returns the object whose policies apply to e. This is normally the
-// result of [LogEntry.Destination], but it is the workload if the metrics show
-// that the call did not pass through its Service's waypoint.
+// Target returns the Kubernetes object whose policies apply to the logged
+// request e. That is normally the Service from [LogEntry.Destination]. If e is
+// based on metrics that show that the request bypassed the Service's waypoint,
+// Target returns the destination workload instead.
 func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 	o, ok := e.Destination(set)
 	if e.destinationWorkload.Name == "" {
@@ -67,7 +70,7 @@ func (e *LogEntry) HasClientIdentity(principal string) bool {
 // effectiveRequestCount returns the number of requests that e represents.
 func (e *LogEntry) effectiveRequestCount() int { return max(e.RequestCount, 1) }
 
-// IdentityByAddressNote is the warning to show if [LogEntry.ResolveIdentity]
-// supplied an identity.
+// ClientIdentifiedByIPWarning is the warning to show if
+// [LogEntry.ResolveIdentity] supplied an identity.
 const ClientIdentifiedByIPWarning = "clients were identified by the IP addresses of Pods in the input; a reused address " +
 	"can result in the wrong identity"

@@ -47,7 +47,7 @@ type TextLogFormat struct {
 	separatorLiterals []string // before each field, and after the last
 	fields            []logField
 	fieldMaxLengths   []int // Envoy's truncation length; 0 for none
-	// clientControlledFieldIndex is the index of the field that holds a
+	// untrustedHeaderFieldIndex is the index of the field that holds a
 	// client-controlled header and so can contain anything, including quotes.
 	// It is -1 if there is no such field.
 	untrustedHeaderFieldIndex int
@@ -193,11 +193,14 @@ func (f *TextLogFormat) setField(e *LogEntry, i int, value string) {
 	e.setField(field, value)
 }
 
-// parseBySeparators parses an access log line into e by splitting it at the
-// literal text between the fields of the format. One field may hold a
-// client-controlled header, so the line is parsed from both ends toward that
-// field. A header value that contains quotes therefore cannot forge the fields
-// after it.
+// parseBySeparators parses a text access log line into e and reports whether it
+// succeeded. It splits the line at the fixed strings that the log format has
+// between its fields.
+//
+// A field that logs a client's header could itself contain such a separator,
+// for example a quote. The fields before that field are therefore parsed from
+// the start of the line, and the fields after it from the end. As a result, the
+// client cannot forge the later fields.
 func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
 	rest, ok := strings.CutPrefix(line, f.separatorLiterals[0])
 	if !ok {

@@ -10,14 +10,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// rewritePoliciesForUnloggedAttributes rewrites policies for requests of which
-// only the attributes in knownFields are known. Each condition on another
-// attribute is assumed to match if unknownMatches returns true for the policy's
-// action, and not to match otherwise. The function also returns the unknown
-// attributes that the policies refer to.
+// rewritePoliciesForUnloggedAttributes returns copies of policies that can be
+// evaluated with only the request attributes in knownFields. It also returns
+// the other attributes that the original policies test.
 //
-// Rules keep their indexes, so that decisions name the rule in the original
-// file.
+// A condition on such a missing attribute is replaced with a fixed result. The
+// callback unknownMatches receives the policy's action, and returns true if the
+// condition should count as matching.
+//
+// Every rule keeps its index, so that a decision still refers to the right rule
+// in the original file.
 func rewritePoliciesForUnloggedAttributes(
 	policies []istio.Policy, knownFields RequestAttributeMask, unknownMatches func(policyAction) bool,
 ) (out []istio.Policy, missing RequestAttributeMask) {
@@ -42,10 +44,11 @@ func rewritePoliciesForUnloggedAttributes(
 	return out, missing
 }
 
-// unloggedMatchesWhenPermissive reports whether a condition on an attribute
-// that the log lacks should be assumed to match, if the goal is to favor
-// allowing the request. That is true only in an ALLOW policy.
-// unloggedMatchesWhenStrict returns the opposite.
+// bestCaseAssumesConditionMatches returns the best-case result for a policy
+// condition on an attribute that the log lacks. The best case is the one that
+// favors allowing the request. The result is true (a match) for the action
+// ALLOW, and false for all other actions. worstCaseAssumesConditionMatches
+// returns the opposite.
 func bestCaseAssumesConditionMatches(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
@@ -54,9 +57,10 @@ func worstCaseAssumesConditionMatches(a policyAction) bool {
 	return !bestCaseAssumesConditionMatches(a)
 }
 
-// neverMatchingRule returns a rule that matches no request at any proxy, for a
-// policy with the given action. CUSTOM policies need a different rule because
-// they cannot match on identities.
+// neverMatchingRule returns an AuthorizationPolicy rule that matches no request
+// at any proxy and that is valid for the given action. Normally the rule tests
+// for an impossible client identity. CUSTOM policies cannot test identities, so
+// their rule requires an impossible host, path and port instead.
 func neverMatchingRule(of policyAction) *securityv1beta1.Rule {
 	if of == securityv1beta1.AuthorizationPolicy_CUSTOM {
 		return &securityv1beta1.Rule{
@@ -84,9 +88,9 @@ type missingLogFieldRuleSimplifier struct {
 	resolvesUnknownsTowardDeny               bool
 }
 
-// shouldDropCondition reports whether a policy condition on the attribute f
-// must be removed because the log does not contain f. It also adds a missing
-// attribute to a.unloggedAttributesUsed.
+// shouldDropConditionOnAttribute reports whether a policy condition on the
+// request attribute f must be removed, because the log does not contain f. As a
+// side effect, it records f in a.unloggedAttributesUsed if the log lacks it.
 func (a *missingLogFieldRuleSimplifier) shouldDropConditionOnAttribute(f RequestAttributeMask) bool {
 	if a.loggedAttributes&f != 0 {
 		return false
@@ -98,9 +102,11 @@ func (a *missingLogFieldRuleSimplifier) shouldDropConditionOnAttribute(f Request
 	return !a.resolvesUnknownsTowardDeny || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
-// simplifyRule removes from the policy rule r the conditions on request
-// attributes that the log does not contain. It returns false if such conditions
-// are assumed not to match and the rule therefore cannot match.
+// dropConditionsOnMissingFields modifies the policy rule r so that it tests
+// only attributes that the log contains. Conditions on other attributes are
+// removed. If a.assumeUnloggedConditionsMatch is false, those conditions count
+// as failed. dropConditionsOnMissingFields returns false if, as a result, the
+// rule can no longer match.
 func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
@@ -139,9 +145,12 @@ func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securit
 	return !dropped || a.treatMissingFieldsAsMatching
 }
 
-// clearUnloggedAttributeLists empties the fields of a rule's "from" or "to"
-// entry that test request attributes missing from the log. It returns false if
-// such fields are assumed not to match and the entry therefore cannot match.
+// clearRuleFieldsMissingFromLog sets to nil each list in all that tests an
+// attribute missing from the log. The lists are the fields of one "from" or
+// "to" entry of a rule, such as hosts and paths.
+//
+// It returns false if the entry can no longer match. That happens if a list was
+// cleared and a.assumeUnloggedConditionsMatch is false.
 func (a *missingLogFieldRuleSimplifier) clearRuleFieldsMissingFromLog(all []policyRuleFieldRef) bool {
 	ok := true
 	for _, l := range all {

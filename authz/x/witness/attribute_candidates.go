@@ -66,8 +66,8 @@ func candidateValues(
 	return dedupeCandidates(out)
 }
 
-// constraintValues returns all values of the given constraints, with the
-// positive values first.
+// collectValuesAndNotValues returns all values of the given constraints, with
+// the positive values first.
 func collectValuesAndNotValues(constraints []dnf.AttributeConstraint) []string {
 	var out []string
 	for _, t := range constraints {
@@ -79,10 +79,11 @@ func collectValuesAndNotValues(constraints []dnf.AttributeConstraint) []string {
 	return out
 }
 
-// matchingAndNearMissValues returns strings that match the patterns in
-// constraints, followed by strings that narrowly miss those patterns. If
-// extraVariants is non-nil, it supplies further variants that are specific to
-// the attribute.
+// matchingAndNearMissValues returns test values for one request attribute. The
+// first values match the patterns in constraints, and the remaining values
+// differ from them only slightly, to test the patterns' boundaries. The
+// optional callback extraVariants returns more variants of a value, such as
+// other spellings of a path.
 func matchingAndNearMissValues(constraints []dnf.AttributeConstraint, extraVariants func(string) []string) []attributeTestValue {
 	all := collectValuesAndNotValues(constraints)
 	var plain, edges []string
@@ -106,9 +107,10 @@ func matchingAndNearMissValues(constraints []dnf.AttributeConstraint, extraVaria
 	return stringCandidates(append(plain, edges...)...)
 }
 
-// maxPrefixesAndSuffixes limits how many prefix patterns (a*) and how many
-// suffix patterns (*b) of the policies are combined into test values that match
-// both.
+// maxPrefixSuffixPatternsToCombine limits the test values that are built to
+// match two policy patterns at the same time. For example, "a*" and "*b" yield
+// the value "ab". At most this many prefix patterns are paired with at most
+// this many suffix patterns.
 const maxPrefixSuffixPatternsToCombine = 20
 
 // literalPrefixesAndSuffixes returns the literal parts of the prefix patterns
@@ -173,8 +175,9 @@ func hostVariants(h string) []string {
 	return []string{h + ":80", h + ":8080", h + ".", "www." + h}
 }
 
-// pathVariants returns paths that some servers treat as equivalent to p or as
-// being below p.
+// equivalentAndChildURLPaths returns variations of the URL path p for testing
+// whether a policy can be bypassed. Some servers treat them as p itself or as a
+// path under p. For /a, examples are /a/, //a, /x/../a and /a;v=1.
 func equivalentAndChildURLPaths(p string) []string {
 	if !strings.HasPrefix(p, "/") {
 		return []string{"/" + p}

@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A candidateValue is a value that the test request generator tries for one
-// request attribute, such as a path. Most attributes use only stringValue.
+// An attributeTestValue is a value that the test request generator tries for
+// one request attribute, such as a path. Most attributes use only stringValue.
 // Tokens, claims and metadata can use the other fields.
 type attributeTestValue struct {
 	stringValue     string
@@ -21,7 +21,7 @@ type attributeTestValue struct {
 	dedupeKey       string // equality key; set by dedupeCandidates
 }
 
-// A tokenIdentity is the issuer and subject of a JWT.
+// A jwtIssuerAndSubject is the issuer and subject of a JWT.
 type jwtIssuerAndSubject struct{ issuer, subject string }
 
 func stringCandidates(list ...string) []attributeTestValue {
@@ -106,9 +106,9 @@ func (v attributeTestValue) claimOrMetadataValue() any {
 	return v.stringValue
 }
 
-// withNestedValue returns a copy of the nested maps m in which the key path is
-// set to v, or is removed if absent is true. It returns nil if the result is
-// empty.
+// copyMapWithValueAtPath returns a copy of the nested maps m in which the key
+// path is set to v, or is removed if absent is true. It returns nil if the
+// result is empty.
 func copyMapWithValueAtPath(m map[string]any, path []string, v any, absent bool) map[string]any {
 	out := map[string]any{}
 	for k, old := range m {

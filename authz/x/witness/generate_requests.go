@@ -7,13 +7,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// maxAllowRulesCombinedPerRule limits the search for test requests that match
-// both a DENY rule and an ALLOW rule. Such requests are needed because a DENY
-// rule has a visible effect only on requests that are otherwise allowed. For
-// each rule that is not an ALLOW rule, the generator tries this many ALLOW
-// rules and then varies the resulting requests. The remaining pairs of rules
-// are tried later, without variations. Each combination of "from" and "to"
-// entries counts as one rule.
+// maxAllowRulesTriedPerNonAllowRule is the number of ALLOW rules that the
+// request generator pairs thoroughly with each DENY or other non-ALLOW rule.
+//
+// A DENY rule only changes the decision for requests that an ALLOW rule also
+// matches, so test requests must match both rules. For the first pairs, up to
+// this limit, the generator also creates variations of each request. The
+// remaining pairs are tried later, without variations. Each combination of
+// "from" and "to" entries counts as one rule.
 const maxAllowRulesTriedPerNonAllowRule = 8
 
 // maxRuleEvaluations limits how often the request generator evaluates a
@@ -21,9 +22,9 @@ const maxAllowRulesTriedPerNonAllowRule = 8
 // thousands of rules.
 const maxRuleEvaluations = 1_500_000
 
-// evaluationCostPerRulePair is how much of the generator's work budget,
-// maxRuleEvaluations, is spent on building one test request that matches two
-// rules at the same time.
+// budgetCostOfOverlappingTwoRules is the estimated number of rule evaluations
+// needed to build a test request that matches two given rules. Each attempt is
+// charged this amount against the generator's limit, maxRuleEvaluations.
 const budgetCostOfOverlappingTwoRules = 10
 
 // generateQueries generates the test requests that exercise the policies and
@@ -83,8 +84,8 @@ func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledPoli
 	return q, true
 }
 
-// valuesMatchingAllRules returns the test values of the request attribute d
-// that all of the given policy rules accept. It returns nil if there are no
+// testValuesAcceptedByAllRules returns the test values of the request attribute
+// d that all of the given policy rules accept. It returns nil if there are no
 // such values or if no rule tests d.
 func (s *requestGenerator) testValuesAcceptedByAllRules(
 	d dnf.RequestAttribute, alternatives []*compiledPolicyRule,
@@ -110,14 +111,14 @@ func (s *requestGenerator) testValuesAcceptedByAllRules(
 	return out
 }
 
-// baseRequestsForRule returns test requests that match the policy rule p, as
-// starting points that the generator later varies one attribute at a time. The
-// last result is always the argument base.
+// baseRequestsForRule returns a few test requests that match the policy rule p.
+// The generator later creates variations of them. The argument base is a
+// request that is already known to match p, and is always the last result.
 //
-// The other results are chosen so that p affects their decision, if such
-// requests can be found. For an ALLOW rule, one request matches no other rule,
-// and one matches only ALLOW rules. For other actions, there are requests that
-// an ALLOW rule matches as well.
+// The other results are requests whose decision depends on p, if any can be
+// found. If p is an ALLOW rule, one request matches no other rule, and one
+// matches only ALLOW rules. For other actions, one request matches no other
+// non-ALLOW rule, and the rest match both p and an ALLOW rule.
 func (s *requestGenerator) baseRequestsForRule(p *compiledPolicyRule, base query.Query) []query.Query {
 	var out []query.Query
 	add := func(q query.Query, ok bool) {
@@ -152,10 +153,12 @@ func (p *compiledPolicyRule) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// mutateToAvoidRules modifies the test request q so that it still matches the
-// rules in mustMatch, but matches no other rule for which shouldAvoid returns
-// true. Each modification can make another rule match, so the function returns
-// false if it has not succeeded after a few rounds.
+// mutateToAvoidRules returns a variant of the test request q that matches the
+// rules in mustMatch but avoids other rules. The callback shouldAvoid selects
+// the rules that must not match.
+//
+// A change that avoids one rule can make another rule match, so the function
+// repeats for up to three rounds. It returns false if it does not succeed.
 func (s *requestGenerator) mutateToAvoidRules(
 	q query.Query, mustMatch []*compiledPolicyRule, shouldAvoid func(*compiledPolicyRule) bool,
 ) (query.Query, bool) {
@@ -178,9 +181,9 @@ func (s *requestGenerator) mutateToAvoidRules(
 	return q, false
 }
 
-// countRuleEvaluation records that the generator is evaluating one more request
-// against a rule. It returns false if the limit maxRuleEvaluations has been
-// reached.
+// consumeRuleEvaluationBudget records that the generator is evaluating one more
+// request against a rule. It returns false if the limit maxRuleEvaluations has
+// been reached.
 func (s *requestGenerator) consumeRuleEvaluationBudget() bool {
 	if s.ruleEvaluationCount >= maxRuleEvaluations {
 		s.result.Coverage.SearchLimitReached = true
@@ -190,9 +193,10 @@ func (s *requestGenerator) consumeRuleEvaluationBudget() bool {
 	return true
 }
 
-// mutateToAvoidMatch changes one attribute of the test request q so that q no
-// longer matches the policy rule o, but still matches the rules in mustMatch.
-// It does nothing if no single change achieves that.
+// mutateToAvoidMatch tries to make the test request q stop matching the rule o
+// by changing one attribute, such as the path. The request must still match
+// every rule in mustMatch. If no single change achieves both, q is left
+// unchanged.
 func (s *requestGenerator) mutateToAvoidMatch(
 	q *query.Query, o *compiledPolicyRule, mustMatch []*compiledPolicyRule,
 ) {
@@ -231,9 +235,10 @@ func containsRuleAlternative(p *compiledPolicyRule, list []*compiledPolicyRule) 
 	return false
 }
 
-// addNearMissRequests generates test requests that almost match the policy rule
-// p. For each list of values in the rule, such as paths or notPaths, it adds
-// copies of baseQueries that violate only that list.
+// addNearMissRequests adds test requests that fail the policy rule p in exactly
+// one field. For example, a request may have the right client and method but
+// the wrong path. For each field of the rule, it copies the matching requests
+// in baseQueries and changes them to violate only that field.
 func (s *requestGenerator) addNearMissRequests(p *compiledPolicyRule, baseQueries []query.Query) {
 	if len(baseQueries) == 0 {
 		return
@@ -260,9 +265,10 @@ func (s *requestGenerator) valueMatchesAllClausesExcept(x *ruleAttributeMatcher,
 	return true
 }
 
-// addQueryVariations generates test requests by varying one attribute. For each
-// of queries and each of values, it adds a copy of the query to the result in
-// which the attribute d has that value.
+// addRequestsVaryingOneAttribute adds modified copies of queries to the
+// generated test requests. In each copy, the request attribute d, such as the
+// path, is set to one of values. Every combination of a query and a value is
+// added.
 func (s *requestGenerator) addRequestsVaryingOneAttribute(queries []query.Query, d dnf.RequestAttribute, values []attributeTestValue) {
 	for _, q := range queries {
 		for _, v := range values {
@@ -275,7 +281,7 @@ func (s *requestGenerator) addRequestsVaryingOneAttribute(queries []query.Query,
 	}
 }
 
-// addOverlappingRuleRequests generates one test request for every two policy
+// addRequestsMatchingTwoRules generates one test request for every two policy
 // rules that can match the same request. The generated request matches both
 // rules.
 func (s *requestGenerator) addRequestsMatchingTwoRules() {
@@ -299,10 +305,12 @@ func (s *requestGenerator) addRequestsMatchingTwoRules() {
 	}
 }
 
-// addRequestsMixingRuleValues generates test requests that combine values from
-// different policy rules, such as the client of one rule with the path of
-// another. For each rule, it starts from the rule's first request in
-// baseQueries and substitutes the attribute values that appear in any rule.
+// mixValuesFromDifferentRules adds test requests that combine values from
+// different policy rules, such as one rule's client with another rule's path.
+//
+// baseQueries[i] holds requests that match rule i. The function copies the
+// first request of each rule, and replaces one attribute at a time with each
+// value that any rule uses for that attribute.
 func (s *requestGenerator) mixValuesFromDifferentRules(baseQueries [][]query.Query) {
 	for _, d := range s.attributesTestedByRules {
 		if len(s.result.Queries) >= s.options.MaxRequests {

@@ -79,9 +79,10 @@ rules:
   - {key: "experimental.envoy.filters.http.x[k]", values: ["[v]"]}
 `
 
-// TestEveryClauseKindIsCovered verifies that, for every kind of field, each
-// alternative gets a matching request and each clause gets a request that fails
-// only that clause.
+// TestEveryClauseKindIsCovered generates test requests for a policy that uses
+// every kind of AuthorizationPolicy field. Each combination of "from" and "to"
+// entries must get a request that matches it. Each field, such as paths or
+// notPaths, must get a request that violates only that field.
 func TestEveryClauseKindIsCovered(t *testing.T) {
 	p := parsePolicies(t, specWithAllFields)
 	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})
@@ -107,9 +108,10 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 	t.Log(c)
 }
 
-// TestUnmatchableRulesAreListed verifies that Coverage.UnmatchedAlternatives
-// lists contradictory alternatives, and those that use HTTP attributes on a TCP
-// port.
+// TestUnmatchableRulesAreListed verifies that the generator reports the rules
+// for which no matching request exists, in
+// PolicyRuleCoverage.RulesWithoutMatchingRequest. It covers a rule that
+// contradicts itself, and a rule that tests HTTP attributes on a TCP port.
 func TestUnmatchableRulesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)

@@ -45,15 +45,16 @@ const DefaultMaxRequests = 100_000
 
 // Options configures [Generate].
 type Options struct {
-	// Target determines how policies are compiled: it supplies the trust
-	// domains, and its TCP field selects connections instead of requests. Its
-	// objects are ignored, because all given policies are used.
+	// PolicyCompileSettings determines how policies are compiled: it supplies
+	// the trust domains, and its TCP field selects connections instead of
+	// requests. Its objects are ignored, because all given policies are used.
 	PolicyCompileSettings istio.Target
 	// PathOptions is the mesh's path normalization. The zero value is NONE.
 	PathOptions pathnorm.Options
-	// DefaultRequest provides the request attributes that no policy constrains,
-	// such as the host and port of the service. If it lacks a method or a path,
-	// or an identity that policies need, a value is generated.
+	// DefaultRequestAttributes provides the request attributes that no policy
+	// constrains, such as the host and port of the service. If it lacks a
+	// method or a path, or an identity that policies need, a value is
+	// generated.
 	DefaultRequestAttributes query.Query
 	// JWTIssuers lists the token issuers that the target's
 	// RequestAuthentications accept. A request with any other token is rejected
@@ -68,13 +69,15 @@ type Options struct {
 	MaxRequests int
 }
 
-// A Result holds the generated requests and their coverage of the policies.
+// A GeneratedRequests holds the generated requests and their coverage of the
+// policies.
 type GeneratedRequests struct {
 	Queries  []query.Query // no duplicates
 	Coverage PolicyRuleCoverage
 }
 
-// Coverage describes how much of the policies the generated requests exercise.
+// PolicyRuleCoverage describes how much of the policies the generated requests
+// exercise.
 type PolicyRuleCoverage struct {
 	RuleAlternativeCount int `json:"alternatives"`
 	// MatchedAlternativeCount is the number of alternatives for which a
@@ -85,7 +88,7 @@ type PolicyRuleCoverage struct {
 	// generated that fails only that clause.
 	ClauseCount                   int `json:"clauses"`
 	IndividuallyTestedClauseCount int `json:"isolated"`
-	// UnmatchedAlternatives lists the alternatives for which no matching
+	// RulesWithoutMatchingRequest lists the alternatives for which no matching
 	// request was found, because they are contradictory or use attributes that
 	// a TCP connection does not have.
 	RulesWithoutMatchingRequest []string `json:"unmatched,omitempty"`

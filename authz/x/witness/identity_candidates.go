@@ -14,10 +14,11 @@ func (i spiffeIdentity) String() string {
 	return i.trustDomain + "/ns/" + i.namespace + "/sa/" + i.serviceAccount
 }
 
-// maxValuesPerSPIFFEComponent limits how many trust domains, namespaces and
-// service accounts are combined into client identities for test requests.
-// Values beyond the limit are still covered, because each rule alternative is
-// also tried with its own values.
+// maxTestValuesPerSPIFFEIDSegment limits the client identities that are
+// generated for test requests. The generator combines at most this many trust
+// domains, namespaces and service accounts with one another. Other values still
+// get tested, because every rule is also tried with the identities that it
+// names.
 const maxTestValuesPerSPIFFEIDSegment = 6
 
 // identityCandidates returns the client identities to try: the principals in
@@ -88,8 +89,10 @@ func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain strin
 	return append(out, attributeTestValue{attributeAbsent: true}) // no identity
 }
 
-// constraintNamesAndValues returns each value of the given constraints together
-// with the name of its constraint, with the positive values first.
+// constraintNamesAndValues flattens the policy fields in constraints into pairs
+// of a field name and a value, such as ("namespaces", "shop"). The required
+// values of all fields are listed first, followed by the excluded values from
+// fields such as notNamespaces.
 func constraintNamesAndValues(constraints []dnf.AttributeConstraint) []struct{ name, value string } {
 	var out []struct{ name, value string }
 	for _, t := range constraints {
@@ -147,9 +150,10 @@ func parseIdentity(s string) (spiffeIdentity, bool) {
 	return spiffeIdentity{parts[0], parts[2], parts[4]}, true
 }
 
-// tokenCandidates returns the JWT issuer and subject pairs to try: those in the
-// given constraints, their combinations with each other and with unrelated
-// values, and the absence of a token.
+// tokenCandidates returns the JWTs to use in test requests, each given by its
+// issuer and subject. It includes the issuers and subjects that the policy
+// fields in constraints mention, mixed with each other and with unrelated
+// values. It also includes the case of no token.
 func tokenCandidates(constraints []dnf.AttributeConstraint, known []string) []attributeTestValue {
 	issuers, subjects := slices.Clone(known), []string(nil)
 	var out []attributeTestValue

@@ -18,7 +18,7 @@ type requestGenerator struct {
 	options             Options
 	expandedPolicyRules []*compiledPolicyRule
 	defaultQuery        query.Query
-	// constrainedAttributes lists the dimensions that any alternative
+	// attributesTestedByRules lists the dimensions that any alternative
 	// constrains. The map constraints holds all constraints on each of them.
 	attributesTestedByRules    []dnf.RequestAttribute
 	ruleConstraintsByAttribute map[dnf.RequestAttribute][]dnf.AttributeConstraint
@@ -29,23 +29,24 @@ type requestGenerator struct {
 	ruleEvaluationCount int // see maxRuleEvaluations
 }
 
-// maxAttemptsPerQuery limits the work that is spent on duplicate test requests.
-// The generator considers at most maxAttemptsPerQuery times Options.MaxRequests
-// requests, because combinations of many rules produce the same requests
-// repeatedly.
+// maxAttemptsPerGeneratedRequest stops the test request generator if it keeps
+// producing duplicates, which happens when many rules are combined. The
+// generator stops after maxAttemptsPerGeneratedRequest * Options.MaxRequests
+// attempts, even if it has found fewer than MaxRequests distinct requests.
 const maxAttemptsPerGeneratedRequest = 3
 
-// A compiledRuleAlternative is one combination of a policy rule's "from" and
-// "to" entries, together with the compiled matchers that test requests against
-// it.
+// A compiledPolicyRule is one combination of a policy rule's "from" and "to"
+// entries, together with the compiled matchers that test requests against it.
 type compiledPolicyRule struct {
 	dnf.ExpandedRule
 	wholeRuleMatcher            dnf.Matcher
 	matchersPerRequestAttribute []*ruleAttributeMatcher
 }
 
-// An attributeMatcher holds the compiled conditions that one policy rule places
-// on one request attribute, such as its paths and notPaths.
+// A ruleAttributeMatcher tests one request attribute against the fields of one
+// policy rule. For example, it tests the path against the rule's paths and
+// notPaths. It also holds candidate values of the attribute for generating test
+// requests.
 type ruleAttributeMatcher struct {
 	attribute                  dnf.RequestAttribute
 	matcher                    dnf.Matcher
@@ -53,7 +54,7 @@ type ruleAttributeMatcher struct {
 	candidateValues            []attributeTestValue // derived from the constraints' constants
 	matchingTestValues         []attributeTestValue // the candidates that match
 	nonNegatedValueCount       int                  // number of positive values
-	cachedMatchByTestValue     map[string]bool      // match results by candidateValue.dedupeKey
+	cachedMatchByTestValue     map[string]bool      // match results by attributeTestValue.dedupeKey
 }
 
 func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGenerator, error) {
@@ -117,8 +118,10 @@ func (s *requestGenerator) primaryTrustDomain() string {
 	return "cluster.local"
 }
 
-// setDefaults initializes s.defaultQuery from the options. It generates a value
-// for each constrained request attribute that needs one.
+// setDefaults builds s.defaultQuery, the template for all generated test
+// requests, from Options.DefaultRequestAttributes. An HTTP request defaults to
+// "GET /". If policies test the client identity, host, port or an IP address
+// and the options leave it unset, setDefaults fills in a dummy value.
 func (s *requestGenerator) setDefaults() {
 	q := s.options.DefaultRequestAttributes
 	q.IsTCPConnection = s.options.PolicyCompileSettings.TCP
@@ -229,8 +232,8 @@ func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v
 	return s.queryMatches(m, &q)
 }
 
-// acceptsCandidate reports whether the test value v satisfies x, the conditions
-// that one rule places on a request attribute. The result is cached.
+// ruleAcceptsTestValue reports whether the test value v satisfies x, the
+// conditions that one rule places on a request attribute. The result is cached.
 func (s *requestGenerator) ruleAcceptsTestValue(x *ruleAttributeMatcher, v attributeTestValue) bool {
 	ok, known := x.cachedMatchByTestValue[v.dedupeKey]
 	if !known {
@@ -245,8 +248,9 @@ func (s *requestGenerator) queryMatches(m dnf.Matcher, q *query.Query) bool {
 	return err == nil && m.Match(r)
 }
 
-// matcherForAttribute returns the conditions that the rule alternative p places
-// on the request attribute d, or nil if there are none.
+// matcherForRequestAttribute returns the matcher for the fields of the policy
+// rule p that test the request attribute d, such as paths and notPaths for the
+// path. It returns nil if the rule does not test d.
 func (p *compiledPolicyRule) matcherForRequestAttribute(d dnf.RequestAttribute) *ruleAttributeMatcher {
 	i := slices.IndexFunc(p.matchersPerRequestAttribute, func(x *ruleAttributeMatcher) bool { return x.attribute == d })
 	if i < 0 {
@@ -255,8 +259,8 @@ func (p *compiledPolicyRule) matcherForRequestAttribute(d dnf.RequestAttribute) 
 	return p.matchersPerRequestAttribute[i]
 }
 
-// addQuery adds q to the result, unless it is a duplicate or is not a valid
-// request. It returns false if the limit has been reached.
+// addRequestIfNewAndValid adds q to the result, unless it is a duplicate or is
+// not a valid request. It returns false if the limit has been reached.
 func (s *requestGenerator) addRequestIfNewAndValid(q query.Query) bool {
 	if s.attemptedQueryCount++; len(s.result.Queries) >= s.options.MaxRequests ||
 		s.attemptedQueryCount > maxAttemptsPerGeneratedRequest*s.options.MaxRequests {

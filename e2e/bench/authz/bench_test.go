@@ -50,8 +50,8 @@ func cachedEngine(b *testing.B, name string, n int) Decider {
 	return engineCache[key]
 }
 
-// cachedExactMatchRBAC returns ExactMatchRBAC(10_000), which it builds only
-// once.
+// buildLargeExactMatchRBACOnce returns ExactMatchRBAC(10_000), which it builds
+// only once.
 var buildLargeExactMatchRBACOnce = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
 
 // BenchmarkTarget measures the operations that [PerformanceTargets] sets limits

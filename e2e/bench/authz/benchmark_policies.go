@@ -13,13 +13,13 @@ import (
 // PolicyCounts lists the numbers of policies at which the engines are compared.
 var PolicyCounts = []int{1, 1_000, 10_000}
 
-// A Rule is a policy that all engines can express. It allows Principal to use
-// Method on paths that begin with PathPrefix.
+// An EngineNeutralAllowRule is a policy that all engines can express. It allows
+// Principal to use Method on paths that begin with PathPrefix.
 type EngineNeutralAllowRule struct{ Name, Method, PathPrefix, Principal string }
 
 // GenerateRules returns n policies. Engines that evaluate policies sequentially
-// do so in name order, and the policy that allows [RequestMatchingLastPolicy]
-// sorts last.
+// do so in name order, and the policy that allows
+// [RequestAllowedOnlyByLastPolicy] sorts last.
 func GenerateRules(n int) []EngineNeutralAllowRule {
 	rules := make([]EngineNeutralAllowRule, 0, n)
 	for i := range n {
@@ -36,12 +36,13 @@ func GenerateRules(n int) []EngineNeutralAllowRule {
 // A Request is the input to a decision, in a form common to all engines.
 type Request struct{ Method, Path, Principal string }
 
-// RequestMatchingLastPolicy is a request that only one of the policies from
-// [GenerateRules] allows: the last one in name order.
+// RequestAllowedOnlyByLastPolicy is a benchmark request for the policies from
+// [GenerateRules]. Only the last policy in name order allows it, so it is the
+// worst case for evaluating the policies one by one.
 var RequestAllowedOnlyByLastPolicy = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
-// ExpectedDecisions returns a set of requests and, for each, whether every
-// engine must allow it under GenerateRules(n).
+// ExpectedAllowedByRequest returns a set of requests and, for each, whether
+// every engine must allow it under GenerateRules(n).
 func ExpectedAllowedByRequest(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{

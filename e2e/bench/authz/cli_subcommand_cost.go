@@ -15,21 +15,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// ManifestDirPolicyCounts lists the policy counts of the manifest directories
+// CLIBenchmarkPolicyCounts lists the policy counts of the manifest directories
 // that "waypoint authz" is run on. The second is ten times the first, so that
 // quadratic growth would be visible.
 var CLIBenchmarkPolicyCounts = []int{2_000, 20_000}
 
-// A Subcommand is a subcommand of "waypoint authz" with its arguments and time
-// limits.
+// A CLIBenchmarkCase is a subcommand of "waypoint authz" with its arguments and
+// time limits.
 type CLIBenchmarkCase struct {
 	Name string
 	// Args are the arguments after the subcommand name. They may contain
 	// placeholders: DIR is the manifest directory, NEW is a copy with one
 	// policy changed, CASES is a file of test cases, and LOG is an access log.
 	Args []string
-	// TimeLimitByPolicyCount holds the maximum run time for each of
-	// ManifestDirPolicyCounts.
+	// TimeLimitsForSmallAndLargeInput holds the maximum run time for each of
+	// CLIBenchmarkPolicyCounts.
 	TimeLimitsForSmallAndLargeInput [2]time.Duration
 	// WantExitCode is the expected exit status. It confirms that the subcommand
 	// produced the expected findings.

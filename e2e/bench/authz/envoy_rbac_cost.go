@@ -36,8 +36,9 @@ type Envoy struct {
 	listenerAddrByPolicyCount map[int]string
 }
 
-// NoRBACPolicyCount can be passed in place of a policy count to the methods of
-// [Envoy]. It selects the baseline listener, which has no RBAC filter.
+// BaselineWithoutRBACFilter can be passed in place of a policy count to the
+// methods of [Envoy]. It selects the baseline listener, which has no RBAC
+// filter.
 const BaselineWithoutRBACFilter = 0
 
 // StartEnvoy starts an Envoy with one worker and a listener for each policy
@@ -140,9 +141,9 @@ type CPUCost struct {
 // PerRequest returns the average CPU time per request.
 func (c CPUCost) PerRequest() time.Duration { return c.CPUTime / time.Duration(max(c.RequestCount, 1)) }
 
-// Measure sends [RequestMatchingLastPolicy] in a closed loop to the listener
-// with n policies, and returns the CPU time that Envoy used over the duration
-// window. It first warms up for a fifth of that duration.
+// Measure sends [RequestAllowedOnlyByLastPolicy] in a closed loop to the
+// listener with n policies, and returns the CPU time that Envoy used over the
+// duration window. It first warms up for a fifth of that duration.
 func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (CPUCost, error) {
 	var requests atomic.Int64
 	var stop atomic.Bool

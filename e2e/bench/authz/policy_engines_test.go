@@ -24,7 +24,7 @@ func TestPolicyEnginesReturnSameDecisions(t *testing.T) {
 }
 
 // TestMatchingPolicyIsEvaluatedLast verifies that the policy that allows
-// RequestMatchingLastPolicy is the last one that Envoy evaluates.
+// RequestAllowedOnlyByLastPolicy is the last one that Envoy evaluates.
 func TestMatchingPolicyIsEvaluatedLast(t *testing.T) {
 	o, err := newAuthzEngine(GenerateRules(300))
 	if err != nil {

@@ -26,7 +26,7 @@ type Report struct {
 	// EngineBenchmarkOutput and LibraryBenchmarkOutput.
 	EngineBenchstat, LibraryBenchstat string
 	// EnvoyCPUCostsByPolicyCount holds the result of each round by policy
-	// count, including NoRBACPolicyCount.
+	// count, including BaselineWithoutRBACFilter.
 	EnvoyCPUCostsByPolicyCount map[int][]CPUCost
 	// SubcommandRuns holds the runs of "waypoint authz" by policy count and
 	// subcommand name.
@@ -48,11 +48,15 @@ type PerformanceTarget struct {
 	FormattedLimit  string  // Limit as shown in the report
 }
 
-// PerformanceTargets lists the performance targets of the policy library. The
-// last target limits the difference between two benchmarks, whose names are
-// joined by "-". Compilation uses several CPUs, so its result is the lower of
-// wall-clock time and total CPU time, which excludes delays caused by other
-// processes.
+// PerformanceTargets lists the benchmarks of the authz library with the limits
+// that they must meet.
+//
+// In the last entry, the benchmark name has the form "A-B", and the limit
+// applies to the difference between the benchmarks A and B.
+//
+// Compilation runs on several CPUs, so compile time is measured as the lower of
+// wall-clock time and total CPU time. CPU time is not inflated by other
+// processes on the machine.
 var PerformanceTargets = []PerformanceTarget{
 	{"Decision with one GET-only policy", "Target/decide/set=get-only", cpuSecondsUnit, 50e-9, "< 50 ns"},
 	{"Allocations per decision with one policy", "Target/decide/set=get-only", "allocs/op", 0, "0"},

@@ -72,8 +72,10 @@ var sampleValuesByKind = [numValueKinds][]string{
 	kindSubject: {"CN=web,O=shop", "CN=api", "web.example.com", "spiffe://cluster.local/ns/shop/sa/web", "O=shop"},
 }
 
-// headerNames lists the headers that policies match on. For those in the second
-// half, Envoy joins repeated lines into one or uses a pseudo-header.
+// headerNames lists the header names for randomly generated policies. The first
+// half are ordinary headers. The second half are headers that Envoy treats
+// specially: it either joins their repeated values into one, or stores them as
+// pseudo-headers.
 var headerNames = []string{
 	"x-a", "x-b", "X-Role", "x-a", "x-b", "x_role", "cookie", "x-envoy-like",
 	"user-agent", "accept", "Authorization", "origin", ":authority", ":path", ":method", ":scheme", "host",

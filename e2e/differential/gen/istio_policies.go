@@ -207,8 +207,8 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 	return c
 }
 
-// wildcardPatternFunc returns a function that generates values of kind k in the
-// forms that Istio's API allows: x, x*, *x or *.
+// randomIstioPatternGenerator returns a function that generates values of kind
+// k in the forms that Istio's API allows: x, x*, *x or *.
 func (w Generator) randomIstioPatternGenerator(k requestAttributeKind) func() string {
 	return func() string {
 		s := strings.Trim(w.randomNonEmptyWord(k), "*")

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// policyLiterals holds the values that the policies of a set match against.
+// valuesUsedInPolicies holds the values that the policies of a set match
+// against.
 type valuesUsedInPolicies struct {
 	headers    map[string][]string // by lower-case name
 	paths      []string            // from url_path and templates
@@ -33,8 +34,11 @@ func (w Generator) extractPolicyLiterals(s *pair.FilterChainPolicies) *valuesUse
 	return c
 }
 
-// collectPolicyLiterals adds the constants of m to c if m is a matcher for a
-// known attribute. It reports whether the walk should descend into m.
+// collectPolicyLiterals extracts example strings from the RBAC message m and
+// adds them to c, for use in generated requests. It handles matchers for
+// headers, paths, principals and claims. It is called for each message in a
+// policy, and returns true if the caller should also visit the messages nested
+// in m.
 func (w Generator) collectPolicyLiterals(c *valuesUsedInPolicies, m proto.Message) bool {
 	switch m := m.(type) {
 	case *routev3.HeaderMatcher:

@@ -37,9 +37,10 @@ type rbacGenerator struct {
 	forNetworkFilter bool
 }
 
-// policyNames lists names that sort in an unexpected order or contain
-// characters that are replaced in response code details. The empty name is
-// excluded, because Envoy reports it like no match.
+// policyNames lists tricky names for randomly generated RBAC policies. Some
+// test the sort order, such as "10" and "9". Others contain characters that
+// Envoy replaces in its response code details, such as spaces. The empty name
+// is not used, because Envoy's output for it looks as if no policy had matched.
 var policyNames = []string{
 	"ns[shop]-policy[p]-rule[0]", "ns[shop]-policy[p]-rule[2]", "ns[shop]-policy[p]-rule[10]", "a", "B", "b", "a b",
 	"a\tb", "é", "ø",

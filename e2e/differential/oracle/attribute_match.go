@@ -52,10 +52,14 @@ func asciiLower(s string) string {
 
 var regexCache sync.Map // maps string to *regexp.Regexp
 
-// matchRegex reports whether m matches all of v. Envoy's RE2 uses Latin-1, in
-// which each byte is one character, so the bytes are mapped to the runes up to
-// U+00FF. RE2 folds only ASCII in that mode, so under (?i) non-ASCII bytes are
-// mapped to private-use runes, which have no case.
+// matchRegex reports whether the regular expression m matches the whole string
+// v, as it would in Envoy.
+//
+// Envoy's RE2 runs in Latin-1 mode and treats each byte as one character. To
+// imitate that with Go's regexp, each byte is converted to a rune up to U+00FF.
+// In that mode, RE2 ignores case only for ASCII. For a (?i) expression,
+// non-ASCII bytes are therefore converted to private-use runes, which have no
+// case.
 func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 	runeOffset := rune(0)
 	expr, fold := strings.CutPrefix(m.GetRegex(), "(?i)")
@@ -78,8 +82,9 @@ const privateUseRuneBase = 0xe000
 var privateUseEscapeReplacer = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
 	`[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 
-// decodeLatin1 converts each byte of s to a rune, and adds runeOffset to the
-// runes above ASCII.
+// decodeLatin1 returns a UTF-8 string with one rune for each byte of s. An
+// ASCII byte keeps its value. A byte b of 0x80 or more becomes the rune
+// b+runeOffset, so an offset of 0 gives plain Latin-1 decoding.
 func decodeLatin1(s string, runeOffset rune) string {
 	all := make([]rune, len(s))
 	for i := range len(s) {
@@ -108,10 +113,14 @@ func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 		w.enabledDeviations&DeviationIPv4MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
 }
 
-// matchUnknownAddr reports whether a condition on an address or port matches a
-// request for which that value is unknown. In Envoy it never matches. With
-// DeviationUnknownAddress enabled, it matches unless the argument certain
-// requires a match for every possible value.
+// matchUnknownAddr returns the result of an IP address or port condition when
+// the request's address is unknown. In Envoy, the result is always false.
+//
+// With DeviationUnknownAddress enabled, the function models package authz,
+// which fails closed. The argument certain is true if the condition must be
+// true for every possible address, as in an ALLOW rule; the result is then
+// false. If one possible address is enough, as in a DENY rule, the result is
+// true.
 func (w *evaluator) matchUnknownAddr(certain bool) bool {
 	return w.enabledDeviations&DeviationUnknownAddress != 0 && !certain
 }

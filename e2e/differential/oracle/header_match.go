@@ -94,8 +94,9 @@ func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 	return slices.ContainsFunc(values, test) || joined
 }
 
-// joinHeaderValues joins values with commas. For one of InlineHeaders, it drops
-// empty values, as Envoy does.
+// joinHeaderValues joins the values of a repeated header with commas, as Envoy
+// does. For the headers that Envoy coalesces into one line, which are listed in
+// InlineHeaders, empty values are dropped first.
 func joinHeaderValues(name string, values []string) string {
 	if slices.Contains(InlineHeaders, name) {
 		values = slices.DeleteFunc(slices.Clone(values), func(v string) bool { return v == "" })

@@ -54,8 +54,8 @@ const (
 		DeviationIPv4MappedAddress | DeviationHostCaseInsensitive | DeviationForwardedAddress
 )
 
-// DeviationNames maps each deliberate difference between package authz and
-// Envoy to a short description.
+// EnvoyDeviationDescriptions maps each deliberate difference between package
+// authz and Envoy to a short description.
 var EnvoyDeviationDescriptions = map[EnvoyDeviation]string{
 	DeviationRepeatedHeader:      "a header on several lines",
 	DeviationUnknownAddress:      "an address that is not known",
@@ -130,13 +130,14 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, deviations EnvoyDeviati
 	return "", resultAllowed
 }
 
-// An evaluator matches one request against RBAC rules as Envoy does, except for
-// the enabled deviations, which are deliberate differences of package authz.
+// An evaluator is a reference implementation of Envoy's RBAC matching for one
+// request. The flags in enabledDeviations make it imitate the places where
+// package authz deliberately differs from Envoy.
 //
-// Some deviations treat an attribute as ambiguous, such as a repeated header.
-// The methods therefore have a parameter named certain. If it is true, the
-// condition must match under every interpretation of the attribute; otherwise
-// one is sufficient. Without deviations, the parameter has no effect.
+// With some of those flags, an attribute can have several readings, as a
+// repeated header does. The matching methods therefore have a bool parameter
+// named "certain". Pass true if every reading must match, and false if one is
+// enough. The parameter has no effect if no flags are set.
 type evaluator struct {
 	*authz.Request
 	enabledDeviations EnvoyDeviation

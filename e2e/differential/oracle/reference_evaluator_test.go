@@ -67,10 +67,11 @@ func describeRequest(v *authz.Request, c *pair.ClientConnSettings) string {
 	return fmt.Sprintf("%s %s %q on %v", v.Method, v.Path, v.Authority, c)
 }
 
-// TestInlineHeadersMatchAuthz verifies that package authz treats every header
-// in InlineHeaders as one whose repeated lines Envoy joins. The two packages
-// have separate lists, so that an error in one is not copied to the other.
-// InlineHeaders was obtained by probing Envoy.
+// TestInlineHeadersMatchAuthz verifies that authz.OneLine returns true for
+// every header in oracle.InlineHeaders. Both identify the headers whose
+// repeated values Envoy joins into one line. InlineHeaders was obtained by
+// probing a real Envoy. The lists are kept separate so that an error in one is
+// not copied to the other.
 func TestInlineHeadersMatchAuthz(t *testing.T) {
 	for _, name := range oracle.InlineHeaders {
 		if !authz.OneLine(name) {

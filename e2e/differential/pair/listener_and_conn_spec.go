@@ -37,8 +37,8 @@ var EnvoyListeners = []EnvoyListener{
 	{Name: "pipe", PathNormalization: pathnorm.Base, UseRemoteAddress: true, UnixSocket: true},
 }
 
-// A ConnSpec describes a connection to one of [EnvoyListeners] or to the TCP
-// listener.
+// A ClientConnSettings describes a connection to one of [EnvoyListeners] or to
+// the TCP listener.
 type ClientConnSettings struct {
 	Listener *EnvoyListener // nil for the TCP listener
 	// Source and Destination are the loopback addresses of the socket. The

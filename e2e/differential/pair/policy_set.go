@@ -15,15 +15,15 @@ import (
 // generates up to three.
 const MaxRBACFilters = 4
 
-// A PolicySet holds the policies of one filter chain.
+// A FilterChainPolicies holds the policies of one filter chain.
 type FilterChainPolicies struct {
 	// Filters holds at most MaxRBACFilters filters, in chain order.
 	Filters []RBACFilter
 	// IsNetworkFilter reports whether the filters are network filters, which do
 	// not see HTTP attributes.
 	IsNetworkFilter bool
-	// GeneratorAndSeed describes the generator and the seed that produced the
-	// set.
+	// GeneratorNameAndRandomSeed describes the generator and the seed that
+	// produced the set.
 	GeneratorNameAndRandomSeed string
 }
 
@@ -57,8 +57,8 @@ func (s *FilterChainPolicies) NetworkFilterConfig(i int) *networkv3.RBAC {
 	}
 }
 
-// A CompiledPolicySet is a [PolicySet] that has been compiled for evaluation by
-// authz.
+// A CompiledPolicySet is a [FilterChainPolicies] that has been compiled for
+// evaluation by authz.
 type CompiledPolicySet struct {
 	chain           authz.Chain
 	isNetworkFilter bool
@@ -84,31 +84,34 @@ func (s *FilterChainPolicies) Compile() (*CompiledPolicySet, error) {
 	return c, nil
 }
 
-// A ChainOutcome is the result of evaluating a filter chain for a request, in
-// terms of Envoy's dynamic metadata and response code details.
+// A RBACFilterChainResult is the result of evaluating a filter chain for a
+// request, in terms of Envoy's dynamic metadata and response code details.
 type RBACFilterChainResult struct {
 	Allowed             bool
 	ResponseCodeDetails string // response code details of a denial
 	Filters             [MaxRBACFilters]FilterOutcome
 }
 
-// A FilterOutcome holds the results of one filter. A result is "allowed" or
-// "denied", or empty if the filter has no rules or was not reached. A policy is
-// empty if none matched. Values that Envoy does not expose are also empty; see
-// [ChainOutcome.ClearFieldsEnvoyOmits].
+// A FilterOutcome records how one RBAC filter evaluated a request, for its
+// enforced rules and for its shadow rules.
+//
+// Result and ShadowResult are "allowed" or "denied". They are empty if the
+// filter has no such rules or the request did not reach it. MatchedPolicy and
+// ShadowPolicy are empty if no policy matched. Any field is also empty if Envoy
+// does not expose its value; see [RBACFilterChainResult.ClearFieldsEnvoyOmits].
 type FilterOutcome struct {
 	MatchedPolicy, Result      string
 	ShadowPolicy, ShadowResult string
 }
 
-// ClearFieldsEnvoyOmits clears the parts of the outcome that a real Envoy does
-// not expose, so that outcomes can be compared. lastFilterIndex identifies the
-// last RBAC filter that ran.
+// ClearFieldsEnvoyOmits clears the fields of a that cannot be observed in a
+// real Envoy, so that a can be compared with Envoy's outcome. The argument
+// lastFilterIndex is the index of the last RBAC filter that ran.
 //
-// The network filter records no result for its enforced rules. An HTTP filter
-// that denies a request records its results only after it has sent the
-// response, too late for the response to include them. ResponseCodeDetails
-// still describes the denial.
+// For network filters, it clears the results of the enforced rules, because
+// Envoy does not record them. For a denied HTTP request, it clears all results
+// of the denying filter, because Envoy records them only after sending the
+// response. ResponseCodeDetails is kept and still describes the denial.
 func (a *RBACFilterChainResult) ClearFieldsEnvoyOmits(lastFilterIndex int, network bool) {
 	if network {
 		for i := range a.Filters {

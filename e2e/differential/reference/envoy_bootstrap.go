@@ -52,10 +52,14 @@ func headerOption(name, value string) jsonObject {
 	return jsonObject{"header": jsonObject{"key": name, "value": value}}
 }
 
-// httpBootstrap returns Envoy's configuration except for the policy sets, which
-// Envoy reads from the file named by routes. dir holds the certificates and the
-// Unix socket. The other listeners of pair.EnvoyListeners bind ephemeral ports
-// on all IPv4 and IPv6 addresses.
+// httpBootstrap returns the bootstrap configuration, as JSON, for the Envoy
+// that evaluates HTTP test requests. It has one listener for each element of
+// pair.EnvoyListeners. One listens on a Unix socket, and the others use
+// ephemeral ports on all IPv4 and IPv6 addresses.
+//
+// The argument routes is the path of the route file, from which Envoy loads the
+// policies under test. The directory dir holds the certificates and the Unix
+// socket.
 func httpBootstrap(routes, dir string) ([]byte, error) {
 	var listeners jsonList
 	for i := range pair.EnvoyListeners {
@@ -192,8 +196,8 @@ func headerToMetadataRule(header, namespace, key string) jsonObject {
 	}}
 }
 
-// peerAddressRule returns a rule that stores the client's address in filter
-// state, as istiod configures for the HBONE listener.
+// setPeerAddressFilterStateConfig returns a rule that stores the client's
+// address in filter state, as istiod configures for the HBONE listener.
 func setPeerAddressFilterStateConfig() jsonObject {
 	return jsonObject{
 		"object_key": authz.PeerDirectRemoteIP, "factory_key": "envoy.network.ip",

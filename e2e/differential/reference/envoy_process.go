@@ -90,8 +90,9 @@ func (e *Envoy) Port(l *pair.EnvoyListener) uint16 { return e.portsByListener[l.
 
 func (e *Envoy) routesPath() string { return filepath.Join(e.dir, "routes.pb") }
 
-// writeRoutes atomically replaces the route configuration file that Envoy
-// watches. The new version has one route for each of the given policy sets.
+// writeRoutes sends new RBAC policies to the running Envoy by atomically
+// replacing the route configuration file that Envoy watches. Each policy set in
+// sets gets a separate route.
 func (e *Envoy) writeRoutes(sets []*pair.FilterChainPolicies) error {
 	e.routeConfigVersion++
 	b, err := marshalRoutes(sets, e.routeConfigVersion)
@@ -131,9 +132,12 @@ func (e *Envoy) LoadPolicySets(ctx context.Context, sets []*pair.FilterChainPoli
 	return nil
 }
 
-// awaitRouteConfigVersion polls the listener l until it serves the marker route
-// of the current route configuration, or until Envoy logs that it rejected the
-// update. logOffset is the length of the log before the update.
+// awaitRouteConfigVersion waits until Envoy has loaded the latest route
+// configuration on the listener l. Each configuration contains a route that is
+// named after its version, and the function polls until that route responds.
+//
+// It returns an error if Envoy logs that it rejected the update. Only the log
+// after logOffset, its length before the update, is searched.
 func (e *Envoy) awaitRouteConfigVersion(ctx context.Context, l *pair.EnvoyListener, logOffset int) error {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	probe := &pair.Request{IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "probe"}

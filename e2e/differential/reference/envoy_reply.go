@@ -62,8 +62,9 @@ func (c *Conn) readReply(head bool) (*Reply, error) {
 	return r, err
 }
 
-// MalformedReason returns Envoy's reason for rejecting the request before its
-// filters ran, or "" if the filters saw the request.
+// MalformedReason returns the status code and response code details if Envoy
+// rejected the request as invalid before evaluating any RBAC policy. It returns
+// "" if the RBAC filters allowed or denied the request.
 func (r *Reply) MalformedReason() string {
 	if r.status == 200 || r.status == 403 && strings.HasPrefix(r.headers[echoDetailsHeader], "rbac_") {
 		return ""

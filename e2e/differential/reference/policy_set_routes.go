@@ -17,10 +17,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// marshalRoutes returns the contents of the route configuration file for Envoy.
-// It has one route for each policy set, selected by the set's index. An
-// additional route identifies the version number given as generation, so that a
-// caller can detect when Envoy has loaded the file.
+// marshalRoutes encodes the route configuration file that loads the given
+// policy sets into Envoy. Each set gets one route, which a test request selects
+// by the set's index.
+//
+// The argument generation is the file's version number. It is used in the name
+// of one extra route, which callers probe to detect that Envoy has loaded this
+// version.
 func marshalRoutes(sets []*pair.FilterChainPolicies, generation int) ([]byte, error) {
 	routes := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 	add := func(name string, r *routev3.Route) error {

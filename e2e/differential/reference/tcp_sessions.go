@@ -31,9 +31,9 @@ type TCPSession struct {
 	Request *pair.Request
 }
 
-// policySetSourcePortBase is the first of the source ports with which a TCP
-// test session selects its policy set. Envoy chooses the filter chain by the
-// source port in the PROXY protocol header. That port is available for this
+// firstSourcePortSelectingPolicySet is the first of the source ports with which
+// a TCP test session selects its policy set. Envoy chooses the filter chain by
+// the source port in the PROXY protocol header. That port is available for this
 // purpose because no policy can match on it.
 const firstSourcePortSelectingPolicySet = 1000
 
@@ -113,7 +113,8 @@ func (s *TCPSession) probeEcho(port uint16, id int) (bool, error) {
 		fields = append(fields, proxyTLV{principalTLVType, s.Request.Principal})
 	}
 	source := netip.AddrPortFrom(s.Conn.ProxyProtocolSource.Addr(),
-		firstSourcePortSelectingPolicySet+uint16(s.PolicySetIndex)) // there are only a few hundred sets
+		// There are only a few hundred sets.
+		firstSourcePortSelectingPolicySet+uint16(s.PolicySetIndex))
 	if _, err := c.Write(append(proxyProtocolV2Header(source, s.Conn.ProxyProtocolDestination, fields),
 		'x')); err != nil {
 		return false, err

@@ -47,8 +47,10 @@ func Shrink(
 	}
 }
 
-// simplerTestCases returns copies of the policy set and request p, each with
-// one element removed or simplified. The largest changes are first.
+// shrinkTestCaseByOneStep returns candidates for minimizing the failing test
+// case p, which consists of a policy set and a request. Each candidate is a
+// copy of p with one part, such as a filter, removed or simplified. Candidates
+// with larger reductions are listed first.
 func shrinkTestCaseByOneStep(p PolicyRequestPair) []PolicyRequestPair {
 	var out []PolicyRequestPair
 	set := func(filters []pair.RBACFilter) {
@@ -106,10 +108,10 @@ func simplerRBACConfigs(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 	return out
 }
 
-// simplerLists returns copies of list, each with one element either removed or
-// replaced by a simpler version. Its second argument returns the simpler
-// versions of an element. No result is empty, because Envoy's API does not
-// allow empty lists.
+// shrinkListByOneElement returns every variant of list in which one element is
+// removed or simplified, for minimizing a failing test case. The callback
+// smaller returns the simplified versions of an element. The last remaining
+// element is never removed, because Envoy's API does not allow empty lists.
 func shrinkListByOneElement[M any](list []M, smaller func(M) []M) [][]M {
 	var out [][]M
 	for i, m := range list {

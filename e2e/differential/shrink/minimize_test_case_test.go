@@ -11,8 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/shrink"
 )
 
-// TestShrink verifies that a failure that needs only one uri_template rule and
-// one character of the path is reduced to those.
+// TestShrink verifies the test case minimizer with a simulated bug. The bug
+// occurs whenever the policies contain a uri_template rule and the request path
+// contains "%". Random failing cases must be reduced to just that rule and that
+// character.
 func TestShrink(t *testing.T) {
 	faulty := func(p shrink.PolicyRequestPair) bool {
 		text := ""

@@ -17,9 +17,9 @@ import (
 	"os"
 )
 
-// SetenvErr is the error from setting the environment variables that enable
-// ambient mode in istiod, or nil on success. They are set when this package is
-// initialized.
+// ErrEnablingAmbientMode is the error from setting the environment variables
+// that enable ambient mode in istiod, or nil on success. They are set when this
+// package is initialized.
 var ErrEnablingAmbientMode = errors.Join(os.Setenv("PILOT_ENABLE_AMBIENT", "true"),
 	os.Setenv("ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS", "true"),
 	os.Setenv("PILOT_JWT_ENABLE_REMOTE_JWKS", "hybrid"), os.Setenv("XDS_AUTH_PLAINTEXT", "true"))

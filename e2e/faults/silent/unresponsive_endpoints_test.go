@@ -167,8 +167,8 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	}
 }
 
-// extraPodAddrSuffixes holds the address suffixes of the pods that the test
-// adds to the one in the default configuration.
+// additionalPodIPLastOctets holds the address suffixes of the pods that the
+// test adds to the one in the default configuration.
 var additionalPodIPLastOctets = []string{".4", ".5", ".6"}
 
 func addExtraPodEndpoints(r *testmesh.XDSResources, network string) {

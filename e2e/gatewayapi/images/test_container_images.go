@@ -32,14 +32,14 @@ var (
 	plainEnvoyWrapperProgram = lab.GoBinaryForTestImage{Name: "stock", GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/stock"}
 )
 
-// PrometheusProgram is the program that the [Prometheus] image runs.
+// PrometheusProgram is the program that the [PrometheusServerImage] image runs.
 var PrometheusProgram = lab.GoBinaryForTestImage{
 	Name: "prometheus", GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
 }
 
 // RequiredPrograms returns the Go programs that [lab.Main] must build for this
 // package's container images. If withEnvoy is true, the result includes the
-// programs of the [Envoy] image.
+// programs of the [EnvoyProxyImage] image.
 func RequiredPrograms(withEnvoy bool) []lab.GoBinaryForTestImage {
 	programs := []lab.GoBinaryForTestImage{echoServerProgram, echoClientProgram, echoBasicProgram}
 	if withEnvoy {
@@ -48,7 +48,7 @@ func RequiredPrograms(withEnvoy bool) []lab.GoBinaryForTestImage {
 	return programs
 }
 
-// DownloadDependencies fetches iptables and, if withEnvoy is true, Envoy,
+// DownloadIptablesAndEnvoy fetches iptables and, if withEnvoy is true, Envoy,
 // unless the machine already has them. It must be called before [lab.Main],
 // because the test cluster has no external network access.
 func DownloadIptablesAndEnvoy(ctx context.Context, withEnvoy bool) error {
@@ -61,7 +61,7 @@ func DownloadIptablesAndEnvoy(ctx context.Context, withEnvoy bool) error {
 }
 
 // EnvoyImageName is the name by which annotations refer to the image that
-// [Envoy] returns.
+// [EnvoyProxyImage] returns.
 const EnvoyImageName = "gowaypoint.lab/istio-proxy:test"
 
 // IstioEchoServer returns the container image of Istio's echo server, with the
@@ -90,8 +90,8 @@ func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 	})
 }
 
-// Envoy returns a substitute for Istio's proxy container image. It contains
-// Istio's pilot-agent and an upstream Envoy build, which lacks Istio's
+// EnvoyProxyImage returns a substitute for Istio's proxy container image. It
+// contains Istio's pilot-agent and an upstream Envoy build, which lacks Istio's
 // extensions.
 func EnvoyProxyImage(ctx context.Context) (runner.Image, error) {
 	binary, err := envoy.Binary(ctx)
@@ -110,8 +110,8 @@ func EnvoyProxyImage(ctx context.Context) (runner.Image, error) {
 		}})
 }
 
-// Prometheus returns the image of a minimal Prometheus server that scrapes
-// metrics and serves queries.
+// PrometheusServerImage returns the image of a minimal Prometheus server that
+// scrapes metrics and serves queries.
 func PrometheusServerImage() (runner.Image, error) {
 	return withSharedLibraries(runner.Image{
 		Entrypoint:          []string{"/bin/prometheus"},

@@ -74,19 +74,21 @@ func compileIstioTests(dir string) error {
 	return cmd.Run()
 }
 
-// istioInstallValues holds the Istio installation values (key=value settings)
-// that Istio's own test runs use. It is limited to the values that affect the
-// ambient integration tests.
+// istioInstallValues lists the key=value settings for installing Istio before
+// running its ambient integration tests. They are copied from Istio's own test
+// setup, without the settings that do not affect those tests.
 var istioInstallValues = []string{
 	"meshConfig.discoverySelectors[0].matchExpressions[0].key=istio.io/test-exclude-namespace",
 	"meshConfig.discoverySelectors[0].matchExpressions[0].operator=DoesNotExist",
 }
 
-// istiodEnv holds the istiod environment variables that Istio's integration
-// tests need. Disabling strict gateway merging lets the ingress gateway serve
-// the Gateways that the tests create. istiod would otherwise ignore those
-// Gateways, because the ingress gateway was deployed by istiod and not by an
-// installer.
+// istiodEnv lists the environment variables that istiod needs for Istio's
+// integration tests.
+//
+// Strict gateway merging is disabled so that the existing ingress gateway can
+// serve the Gateways that the tests create. In this setup, the ingress gateway
+// is deployed by istiod instead of an installer. With strict merging, istiod
+// would ignore the tests' Gateways for that reason.
 var istiodEnv = []string{
 	"ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS=true", "PILOT_ENABLE_ALPHA_GATEWAY_API=true",
 	"PILOT_ENABLE_STRICT_GATEWAY_MERGING=false",

@@ -55,8 +55,8 @@ func ClaimPorts(n int) ([]int, error) {
 	return ports, nil
 }
 
-// ClaimAddress claims a port with [ClaimPorts] and returns it as an address on
-// 127.0.0.1.
+// ClaimLoopbackAddress claims a port with [ClaimPorts] and returns it as an
+// address on 127.0.0.1.
 func ClaimLoopbackAddress(t testing.TB) string {
 	t.Helper()
 	ports, err := ClaimPorts(1)

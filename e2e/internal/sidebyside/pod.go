@@ -103,8 +103,8 @@ func (c *Conn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Reset makes the pod reset the tunnel, instead of closing it normally, when
-// the application returns.
+// ResetTunnelWhenHandlerReturns makes the pod reset the tunnel, instead of
+// closing it normally, when the application returns.
 func (c *Conn) ResetTunnelWhenHandlerReturns() { c.resetAfterHandler = true }
 
 // AsNetConn returns the tunnel as a net.Conn for use by net/http and http2

@@ -42,8 +42,8 @@ type Options struct {
 	EnvoyRuntime map[string]any
 }
 
-// A ProxySide is one of the two compared proxies, Envoy or gowaypoint, together
-// with its client and destination pod.
+// A ProxyUnderTest is one of the two compared proxies, Envoy or gowaypoint,
+// together with its client and destination pod.
 type ProxyUnderTest struct {
 	// Name is "Envoy" or "ours".
 	Name                  string
@@ -174,9 +174,9 @@ func (s *ProxyUnderTest) loopbackAddr(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.LoopbackNetworkPrefix, host))
 }
 
-// MaskIPPrefix returns text with the first three octets of each address in this
-// proxy's loopback network replaced by a fixed placeholder. Output from Envoy
-// and gowaypoint can then be compared.
+// NormalizeLoopbackIPsInText returns text with the first three octets of each
+// address in this proxy's loopback network replaced by a fixed placeholder.
+// Output from Envoy and gowaypoint can then be compared.
 func (s *ProxyUnderTest) NormalizeLoopbackIPsInText(text string) string {
 	return strings.ReplaceAll(text, s.LoopbackNetworkPrefix+".", "net.")
 }
@@ -252,7 +252,7 @@ func WaypointBinary(t testing.TB) string {
 func (s *ProxyUnderTest) Listen() net.Listener { return s.ListenOnPodPort(0) }
 
 // ListenOnPodPort listens on the given port at the destination pod's address.
-// Use it instead of [ProxySide.Listen] when the servers for Envoy and for
+// Use it instead of [ProxyUnderTest.Listen] when the servers for Envoy and for
 // gowaypoint must have the same port number.
 func (s *ProxyUnderTest) ListenOnPodPort(port int) net.Listener {
 	s.t.Helper()

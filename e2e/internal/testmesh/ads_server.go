@@ -79,7 +79,7 @@ type ControlPlane struct {
 	unackedResponseCount atomic.Int64
 }
 
-// A resourceSet holds the resources of one type in insertion order.
+// A xdsResourcesOfOneType holds the resources of one type in insertion order.
 type xdsResourcesOfOneType struct {
 	resources   []*discoveryv3.Resource
 	indexByName map[string]int
@@ -292,8 +292,8 @@ func (p *ControlPlane) ReplaceResources(all []*discoveryv3.Resource) error {
 // or NACKed.
 func (p *ControlPlane) AllResponsesAcknowledged() bool { return p.unackedResponseCount.Load() == 0 }
 
-// A pendingPush holds xDS responses that are queued for one ADS stream because
-// the configuration changed, not because the proxy requested them.
+// A queuedXDSPush holds xDS responses that are queued for one ADS stream
+// because the configuration changed, not because the proxy requested them.
 type queuedXDSPush struct {
 	responses   []*discoveryv3.DeltaDiscoveryResponse
 	sendStarted chan time.Time
@@ -371,9 +371,10 @@ func (p *ControlPlane) DeltaAggregatedResources(
 	}
 }
 
-// responseFor returns a response with the resources that req subscribes to, or
-// nil if req adds no subscription. first is true for the stream's first request
-// of that type.
+// responseFor builds the delta xDS response to req, with the resources that req
+// newly subscribes to. It returns nil if req adds no subscription, as for a
+// plain ACK. Set first for the stream's first request of a resource type, in
+// which an empty list of names means all resources.
 func (p *ControlPlane) responseFor(
 	req *discoveryv3.DeltaDiscoveryRequest, first bool,
 ) *discoveryv3.DeltaDiscoveryResponse {

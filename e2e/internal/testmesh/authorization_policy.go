@@ -6,9 +6,9 @@ import (
 	"fmt"
 )
 
-// Policy describes the service's ALLOW AuthorizationPolicies. They allow
-// requests from the client "default/client" with one method, and deny requests
-// with any other method.
+// AllowPolicyOptions describes the service's ALLOW AuthorizationPolicies. They
+// allow requests from the client "default/client" with one method, and deny
+// requests with any other method.
 type AllowPolicyOptions struct {
 	// AllowedMethod is the allowed method. The default is GET.
 	AllowedMethod string
@@ -19,7 +19,7 @@ type AllowPolicyOptions struct {
 	// UsePathTemplates gives the non-matching policies path templates that
 	// differ in a middle segment, such as "/{*}/cart-00017/{*}". No index can
 	// narrow these down, so they must be evaluated one by one. A path such as
-	// [NearMissRequestPath] partially matches each of them.
+	// [PathAlmostMatchingAllTemplates] partially matches each of them.
 	UsePathTemplates bool
 	// MatchPrincipal makes the rules match the client's identity in addition to
 	// the method.
@@ -84,8 +84,9 @@ func (p AllowPolicyOptions) encodeRBACRules(permissions func(i int, last bool) [
 	return json.Marshal(jsonObject{"policies": policies})
 }
 
-// NearMissRequestPath is a request path that partially matches each path
-// template that [Policy.UsePathTemplates] generates, but fully matches none.
+// PathAlmostMatchingAllTemplates is a request path that partially matches each
+// path template that [Policy.UsePathTemplates] generates, but fully matches
+// none.
 const PathAlmostMatchingAllTemplates = "/shop/cart-items/7"
 
 // nonMatchingPathPermission returns an RBAC permission for a URL path that no

@@ -38,14 +38,15 @@ type Config struct {
 	EditResources func(*XDSResources)
 }
 
-// Resources holds xDS resources as JSON objects, each with an "@type" member.
+// XDSResources holds xDS resources as JSON objects, each with an "@type"
+// member.
 type XDSResources struct {
 	Listeners []jsonObject `json:"listeners"`
 	Clusters  []jsonObject `json:"clusters"`
 	Endpoints []jsonObject `json:"endpoints"`
 }
 
-// Resources returns the resources that istiod would send for c.
+// GenerateXDSResources returns the resources that istiod would send for c.
 func (c Config) GenerateXDSResources() (*XDSResources, error) {
 	rules, err := c.Policy.httpRBACRules()
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// ManyServicesConfig is the configuration of a waypoint that serves many
-// services with one HTTP port each. Every service gets the resources that
+// MultiServiceWaypointConfig is the configuration of a waypoint that serves
+// many services with one HTTP port each. Every service gets the resources that
 // istiod sends for a single service: a filter chain, a range in the filter
 // chain matcher, a cluster, its endpoints, and a workload for the pod. A test
 // in e2e/fake compares the result with the output of a real istiod.
@@ -71,8 +71,8 @@ type serviceTemplate struct {
 	endpoint              jsonObject
 }
 
-// ServiceResources generates the xDS resources for many services. The resources
-// of each service can be regenerated individually.
+// ServiceXDSGenerator generates the xDS resources for many services. The
+// resources of each service can be regenerated individually.
 type ServiceXDSGenerator struct{ serviceTemplate }
 
 // Resources returns a generator for the xDS resources of all services in s. The
@@ -231,11 +231,13 @@ func (m *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPla
 	return startControlPlane(append(all, workloadResources(others)...))
 }
 
-// ResourcesForAddedService returns the xDS resources that istiod pushes when
-// service i is added to services 0 through i-1. These are the clusters of all
-// services, the whole main_internal listener, and the new pod's workload. The
-// new service's endpoints are not pushed. They are stored in the control plane
-// p, so that the proxy receives them when it subscribes.
+// ResourcesForAddedService returns the xDS update that istiod would push when
+// service number i is added to a mesh that has services 0 to i-1. The update
+// holds the clusters of all services, the complete main_internal listener, and
+// the new pod's workload.
+//
+// The new service's endpoints are not part of the update. The function stores
+// them in the fake control plane p, which sends them when the proxy subscribes.
 func (m *ServiceXDSGenerator) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
 	e, err := m.Endpoints(i, m.servicesConfig.PodAddr(i))
 	if err != nil {

@@ -20,7 +20,7 @@ var telemetryTemplate string
 // ZipkinCollectorPort is the port of the Zipkin collector.
 const ZipkinCollectorPort = 9411
 
-// Telemetry describes the settings of the mesh's Telemetry resources and
+// TelemetryOptions describes the settings of the mesh's Telemetry resources and
 // MeshConfig. The zero value enables only metrics.
 type TelemetryOptions struct {
 	// EnableAccessLog makes the proxy write a line for each request to standard

@@ -24,8 +24,8 @@ const jarChecksum = "981b1de6139b4f8f787a909c308028732f9713ae5284353d2a5aa404d10
 
 const jarName = "zipkin-server-" + Version + "-slim.jar"
 
-// Jar returns the path of the Zipkin server's jar. The first call downloads it
-// (84 MB) with Maven into the user's cache directory.
+// FindOrDownloadServerJar returns the path of the Zipkin server's jar. The
+// first call downloads it (84 MB) with Maven into the user's cache directory.
 func FindOrDownloadServerJar(ctx context.Context) (string, error) {
 	for _, program := range []string{"mvn", "java"} {
 		if _, err := exec.LookPath(program); err != nil {

@@ -13,8 +13,8 @@ type watcher = model.Watcher
 
 func multipleProviders(on bool) { features.EnableMultipleCustomAuthzProviders = on }
 
-// newStore returns a configuration store that does not validate objects again,
-// and a function that stops the store's goroutines.
+// newStore returns an in-memory store for Istio configuration objects, with
+// validation disabled. Call stop to shut down the store's goroutines.
 func newStore() (s model.ConfigStore, stop func()) {
 	controller, done := memory.NewController(collections.Pilot, true), make(chan struct{})
 	go controller.Run(done)

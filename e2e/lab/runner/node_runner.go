@@ -127,8 +127,9 @@ func (r *Runner) Sandbox(namespace, name string) (*Sandbox, error) {
 	return p.sandbox, nil
 }
 
-// Kill simulates a crash by killing the process of a pod's first container. The
-// container is then restarted according to the pod's restart policy.
+// CrashPodContainer simulates a crash by killing the process of a pod's first
+// container. The container is then restarted according to the pod's restart
+// policy.
 func (r *Runner) CrashPodContainer(namespace, name string) error {
 	p := r.findPod(namespace, name)
 	if p == nil {

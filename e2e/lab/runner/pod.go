@@ -78,7 +78,7 @@ func (p *pod) stop(grace time.Duration) {
 	}
 }
 
-// downwardAPIView returns the current downward API view of the pod.
+// currentDownwardAPIValues returns the current downward API view of the pod.
 func (p *pod) currentDownwardAPIValues() downwardAPI {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// SharedLibraries returns the shared libraries that program needs on this
-// machine, in the format of [Image.HostFileByImagePath]. It returns nil for a
-// static binary.
+// SharedLibrariesNeededBy returns the shared libraries that program needs on
+// this machine, in the format of [Image.HostFileByImagePath]. It returns nil
+// for a static binary.
 func SharedLibrariesNeededBy(program string) (map[string]string, error) {
 	out, err := exec.Command("ldd", program).CombinedOutput() // finishes within milliseconds
 	if strings.Contains(string(out), "not a dynamic executable") || strings.Contains(string(out), "statically linked") {

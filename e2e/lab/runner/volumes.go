@@ -16,7 +16,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// volumeFiles holds the contents of a volume's files by relative path.
+// volumeFileContentsByPath holds the contents of a volume's files by relative
+// path.
 type volumeFileContentsByPath map[string][]byte
 
 // A volumeSource reads the contents of a pod's volumes from the API.

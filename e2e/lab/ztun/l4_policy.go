@@ -31,10 +31,10 @@ type authorizedConn struct {
 	terminate func()
 }
 
-// AdmitConn evaluates the L4 authorization policies for the connection c and
-// returns an error if they deny it. If a later configuration change denies an
-// admitted connection, the store calls the terminate callback. Calling the
-// returned function stops these checks.
+// AuthorizeAndWatchConn evaluates the L4 authorization policies for the
+// connection c and returns an error if they deny it. If a later configuration
+// change denies an admitted connection, the store calls the terminate callback.
+// Calling the returned function stops these checks.
 func (d *MeshConfigStore) AuthorizeAndWatchConn(c ConnAttributes, terminate func()) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,9 +94,10 @@ func (d *MeshConfigStore) authorize(c ConnAttributes) error {
 	return nil
 }
 
-// MatchesPolicy reports whether the connection c matches any rule of the
-// authorization policy p. A rule matches if all of its clauses do, and a clause
-// matches if at least one entry in its list of matches does.
+// MatchesPolicy reports whether the connection c matches the ztunnel
+// authorization policy p. The policy has three levels. At least one of its
+// Groups must match. A group matches if all of its Rules do. A rule matches if
+// it has no Matches or if c satisfies one of them.
 func (c ConnAttributes) MatchesPolicy(p *security.Authorization) bool {
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
@@ -131,8 +132,9 @@ func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 	return !slices.Contains(lists, matchFailure) && slices.Contains(lists, matchSuccess)
 }
 
-// A matchResult is the result of checking one connection attribute against a
-// policy's values and its negated values, such as principals and notPrincipals.
+// A policyFieldMatchResult is the outcome of comparing one attribute of a
+// connection, such as the client identity, with a pair of policy fields, such
+// as principals and notPrincipals.
 type policyFieldMatchResult int
 
 const (

@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// newPolicy returns a ztunnel authorization policy with a single rule. The rule
-// applies to a connection that satisfies at least one of the given Match
-// messages.
+// newPolicy returns a ztunnel authorization policy in the namespace "default".
+// The policy matches a connection that satisfies at least one of the conditions
+// in alternatives.
 func newPolicy(action security.Action, scope security.Scope, alternatives ...*security.Match) *security.Authorization {
 	return &security.Authorization{
 		Namespace: "default", Scope: scope, Action: action,

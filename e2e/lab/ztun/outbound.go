@@ -53,8 +53,8 @@ const capturePrefixIptablesRules = `*nat
 COMMIT
 `
 
-// CaptureOutboundPrefix is like [CaptureTraffic] but redirects only outbound
-// connections to addresses in block.
+// CaptureOutboundTrafficForCIDR is like [CaptureTraffic] but redirects only
+// outbound connections to addresses in block.
 func CaptureOutboundTrafficForCIDR(block netip.Prefix) error {
 	return restoreIptables(fmt.Sprintf(capturePrefixIptablesRules, RedirectBypassMark, OutboundPort, block))
 }

@@ -14,16 +14,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// A Pool opens HBONE tunnels with one client identity through one next hop,
-// like ztunnel's connection pool for a workload. It uses its current connection
-// as long as that accepts new streams. Otherwise it dials a new connection, and
-// concurrent callers wait for that dial. It never retries: a CONNECT that is
-// interrupted by a GOAWAY or a closed connection fails. A Pool is safe for
-// concurrent use.
+// A Pool opens HBONE tunnels over a shared HTTP/2 connection, imitating
+// ztunnel's connection pool. It serves one client identity and one next hop,
+// such as a waypoint. A Pool is safe for concurrent use.
 //
-// A Pool does not reproduce one race in ztunnel. If a GOAWAY arrives in the few
-// microseconds after ztunnel has checked a connection and before it uses the
-// connection, the tunnel fails. A waypoint cannot prevent that failure.
+// The pool reuses its connection while the connection accepts new streams.
+// After that it dials a new one, and concurrent callers wait for that dial. The
+// pool never retries: a CONNECT fails if a GOAWAY or a closed connection
+// interrupts it.
+//
+// The real ztunnel has one race that Pool omits, because a waypoint cannot
+// prevent it. In ztunnel, a tunnel also fails if a GOAWAY arrives in the
+// microseconds between checking a connection and using it.
 type Pool struct {
 	Identity *Identity
 	// PeerIdentity is the identity that the next hop must have. If it is empty,

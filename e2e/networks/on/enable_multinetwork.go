@@ -5,6 +5,7 @@ package on
 
 import "os"
 
-// SetenvErr is the error from setting AMBIENT_ENABLE_MULTI_NETWORK=true during
-// package initialization, or nil on success.
+// ErrEnablingMultiNetwork is the error from setting
+// AMBIENT_ENABLE_MULTI_NETWORK=true during package initialization, or nil on
+// success.
 var ErrEnablingMultiNetwork = os.Setenv("AMBIENT_ENABLE_MULTI_NETWORK", "true")

@@ -12,11 +12,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// requestSignalChannels holds the channels through which the test's client and
-// backend pod signal each other about a request. A channel that is keyed by the
-// request's query string is closed when the pod has started to hang. A channel
-// that is keyed by its path is closed when the client has received the start of
-// the response.
+// requestSignalChannels synchronizes the test client with the faulty backend.
+// It maps strings to channels, which are closed to signal an event:
+//   - The key is a request's query string: the backend has started to hang.
+//   - The key is a request's path: the client has received the start of the
+//     response.
 var requestSignalChannels sync.Map
 
 func requestSignalChannel(s *sidebyside.ProxyUnderTest, query string) chan struct{} {

@@ -61,9 +61,10 @@ func regexpReplacer(pairs ...string) func(string) string {
 	}
 }
 
-// otherRequestsFixtureKey takes the place of a request name in
-// [operatorFixtureFile]. It holds the value that an access log operator prints
-// for all requests that are not listed individually.
+// fixtureKeyForUnlistedRequests marks the default entry in the golden file
+// [operatorFixtureFile]. For each access log operator, that file lists request
+// names and their expected output. The entry with this name applies to all
+// requests that are not listed.
 const fixtureKeyForUnlistedRequests = "others"
 
 func readFixtures(t *testing.T) []*formatOperatorFixture {
@@ -161,10 +162,11 @@ func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string
 	}
 }
 
-// writeRequestsGroupedByValue writes one fixture line for each distinct value
-// of an access log operator, with the names of the requests that logged that
-// value. Envoy's most frequent value is written under
-// [otherRequestsFixtureKey].
+// writeRequestsGroupedByValue writes the golden file lines for one access log
+// operator to b. The map values holds the operator's output for each request
+// name. Requests with the same output share one line, in the form "name1 name2:
+// output". For Envoy's most common output, [fixtureKeyForUnlistedRequests]
+// replaces the list of names.
 func writeRequestsGroupedByValue(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
 	var order []string
 	requestsByValue := map[string][]string{}

@@ -24,9 +24,10 @@ import (
 
 var recordFlag = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
 
-// fixtureRequestNames lists the requests from testdata/faults.txt for which the
-// logged value of each operator is recorded. The name "connect" means the
-// CONNECT request of the tunnel that carries the first request.
+// fixtureRequestNames names the test requests for which the golden file records
+// the output of every access log operator. The requests are defined in
+// testdata/faults.txt. The special name "connect" refers to the HBONE CONNECT
+// request that carries the first request.
 var fixtureRequestNames = []string{
 	"ok", "odd", "ok-2", "ok-upstream-2", "grpc-ok", "grpc-status", "denied-with-body", "direct-response",
 	"rewritten", "tls",
@@ -200,8 +201,8 @@ func compareFormatOperatorValues(
 	}
 }
 
-// valueByFormatOperator maps each operator in one log line to its JSON-encoded
-// value.
+// accessLogValuesByOperator maps each operator in one log line to its
+// JSON-encoded value.
 type accessLogValuesByOperator map[string]string
 
 // readOperatorLogs reads the access logs in which the proxy s has printed all

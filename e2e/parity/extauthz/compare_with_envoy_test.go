@@ -68,8 +68,8 @@ var shadowRBACFilter = jsonObject{"name": "envoy.filters.http.rbac", "typed_conf
 			"permissions": []any{jsonObject{"header": jsonObject{"name": "x-mark", "present_match": true}}},
 			"principals":  []any{jsonObject{"any": true}}}}}}}
 
-// configureCases adds the clusters of the authorization services to r, and a
-// filter and a virtual host for each case.
+// addXDSResourcesForTestCases adds the clusters of the authorization services
+// to r, and a filter and a virtual host for each case.
 func addXDSResourcesForTestCases(t *testing.T, r *testmesh.XDSResources, overGRPC, overHTTP string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true),
 		sidebyside.StaticCluster("authz-http", overHTTP, false),

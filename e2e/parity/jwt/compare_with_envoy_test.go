@@ -29,12 +29,14 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// A filterCase is an entry of testdata/cases.yaml. It has a filter, which is
-// enabled only on the case's routes, and the requests to send to those routes.
+// A filterCase is one JWT authentication test case from testdata/cases.yaml. It
+// holds a JWT filter configuration and the requests to send.
 //
-// Each case has three routes. The route "forged" matches a header that only a
-// token's claims may set, "admin" matches tokens with that role, and "plain"
-// matches all other requests.
+// Each case gets three dedicated routes, and its filter is enabled only on
+// those:
+//   - "forged" matches a header that should only be set from a token's claims.
+//   - "admin" matches requests whose token has the admin role.
+//   - "plain" matches all other requests.
 type filterCase struct {
 	Name         string     `json:"name"`
 	FilterConfig jsonObject `json:"filter"`

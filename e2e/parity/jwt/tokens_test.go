@@ -29,8 +29,8 @@ type tokenSpec struct {
 	Alg    string            `json:"alg"`
 	Claims string            `json:"claims"`
 	Header map[string]string `json:"header"`
-	// PublicKeyAsSecret signs the token with HS256, using the public JWKS as
-	// the secret.
+	// SignWithJWKSAsHMACSecret signs the token with HS256, using the public
+	// JWKS as the secret.
 	SignWithJWKSAsHMACSecret bool `json:"secret"`
 	// HeaderAlgOverride, if set, is the algorithm to put in the header of a
 	// token that is actually signed with ES256.
@@ -62,8 +62,8 @@ func newIssuer(t *testing.T) tokenIssuer {
 }
 
 // jwks returns a JSON Web Key Set with one key for each signing algorithm in
-// the space-separated list names. If an algorithm has the suffix "-", its key
-// has no "kid" and "alg" fields.
+// names, a space-separated list such as "RS256 ES256". Append "-" to an
+// algorithm, as in "RS256-", to omit the "kid" and "alg" fields from its key.
 func (i tokenIssuer) jwks(t *testing.T, names string) string {
 	t.Helper()
 	var set jose.JSONWebKeySet

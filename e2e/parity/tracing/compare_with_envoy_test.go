@@ -130,9 +130,10 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.ProxyUnderTe
 // requests.
 func hasLowRandomSampling(c tracingConfig) bool { return strings.Contains(c.name, "-random-0.") }
 
-// isSampledRandomly reports whether it is unpredictable if the request r is
-// traced under the configuration c. That is the case when the decision depends
-// on a request ID that each proxy generates itself.
+// isSampledRandomly reports whether chance decides if the request r is traced
+// under the configuration c, so that Envoy and gowaypoint may differ. That
+// happens if c has a low random sampling rate and r has no x-request-id. Each
+// proxy then bases the decision on an ID that it generates itself.
 func isSampledRandomly(c tracingConfig, r requestCase) bool {
 	return hasLowRandomSampling(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
 }

@@ -63,10 +63,10 @@ the input is not enough to decide.`,
 	return c
 }
 
-// checkEachOverlay evaluates the request against each version of the manifests,
-// such as a kustomize overlay or an environment. It prints a single result if
-// all versions agree, and one result per version otherwise. If the versions
-// have different exit codes, the command exits with exitError.
+// checkEachOverlay runs "authz check" once for each kustomize overlay or
+// environment directory in versions. If all of them give the same result, it
+// prints that result once. Otherwise it prints each one's result. If their exit
+// codes would differ, the command exits with exitError.
 func (q *checkCmdState) checkEachOverlay(cmd *cobra.Command, versions []manifest.OverlayManifests) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes := map[string]bool{}
@@ -195,7 +195,7 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 	}
 }
 
-// writeCustomAuditDryRunResults writes the outcomes of the CUSTOM, AUDIT and
+// printCustomAuditAndDryRunMatches writes the outcomes of the CUSTOM, AUDIT and
 // dry-run policies in r.
 func printCustomAuditAndDryRunMatches(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {

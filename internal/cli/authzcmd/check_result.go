@@ -63,11 +63,11 @@ type checkResult struct {
 	PolicyEnforcements []policyEnforcementReport `json:"enforcement,omitempty"`
 }
 
-// undeterminedDecision is the authorization decision that is reported when the
-// manifests are not enough to choose between ALLOW and DENY.
+// decisionWhenManifestsInsufficient is the authorization decision that is
+// reported when the manifests are not enough to choose between ALLOW and DENY.
 const decisionWhenManifestsInsufficient = "DEPENDS"
 
-// A proxyInfo identifies a proxy that evaluates the request.
+// An evaluatingProxyID identifies a proxy that evaluates the request.
 type evaluatingProxyID struct {
 	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
 	// Name is the name of the gateway, or of the workload that the ztunnel or
@@ -76,9 +76,9 @@ type evaluatingProxyID struct {
 	ClientIdentity string `json:"client,omitempty"` // the client identity that the proxy sees
 }
 
-// A conditionalDecision is an authorization decision that applies only under a
-// stated condition. It is used when the manifests are not enough to determine
-// whether that condition is true.
+// An authzDecisionWithCondition is an authorization decision that applies only
+// under a stated condition. It is used when the manifests are not enough to
+// determine whether that condition is true.
 type authzDecisionWithCondition struct {
 	Condition        string             `json:"when"` // the case in which Decision applies
 	Decision         string             `json:"verdict"`
@@ -163,9 +163,9 @@ type requestInfo struct {
 	Claims   map[string]any `json:"claims,omitempty"`
 }
 
-// A policyActionResult is the result of evaluating all policies that have one
-// action, such as DENY or ALLOW. Results are listed in the order in which a
-// waypoint evaluates the actions.
+// A resultOfPoliciesWithAction is the result of evaluating all policies that
+// have one action, such as DENY or ALLOW. Results are listed in the order in
+// which a waypoint evaluates the actions.
 type resultOfPoliciesWithAction struct {
 	Action                      string       `json:"action"`
 	ExtensionProvider           string       `json:"provider,omitempty"`
@@ -185,10 +185,13 @@ type ruleResult struct {
 	Reasons             []ruleConditionExplanation `json:"reasons,omitempty"`
 }
 
-// A matchReason describes one condition of an authorization rule, with the
-// field names of an AuthorizationPolicy. If AnyOf is set, the matchReason
-// instead lists several groups of conditions, and meeting any one group would
-// satisfy the rule.
+// A ruleConditionExplanation explains why a request did or did not match one
+// condition of an AuthorizationPolicy rule. It holds the request attribute, its
+// expected and actual values, and the policy fields that define the condition.
+//
+// If AnyOf is set, the ruleConditionExplanation is a choice instead. Each
+// element of AnyOf is a group of conditions, and meeting all conditions of one
+// group is enough.
 type ruleConditionExplanation struct {
 	Attribute     string `json:"attribute,omitempty"`
 	ExpectedValue string `json:"wanted,omitempty"`
@@ -217,9 +220,10 @@ func actionName(a authz.Action) string {
 	return a.String()
 }
 
-// newPolicyRef returns a reference to the AuthorizationPolicy rule from which
-// an Envoy RBAC rule was generated. The arguments name and source identify the
-// RBAC rule.
+// newPolicyRef describes the AuthorizationPolicy rule behind an Envoy RBAC
+// policy, including its location in the manifests if known. The argument name
+// is the RBAC policy's name, and source is the namespace, name and rule index
+// parsed from it. If source is zero, the result holds only name and action.
 func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action string) *policyRef {
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
@@ -239,8 +243,10 @@ func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action
 	return p
 }
 
-// noRulesPlaceholderAttribute takes the place of a request attribute in a
-// matchReason, if the request does not match because the policy has no rules.
+// attributeTextForRulelessPolicy is used in the explanation for a policy that
+// has no rules and therefore matches nothing. An explanation normally names the
+// request attribute that did not match, such as the path. This text is stored
+// in ruleConditionExplanation.Attribute instead.
 const attributeTextForRulelessPolicy = "the number of rules"
 
 // noRulesMessage is printed as the reason why a request does not match a policy
@@ -253,9 +259,10 @@ func (p *ruleResult) allowsNothing() bool {
 	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == attributeTextForRulelessPolicy
 }
 
-// convertMatchReasons rewrites the reasons why RBAC conditions did or did not
-// match in the terms of an AuthorizationPolicy. It adds to each reason the
-// policy fields that define the condition.
+// convertMatchReasons converts the explanations in list from Envoy RBAC terms
+// to AuthorizationPolicy terms, for display. Each result also names the policy
+// fields that define its condition, such as to[0].operation.methods. The
+// argument source identifies the policy rule.
 func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz.Reason) []ruleConditionExplanation {
 	var out []ruleConditionExplanation
 	for _, r := range list {

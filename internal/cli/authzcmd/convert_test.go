@@ -72,10 +72,11 @@ func parseManifests(t *testing.T, text string) *manifest.Set {
 	return set
 }
 
-// TestConvertRecoversSidecarPolicies verifies that policies with a pod selector
-// are recovered from sidecar filters. The selector has the original labels if
-// convert generated the filters, and a placeholder if they are from a
-// config_dump.
+// TestConvertRecoversSidecarPolicies verifies that "authz convert" turns a
+// sidecar's Envoy filters back into policies with a pod selector. If the same
+// command generated the filters, the selector must have the original labels. A
+// real config_dump does not record labels, so its selector must be a
+// placeholder.
 func TestConvertRecoversSidecarPolicies(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "mesh.yaml")
 	if err := os.WriteFile(file, []byte(`apiVersion: v1

@@ -117,17 +117,19 @@ type convertedChain struct {
 	Waypoint   string            `json:"waypoint,omitempty"`
 	Protocol   string            `json:"protocol"`
 	Filters    []json.RawMessage `json:"filters"`
-	// SkippedPolicies lists the policies, or parts of policies, that do not
-	// apply to the target.
+	// InapplicablePolicies lists the policies, or parts of policies, that do
+	// not apply to the target.
 	InapplicablePolicies []string `json:"skipped,omitempty"`
 	Notes                []string `json:"notes,omitempty"`
-	// SkippedInput is the relevant input that could not be converted.
+	// UnconvertedInputFiles is the relevant input that could not be converted.
 	UnconvertedInputFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
 }
 
-// convertToFilters translates the policies in set to Envoy filters. For each
-// selected Service or workload, it returns the filters of its waypoint, and of
-// the sidecars and gateways that enforce policies with a pod selector.
+// convertToFilters translates the policies in set to the Envoy filters that
+// istiod would generate. It covers the destination that the user selected, or
+// all destinations by default. For each one, it returns the filters of its
+// waypoint. It also returns the filters of any sidecars and gateways that
+// enforce selector-based policies.
 func (v *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
 	v.Namespace = v.namespace
 	choices := []manifest.TargetOptions{v.TargetOptions}

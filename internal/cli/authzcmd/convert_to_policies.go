@@ -20,8 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A recoveredPolicy is an AuthorizationPolicy that was reconstructed from the
-// RBAC rules of one or more filter chains.
+// A policyRecoveredFromRBAC is an AuthorizationPolicy that was reconstructed
+// from the RBAC rules of one or more filter chains.
 type policyRecoveredFromRBAC struct {
 	decompile.RecoveredPolicy
 	sourceFilterChains []*manifest.FilterChain
@@ -141,8 +141,8 @@ func writeFilterChainYAMLComments(w io.Writer, chains []*manifest.FilterChain) {
 	}
 }
 
-// allowsNothing reports whether the Envoy RBAC rules have the action ALLOW and
-// no policies, so that they deny every request.
+// isAllowRBACWithoutPolicies reports whether the Envoy RBAC rules have the
+// action ALLOW and no policies, so that they deny every request.
 func isAllowRBACWithoutPolicies(rules *rbacv3.RBAC) bool {
 	return rules != nil && rules.GetAction() == rbacv3.RBAC_ALLOW && len(rules.GetPolicies()) == 0
 }
@@ -223,12 +223,13 @@ func (r *policyRecoveredFromRBAC) toManifest() (map[string]any, error) {
 	}, nil
 }
 
-// selectorLabels returns the pod labels for the policy's selector. It returns
-// false if the policy's chains do not belong to pods.
+// selectorLabels returns the matchLabels for a policy that was recovered from
+// Envoy filters. It returns false if the filters are not from a pod's proxy, so
+// that the policy needs no selector.
 //
 // The labels are known only if "waypoint authz convert" generated the filters.
-// A sidecar's config_dump does not record them, so selectorLabels then returns
-// a placeholder that the API server rejects.
+// A sidecar's config_dump does not record them. In that case the result is a
+// placeholder label that the Kubernetes API server rejects.
 func (r *policyRecoveredFromRBAC) selectorLabels() (labels map[string]string, ok bool) {
 	if r.sourceFilterChains[0].ListenerName == "virtualInbound" {
 		return map[string]string{"app": "<label of the pods>"}, true
@@ -254,12 +255,14 @@ func (r *policyRecoveredFromRBAC) selectorLabels() (labels map[string]string, ok
 	return labels, true
 }
 
-// targetRefs infers the policy's targetRefs from the filter chains that contain
-// its rules. If all of those chains belong to Services in the policy's
-// namespace, it returns references to those Services. Otherwise the policy must
-// have been attached to the waypoint, and it returns a single Gateway or
-// GatewayClass reference. A chain from istiod does not record the waypoint's
-// name, so the default name is assumed.
+// targetRefs infers the targetRefs of a policy that was recovered from a
+// waypoint's Envoy configuration.
+//
+// If the policy appears only in filter chains for Services in its own
+// namespace, the result refers to those Services. Otherwise the policy must
+// apply to the whole waypoint, and the result is one Gateway or GatewayClass
+// reference. istiod's filter chains do not record the Gateway's name, so it
+// defaults to "waypoint".
 func (r *policyRecoveredFromRBAC) targetRefs() []*typev1beta1.PolicyTargetReference {
 	var out []*typev1beta1.PolicyTargetReference
 	for _, c := range r.sourceFilterChains {

@@ -47,8 +47,8 @@ type diffCmdState struct {
 	// uncomparedTargetMessages has a message for each target that was not
 	// compared because its enforcing proxies could not be determined.
 	uncomparedTargetMessages []string
-	// skippedFiles lists the unevaluated input files that differ between the
-	// two sides or that could hide the effect of a change.
+	// unevaluatedInputFiles lists the unevaluated input files that differ
+	// between the two sides or that could hide the effect of a change.
 	unevaluatedInputFiles unevaluatedManifestFiles
 	// extraClientIdentities are additional identities to test, because their
 	// requests may pass other proxies than those of the clients that the
@@ -146,10 +146,11 @@ func (r *diffCmdState) run(cmd *cobra.Command, args []string) error {
 	return r.compareOverlays(cmd, r.matchOldAndNewOverlays(cmd, sides))
 }
 
-// buildMissingOverlays makes the old and the new input include the same
-// kustomize overlays. If an overlay patches policies in only one input, it is
-// built in the other input too. An added or removed patch then shows up as a
-// change.
+// buildMissingOverlays ensures that the old and the new manifests of a diff
+// include the same kustomize overlays. An overlay is normally built only if it
+// patches policies. If that is true in just one of the two versions, this
+// function builds the overlay in the other version too. An added or removed
+// patch then appears in the diff.
 func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]manifest.OverlayManifests) error {
 	for i, side := range *sides {
 		for _, v := range side {
@@ -181,8 +182,8 @@ func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]mani
 	return nil
 }
 
-// An oldAndNewOverlay holds the old and the new Kubernetes resources of one
-// kustomize overlay or environment.
+// A kustomizeOverlayBeforeAndAfter holds the old and the new Kubernetes
+// resources of one kustomize overlay or environment.
 type kustomizeOverlayBeforeAndAfter struct {
 	relativeDir        string
 	oldAndNewManifests [2]*manifest.Set
@@ -331,10 +332,11 @@ func hasDecisionChanges(found []*targetDiff) bool {
 	return slices.ContainsFunc(found, func(d *targetDiff) bool { return len(d.Changes) > 0 })
 }
 
-// relevantSkippedFiles returns the input files that could not be evaluated and
-// that may affect the diff. These are the files that differ between the old and
-// the new input. Unchanged files are included if they apply to the same target
-// as an edited policy, because they can hide the effect of the edit.
+// relevantSkippedFiles returns the manifest files that could not be loaded and
+// that may make the diff incomplete. A file is included if it differs between
+// the old and the new manifests. An unchanged file is included if it applies to
+// the same destination as an edited policy, because it could hide the edit's
+// effect.
 func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) unevaluatedManifestFiles {
 	var edited []istio.Object
 	for _, d := range found {
@@ -377,9 +379,10 @@ func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) unevaluatedMani
 	return out
 }
 
-// targetNames returns the names of the Services and workloads whose policies
-// are compared. That is the one named by --for, or else all that appear in the
-// old or the new input.
+// targetNames returns the names of the Services and workloads for which the
+// diff compares authorization decisions. If the --for flag is set, the result
+// is only that name. Otherwise it lists every destination in the old or the new
+// manifests.
 func (r *diffCmdState) targetNames() ([]string, error) {
 	if r.TargetName != "" {
 		var errs []error
@@ -474,10 +477,10 @@ func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
 	return out, nil
 }
 
-// A targetPolicyFingerprint summarizes the old and the new policies of one
+// A destinationPolicyFingerprint summarizes the old and the new policies of one
 // Service or workload for one protocol. Targets with the same fingerprint have
 // the same decision changes, so they are compared only once. See
-// [policydiff.ComparisonKey].
+// [policydiff.DestinationPolicyFingerprint].
 type destinationPolicyFingerprint struct {
 	targetName, fingerprint string
 	isTCP, unchanged        bool
@@ -535,9 +538,10 @@ func (r *diffCmdState) servicePorts(name string, tcp bool) []uint16 {
 	return out
 }
 
-// protocolsToCompare returns the protocols to compare for the named target, as
-// false for HTTP and true for TCP. It returns both if the target is a Service
-// in the input that has both kinds of port.
+// protocolsToCompare returns the values of the TCP option with which the diff
+// must evaluate the named destination. The result is {false} for HTTP only and
+// {true} for TCP only. It is {false, true} for a Service that has both HTTP and
+// TCP ports.
 func (r *diffCmdState) protocolsToCompare(name string) []bool {
 	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
 	case r.TCP:

@@ -209,9 +209,10 @@ spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {principal
 `
 )
 
-// TestDiffCoversClientsThatBypassWaypoint verifies that a policy that allows
-// only the waypoint changes nothing for clients that use the waypoint, but
-// denies clients that bypass it.
+// TestDiffCoversClientsThatBypassWaypoint adds a policy that allows connections
+// to the pods only from the waypoint. Clients that use the waypoint are
+// unaffected, but clients that connect directly are now denied. The test
+// verifies that "authz diff" reports this change.
 func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 	dir := t.TempDir()
 	before, after := filepath.Join(dir, "before.yaml"), filepath.Join(dir, "after.yaml")

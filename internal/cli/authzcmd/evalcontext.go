@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A proxyAuthzContext holds the authorization configuration of one proxy,
+// A proxyAuthzConfig holds the authorization configuration of one proxy,
 // against which a request is evaluated. The configuration is either compiled
 // from AuthorizationPolicies or read from a filter chain in an Envoy
 // config_dump.
@@ -36,13 +36,13 @@ type proxyAuthzConfig struct {
 	// which is checked against the Service's ports. It is 0 if no check is
 	// needed.
 	requestedServicePort uint16
-	// hasNoEnforcingProxy is true if no proxy evaluates the request.
+	// noProxyEvaluatesRequest is true if no proxy evaluates the request.
 	noProxyEvaluatesRequest bool
 }
 
-// evalFlags holds the flags that select the proxy configuration against which a
-// request is evaluated: the target, the filter chain, the path normalization
-// and the pods' data plane mode.
+// proxyConfigSelectionFlags holds the flags that select the proxy configuration
+// against which a request is evaluated: the target, the filter chain, the path
+// normalization and the pods' data plane mode.
 type proxyConfigSelectionFlags struct {
 	targetFlags
 	filterChainName      string
@@ -72,11 +72,12 @@ func (f *proxyConfigSelectionFlags) podDataplaneMode() (istio.Mode, error) {
 	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.podDataplaneModeFlag)
 }
 
-// configDumpChainContexts returns the authorization configuration of the
-// selected filter chain in an Envoy config_dump. It returns several
-// configurations if chains share the name, as in a sidecar, which has one chain
-// for TLS and one for plaintext. The port is the request's destination port, or
-// 0 for any port.
+// authzConfigsFromEnvoyConfigDump loads the authorization rules of the Envoy
+// config_dump filter chain that the user selected. The argument port is the
+// request's destination port, or 0 for any port.
+//
+// If several filter chains have the selected name, there is one result for
+// each. For example, a sidecar has one chain for TLS and one for plaintext.
 func (f *proxyConfigSelectionFlags) authzConfigsFromEnvoyConfigDump(set *manifest.Set, port uint16) ([]*proxyAuthzConfig, error) {
 	if len(set.FilterChains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
@@ -109,9 +110,10 @@ func (f *proxyConfigSelectionFlags) applyNormalizationFlag(s *proxyAuthzConfig) 
 	return nil
 }
 
-// compilePolicies compiles policies into the authorization chain of s's target
-// and sets the path normalization of s. It also validates the
-// RequestAuthentications.
+// compilePolicies compiles the AuthorizationPolicies for one proxy and stores
+// the result in s, the evaluation context of that proxy. It also stores the
+// path normalization mode in s, and returns an error if a policy or a
+// RequestAuthentication is invalid.
 func (f *proxyConfigSelectionFlags) compilePolicies(s *proxyAuthzConfig, policies []istio.Policy) error {
 	s.pathNormalization = s.manifests.PathNormalization()
 	var err error

@@ -24,13 +24,13 @@ type proxyDecision struct {
 	proxy *proxypath.Proxy
 }
 
-// A proxyPathDecision is the result of evaluating a request along one sequence
-// of proxies. It includes every proxy on the path, even those after a denial,
-// which the request would not reach.
+// A decisionAlongProxyPath is the result of evaluating a request along one
+// sequence of proxies. It includes every proxy on the path, even those after a
+// denial, which the request would not reach.
 type decisionAlongProxyPath struct {
 	whenThisPathApplies string
-	// variesByPod is true if this is one of several paths that all exist, each
-	// for different pods.
+	// appliesToOnlySomePods is true if this is one of several paths that all
+	// exist, each for different pods.
 	appliesToOnlySomePods bool
 	proxyDecisions        []*proxyDecision
 	// decidingProxyIndex is the index in proxies of the proxy that makes the
@@ -101,13 +101,13 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []de
 	return mergeDecisions(all, decision == proxypath.DependsOnProxyPath), all, nil
 }
 
-// gatewayRewriteNotes returns a note for each gateway route to the given
-// destination that rewrites the request's path or host. Each note states the
-// authorization decision for the rewritten request.
+// gatewayRewriteNotes returns notes for the user about gateway routes to
+// destination that would rewrite the request's path or host. Each note gives
+// the authorization decision for the rewritten request.
 //
-// It returns no notes if the user specified the client. Either that client is
-// not such a gateway, or the request that the user described has already been
-// rewritten.
+// There are no notes if the user specified a client. If that client is such a
+// gateway, the rewrite has already been applied to the request. For any other
+// client, the rewrite is irrelevant.
 func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.Object) ([]string, error) {
 	if q.ClientIdentity != "" || q.Query.IsTCPConnection {
 		return nil, nil
@@ -132,11 +132,12 @@ func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.
 	return out, nil
 }
 
-// newProxyDecision compiles the policies of the proxy p and returns a
-// proxyDecision in which the request has not been evaluated yet. The last
-// argument is true for the first proxy that is evaluated. In that case it
-// compiles every policy in the manifests, so that all invalid policies are
-// reported.
+// newProxyDecision prepares to evaluate the request at the proxy p. It compiles
+// the proxy's policies and returns a proxyDecision without a result.
+//
+// Pass true as the last argument for the first proxy only. That call compiles
+// every policy in the manifests, not just those for p, so that all invalid
+// policies are reported.
 func (q *checkCmdState) newProxyDecision(plan *proxypath.PossiblePaths, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
 	a := &proxyDecision{checkStateAtThisProxy: *q, proxy: p}
 	s := &proxyAuthzConfig{
@@ -160,9 +161,10 @@ func (q *checkCmdState) newProxyDecision(plan *proxypath.PossiblePaths, p *proxy
 	return a, nil
 }
 
-// authenticateRequest validates the JWT that the user passed and stores its
-// claims in queryAtProxy. It returns the reason if the proxy would reject the
-// token.
+// authenticateRequest simulates this proxy's JWT filter for the token given on
+// the command line. It stores the token's claims in queryAtProxy, the request
+// as this proxy sees it. If the proxy would reject the token, it returns the
+// reason.
 func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
 	rejected, err := a.checkStateAtThisProxy.simulateJWTFilter(a.checkResult)
 	if queryAtProxy.Claims = a.checkStateAtThisProxy.Claims; rejected {
@@ -171,8 +173,10 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 	return "", err
 }
 
-// recordDecision fills in the receiver's check result from the outcome of
-// evaluating the request at one proxy.
+// fillFromEvaluationResult converts evaluated, the result of checking the
+// request at one proxy, to the output of "authz check" and stores it in the
+// receiver. The output describes the request and whether the proxy allows,
+// denies or rejects it.
 func (a *proxyDecision) fillFromEvaluationResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
 	request, err := a.checkStateAtThisProxy.ToAuthzRequest(a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
@@ -206,8 +210,10 @@ func (a *proxyDecision) fillFromEvaluationResult(c *cobra.Command, evaluated *pr
 	}
 }
 
-// describeZtunnelDenial sets the log message and the HTTP status that result
-// when the ztunnel p denies a connection.
+// describeZtunnelDenial updates the receiver for a connection that the ztunnel
+// p denies. It sets ResponseCodeDetails to the message that ztunnel would log.
+// For an HTTP request that arrives through a waypoint, it also sets HTTPStatus
+// to 503, the status that the client would get.
 func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 	a.ResponseCodeDetails = "connection closed due to policy rejection: allow policies exist, but none allowed"
 	if a.DecidingPolicy != nil {
@@ -220,7 +226,7 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 	}
 }
 
-// evaluateWithoutEnforcingProxy returns the decision for a request that passes
+// decideWhenNoProxyHasPolicies returns the decision for a request that passes
 // no proxy with policies. It still compiles the policies, so that errors in the
 // input are reported.
 func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossiblePaths) (*proxyDecision, error) {
@@ -244,9 +250,10 @@ func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossiblePat
 	return a, err
 }
 
-// representativeProxyPath chooses which of several request paths with the same
-// decision to show to the user. It returns the first path on which the deciding
-// proxy has policies, or else the first path.
+// chooseProxyPathToDisplay picks one result to show when a request could follow
+// several routes through the proxies and all routes give the same decision. It
+// prefers the first route on which the deciding proxy has any policies. If
+// there is none, it returns the first route.
 func chooseProxyPathToDisplay(all []decisionAlongProxyPath) *decisionAlongProxyPath {
 	for i := range all {
 		if len(all[i].decidingProxy().checkStateAtThisProxy.authzContext.authzChain) > 0 {

@@ -55,8 +55,8 @@ const (
 	defaultMaxExplainedRules = 5
 )
 
-// explainedRuleLimit returns the maximum number of policy rules that "waypoint
-// authz explain" shows for each action, such as ALLOW or DENY.
+// maxRulesShownPerAction returns the maximum number of policy rules that
+// "waypoint authz explain" shows for each action, such as ALLOW or DENY.
 func (q *checkCmdState) maxRulesShownPerAction() int {
 	maxRules := 0
 	for i := range q.authzContext.authzChain {
@@ -150,8 +150,8 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]decisionAl
 
 const nulInPathReason = "the path contains a NUL byte, so the request is rejected before policies are evaluated"
 
-// newResult returns a result in which the target, the notes and the warnings
-// are set, but not the decision.
+// newResultWithoutDecision returns a result in which the target, the notes and
+// the warnings are set, but not the decision.
 func (q *checkCmdState) newResultWithoutDecision() *checkResult {
 	s := q.authzContext
 	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.requestWarnings()}
@@ -185,8 +185,9 @@ func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	return out, nil
 }
 
-// describeDecision evaluates request against the chain and adds the decision to
-// out, with its reasons and hints.
+// describeDecision evaluates request against one proxy's compiled policies and
+// stores the decision in out. It also adds the reasons for the decision, the
+// dry-run result, and warnings such as a possible path bypass.
 func (q *checkCmdState) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
 	s := q.authzContext
 	x := s.authzChain.ExplainTop(request, q.maxRulesShownPerAction())
@@ -404,8 +405,8 @@ func (s *proxyAuthzConfig) ruleResultFromExplanation(p *authz.PolicyExplanation)
 	}
 }
 
-// unknownPortNotes returns a note if the target is a Service in the input that
-// does not have the given port.
+// notesIfServiceLacksPort returns a note if the target is a Service in the
+// input that does not have the given port.
 func (s *proxyAuthzConfig) notesIfServiceLacksPort(port uint16) []string {
 	if _, known := s.manifests.FindServicePort(s.target.Object, port); known {
 		return nil
@@ -457,9 +458,9 @@ func (q *checkCmdState) missingAttributeNotes(c *cobra.Command, x *authz.ChainEx
 	return []string{text}
 }
 
-// otherTargetsHint returns a phrase that lists other resources to which the
-// loaded policies apply, as a hint for a user who mistyped --for. It returns ""
-// if there are none.
+// hintListingOtherPolicyTargets returns a phrase that lists other resources to
+// which the loaded policies apply, as a hint for a user who mistyped --for. It
+// returns "" if there are none.
 func (s *proxyAuthzConfig) hintListingOtherPolicyTargets() string {
 	var names []string
 	for _, o := range s.manifests.CandidateTargets() {

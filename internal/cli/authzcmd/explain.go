@@ -92,9 +92,11 @@ func addExplanation(out *checkResult, all []decisionAlongProxyPath) error {
 	return nil
 }
 
-// explainPolicyActions evaluates the request at this proxy and stores the
-// result of each policy action, such as DENY and ALLOW, in a.ResultsPerAction.
-// It does nothing if the request is rejected before policies are evaluated.
+// explainPolicyActions computes the detailed explanation of the decision at one
+// proxy. For each policy action, such as DENY and ALLOW, it appends the results
+// of the individual rules to a.ResultsPerAction. It does nothing if the proxy
+// rejects the request before authorization, for example because of an invalid
+// token.
 func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
@@ -111,8 +113,8 @@ func (a *proxyDecision) explainPolicyActions() error {
 	return nil
 }
 
-// proxyResults returns the result at each proxy on the path, for the JSON
-// output.
+// perProxyResultsForJSON returns the result at each proxy on the path, for the
+// JSON output.
 func (o *decisionAlongProxyPath) perProxyResultsForJSON() []proxyResult {
 	var out []proxyResult
 	for _, a := range o.proxyDecisions {
@@ -130,9 +132,11 @@ func (o *decisionAlongProxyPath) perProxyResultsForJSON() []proxyResult {
 	return out
 }
 
-// policyActionResults returns the rule-by-rule results for the RBAC filter at
-// index i of the filter chain. The result for the filter's shadow rules
-// precedes the result for its enforced rules. Either may be absent.
+// ruleResultsForRBACFilter converts the explanation for one RBAC filter,
+// x.Stages[i], to rule-by-rule results for display. It returns up to two
+// elements. The first covers the filter's dry-run or CUSTOM rules, and the
+// second covers its enforced rules. An element is omitted if the filter has no
+// such rules.
 func (s *proxyAuthzConfig) ruleResultsForRBACFilter(x *authz.ChainExplanation, i int) []resultOfPoliciesWithAction {
 	in := &x.Stages[i]
 	var out []resultOfPoliciesWithAction
@@ -187,9 +191,10 @@ func policyActionOutcome(r *resultOfPoliciesWithAction, e *authz.Explanation) st
 	return text
 }
 
-// describePolicyActionEffect describes the effect that the policies of one
-// action have on a request. The argument verb is "is" for enforced policies and
-// "would be" for a dry run.
+// describePolicyActionEffect returns a phrase for how the policies of one
+// action affect a request: "is denied", "is allowed", or "is passed to the next
+// step". The last is used when no DENY policy matches. The argument verb starts
+// the phrase; it is "is" for enforced policies and "would be" for a dry run.
 func describePolicyActionEffect(allowed bool, action, verb string) string {
 	switch {
 	case !allowed:
@@ -209,7 +214,8 @@ func writeExplanation(w io.Writer, r *checkResult, all []decisionAlongProxyPath)
 	} else if r.ResponseCodeDetails != "" {
 		fmt.Fprintf(w, "  The connection is closed. %s\n", formatResponseDetails(r.ResponseCodeDetails))
 	}
-	if len(all) > 1 && r.Decision != decisionWhenManifestsInsufficient { // all paths have the same decision
+	// all paths have the same decision.
+	if len(all) > 1 && r.Decision != decisionWhenManifestsInsufficient {
 		all = []decisionAlongProxyPath{*chooseProxyPathToDisplay(all)}
 	}
 	for i := range all {

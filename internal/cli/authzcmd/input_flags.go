@@ -146,9 +146,9 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	}
 }
 
-// loadManifestsAndCheckExcludes reads the manifests that the flags select, and
-// returns an error if an --exclude pattern matched no file. It is for commands
-// that read only one set of manifests.
+// loadManifestsRejectUnusedExcludes reads the manifests that the flags select,
+// and returns an error if an --exclude pattern matched no file. It is for
+// commands that read only one set of manifests.
 func (in *inputFlags) loadManifestsRejectUnusedExcludes(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {

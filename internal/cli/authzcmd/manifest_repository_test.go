@@ -11,8 +11,10 @@ func mergeFiles(files, more map[string]string) map[string]string {
 	return out
 }
 
-// TestInvalidUnrelatedResourcesAreSkipped verifies that an invalid resource is
-// an error only if a policy or the command line depends on it.
+// TestInvalidUnrelatedResourcesAreSkipped verifies that the authz commands
+// ignore an invalid Kubernetes resource in a manifest directory, such as a
+// Deployment with a misspelled field. The resource must cause an error only if
+// a policy or a command-line argument refers to it.
 func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
 	good := filesFromManifests(policyYAML("d", cartTargetRef+denyAllSpec))
 	broken := mergeFiles(good, map[string]string{
@@ -44,9 +46,10 @@ func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
 	})
 }
 
-// TestPoliciesPatchedByOverlaysAreEvaluated verifies that an overlay that
-// patches a policy is treated as a variant of the input, and that findings
-// point to the patch.
+// TestPoliciesPatchedByOverlaysAreEvaluated covers a kustomize overlay that
+// patches a policy. The authz commands must evaluate the patched policy in
+// addition to the base version. Lint findings about the patched values must
+// point to the patch, not to the base file.
 func TestPoliciesPatchedByOverlaysAreEvaluated(t *testing.T) {
 	repository := func(root, patches string) map[string]string {
 		return map[string]string{

@@ -118,9 +118,10 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 	return migrate.New(set, in.namespace, waypoint)
 }
 
-// checkNoRelevantFilesSkipped returns an error if a skipped file could contain
-// a policy or a Service. A result that is based on part of the input would be
-// unsafe.
+// checkNoRelevantFilesSkipped returns an error if some manifests could not be
+// fully loaded and might contain a policy or a Service. Examples are unrendered
+// templates, invalid resources and unbuilt kustomizations. It would be unsafe
+// to plan a migration from incomplete manifests.
 func checkNoRelevantFilesSkipped(set *manifest.Set) error {
 	switch {
 	case listUnevaluatedManifestFiles(set).couldChangeCommandResult():

@@ -10,10 +10,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-// almostMatchingConditionHints returns a warning for each policy condition that
-// the request almost matches, according to the explanation x. Examples are a
-// host that differs only by a port, and a method that differs only in case. The
-// policy's author probably intended such a request to match.
+// warningsForNearlyMatchedRules returns a warning for each policy condition
+// that the request only narrowly fails. For example, the host may differ only
+// by a port, or the method only by letter case. The policy's author probably
+// meant such a request to match. The argument x is the explanation of the
+// request's decision.
 func warningsForNearlyMatchedRules(x *authz.ChainExplanation) []string {
 	var out []string
 	seen := map[string]bool{}

@@ -11,9 +11,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// addPathBypassWarning adds a warning to out if the request's path is allowed
-// as written but a backend could interpret it as a denied path. It tries each
-// stronger path normalization mode, and then the most lenient interpretation.
+// addPathBypassWarning adds a warning to out if the request is allowed, but a
+// backend might read its path as one that the policies deny. For example, a
+// backend may treat //admin as /admin.
+//
+// It evaluates the path under each Istio normalization mode that is stricter
+// than the mesh's, and finally as a very tolerant backend would read it.
 func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 	if out.Decision != "ALLOW" || q.IsTCPConnection {
 		return
@@ -40,10 +43,10 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 	}
 }
 
-// warnIfNormalizedPathDenied adds a path bypass warning to out if the policies
-// deny r. The request r is a copy of the user's request, with the path
-// normalized as a backend might normalize it. The result reports whether a
-// warning was added.
+// warnOfPathNormalizationBypass checks one alternative reading of an allowed
+// request's path. The argument r is the request with that alternative path. If
+// the policies deny r, the function adds a path bypass warning to out and
+// returns true. The warning ends with advice.
 func (q *checkCmdState) warnOfPathNormalizationBypass(out *checkResult, r *authz.Request, advice string) bool {
 	d := q.authzContext.authzChain.Decide(r)
 	if d.Allowed {

@@ -13,10 +13,12 @@ func ztunnelLog(client string) string {
 		`" dst.addr=10.244.1.10:15008 dst.hbone_addr=10.244.1.10:8080 dst.service="cart.shop.svc.cluster.local" direction="inbound"`+"\n", 3)
 }
 
-// TestReplayAndSuggestWithPodProxyLogs verifies the handling of logs from
-// ztunnels and sidecars. These proxies see the waypoint as the client and log
-// the pod's port, and ztunnel sees no HTTP attributes. Such entries must not
-// count as violations of the waypoint's policies.
+// TestReplayAndSuggestWithPodProxyLogs runs "authz replay" and "authz suggest"
+// on access logs from ztunnels and sidecars instead of the waypoint.
+//
+// Those logs show the waypoint as the client and the pod's port as the
+// destination. ztunnel logs also lack HTTP attributes. The commands must not
+// mistake such entries for requests that the waypoint's policies deny.
 func TestReplayAndSuggestWithPodProxyLogs(t *testing.T) {
 	const (
 		replay   = "replay -f m.yaml log"

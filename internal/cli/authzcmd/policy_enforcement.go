@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A policyEnforcement lists the proxies that enforce a policy, and the policy's
-// likely misconfigurations.
+// A policyEnforcementReport lists the proxies that enforce a policy, and the
+// policy's likely misconfigurations.
 type policyEnforcementReport struct {
 	Namespace        string           `json:"namespace"`
 	Name             string           `json:"name"`
@@ -43,8 +43,8 @@ type policyMisconfiguration struct {
 	Fix   string `json:"fix,omitempty"`
 }
 
-// findPolicyEnforcements returns, for each policy in the input, the proxies
-// that enforce it.
+// findProxiesEnforcingEachPolicy returns, for each policy in the input, the
+// proxies that enforce it.
 func (s *proxyAuthzConfig) findProxiesEnforcingEachPolicy() []policyEnforcementReport {
 	mesh := s.manifests.Mesh
 	mesh.Policies = s.manifests.IstioPolicies()
@@ -93,9 +93,10 @@ func (e *policyEnforcementReport) setMisconfigurationLineNumbers(set *manifest.S
 // such as a mesh-wide policy.
 const maxListedEnforcingProxies = 100
 
-// describeMissingResource returns a description of the Kubernetes resource o
-// for messages about resources that are missing from the manifests. An object
-// without a name represents all workloads of its namespace or of the mesh.
+// describeMissingResource returns the name to use for o in a message about
+// resources that the manifests lack. If o has no name, the result is "the
+// workloads of namespace X". If o has no namespace either, it is "the workloads
+// of the mesh".
 func describeMissingResource(o istio.Object) string {
 	switch {
 	case o.Name == "" && o.Namespace == "":
@@ -151,19 +152,19 @@ func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 	unknown.printByMissingResource(w, title)
 }
 
-// policiesWithUnknownEnforcer holds the policies whose enforcing proxies cannot
-// be determined. It groups them by the resource that is missing from the input,
-// because in a large set of policies the same resource is often missing for all
-// of them.
+// policiesWithUnknownProxy collects the policies for which the manifests are
+// too incomplete to show which proxies enforce them. The policies are grouped
+// by the missing resource, so that one message can cover all policies with the
+// same cause.
 type policiesWithUnknownProxy struct {
 	reasons                   []string
 	policiesByMissingResource map[string][]string
 }
 
-// addIfUnknown adds the policy e to q if missing manifests prevent finding any
-// proxy that enforces it. A policy with a likely misconfiguration is not added,
-// because there is more to report about it. The result reports whether the
-// policy was added.
+// addIfManifestsAreMissing adds the policy in e to q if no enforcing proxy was
+// found for it and some relevant resources are missing from the manifests. It
+// returns true if it added the policy. A policy with misconfiguration warnings
+// is never added, because it needs an individual report.
 func (q *policiesWithUnknownProxy) addIfManifestsAreMissing(e *policyEnforcementReport) bool {
 	if len(e.EnforcingProxies) > 0 || len(e.Misconfigurations) > 0 || len(e.MissingResources) == 0 {
 		return false
@@ -179,9 +180,9 @@ func (q *policiesWithUnknownProxy) addIfManifestsAreMissing(e *policyEnforcement
 	return true
 }
 
-// write prints one line for each resource that is missing from the manifests.
-// Each line names a few of the policies whose enforcing proxies cannot be
-// determined without that resource.
+// printByMissingResource prints one line for each resource that is missing from
+// the manifests. Each line names a few of the policies whose enforcing proxies
+// cannot be determined without that resource.
 func (q *policiesWithUnknownProxy) printByMissingResource(w io.Writer, title string) {
 	for _, cause := range q.reasons {
 		names := q.policiesByMissingResource[cause]

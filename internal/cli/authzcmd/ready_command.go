@@ -18,7 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/observe"
 )
 
-// A readyCmdState holds the flags of one run of "waypoint authz ready".
+// An enforcementReadinessFlags holds the flags of one run of "waypoint authz
+// ready".
 type enforcementReadinessFlags struct {
 	inputFlags
 	prometheus                           prometheusFlags

@@ -10,8 +10,8 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// A ruleField is a field of an AuthorizationPolicy rule that holds a list of
-// values.
+// A policyRuleListField is a field of an AuthorizationPolicy rule that holds a
+// list of values.
 type policyRuleListField struct {
 	// path is the field's path relative to the rule, such as
 	// to[0].operation.methods.
@@ -113,9 +113,13 @@ func conditionAttributes(key string) []string {
 	return nil
 }
 
-// fieldPathsForAttribute returns the paths, such as to[0].operation.methods, of
-// the fields in rule r that test the given request attribute. If some of those
-// fields have a value that occurs in expectedValue, it returns only those.
+// fieldPathsForAttribute finds the fields of the policy rule r that test a
+// request attribute. It returns their paths, such as to[0].operation.methods
+// for the method.
+//
+// The argument expectedValue is the text that describes the condition's
+// expected values. If it mentions a value from some of those fields, only those
+// fields are returned.
 func fieldPathsForAttribute(r *securityv1beta1.Rule, attribute, expectedValue string) []string {
 	var all, exact []string
 	for _, f := range ruleFields(r) {

@@ -13,20 +13,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A skippedFile is an input file that could not be evaluated. It is an entry of
-// "skippedInput" in the JSON output.
+// A unevaluatedManifestFile is an input file that could not be evaluated. It is
+// an entry of "unevaluatedManifestFiles" in the JSON output.
 type unevaluatedManifestFile struct {
 	manifest.SkippedManifest
-	// AffectsResult is true if evaluating this file could change the result.
+	// CouldChangeCommandResult is true if evaluating this file could change the
+	// result.
 	CouldChangeCommandResult bool `json:"affectsResult"`
-	// ChangedInDiff is set by "waypoint authz diff" if the file differs between
-	// the old and the new input.
+	// DiffersBetweenOldAndNew is set by "waypoint authz diff" if the file
+	// differs between the old and the new input.
 	DiffersBetweenOldAndNew bool `json:"changed,omitempty"`
 }
 
-// skippedInput lists the relevant input files that a subcommand could not
-// evaluate. Every subcommand includes the list in its output, and exits with
-// code 2 if one of the files could affect the result.
+// unevaluatedManifestFiles lists the relevant input files that a subcommand
+// could not evaluate. Every subcommand includes the list in its output, and
+// exits with code 2 if one of the files could affect the result.
 type unevaluatedManifestFiles []unevaluatedManifestFile
 
 // skippedInputFor returns the manifest files in set that could not be
@@ -43,8 +44,8 @@ func skippedInputFor(set *manifest.Set, targets ...istio.Object) unevaluatedMani
 	return out
 }
 
-// skippedInputForMesh returns the manifest files in set that could not be
-// evaluated. It marks the files that could affect any policy, or that could
+// listUnevaluatedManifestFiles returns the manifest files in set that could not
+// be evaluated. It marks the files that could affect any policy, or that could
 // change which proxies serve a Service. The set may be nil.
 func listUnevaluatedManifestFiles(set *manifest.Set) unevaluatedManifestFiles {
 	if set == nil {
@@ -101,8 +102,9 @@ func (s unevaluatedManifestFiles) writeIncompleteNotice(w io.Writer, prefix stri
 	}
 }
 
-// errIfAffectsResult returns the error for exit code 2 if a skipped file could
-// affect the result, and nil otherwise.
+// errIfResultMayBeWrong returns an error if any of the manifest files that
+// could not be loaded might change the command's result. The error makes the
+// command exit with status 2.
 func (s unevaluatedManifestFiles) errIfResultMayBeWrong() error {
 	if s.couldChangeCommandResult() {
 		return exitStatus(exitError)
@@ -123,10 +125,12 @@ func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Sk
 	}
 }
 
-// adjustDecisionForSkippedFiles changes the decision to DEPENDS if a manifest
-// file that could not be evaluated might reverse it. A denial by a DENY policy
-// cannot be reversed by a file that only adds policies. No denial can be
-// reversed by a file that can only deny more requests.
+// markUncertainIfFilesWereSkipped changes the decision in r to DEPENDS if a
+// manifest file that could not be loaded might reverse it.
+//
+// A DENY decision is kept in two cases, because the file cannot reverse it:
+//   - The file can only deny more requests.
+//   - A DENY policy matched the request, and the file can only add policies.
 func (r *checkResult) markUncertainIfFilesWereSkipped(set *manifest.Set, target *manifest.Target) {
 	denied := r.Decision == "DENY"
 	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"

@@ -111,10 +111,10 @@ func (m *sameDecisionTestCase) compareWithEvaluatorAPI() {
 	}
 }
 
-// verifyPolicyfilePackageAgrees verifies that package policyfile, which lets a
-// Go server enforce policies itself, makes the same decision as "authz check".
-// The comparison is possible only if the Service's pods have sidecars and no
-// waypoint. The result reports whether it was possible.
+// compareWithInProcessEnforcement verifies that package policyfile, which lets
+// a Go server enforce policies itself, makes the same decision as "authz
+// check". The comparison is possible only if the Service's pods have sidecars
+// and no waypoint. The result reports whether it was possible.
 func (m *sameDecisionTestCase) compareWithInProcessEnforcement(check *checkResult) bool {
 	name, ok := strings.CutPrefix(m.requestToAuthorize.TargetResource, "Service/shop/")
 	if !ok || check.DecidingProxy == nil || check.DecidingProxy.Kind != "sidecar" ||
@@ -192,10 +192,11 @@ func (m *sameDecisionTestCase) compareWithAuthzTestCommand() {
 	}
 }
 
-// verifyReplayCommandAgrees runs "authz replay" on the access log line that a
-// proxy would write for the request, and reports whether the case could be
-// replayed. A log line lacks tokens and other details, so the decision may be
-// unknown. It must never be the opposite of the decision of "authz check".
+// compareWithAccessLogReplay checks that "authz replay" does not contradict
+// "authz check" for the test case's request. It replays the access log line
+// that a proxy would write for the request. An unknown decision is acceptable,
+// because a log line lacks details such as tokens. The function returns false
+// if the case cannot be replayed and was skipped.
 func (m *sameDecisionTestCase) compareWithAccessLogReplay() bool {
 	name, ok := strings.CutPrefix(m.requestToAuthorize.TargetResource, "Service/shop/")
 	if !ok || m.requestToAuthorize.Claims != nil {
@@ -234,10 +235,11 @@ func (m *sameDecisionTestCase) compareWithAccessLogReplay() bool {
 	return true
 }
 
-// verifyDiffCommandAgrees runs "authz diff" on the mesh with and without its
-// last policy, and reports whether the case could be compared. If "authz check"
-// decides differently for the two meshes, the diff must list a change. "authz
-// check" must also confirm every listed change.
+// compareWithAuthzDiffCommand checks that "authz diff" is consistent with
+// "authz check". It diffs the test case's manifests with and without their last
+// policy. If "authz check" gives different decisions for the two versions, the
+// diff must list a change. Every listed change must in turn be confirmed by
+// "authz check". The function returns false if the case was skipped.
 func (m *sameDecisionTestCase) compareWithAuthzDiffCommand() bool {
 	cut := strings.LastIndex(m.meshYAML, "---\n")
 	if !strings.Contains(m.meshYAML[:cut], "kind: AuthorizationPolicy") {

@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// isForOtherTarget reports whether a policy was skipped only because it targets
-// a different resource. The argument cause is the explanation from
-// [istio.Skipped]. The output has no note for such a policy.
+// policySkippedForDifferentTarget reports whether a policy was skipped only
+// because it targets a different resource. The argument cause is the
+// explanation from [istio.Skipped]. The output has no note for such a policy.
 func policySkippedForDifferentTarget(cause string) bool {
 	return slices.Contains([]string{skipReasonDifferentTarget, "selects other pods", "applies to another namespace",
 		"has targetRefs, so only " +
@@ -21,10 +21,13 @@ func policySkippedForDifferentTarget(cause string) bool {
 
 const skipReasonDifferentTarget = "targets other resources"
 
-// unappliedPolicies returns the policies, and parts of policies, that no proxy
-// enforces on any path that the request may take. A policy that neither the
-// waypoint nor the pods' own proxies enforce is reported as targeting other
-// resources.
+// unappliedPolicies returns the policies and rules that no proxy enforces for
+// the request, each with the reason. The argument all holds the results for
+// every route that the request might follow through the proxies.
+//
+// A policy without targetRefs may be ignored by the waypoint and also not
+// select the destination's pods. The reason given for it is simply that it
+// applies to other resources.
 func unappliedPolicies(all []decisionAlongProxyPath) []istio.Skipped {
 	var out []istio.Skipped
 	seen := map[istio.Skipped]bool{}
@@ -52,9 +55,11 @@ func unappliedPolicies(all []decisionAlongProxyPath) []istio.Skipped {
 	return out
 }
 
-// appliesAtOtherProxy reports whether a policy that one proxy ignores entirely
-// is enforced by another proxy that the request may pass through. The argument
-// k identifies the policy, and s is the proxy that ignores it.
+// isPolicyEnforcedElsewhereOnPath reports whether a policy that one proxy
+// ignores applies at another proxy on the request's possible routes. For
+// example, a waypoint ignores a selector-based policy that the destination's
+// ztunnel enforces. The argument k identifies the policy, s is the proxy that
+// ignores it, and all lists the routes.
 func isPolicyEnforcedElsewhereOnPath(all []decisionAlongProxyPath, s *proxyAuthzConfig, k *istio.Skipped) bool {
 	p := s.manifests.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {
@@ -68,8 +73,9 @@ func isPolicyEnforcedElsewhereOnPath(all []decisionAlongProxyPath, s *proxyAuthz
 	})
 }
 
-// unappliedPolicyNotes returns notes about the policies that do not apply to
-// the request although the user would probably expect them to.
+// unappliedPolicyNotes returns messages for the user about policies that are
+// not enforced for the checked request, although they may appear to apply. Each
+// message names a policy and the reason.
 func unappliedPolicyNotes(all []decisionAlongProxyPath) []string {
 	var out []string
 	others, count := 0, map[string]int{}

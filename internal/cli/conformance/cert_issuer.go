@@ -44,7 +44,7 @@ func LoadFileIssuer(cert, key string) (*FileIssuer, error) {
 	return f, nil
 }
 
-// Pool returns a pool that contains the CA certificate.
+// RootCertPool returns a pool that contains the CA certificate.
 func (f *FileIssuer) RootCertPool() *x509.CertPool { return f.rootCertPool }
 
 // Issue returns a new key and client certificate for identity. It accepts any
@@ -86,7 +86,7 @@ type IstiodIssuer struct {
 	RootCertsPEM []byte // the mesh's root certificates, in PEM
 }
 
-// Pool returns a pool that contains the mesh's root certificates.
+// RootCertPool returns a pool that contains the mesh's root certificates.
 func (i *IstiodIssuer) RootCertPool() *x509.CertPool {
 	p := x509.NewCertPool()
 	p.AppendCertsFromPEM(i.RootCertsPEM)
@@ -157,7 +157,7 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	return cert, nil
 }
 
-// ReadRoots reads the mesh's PEM-encoded root certificates from file. It
+// ReadRootCertsPEM reads the mesh's PEM-encoded root certificates from file. It
 // returns an error if the file contains no certificate.
 func ReadRootCertsPEM(file string) ([]byte, error) {
 	b, err := os.ReadFile(file)

@@ -87,10 +87,13 @@ func requestKey(r *Request) string {
 // reported.
 const tapReportTimeout = 3 * time.Second
 
-// waitForTapReports waits for the waypoint's live request stream (/tap) to
-// report which policy decided each test request. It waits only for the requests
-// whose test result such a report could change, and at most for
-// tapReportTimeout.
+// waitForTapReports waits until the waypoint's /tap admin endpoint has reported
+// the test requests in results, or until tapReportTimeout has passed. A report
+// names the policy that decided the request.
+//
+// It waits only for requests whose test outcome could still change. These are
+// connections that were reset for an unknown reason, and requests that a
+// specific policy was expected to decide.
 func (d *DecisionLog) waitForTapReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {

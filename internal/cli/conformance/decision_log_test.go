@@ -8,8 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
-// TestUpdateResultsWaitsForLateReports verifies that UpdateResults waits for a
-// report that arrives after the response, but no longer than necessary.
+// TestUpdateResultsWaitsForLateReports covers a /tap event that names a
+// request's deciding policy but arrives after the response. UpdateResults must
+// wait for the event and return as soon as it arrives. It must stop waiting
+// after tapReportTimeout.
 func TestUpdateResultsWaitsForLateReports(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration

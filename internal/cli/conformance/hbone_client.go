@@ -38,7 +38,7 @@ type CertIssuer interface {
 	// wraps [ErrIdentityUnavailable] if the caller is not permitted to use that
 	// identity.
 	Issue(identity string) (tls.Certificate, error)
-	// Pool returns the root certificates that verify the waypoint's
+	// RootCertPool returns the root certificates that verify the waypoint's
 	// certificate.
 	RootCertPool() *x509.CertPool
 }

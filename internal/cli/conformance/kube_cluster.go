@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// A Cluster provides access, through kubectl, to a Kubernetes cluster that runs
-// Istio.
+// A KubeCluster provides access, through kubectl, to a Kubernetes cluster that
+// runs Istio.
 type KubeCluster struct {
 	Kubectl kubectl.Command
 	// IstioNamespace is the namespace of istiod, usually istio-system.

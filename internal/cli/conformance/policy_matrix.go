@@ -6,16 +6,17 @@ import (
 	"strings"
 )
 
-// MatrixNamePrefix is the name prefix of the Services and policies that
-// [PolicyMatrixManifests] generates.
+// GeneratedResourceNamePrefix is the name prefix of the Services and policies
+// that [PolicyMatrixManifests] generates.
 const GeneratedResourceNamePrefix = "conformance-"
 
-// A singleFieldRule is a named AuthorizationPolicy rule that exercises one
-// field with one match type.
+// A policyRuleTestingOneField is a named AuthorizationPolicy rule that
+// exercises one field with one match type.
 type policyRuleTestingOneField struct{ name, yaml string }
 
-// sourceRule returns the YAML of a rule with a single "from" field.
-// operationRule and conditionRule do the same for "to" and "when".
+// fromSourceRuleYAML returns the YAML of a rule with a single "from" field.
+// toOperationRuleYAML and whenConditionRuleYAML do the same for "to" and
+// "when".
 func fromSourceRuleYAML(field, value string) string {
 	return fmt.Sprintf("from: [{source: {%s: [%q]}}]", field, value)
 }
@@ -28,9 +29,9 @@ func whenConditionRuleYAML(key, values, value string) string {
 	return fmt.Sprintf("when: [{key: %q, %s: [%q]}]", key, values, value)
 }
 
-// allSingleFieldRules returns a rule for each AuthorizationPolicy field that
-// can be tested with an HTTP request, and for each match type that the field
-// supports.
+// rulesForEveryFieldAndMatchType returns a rule for each AuthorizationPolicy
+// field that can be tested with an HTTP request, and for each match type that
+// the field supports.
 func rulesForEveryFieldAndMatchType() []policyRuleTestingOneField {
 	var all []policyRuleTestingOneField
 	add := func(name, rule string) { all = append(all, policyRuleTestingOneField{name, rule}) }

@@ -100,9 +100,10 @@ func (p *TestRequestPlan) WriteTable(w io.Writer) error {
 	return err
 }
 
-// planOfUntestedRequests returns a plan whose OmittedRequests list every
-// request that was not tested. These are the requests that p omits, and those
-// whose result is [OutcomeNotTried].
+// collectUntestedRequests collects all requests that the conformance run did
+// not test, for the final report. It returns them in the OmittedRequests field
+// of a new Plan. They include the requests that p had already excluded, and
+// those whose outcome in results is [OutcomeNotTried].
 func collectUntestedRequests(p *TestRequestPlan, results []Result) *TestRequestPlan {
 	all := &TestRequestPlan{OmittedRequests: slices.Clone(p.OmittedRequests)}
 	for i := range results {

@@ -79,7 +79,7 @@ type Request struct {
 	// rule matches, it names the closest one. It is empty if there is no such
 	// rule.
 	Policy string `json:"policy,omitempty"`
-	// MatchingPolicy is the policy that matches the request, as
+	// MatchingAuthzPolicyName is the policy that matches the request, as
 	// <namespace>/<name>. It is empty if none matches.
 	MatchingAuthzPolicyName string `json:"decides,omitempty"`
 	// ExpectedDecisionReason explains the expected decision in one sentence.
@@ -94,7 +94,8 @@ type OmittedRequests struct {
 	Count   int    `json:"requests"` // 0 if the whole Service is omitted
 }
 
-// A Plan lists the requests to send to a waypoint and those that were omitted.
+// A TestRequestPlan lists the requests to send to a waypoint and those that
+// were omitted.
 type TestRequestPlan struct {
 	WaypointGatewayName string            `json:"gateway"`
 	Requests            []Request         `json:"requests"`
@@ -141,11 +142,13 @@ func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
 	return p, nil
 }
 
-// waypointTarget returns the policy target that a waypoint evaluates for a
-// Service. The arguments name and gateway are the names of the Service and of
-// the waypoint. It returns nil if requests to the Service do not pass that
-// waypoint. If the configuration does not determine the Service's waypoint, the
-// given one is assumed.
+// waypointTarget returns the description that is needed to compile the policies
+// that a waypoint enforces for a Service. The argument name is the Service's
+// name, and gateway is the waypoint's name.
+//
+// It returns nil if requests to the Service do not pass through that waypoint.
+// If the manifests do not show which waypoint the Service uses, gateway is
+// assumed.
 func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
 	o := proxypath.ClientAndDestinationOptions{TargetOptions: manifest.TargetOptions{TargetName: name}, SkipTargetNameCheck: true}
 	plan, err := proxypath.FindPossiblePaths(set, o)
@@ -247,10 +250,10 @@ func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target,
 	return nil
 }
 
-// generateRequests returns the candidate test requests for the given ports of a
-// Service. They are TCP connections if policyTarget.TCP is set, and HTTP
-// requests otherwise. Requests that cannot be sent are recorded in
-// p.OmittedRequests.
+// generateRequests derives test requests from the policies of one Service, for
+// the given ports. The results are TCP connections if policyTarget.TCP is set,
+// and HTTP requests otherwise. A generated request that cannot be sent is added
+// to p.OmittedRequests instead.
 func (p *TestRequestPlan) generateRequests(
 	j *serviceRequestPlanner, policyTarget istio.Target, ports []uint16,
 ) ([]candidateRequest, error) {
@@ -298,8 +301,9 @@ func (p *TestRequestPlan) generateRequests(
 	return candidates, nil
 }
 
-// defaultPath returns the URL path for test requests when no policy constrains
-// the path. It prefers a path to which the user has permitted requests.
+// defaultPath returns the URL path for test requests whose policy rule does not
+// specify one. It is the first entry of Options.Paths, the paths that the user
+// permits testing, without a trailing "*". If that list is empty, it is "/".
 func (j *serviceRequestPlanner) defaultPath() string {
 	if len(j.opts.Paths) == 0 {
 		return "/"
@@ -307,8 +311,8 @@ func (j *serviceRequestPlanner) defaultPath() string {
 	return strings.TrimSuffix(j.opts.Paths[0], "*")
 }
 
-// omitReason returns the reason why the test request q cannot be tested or must
-// not be sent. It returns "" if the request can be sent.
+// reasonNotToSendRequest returns the reason why the test request q cannot be
+// tested or must not be sent. It returns "" if the request can be sent.
 func (j *serviceRequestPlanner) reasonNotToSendRequest(q *query.Query) string {
 	identity := strings.Split(strings.TrimPrefix(q.ClientIdentity, "spiffe://"), "/")
 	switch {
@@ -332,8 +336,9 @@ func (j *serviceRequestPlanner) reasonNotToSendRequest(q *query.Query) string {
 	return ""
 }
 
-// isPermittedToSend reports whether the user's [Options] permit sending the
-// test request q to the application, whether or not the policies allow it.
+// isPermittedToSend reports whether the user has agreed, through [Options],
+// that the test request q may be sent to the real application. This safety
+// check is independent of whether the authorization policies allow q.
 func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 	if j.opts.SendAllRequests || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
 		prefix, all := strings.CutSuffix(p, "*")
@@ -354,8 +359,8 @@ func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 }
 
 // A candidateRequest is a generated test request that may be selected for
-// sending. Its decisionReasonKey is the same for all requests that are allowed
-// or denied for the same reason.
+// sending. Its allowOrDenyReasonKey is the same for all requests that are
+// allowed or denied for the same reason.
 type candidateRequest struct {
 	Request
 	allowOrDenyReasonKey string
@@ -386,10 +391,10 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	return d, ""
 }
 
-// useExistingServiceAccount changes the client identity of the test request d
-// from a made-up service account to one that exists in the cluster. The new
-// account must be allowed or denied for the same reason as the old one. If
-// there is no such account, it returns a reason to omit the request.
+// switchClientToRealServiceAccount changes the client identity of the test
+// request d from a made-up service account to one that exists in the cluster.
+// The new account must be allowed or denied for the same reason as the old one.
+// If there is no such account, it returns a reason to omit the request.
 func (j *serviceRequestPlanner) switchClientToRealServiceAccount(
 	d candidateRequest,
 ) (policyTarget candidateRequest, skipReason string) {

@@ -83,8 +83,10 @@ func Run(ctx context.Context, p *TestRequestPlan, c *Client, perSecond float64) 
 	return all, nil
 }
 
-// recordOutcome marks the test result r as [OutcomeFailed] if err is not nil.
-// Otherwise it calls the function setOutcome, which must set the outcome.
+// recordOutcome sets the outcome of a test request after an attempt to send it.
+// If err is not nil, the outcome is [OutcomeFailed] and err is the explanation.
+// Otherwise recordOutcome calls the callback setOutcome, which must set
+// r.Outcome.
 func (r *Result) recordOutcome(err error, setOutcome func()) {
 	if err != nil {
 		r.Outcome, r.Explanation = OutcomeFailed, err.Error()

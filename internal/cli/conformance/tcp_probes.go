@@ -23,8 +23,8 @@ import (
 // or if a connection that sends no data stays open. Otherwise, only the
 // waypoint's admin port can reveal the decision.
 
-// minAllowedTunnelLifetime is how long a tunnel must stay open to count as
-// allowed. A waypoint resets a denied tunnel within milliseconds, but the
+// tunnelOpenTimeToCountAsAllowed is how long a tunnel must stay open to count
+// as allowed. A waypoint resets a denied tunnel within milliseconds, but the
 // network path to a cluster can add several hundred.
 const tunnelOpenTimeToCountAsAllowed = time.Second
 
@@ -91,9 +91,10 @@ func isRemoteReset(err error) bool {
 	return errors.As(err, &r) && r.ResetByPeer
 }
 
-// recordConnOutcome sets the outcome of a TCP test from whether its connection
-// stayed open, was closed or was reset. For a reset, it only sets a flag, and
-// classifyConnectionResets sets the outcome later.
+// recordConnOutcome sets the result of a TCP test from the fate f of its
+// connection. A connection that stayed open or was closed normally counts as
+// allowed. A reset may or may not be a denial, so it only sets r.connReset.
+// classifyConnectionResets decides those cases later.
 func (r *Result) recordConnOutcome(f connOutcome) {
 	switch {
 	case f == connWasReset:
@@ -105,8 +106,9 @@ func (r *Result) recordConnOutcome(f connOutcome) {
 	}
 }
 
-// recordDenial sets the outcome of r for a connection whose reset is known to
-// be a denial.
+// recordDenial records that a policy denied the TCP test connection. The
+// outcome is [OutcomeAsExpected] if the test expected a denial, and
+// [OutcomeMismatch] otherwise.
 func (r *Result) recordDenial() {
 	if r.Outcome, r.Explanation = OutcomeAsExpected, ""; r.ExpectAllowed {
 		r.Outcome, r.Explanation = OutcomeMismatch, "the connection was denied"

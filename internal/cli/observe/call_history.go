@@ -59,9 +59,9 @@ type CallHistory struct {
 	stepCount    int
 
 	countsByClientAndDestination map[traffic.ClientDestinationPair]*clientDestinationCounts
-	// scrapedStepsByProxy records the steps in which Prometheus has a sample
-	// from a proxy. The key is the NAMESPACE/NAME of the proxy's Deployment, or
-	// ztunnelProxyKey for all ztunnels.
+	// scrapedIntervalsByProxy records the steps in which Prometheus has a
+	// sample from a proxy. The key is the NAMESPACE/NAME of the proxy's
+	// Deployment, or proxyNameForAllZtunnels for all ztunnels.
 	scrapedIntervalsByProxy map[string]timeIntervalSet
 }
 
@@ -181,9 +181,9 @@ const (
 	tcpClosedMetric = "istio_tcp_connections_closed_total"
 )
 
-// readStepRange runs the Prometheus range queries for the time steps with
-// indexes in [from, to), and adds the results to h. It records nothing unless
-// every query succeeds, so it can be retried.
+// queryPrometheusForIntervals runs the Prometheus range queries for the time
+// steps with indexes in [from, to), and adds the results to h. It records
+// nothing unless every query succeeds, so it can be retried.
 func (h *CallHistory) queryPrometheusForIntervals(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
 	results := make([]model.Matrix, len(queries))
 	var warnings []string
@@ -289,10 +289,11 @@ func (h *CallHistory) summarizeCallsAndScrapeGaps() {
 	h.PeriodsWithoutMetrics = h.scrapeGaps(scraped, 0)
 }
 
-// scrapeGaps returns the periods for which Prometheus has no sample. The
-// argument scraped marks the range query steps that have a sample. The search
-// starts at the step with the given index. The last step has only just begun,
-// so it is never a gap.
+// scrapeGaps returns the time periods in which Prometheus has no sample.
+//
+// The observed time range is divided into equal intervals, the steps of a range
+// query. scraped[i] is true if interval i has a sample. Intervals before the
+// index from are ignored. So is the last interval, which has only just begun.
 func (h *CallHistory) scrapeGaps(scraped timeIntervalSet, from int) (gaps []traffic.TimeRange) {
 	for i := from; i < h.stepCount-1; i++ {
 		switch {

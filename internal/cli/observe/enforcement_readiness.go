@@ -42,28 +42,28 @@ type ReadinessResult struct {
 // A NotReadyReason explains why a Service's policies are not yet known to be
 // safe to enforce.
 type NotReadyReason struct {
-	// Kind is denied, new-caller, undecided, gap, no-traffic, cronjob or
+	// Category is denied, new-caller, undecided, gap, no-traffic, cronjob or
 	// incomplete.
 	Category string `json:"kind"`
 	Message  string `json:"message"`
 }
 
-// A ReadinessCheck evaluates policies against the calls in a [CallHistory] to
-// determine whether they are safe to enforce.
+// A SafeToEnforceCheck evaluates policies against the calls in a [CallHistory]
+// to determine whether they are safe to enforce.
 type SafeToEnforceCheck struct {
 	// PolicyReplayer are the policies to evaluate. They must not have dry-run
-	// annotations; see [RemoveDryRunAnnotations].
+	// annotations; see [MakeDryRunPoliciesEnforced].
 	PolicyReplayer *traffic.Replayer
-	// RequiredStablePeriod is how long the history must be free of gaps and new
-	// callers.
+	// MinTimeWithoutGapsOrNewCallers is how long the history must be free of
+	// gaps and new callers.
 	MinTimeWithoutGapsOrNewCallers time.Duration
 	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
 	// treated as potential callers.
 	IgnoreCronJobs []string
 }
 
-// RemoveDryRunAnnotations removes the dry-run annotation from every policy in
-// set. It must be called before the policies are evaluated.
+// MakeDryRunPoliciesEnforced removes the dry-run annotation from every policy
+// in set. It must be called before the policies are evaluated.
 func MakeDryRunPoliciesEnforced(set *manifest.Set) {
 	for i := range set.Policies {
 		p := &set.Policies[i]
@@ -72,8 +72,8 @@ func MakeDryRunPoliciesEnforced(set *manifest.Set) {
 	}
 }
 
-// NamespacesToQuery returns the namespaces whose metrics are needed to run a
-// [ReadinessCheck] on the policies in set.
+// NamespacesWhoseMetricsAreNeeded returns the namespaces whose metrics are
+// needed to run a [SafeToEnforceCheck] on the policies in set.
 func NamespacesWhoseMetricsAreNeeded(set *manifest.Set) []string {
 	all := map[string]bool{}
 	for _, s := range set.Mesh.Services {
@@ -87,8 +87,9 @@ func NamespacesWhoseMetricsAreNeeded(set *manifest.Set) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// A callDestination holds the observed calls to one Service or workload, and
-// the result of checking whether its policies are safe to enforce.
+// A destinationWithObservedCalls holds the observed calls to one Service or
+// workload, and the result of checking whether its policies are safe to
+// enforce.
 type destinationWithObservedCalls struct {
 	*ReadinessResult
 	serviceOrWorkload istio.Object
@@ -107,9 +108,9 @@ func (s *destinationWithObservedCalls) addReasonUnsafeToEnforce(kind, format str
 	}
 }
 
-// Run checks, for each Service or workload that has a policy, whether the calls
-// in h show that its policies are safe to enforce. It also returns the names of
-// the destinations that have no policy.
+// CheckEachDestination checks, for each Service or workload that has a policy,
+// whether the calls in h show that its policies are safe to enforce. It also
+// returns the names of the destinations that have no policy.
 func (c *SafeToEnforceCheck) CheckEachDestination(h *CallHistory) (results []ReadinessResult, unprotected []string) {
 	set := c.PolicyReplayer.Manifests
 	subjects := map[string]*destinationWithObservedCalls{}
@@ -170,8 +171,8 @@ func (c *SafeToEnforceCheck) CheckEachDestination(h *CallHistory) (results []Rea
 	return results, unprotected
 }
 
-// enforcingProxies returns the proxies on the paths to o that enforce at least
-// one policy.
+// proxiesWithPoliciesFor returns the proxies on the paths to o that enforce at
+// least one policy.
 func (c *SafeToEnforceCheck) proxiesWithPoliciesFor(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.PolicyReplayer.Manifests
 	plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{
@@ -196,9 +197,12 @@ func (c *SafeToEnforceCheck) proxiesWithPoliciesFor(o istio.Object) (proxies []p
 	return proxies, nil
 }
 
-// checkScrapeGaps adds a [NotReadyReason] to the destination s if Prometheus is
-// missing samples from the proxies that enforce its policies. It returns the
-// index of the first time step by which all of those proxies had been scraped.
+// checkScrapeGaps checks that Prometheus has continuous metrics from enforcers,
+// the proxies that enforce the policies of the Service s. If there are gaps,
+// some calls may have been missed, so it adds a [NotReadyReason] to s.
+//
+// It returns the index of the first time interval in h by which every one of
+// those proxies had been scraped.
 func (c *SafeToEnforceCheck) checkScrapeGaps(
 	s *destinationWithObservedCalls, h *CallHistory, enforcers []proxypath.Proxy,
 ) (firstScraped int) {
@@ -292,9 +296,10 @@ func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(s *destinationWithObserv
 	}
 }
 
-// checkCronJobs adds a not-ready reason to s for each of the given CronJobs
-// that the policies might not allow. These jobs run so rarely that the history
-// may not include their calls.
+// checkCronJobs marks the Service s as not ready for policy enforcement if its
+// policies might deny calls from one of the given CronJobs. These jobs run so
+// rarely that their calls may be missing from the collected metrics. Each such
+// job adds a separate reason to s.
 func (c *SafeToEnforceCheck) checkCronJobs(s *destinationWithObservedCalls, jobs []manifest.CronJob) {
 	policies := *c.PolicyReplayer
 	policies.TargetOptions.TargetName = s.Target

@@ -122,8 +122,10 @@ func TestSharedFindingAppliesToEveryService(t *testing.T) {
 	}}, [3]int{0, 0, 2})
 }
 
-// TestTextGroupsServices verifies that services with the same findings are
-// listed together, and that the configuration cannot add lines to the output.
+// TestTextGroupsServices checks the text output of a preflight Result. Services
+// with identical findings must be listed in one group. Newlines and control
+// characters in names from the configuration must be replaced, so that they
+// cannot add lines to the output.
 func TestTextGroupsServices(t *testing.T) {
 	r := &Result{}
 	for _, host := range []string{"a\x1b", "b", "c", "d", "e"} {

@@ -20,12 +20,12 @@ type Result struct {
 	// Services lists all services of the waypoint, sorted by host name.
 	// Findings that apply to every service are in an entry whose Host is "".
 	Services []ServiceCompatibility `json:"services"`
-	// HarmlessDifferences lists the harmless differences.
+	// HarmlessDifferencesFromEnvoy lists the harmless differences.
 	HarmlessDifferencesFromEnvoy []HarmlessDifferenceFromEnvoy `json:"remarks,omitempty"`
 }
 
-// A HarmlessDifference describes a harmless difference from Envoy, and how many
-// parts of the configuration it applies to.
+// A HarmlessDifferenceFromEnvoy describes a harmless difference from Envoy, and
+// how many parts of the configuration it applies to.
 type HarmlessDifferenceFromEnvoy struct {
 	Description         string `json:"text"`
 	AffectedConfigCount int    `json:"parts"`
@@ -33,9 +33,9 @@ type HarmlessDifferenceFromEnvoy struct {
 	ExampleConfigName string `json:"part"`
 }
 
-// A Service holds the compatibility findings for one service that the waypoint
-// serves. If there are no findings, gowaypoint would handle the service's
-// traffic as Envoy does.
+// A ServiceCompatibility holds the compatibility findings for one service that
+// the waypoint serves. If there are no findings, gowaypoint would handle the
+// service's traffic as Envoy does.
 type ServiceCompatibility struct {
 	Host     string    `json:"host"`
 	Findings []Finding `json:"findings,omitempty"`
@@ -180,10 +180,13 @@ var kubeKindsByXDSMessage = []struct{ message, kind string }{
 	{"envoy.extensions.transport_sockets.", "DestinationRule"},
 }
 
-// kubeObjectsConfiguringField returns the Kubernetes objects that configure the
-// xDS field at path. It selects them from candidates by their kind. If no
-// candidate has the relevant kind, it returns a description of that kind
-// instead.
+// kubeObjectsConfiguringField returns the Kubernetes objects that probably set
+// the xDS field at path, so that the user knows which to edit. The argument
+// candidates lists possible objects in the form "Kind namespace/name". The
+// result keeps those whose kind configures that field.
+//
+// If none is left, the result is a generic hint such as "DestinationRule or an
+// EnvoyFilter".
 func kubeObjectsConfiguringField(path string, candidates []string) []string {
 	for _, k := range kubeKindsByXDSMessage {
 		if !strings.HasPrefix(path, k.message) {

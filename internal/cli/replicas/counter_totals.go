@@ -12,11 +12,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// counterTotals accumulates the increases of all replicas' counters. A sum of
-// their current values would decrease whenever a replica exits.
+// counterSumsAcrossReplicas accumulates the increases of all replicas'
+// counters. A sum of their current values would decrease whenever a replica
+// exits.
 type counterSumsAcrossReplicas struct {
 	startTime time.Time
-	// hasInitialSample is set after the first sample of the initial replicas.
+	// hasBaselineSample is set after the first sample of the initial replicas.
 	// The route counts in that sample date from another client's session and
 	// serve only as a baseline.
 	hasBaselineSample         bool
@@ -85,9 +86,10 @@ func (t *counterSumsAcrossReplicas) addSnapshotDelta(before, now *admin.TopEndpo
 	maps.Copy(t.descriptionByFailureCause, now.FailureCauseDescriptions)
 }
 
-// addFailures adds to the map totals the number of request failures that
-// occurred between an earlier and a later reading. The map keeps the latest
-// example of each kind of failure.
+// addFailures adds one replica's new request failures to totals. The arguments
+// before and now are two successive readings of the replica's cumulative
+// failure counters, and their difference is added. For each kind of failure,
+// totals also keeps the details of the most recent occurrence.
 func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []diagnosis.FailureCount) {
 	previous := map[failureKey]uint64{}
 	for i := range before {

@@ -12,9 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// MergedTopSnapshot samples every replica and returns the merged /top response.
-// Its counters never decrease: they keep the requests of replicas that have
-// since exited.
+// MergedTopSnapshot fetches the /top admin endpoint from every replica of the
+// waypoint and merges the request statistics into one snapshot. The merged
+// counters never decrease between calls, because they still include the
+// requests of replicas that have exited.
 func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopEndpointResponse {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()

@@ -58,9 +58,10 @@ type replica struct {
 	lastTopSnapshot *admin.TopEndpointResponse
 }
 
-// FollowGateway connects to the pods of a Gateway and tracks them until Close
-// is called. If gateway is empty, it selects the namespace's only waypoint, or
-// the one named "waypoint". It returns an error if no pod can be reached.
+// ConnectAndWatchGatewayPods connects to the pods of a Gateway and tracks them
+// until Close is called. If gateway is empty, it selects the namespace's only
+// waypoint, or the one named "waypoint". It returns an error if no pod can be
+// reached.
 func ConnectAndWatchGatewayPods(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
 	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
@@ -80,7 +81,10 @@ func ConnectAndWatchGatewayPods(ctx context.Context, k kubectl.Command, namespac
 	return s, nil
 }
 
-// discoverGateway returns the name and the pods of the Gateway to follow.
+// discoverGateway returns the name and the pods of the given Gateway in
+// namespace. If gateway is empty, it chooses the default among the namespace's
+// waypoints; see [ChooseDefaultWaypointName]. It returns an error if the
+// Gateway has no pods.
 func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway string) (string, []Pod, error) {
 	pods, err := listPods(ctx, k, namespace, GatewayLabel)
 	if err != nil {
@@ -108,9 +112,9 @@ func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway 
 	return gateway, byGateway[gateway], nil
 }
 
-// DefaultGateway returns the name of the waypoint to use when the user names
-// none. That is the only element of waypoints if there is exactly one, and
-// "waypoint" otherwise.
+// ChooseDefaultWaypointName returns the name of the waypoint to use when the
+// user names none. That is the only element of waypoints if there is exactly
+// one, and "waypoint" otherwise.
 func ChooseDefaultWaypointName(waypoints []string) string {
 	if len(waypoints) == 1 {
 		return waypoints[0]
@@ -265,9 +269,10 @@ func (s *Set) sortedReplicas() []*replica {
 	})
 }
 
-// replicaCoverage reports which of the waypoint's replicas contributed to a
-// combined response. The map results has a nil error for each replica that did.
-// The caller must hold s.mu.
+// summarizeWhichPodsResponded summarizes which of the waypoint's pods responded
+// to an admin request that was sent to all of them, and which did not. The map
+// results holds each replica's error, which is nil on success. The caller must
+// hold s.mu.
 func (s *Set) summarizeWhichPodsResponded(results map[*replica]error) *admin.IncludedAndMissingReplicas {
 	c := &admin.IncludedAndMissingReplicas{}
 	for _, r := range s.sortedReplicas() {

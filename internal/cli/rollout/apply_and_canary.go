@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Options configures [Apply] and [Canary].
+// ApplyAndCanaryOptions configures [Apply] and [PlanCanaryTrafficShift].
 type ApplyAndCanaryOptions struct {
 	// ServiceAccount is the service account whose pods will use the waypoint.
 	ServiceAccount string
@@ -177,8 +177,9 @@ func (f *NamespaceSnapshot) trafficShiftSteps(
 	return slices.Concat(checks, h.orderedKubectlSteps(), changes, waits), nil
 }
 
-// servicesForAccount returns the Services that select pods of the service
-// account. The notes name the Services that also select pods of other accounts.
+// servicesBackedByServiceAccount returns the Services that select pods of the
+// service account. The notes name the Services that also select pods of other
+// accounts.
 func (f *NamespaceSnapshot) servicesBackedByServiceAccount(account string) (services []*kubeObject, notes []string, err error) {
 	if !slices.Contains(f.serviceAccounts(), account) {
 		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s",
@@ -235,12 +236,13 @@ func (f *NamespaceSnapshot) applyGatewayStep(o *ApplyAndCanaryOptions, services 
 	}, err
 }
 
-// istiodRevision returns the istio.io/rev label for the new Gateway, or "" if
-// it needs none. The value is o.IstiodRevision if that is set. Otherwise it is
-// the revision of the Services' current waypoint, because the istiod of that
-// revision would ignore a Gateway without the label. A revision label on the
-// namespace is not copied, because it already applies to every Gateway in the
-// namespace.
+// istiodRevision returns the value of the istio.io/rev label for the new
+// waypoint's Gateway, or "" if no label is needed.
+//
+// The value is o.IstiodRevision if that is set. Otherwise it is copied from the
+// Gateway that the Services currently use, because that Gateway's istiod would
+// ignore a Gateway without the label. A revision label on the namespace need
+// not be copied, because it applies to all Gateways in the namespace.
 func (f *NamespaceSnapshot) istiodRevision(o *ApplyAndCanaryOptions, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
@@ -255,11 +257,12 @@ func (f *NamespaceSnapshot) istiodRevision(o *ApplyAndCanaryOptions, services []
 	return ""
 }
 
-// Canary returns the steps that change how much traffic a service account's
-// waypoint receives. Afterward, o.TrafficPercent percent of the connections to
-// the account's Services go through that waypoint. With 0 the waypoint gets no
-// traffic, and with 100 it becomes the Services' only waypoint. Percentages in
-// between require Istio 1.32; earlier versions ignore them.
+// PlanCanaryTrafficShift returns the steps that change how much traffic a
+// service account's waypoint receives. Afterward, o.TrafficPercent percent of
+// the connections to the account's Services go through that waypoint. With 0
+// the waypoint gets no traffic, and with 100 it becomes the Services' only
+// waypoint. Percentages in between require Istio 1.32; earlier versions ignore
+// them.
 func PlanCanaryTrafficShift(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, notes []string, err error) {
 	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {

@@ -105,9 +105,9 @@ func mutatingCommands(steps []KubectlStep) string {
 	return strings.Join(out, "\n")
 }
 
-// describeCartWaypoints describes the waypoints of the cart Service: its
-// primary waypoint, followed by the canary percentage and canary waypoint if
-// there is one.
+// describeWaypointsOfCartService describes the waypoints of the cart Service:
+// its primary waypoint, followed by the canary percentage and canary waypoint
+// if there is one.
 func (f *NamespaceSnapshot) describeWaypointsOfCartService() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {
@@ -221,9 +221,10 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	}
 }
 
-// TestDeleteRemovesOnlyMatchingLabels verifies that delete leaves labels that
-// refer to a waypoint of the same name in another namespace, and removes labels
-// in other namespaces that refer to the deleted waypoint.
+// TestDeleteRemovesOnlyMatchingLabels verifies which istio.io/use-waypoint
+// labels "waypoint delete" removes. It must remove every label that refers to
+// the deleted waypoint, even in other namespaces. It must keep a label that
+// refers to a waypoint with the same name in a different namespace.
 func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint",
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"far","namespace":"shop","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"infra"}},"spec":{}}`,

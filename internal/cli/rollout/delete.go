@@ -8,14 +8,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// DeleteSteps returns the steps that remove a waypoint. They first remove every
-// label that refers to the waypoint, in any namespace, so that no request is
-// lost, and then delete the Gateway. A Service that named another waypoint
-// before is restored to it.
+// DeleteSteps returns the kubectl steps that delete a waypoint without losing
+// requests. The steps first remove every label that refers to the waypoint, in
+// any namespace, and then delete the Gateway. If a Service was moved from
+// another waypoint, it is moved back.
 //
-// Policies and extensions keep their references to the Gateway. That is
-// harmless, whereas a policy without any target would apply to the whole
-// namespace.
+// The steps do not remove the Gateway from the targetRefs of policies and
+// extensions. A stale reference is harmless, whereas a policy without any
+// targetRefs would apply to the whole namespace.
 func DeleteSteps(
 	ctx context.Context, k kubectl.Command, f *NamespaceSnapshot, waypoint string,
 ) (steps []KubectlStep, notes []string, err error) {
@@ -108,10 +108,10 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 	return steps, notes, nil
 }
 
-// detachFromWaypointSteps returns the steps that stop the Kubernetes object o
-// from using the waypoint that is being deleted. They remove the labels and
-// annotations that refer to that waypoint. If they restore the waypoint that o
-// used earlier, the second result identifies it.
+// detachFromWaypointSteps returns the kubectl steps that remove all labels and
+// annotations on o that refer to the waypoint being deleted. If o was moved
+// from another waypoint, the steps also switch o back to that waypoint, which
+// is returned as the second result.
 func (f *NamespaceSnapshot) detachFromWaypointSteps(o *kubeObject, deleted waypointRef) (steps []KubectlStep, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {

@@ -3,7 +3,7 @@
 // it.
 //
 //	state, err := rollout.ReadNamespace(ctx, kubectl.DefaultCommand, "shop")
-//	steps, notes, err := rollout.Apply(state, rollout.Options{
+//	steps, notes, err := rollout.Apply(state, rollout.ApplyAndCanaryOptions{
 //		ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100,
 //		Image: "registry.example/gowaypoint/waypoint:0.1.0",
 //	})

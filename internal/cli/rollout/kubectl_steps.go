@@ -14,15 +14,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// A Step is one kubectl invocation, or a pause, in a rollout plan.
+// A KubectlStep is one kubectl invocation, or a pause, in a rollout plan.
 type KubectlStep struct {
 	Args          []string
 	StdinManifest string // a manifest for standard input
 	// RepeatUntil, if not nil, repeats the invocation until its output meets
 	// the condition. Otherwise the invocation runs once.
 	RepeatUntil *KubectlOutputCheck
-	// clusterChange describes the step's effect on the cluster. It is nil for a
-	// step that only waits.
+	// effectOnKubeObject describes the step's effect on the cluster. It is nil
+	// for a step that only waits.
 	effectOnKubeObject *kubeObjectMergePatch
 	// awaitedReadiness, if set, replaces the kubectl invocation when the step
 	// is run, so that the command can report progress and the reason why a pod
@@ -37,9 +37,9 @@ func pauseStep(d time.Duration) KubectlStep {
 	return KubectlStep{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, pauseDuration: d}
 }
 
-// An OutputCondition is a condition on the output of a kubectl command. The
-// output must contain Substring, or must not contain it if MustBeAbsent is
-// true.
+// A KubectlOutputCheck is a condition on the output of a kubectl command. The
+// output must contain Substring, or must not contain it if
+// SubstringMustBeAbsent is true.
 type KubectlOutputCheck struct {
 	Substring             string
 	SubstringMustBeAbsent bool
@@ -49,9 +49,9 @@ func (u *KubectlOutputCheck) isMet(output string) bool {
 	return strings.Contains(output, u.Substring) != u.SubstringMustBeAbsent
 }
 
-// An objectChange describes the effect of a rollout step on one Kubernetes
-// object, as a JSON merge patch. The object is created if it does not exist. A
-// nil patch deletes the object.
+// A kubeObjectMergePatch describes the effect of a rollout step on one
+// Kubernetes object, as a JSON merge patch. The object is created if it does
+// not exist. A nil patch deletes the object.
 type kubeObjectMergePatch struct {
 	kind, namespace, name string
 	mergePatch            jsonObject
@@ -83,9 +83,9 @@ func (s *KubectlStep) ShellCommand(k kubectl.Command) string {
 // resource's status.
 const istiodTimeout = 2 * time.Minute
 
-// Run executes the steps in order and stops at the first failure, because later
-// steps rely on earlier ones. It writes kubectl's output to out and progress
-// messages to log.
+// RunKubectlSteps executes the steps in order and stops at the first failure,
+// because later steps rely on earlier ones. It writes kubectl's output to out
+// and progress messages to log.
 func RunKubectlSteps(ctx context.Context, k kubectl.Command, steps []KubectlStep, out, log io.Writer) error {
 	for i := range steps {
 		var err error

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// A NamespaceState is a snapshot of the resources in a namespace that affect
+// A NamespaceSnapshot is a snapshot of the resources in a namespace that affect
 // its waypoints.
 type NamespaceSnapshot struct {
 	Namespace      kubeObject
@@ -28,7 +28,7 @@ type NamespaceSnapshot struct {
 	// namespace and of Istio's root namespace.
 	policies          []kubeObject
 	gatewayExtensions []kubeObject // objects of extensionKinds
-	// waypointUsersInOtherNamespaces are the objects in other namespaces whose
+	// crossNamespaceWaypointConsumers are the objects in other namespaces whose
 	// labels name a waypoint of this namespace.
 	crossNamespaceWaypointConsumers []kubeObject
 
@@ -44,8 +44,8 @@ type NamespaceSnapshot struct {
 	getObject func(kind, name string) (*kubeObject, error)
 }
 
-// requiredResourceKinds are the resource kinds that must be readable for any
-// command to work.
+// kubeResourcesThatMustBeReadable are the resource kinds that must be readable
+// for any command to work.
 const kubeResourcesThatMustBeReadable = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
 
 // rootNamespace is Istio's default root namespace, which holds the mesh-wide
@@ -95,9 +95,9 @@ func (f *NamespaceSnapshot) addObjects(objects []kubeObject) {
 	}
 }
 
-// readCrossNamespaceUsers finds the Kubernetes objects in other namespaces that
-// are labeled to use the given waypoint. They can use the waypoint only if its
-// Gateway permits that.
+// findWaypointUseInOtherNamespaces finds the Kubernetes objects in other
+// namespaces that are labeled to use the given waypoint. They can use the
+// waypoint only if its Gateway permits that.
 func (f *NamespaceSnapshot) findWaypointUseInOtherNamespaces(ctx context.Context, k kubectl.Command, waypoint string) {
 	for _, label := range []string{useWaypointLabel, canaryLabel} {
 		var all objectList
@@ -131,11 +131,13 @@ type waypointRef struct{ namespace, name string }
 
 func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 
-// waypointFromLabels returns the waypoint that the labels of the object o
-// select. The arguments label and namespaceLabel are the keys of the labels
-// that hold the waypoint's name and namespace. The second result reports
-// whether the first label is present. If its value is "none", the returned
-// waypoint is the zero value.
+// waypointFromLabels reads a reference to a waypoint from the labels of the
+// object o. The argument label is the key for the waypoint's name, such as
+// istio.io/use-waypoint. The argument namespaceLabel is the key for its
+// namespace, which defaults to the namespace of o.
+//
+// The result named is true if the name label is present. If that label has the
+// value "none", named is true and p is the zero value.
 func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
 	name, named := o.Metadata.Labels[label]
 	if name == "" || name == "none" {
@@ -144,8 +146,8 @@ func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (p waypoint
 	return waypointRef{cmp.Or(o.Metadata.Labels[namespaceLabel], o.namespace()), name}, true
 }
 
-// waypointOf returns the waypoint of a Service or pod: the one that its own
-// label names, or else that of the namespace.
+// effectiveWaypointOfObject returns the waypoint of a Service or pod: the one
+// that its own label names, or else that of the namespace.
 func (f *NamespaceSnapshot) effectiveWaypointOfObject(o *kubeObject) waypointRef {
 	if p, named := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); named {
 		return p

@@ -22,9 +22,12 @@ var fakeKubectlOutput = map[string]string{
 	networkPolicyKind:                       `{"items":[{"kind":"NetworkPolicy","metadata":{"name":"web"}}]}`,
 }
 
-// TestMain makes the test binary act as a fake kubectl when a test invokes it
-// as one. With the arguments "said FILE WORD ...", it appends the call to FILE
-// and fails if the call contains WORD.
+// TestMain runs the tests, unless a test has started this binary as a fake
+// kubectl.
+//
+// If the first argument is "get", the fake prints canned objects. If the
+// arguments are "said FILE WORD ARGS...", the fake appends ARGS to FILE, and
+// fails if ARGS contains WORD.
 func TestMain(m *testing.M) {
 	switch {
 	case len(os.Args) > 4 && os.Args[1] == "said":

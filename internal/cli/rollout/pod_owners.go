@@ -18,9 +18,10 @@ var podTemplatePaths = [][]string{
 	{"spec", "podMetadata"}, // Prometheus operator
 }
 
-// podLabelSteps returns the steps that set the waypoint label in the templates
-// of pods. If waypoint is empty, the steps remove the label or restore its
-// previous value.
+// stepsToSetPodWaypointLabel returns the kubectl steps that make the given pods
+// use waypoint. The steps set the istio.io/use-waypoint label in the pod
+// template of each pod's owner, such as a Deployment. If waypoint is empty,
+// they remove the label or restore its previous value.
 func (f *NamespaceSnapshot) stepsToSetPodWaypointLabel(pods []*kubeObject, waypoint string) (steps []KubectlStep, notes []string, err error) {
 	done := map[string]bool{}
 	for _, p := range pods {

@@ -26,11 +26,13 @@ var serviceAndWorkloadEntryKinds = []string{"serviceentries.networking.istio.io"
 // by label, so one can apply to the pods of a single waypoint.
 const networkPolicyKind = "networkpolicies.networking.k8s.io"
 
-// readExtensions reads the resources other than authorization policies that can
-// apply to a single waypoint, such as EnvoyFilters and WasmPlugins. If one
-// kubectl call for all kinds fails, it reads each kind separately, because some
-// may not be installed or readable. An error matters only if a Service leaves a
-// waypoint, so it is saved for retargetPolicies.
+// readExtensions uses kubectl to load the namespace's EnvoyFilters, WasmPlugins
+// and other resources that can be attached to a waypoint, apart from
+// authorization policies. If reading all kinds in one call fails, it reads each
+// kind separately, because some may not be installed or readable.
+//
+// Read errors are saved in f instead of being returned. retargetPolicies
+// reports them only if a Service is moved away from a waypoint.
 func (f *NamespaceSnapshot) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
 	kinds := slices.Concat(extensionKinds, serviceAndWorkloadEntryKinds, []string{networkPolicyKind})
 	var all objectList

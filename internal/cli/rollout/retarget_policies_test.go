@@ -7,8 +7,8 @@ import (
 
 const gatewayRefJSON = `{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"waypoint"}`
 
-// gatewayTargetingObjects are policies and extensions that target a Gateway by
-// name, most of them the namespace's waypoint.
+// resourcesWithGatewayTargetRefs are policies and extensions that target a
+// Gateway by name, most of them the namespace's waypoint.
 var resourcesWithGatewayTargetRefs = []string{
 	`{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"gateway","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `],"rules":[{}]}}`,
 	`{"kind":"RequestAuthentication","apiVersion":"security.istio.io/v1","metadata":{"name":"login","namespace":"shop"},"spec":{"targetRef":` + gatewayRefJSON + `}}`,
@@ -44,9 +44,9 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 	}
 }
 
-// TestRolloutFailsIfProtectionWouldBeLost verifies that a Service is not moved
-// if a resource that applies to its current waypoint cannot be applied to the
-// new one.
+// TestRolloutFailsIfPolicyCannotMoveToNewWaypoint verifies that a Service is
+// not moved if a resource that applies to its current waypoint cannot be
+// applied to the new one.
 func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 	for want, change := range map[string]func(*NamespaceSnapshot){
 		"waypoint in namespace infra": func(f *NamespaceSnapshot) {

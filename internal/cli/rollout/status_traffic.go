@@ -79,10 +79,12 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (names []s
 	return names
 }
 
-// checkWaypointBinding checks that istiod has bound the Service or ServiceEntry
-// o to the waypoint whose status is being reported. It reports whether o is
-// labeled to use that waypoint, either as its primary waypoint or as its
-// canary. The argument primaryWaypoint is the primary waypoint of o.
+// checkWaypointBinding adds a check to the status report r: whether istiod has
+// bound the Service or ServiceEntry o to the waypoint that r describes.
+//
+// It returns false, and adds no check, if o is not labeled to use that waypoint
+// as either its primary or its canary. The argument primaryWaypoint is the
+// primary waypoint of o.
 func (r *StatusReport) checkWaypointBinding(o *kubeObject, primaryWaypoint waypointRef) bool {
 	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
 	if o.namespace() != r.Namespace {

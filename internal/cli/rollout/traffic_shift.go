@@ -5,14 +5,14 @@ import (
 	"strconv"
 )
 
-// serviceTrafficSteps returns the steps that send the given percentage of the
-// connections of Service s through newWaypoint, starting from any current
-// percentage. The remaining connections use the Service's previous waypoint.
+// serviceTrafficSteps returns the kubectl steps that route percent of the
+// connections to the Service s through newWaypoint. The other connections use
+// the Service's previous waypoint. The steps work whatever the current
+// percentage is.
 //
-// The steps are returned in two lists. Those in the first list check that the
-// previous waypoint exists and then change the Service's labels. Those in the
-// second list wait for istiod to apply the change and remove annotations that
-// are no longer needed.
+// The first list of steps checks that the previous waypoint exists and changes
+// the Service's labels. The second list must run afterward. It waits for istiod
+// to apply the change, and removes annotations that are no longer needed.
 func (f *NamespaceSnapshot) serviceTrafficSteps(
 	s *kubeObject, newWaypoint waypointRef, percent int,
 ) (steps, after []KubectlStep, err error) {
@@ -94,10 +94,11 @@ func (f *NamespaceSnapshot) awaitTrafficShiftSteps(s *kubeObject, newWaypoint, r
 // canary waypoint.
 const canaryRejectedMessage = "Canary waypoint not attached"
 
-// fallbackWaypoint returns the other waypoint of Service s during a rollout to
-// the waypoint rolledOut. That waypoint carries the connections that have not
-// been moved. It is the Service's current waypoint, or its previous one if the
-// rollout is complete. The result is the zero value if there is none.
+// fallbackWaypoint returns the old waypoint of the Service s during a rollout
+// to the new waypoint rolledOut. The old waypoint handles the connections that
+// have not been moved yet. If the Service has already been moved completely,
+// the result is the waypoint that it used before. The result is the zero value
+// if the Service had no waypoint.
 func (f *NamespaceSnapshot) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
 	now := f.effectiveWaypointOfObject(s)
 	if now != rolledOut {
@@ -115,8 +116,8 @@ func (f *NamespaceSnapshot) fallbackWaypoint(s *kubeObject, rolledOut waypointRe
 	return waypointRef{}
 }
 
-// previousWaypointLabel returns the waypoint label that o had before it was
-// moved to another waypoint, or nil if it had none.
+// waypointLabelBeforeRollout returns the waypoint label that o had before it
+// was moved to another waypoint, or nil if it had none.
 func waypointLabelBeforeRollout(o *kubeObject) any {
 	if old, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 		return old

@@ -42,8 +42,9 @@ func (f *NamespaceSnapshot) PoliciesUnenforcedAfter(steps []KubectlStep) ([]prox
 	return out, nil
 }
 
-// An objectSet holds Kubernetes objects as decoded JSON, keyed by kind,
-// namespace and name.
+// A kubeObjectsByKindAndName is an in-memory snapshot of Kubernetes objects.
+// Each key combines an object's kind, namespace and name, and the value is the
+// object's decoded JSON.
 type kubeObjectsByKindAndName map[string]jsonObject
 
 func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
@@ -99,10 +100,12 @@ func mergePatch(to, patch jsonObject) jsonObject {
 	return out
 }
 
-// statesWithAndWithoutCanary returns the sets of Kubernetes objects for which
-// policy enforcement must be checked. The first is s itself. If any Service has
-// a canary waypoint, there is a second set, in which each Service uses its
-// canary as its primary waypoint.
+// withPrimaryAndCanaryWaypoints returns the cluster snapshots to check for
+// unenforced policies. The first is s itself.
+//
+// During a gradual rollout, part of a Service's traffic goes to a second,
+// canary waypoint. If s has such a Service, there is a second snapshot in which
+// each of those Services uses only its canary waypoint.
 func (s kubeObjectsByKindAndName) withPrimaryAndCanaryWaypoints() []kubeObjectsByKindAndName {
 	shared := maps.Clone(s)
 	second := false

@@ -12,23 +12,27 @@ import (
 // hundred milliseconds.
 const propagationDelay = 2 * time.Second
 
-// A waypointHandover moves Services between two waypoints without losing
-// connections.
+// A gracefulWaypointSwitch plans how to move Services from one waypoint to
+// another without losing connections.
 //
-// If a Service's label simply changes, istiod updates ztunnel and both
-// waypoints concurrently. For a moment, ztunnel then sends connections to a
-// waypoint that does not have the Service yet, or no longer has it. A canary
-// with weight 0 avoids that, because it is configured for the Service but
-// receives no traffic. Istio versions before 1.32 ignore the canary, so these
-// steps have no effect there.
+// Simply changing a Service's label would make istiod update ztunnel and both
+// waypoints concurrently. ztunnel could then briefly send connections to a
+// waypoint that has no configuration for the Service.
+//
+// The handover avoids this with Istio's canary waypoint feature, which splits a
+// Service's traffic between two waypoints by weight. A waypoint with weight 0
+// is configured for the Service but receives no traffic. Istio versions before
+// 1.32 lack the feature, so the steps have no effect there.
 type gracefulWaypointSwitch struct {
 	stepsToPrepareGainingWaypoint []KubectlStep // configure the waypoint that gains traffic
-	stepsToShiftTraffic           []KubectlStep // move the traffic while both waypoints are configured
+	// Move the traffic while both waypoints are configured.
+	stepsToShiftTraffic []KubectlStep
 }
 
-// addService plans the steps that send the given percentage of the connections
-// of Service s to newWaypoint. It returns the Service as it will be after the
-// handover, when only the final labels remain to be set.
+// planTrafficShiftForService adds to h the steps that safely shift percent of
+// the connections to the Service s to newWaypoint. It returns the Service with
+// the labels that it will have after those steps. The caller must still add the
+// steps that set the final labels.
 func (h *gracefulWaypointSwitch) planTrafficShiftForService(
 	f *NamespaceSnapshot, s *kubeObject, newWaypoint waypointRef, percent int,
 ) (*kubeObject, error) {
@@ -84,8 +88,10 @@ func (h *gracefulWaypointSwitch) planTrafficShiftForService(
 	return after, json.Unmarshal(raw, after)
 }
 
-// steps returns the steps that configure the waypoint that gains traffic, and
-// then the steps that move the traffic. Each group is followed by a pause.
+// orderedKubectlSteps returns all planned steps for moving Services between
+// waypoints, in two phases. The first phase makes istiod configure the
+// receiving waypoint, and the second shifts the traffic to it. Each phase ends
+// with a pause for the configuration to propagate.
 func (h *gracefulWaypointSwitch) orderedKubectlSteps() (steps []KubectlStep) {
 	for _, phase := range [][]KubectlStep{h.stepsToPrepareGainingWaypoint, h.stepsToShiftTraffic} {
 		if len(phase) > 0 {
@@ -95,9 +101,10 @@ func (h *gracefulWaypointSwitch) orderedKubectlSteps() (steps []KubectlStep) {
 	return steps
 }
 
-// shiftsTrafficBack reports whether sending the given percentage of the
-// connections of Service s to newWaypoint moves some connections back to the
-// Service's other waypoint.
+// reducesTrafficToNewWaypoint reports whether percent is lower than the
+// percentage of the connections to the Service s that currently use
+// newWaypoint. If so, applying percent is a partial or full rollback to the old
+// waypoint.
 func reducesTrafficToNewWaypoint(s *kubeObject, newWaypoint waypointRef, percent int) bool {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)

@@ -70,7 +70,7 @@ func (d *deployment) podCreationError() string {
 	return ""
 }
 
-// A waypointWorkload is the Deployment and the pods of a waypoint.
+// A waypointDeploymentAndPods is the Deployment and the pods of a waypoint.
 type waypointDeploymentAndPods struct {
 	deployment *deployment // nil if there is none
 	pods       []replicas.Pod
@@ -112,21 +112,21 @@ func (w *waypointDeploymentAndPods) readyPodCount() (n int) {
 	return n
 }
 
-// A readinessCondition is the condition that a waypoint must meet before it
+// A waypointReadinessCheck is the condition that a waypoint must meet before it
 // receives traffic. A Programmed Gateway is not enough, because istiod sets
 // that status even if no pod can start.
 type waypointReadinessCheck struct {
 	waypoint waypointRef
 	// requiredImage is the image that all pods must run; nil accepts any.
 	requiredImage *string
-	// isFallbackWaypoint is true for a waypoint that traffic returns to. One
+	// isRollbackTarget is true for a waypoint that traffic returns to. One
 	// ready pod is then enough, so that an unfinished rollout of that waypoint
 	// does not block a rollback.
 	isRollbackTarget bool
 	timeout          time.Duration
 }
 
-// awaitPodsWithImageStep returns a step that waits until all pods of the
+// stepWaitingForPodsToRunImage returns a step that waits until all pods of the
 // waypoint p are ready and run image. A nil image accepts any image.
 func (f *NamespaceSnapshot) stepWaitingForPodsToRunImage(p waypointRef, image *string) KubectlStep {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
@@ -151,10 +151,11 @@ func (f *NamespaceSnapshot) awaitFallbackWaypointStep(p waypointRef) KubectlStep
 	}
 }
 
-// waitForImageCommands returns the arguments of the "kubectl wait" commands
-// that wait until the waypoint's Deployment exists and specifies the required
-// image. A printed script runs them before "kubectl rollout status", which
-// could otherwise report on the previous image.
+// kubectlArgsToWaitForImage returns the arguments for "kubectl wait" commands
+// that block until the waypoint's Deployment exists and uses the required
+// image. They are used when the commands are printed as a script instead of
+// being run. They must precede "kubectl rollout status", which could otherwise
+// report on the previous image.
 func (r *waypointReadinessCheck) kubectlArgsToWaitForImage() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
@@ -171,8 +172,8 @@ func (r *waypointReadinessCheck) kubectlArgsToWaitForImage() (calls [][]string) 
 	return calls
 }
 
-// A readinessState describes how close a waypoint is to meeting a
-// readinessCondition.
+// A waypointReadinessStatus describes how close a waypoint is to meeting a
+// waypointReadinessCheck.
 type waypointReadinessStatus struct {
 	conditionMet, failing bool
 	message, hint         string

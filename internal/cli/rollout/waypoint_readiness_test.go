@@ -141,9 +141,9 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 	}
 }
 
-// TestHandoverKeepsWaypointsConfigured verifies that a waypoint is configured
-// for a Service before it receives the first connection, and stays configured
-// until after the last one.
+// TestWaypointIsConfiguredWheneverItReceivesTraffic verifies that a waypoint is
+// configured for a Service before it receives the first connection, and stays
+// configured until after the last one.
 func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
 	for _, c := range []struct {

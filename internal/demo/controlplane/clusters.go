@@ -35,7 +35,7 @@ const (
 	hbonePort               = 15008
 )
 
-// serviceIndependentClusters returns the clusters that every waypoint has,
+// clustersCommonToAllWaypoints returns the clusters that every waypoint has,
 // regardless of its Services.
 func (b *xdsBuilder) clustersCommonToAllWaypoints() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{

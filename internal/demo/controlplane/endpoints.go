@@ -68,12 +68,12 @@ func workloadUID(p *manifests.Pod) string {
 	return clusterID + "//Pod/" + p.Namespace + "/" + p.Name
 }
 
-// workloadResource returns the istio.workload.Workload message for p, from
-// which the waypoint learns which pod has an address.
+// workloadResource returns the xDS resource of type istio.workload.Workload for
+// the pod p. The waypoint uses these resources to map IP addresses to pods.
 //
-// The Go type for this message would pull in all of Istio. The message is
-// therefore encoded field by field and carried as the unknown fields of an
-// Empty message, which has the same wire form.
+// Importing the generated Go type would add a dependency on all of Istio. The
+// function therefore encodes the fields by hand and stores them as unknown
+// fields of an Empty message, which serializes to the same bytes.
 func workloadResource(p *manifests.Pod) proto.Message {
 	var raw []byte
 	text := func(field protowire.Number, v string) {

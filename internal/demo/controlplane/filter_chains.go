@@ -43,9 +43,9 @@ func (b *xdsBuilder) httpChain(s *manifests.Service, p *manifests.Port) *listene
 	return &listenerv3.FilterChain{Name: name, Filters: []*listenerv3.Filter{b.hcmFilter(m)}}
 }
 
-// workloadHTTPFilterChain and workloadTCPFilterChain return the filter chains
-// for traffic addressed to workloads instead of a Service. Only policies that
-// target the waypoint itself apply to this traffic.
+// httpChainForDirectPodTraffic and tcpChainForDirectPodTraffic return the
+// filter chains for traffic addressed to workloads instead of a Service. Only
+// policies that target the waypoint itself apply to this traffic.
 func (b *xdsBuilder) httpChainForDirectPodTraffic() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
@@ -81,9 +81,10 @@ func (b *xdsBuilder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv
 		}))
 }
 
-// connectAuthorityFilter returns a network filter that makes the connection's
-// original destination available to the cluster named "encap", which forwards
-// traffic over HBONE.
+// filterSavingOriginalDstForHBONE returns the set_filter_state network filter
+// that istiod names "connect_authority". The filter shares the connection's
+// original destination address with the upstream connection. Istio's "encap"
+// cluster needs that address to forward the traffic over HBONE.
 func (b *xdsBuilder) filterSavingOriginalDstForHBONE() *listenerv3.Filter {
 	const key = "envoy.filters.listener.original_dst.local_ip"
 	v := filterStateValue(key, "%FILTER_STATE("+key+":PLAIN)%")

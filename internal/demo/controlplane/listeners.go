@@ -249,9 +249,8 @@ func (b *xdsBuilder) connectOriginateListener() *listenerv3.Listener {
 	return l
 }
 
-// innerConnectOriginateListener and outerConnectOriginateListener return the
-// listeners for double HBONE to other networks. Every managed waypoint has
-// them.
+// doubleHBONEInnerListener and doubleHBONEOuterListener return the listeners
+// for double HBONE to other networks. Every managed waypoint has them.
 func (b *xdsBuilder) doubleHBONEInnerListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
 	l := b.hboneOriginateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",

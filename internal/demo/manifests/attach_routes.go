@@ -70,8 +70,10 @@ func (r *Route) isExportedTo(namespace string) bool {
 	})
 }
 
-// routePrecedence returns the primary key by which istiod orders routes. The
-// rules of a route with a lower value are matched first.
+// routePrecedence returns a rank for sorting routes in the same order as
+// istiod. Routes with a lower rank are matched first. The rank depends on the
+// route's namespace and its exportTo setting, and has priority over other sort
+// criteria.
 func (r *meshReader) routePrecedence(route *Route) int {
 	isLocal := route.Namespace == r.mesh.Waypoint.Namespace
 	isPublic := len(route.exportTo) == 0 || slices.Contains(route.exportTo, "*")
@@ -92,9 +94,10 @@ func (r *meshReader) routePrecedence(route *Route) int {
 	return 3
 }
 
-// tieBreakName returns the name by which istiod orders routes that have the
-// same creation time. For an HTTPRoute, that is the name of the VirtualService
-// that istiod generates, which is derived from the namespace.
+// tieBreakName returns the string by which istiod sorts routes that have the
+// same creation time. For a VirtualService, it is the name. For an HTTPRoute,
+// it is "namespace~name", because istiod converts the HTTPRoute to a
+// VirtualService whose name has that form.
 func (r *Route) tieBreakName() string {
 	if r.IsVirtualService {
 		return r.Name

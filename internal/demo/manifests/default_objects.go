@@ -46,7 +46,7 @@ type namespacedPodLabels struct {
 // A manifestIndex records which objects the user's manifests define and refer
 // to.
 type manifestIndex struct {
-	definedObjects     map[string]bool // by kind, and by [manifest.Resource.String]
+	definedObjects     map[string]bool // by kind, and by [manifest.UndecodedResource.String]
 	hasWaypoint        bool
 	hostParser         hostParser
 	referencedGateways []objectRef
@@ -60,14 +60,15 @@ type manifestIndex struct {
 	generatedObjectDescriptions []string
 }
 
-// CompleteWithDefaults adds the default manifests to userFiles, so that a
-// single policy or route can be tried by itself. A user's object replaces the
-// default with the same kind and name, and any policy replaces all default
-// policies. The function also generates the Services, pods and service accounts
-// that userFiles refers to but does not define, and returns their descriptions.
+// CompleteWithDefaults combines userFiles with the demo's default manifests, so
+// that the user can try a single policy or route. If userFiles already defines
+// a waypoint and a Service, it is returned unchanged.
 //
-// If userFiles defines a waypoint and a Service, it is considered complete and
-// is returned unchanged.
+// A user's object replaces the default object with the same kind and name. If
+// the user supplies any policy, all default policies are removed.
+//
+// Services, pods and service accounts that userFiles refers to but does not
+// define are created automatically. The result generated describes them.
 func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []string) {
 	o := &manifestIndex{
 		definedObjects: map[string]bool{}, externalHosts: map[string]bool{},
@@ -237,9 +238,11 @@ func (o *manifestIndex) addReference(value map[string]any, field, namespace stri
 	}
 }
 
-// chooseWaypointName returns the name for the demo's waypoint. That is the
-// first Gateway that the user's manifests target but do not define, or fallback
-// if there is none.
+// chooseWaypointName returns the namespace and name for the waypoint that the
+// demo creates. If the user's manifests refer to a Gateway that they do not
+// define, the waypoint gets the first such name, so that the references work.
+// Otherwise the result is fallback, with the prefix "demo-" if that name is
+// already in use.
 func (o *manifestIndex) chooseWaypointName(fallback Waypoint) Waypoint {
 	for _, g := range o.referencedGateways {
 		if !o.definedObjects["Gateway "+g.Namespace+"/"+g.Name] {

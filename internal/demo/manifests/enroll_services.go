@@ -27,10 +27,11 @@ func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 	}
 }
 
-// labeledWaypoint returns the waypoint that the istio.io/use-waypoint label of
-// the Service s, or of its Namespace, selects. The name is empty if there is no
-// such label. When the demo's built-in manifests only supplement a user's
-// manifests, their labels are ignored.
+// waypointFromUseWaypointLabel returns the waypoint named by the
+// istio.io/use-waypoint label of the Service s, or else by that label on its
+// Namespace. The returned name is empty if neither has the label. The label on
+// a Namespace from the demo's default manifests is ignored if those manifests
+// only supplement the user's.
 func (r *meshReader) waypointFromUseWaypointLabel(s serviceWithSourceManifest) Waypoint {
 	labels := s.sourceManifest.Labels
 	if _, ok := labels[useWaypointLabel]; !ok && !r.builtInNamespaces[s.Namespace] {
@@ -39,10 +40,10 @@ func (r *meshReader) waypointFromUseWaypointLabel(s serviceWithSourceManifest) W
 	return Waypoint{cmp.Or(labels[useWaypointLabel+"-namespace"], s.Namespace), labels[useWaypointLabel]}
 }
 
-// findAlternativeWaypoint looks for another waypoint that the Service s, which
-// has no waypoint label, might be meant to use. It considers only waypoints
-// that the demo does not run and that have policies or extensions. It returns
-// false if there is none.
+// findAlternativeWaypoint guesses whether the unlabeled Service s is meant to
+// use a waypoint other than the one that the demo runs. A candidate is any
+// other waypoint that a policy or an extension targets, preferably in the
+// Service's namespace. It returns the candidate, or false if there is none.
 func (r *meshReader) findAlternativeWaypoint(s serviceWithSourceManifest) (Waypoint, bool) {
 	var elsewhere Waypoint
 	for _, w := range r.gatewaysNamedInTargetRefs {
@@ -59,9 +60,10 @@ func (r *meshReader) findAlternativeWaypoint(s serviceWithSourceManifest) (Waypo
 	return elsewhere, elsewhere.Name != "" && !hasOwn
 }
 
-// enrollServices determines which Services use the waypoint. A Service is left
-// out if calling it through the demo's waypoint could bypass the policies of
-// another waypoint.
+// enrollServices decides which Services the demo routes through its waypoint,
+// and stores them in r.mesh.Services. The demo runs only one waypoint. It
+// excludes a Service that belongs to another waypoint if calling it could
+// bypass that waypoint's policies.
 func (r *meshReader) enrollServices() error {
 	// Manifests often leave the label to "istioctl waypoint apply
 	// --enroll-namespace".

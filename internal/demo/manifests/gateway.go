@@ -25,8 +25,8 @@ type gatewaySpec struct {
 
 var errNoWaypoint = errors.New("the demo requires a Gateway with gatewayClassName istio-waypoint")
 
-// handlesServices reports whether a Gateway with the given class and labels is
-// a waypoint for Services.
+// isWaypointForServices reports whether a Gateway with the given class and
+// labels is a waypoint for Services.
 func isWaypointForServices(class string, labels map[string]string) bool {
 	g := istio.Gateway{Class: class, For: labels[waypointForLabel]}
 	return class == istio.WaypointClass && g.Takes("service")

@@ -24,8 +24,8 @@ type hostParser struct {
 	serviceEntryHosts map[string]bool // hosts of ServiceEntries
 }
 
-// recordNamespaceAndHosts records the namespace and the external hosts that r
-// defines.
+// learnNamespaceAndExternalHosts records the namespace and the external hosts
+// that r defines.
 func (p *hostParser) learnNamespaceAndExternalHosts(r *manifest.UndecodedResource) {
 	if p.knownNamespaces == nil {
 		p.knownNamespaces, p.serviceEntryHosts = map[string]bool{}, map[string]bool{}

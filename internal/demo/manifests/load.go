@@ -18,8 +18,8 @@ import (
 type File struct {
 	Name string
 	Data []byte
-	// Subdirectory is the directory that contains the file, directly below a
-	// path that the user supplied. It is empty for a top-level file.
+	// TopLevelSubdirectory is the directory that contains the file, directly
+	// below a path that the user supplied. It is empty for a top-level file.
 	TopLevelSubdirectory string
 	// BuiltIn is true for the built-in manifests that complete a user's
 	// manifests. If such a file is loaded, the waypoint serves every Service
@@ -119,8 +119,9 @@ func Load(files []File) (*Mesh, error) {
 	return mesh, err
 }
 
-// newReader returns a reader for a mesh with the given waypoint. The zero value
-// selects the first waypoint in the manifests.
+// newReader returns a meshReader, which builds the demo's mesh from manifests.
+// The argument w names the waypoint that the demo will run. If w is the zero
+// value, the first waypoint in the manifests is used.
 func newReader(w Waypoint) *meshReader {
 	return &meshReader{
 		mesh: Mesh{Waypoint: w}, labelsByNamespace: map[string]map[string]string{},
@@ -197,8 +198,8 @@ func (r *meshReader) parseFiles(
 	return documents, sources, errs
 }
 
-// objectReaders returns a map from each supported Kubernetes kind and API group
-// to the function that reads objects of that kind.
+// readFuncsByKubeKind returns a map from each supported Kubernetes kind and API
+// group to the function that reads objects of that kind.
 func (r *meshReader) readFuncsByKubeKind() map[string]func(*manifestDocument) error {
 	readElsewhere := func(*manifestDocument) error { return nil } // see readPolicies
 	return map[string]func(*manifestDocument) error{

@@ -39,7 +39,7 @@ type Mesh struct {
 	// Warnings has one line for each object that the demo skips in whole or in
 	// part, or that is unlikely to work as intended.
 	Warnings []string
-	// FirstRedefinedObject is the first object that has two different
+	// FirstObjectDefinedTwice is the first object that has two different
 	// definitions, if any.
 	FirstObjectDefinedTwice string
 }
@@ -51,7 +51,7 @@ type Waypoint struct {
 
 func (w Waypoint) String() string { return w.Namespace + "/" + w.Name }
 
-// An Account is a Kubernetes service account.
+// A ServiceAccount is a Kubernetes service account.
 type ServiceAccount struct{ Namespace, Name string }
 
 // Principal returns the SPIFFE identity of the account.

@@ -14,9 +14,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// readPolicies parses the security policies in sources with the parser that
-// "waypoint authz" uses. It also reads the mesh configuration, and returns an
-// error if that configuration would change an authorization decision.
+// readPolicies loads the AuthorizationPolicies and RequestAuthentications from
+// sources, using the same parser as "waypoint authz".
+//
+// It returns an error if sources also has a MeshConfig setting that would
+// affect those policies, such as a non-default path normalization. The demo
+// does not apply such settings.
 func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	only := []string{"AuthorizationPolicy", "RequestAuthentication", "IstioOperator", "ConfigMap"}
 	set, err := manifest.Read(sources, manifest.Options{OnlyKinds: only})

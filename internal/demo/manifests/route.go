@@ -32,7 +32,7 @@ type RouteParent struct {
 	Port            uint16
 }
 
-// A Rule is one rule of a route.
+// A RouteRule is one rule of a route.
 type RouteRule struct {
 	Name     string // "" : none
 	Matches  []RouteMatch
@@ -68,8 +68,8 @@ type PathMatch struct {
 	Value string `json:"value"`
 }
 
-// A ValueMatch matches a header or a query parameter. Its Type is Exact (the
-// default) or RegularExpression, or Prefix for a VirtualService.
+// A HeaderOrQueryParamMatch matches a header or a query parameter. Its Type is
+// Exact (the default) or RegularExpression, or Prefix for a VirtualService.
 type HeaderOrQueryParamMatch struct {
 	Type  string `json:"type"`
 	Name  string `json:"name"`
@@ -117,9 +117,10 @@ type Rewrite struct {
 }
 
 // A PathModifier describes how a rewrite or redirect changes the request path.
-// Its Type is ReplaceFullPath or ReplacePrefixMatch, or Literal for a
-// VirtualService. With Literal, the ReplacePrefixMatch field replaces the
-// matched prefix verbatim.
+//
+// Type is "ReplaceFullPath" or "ReplacePrefixMatch", as in an HTTPRoute. A
+// rewrite from a VirtualService has the Type "Literal". It replaces the matched
+// prefix with the ReplacePrefixMatch field by plain string substitution.
 type PathModifier struct {
 	Type               string `json:"type"`
 	ReplaceFullPath    string `json:"replaceFullPath"`

@@ -17,20 +17,20 @@ import (
 var accessControlTextPattern = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
 	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + denyingRouteFieldsExpr)
 
-// requestBlockingRouteFields is a regular expression for the route fields that
-// can keep a request from reaching its backends, such as directResponse.
+// denyingRouteFieldsExpr is a regular expression for the route fields that can
+// keep a request from reaching its backends, such as directResponse.
 const denyingRouteFieldsExpr = `\b(directResponse|abort|externalAuth|extensionRef)\b`
 
 var denyingRouteFieldsRegexp = regexp.MustCompile(denyingRouteFieldsExpr)
 
-// isPolicyOrExtension reports whether r is a policy or an extension, including
-// one with a misspelled kind or API group.
+// looksLikePolicyOrExtensionKind reports whether r is a policy or an extension,
+// including one with a misspelled kind or API group.
 func looksLikePolicyOrExtensionKind(r *manifest.UndecodedResource) bool {
 	return r.Kind != "PeerAuthentication" && accessControlTextPattern.MatchString(r.APIVersion+" "+r.Kind)
 }
 
-// controlsAccess reports whether the Kubernetes resource r can deny requests,
-// so that ignoring it could make the demo allow more requests.
+// resourceCanDenyRequests reports whether the Kubernetes resource r can deny
+// requests, so that ignoring it could make the demo allow more requests.
 func resourceCanDenyRequests(r *manifest.UndecodedResource) bool {
 	switch r.Kind {
 	case "VirtualService", "HTTPRoute", "GRPCRoute":
@@ -62,10 +62,10 @@ var policyKindLinePattern = regexp.MustCompile(
 
 func objectKey(r *manifest.UndecodedResource) string { return r.Group() + " " + r.String() }
 
-// SubdirectoriesWithErrors returns the names of the manifest subdirectories
-// that cause problems. Such a subdirectory contains a file that the error
-// loadErr mentions, or an object that has conflicting definitions. loadErr may
-// be nil.
+// SubdirectoriesWithErrors returns the set of subdirectories that prevent files
+// from loading cleanly. A subdirectory is in the set if loadErr, the error from
+// loading files, mentions one of its files. It is also in the set if it defines
+// an object that has a different definition elsewhere. loadErr may be nil.
 func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 	faulty, message := map[string]bool{}, fmt.Sprint(loadErr)
 	versions, places := map[string]map[string]bool{}, map[string][]string{}
@@ -88,12 +88,14 @@ func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 	return faulty
 }
 
-// DropSubdirectories removes the manifest files of each subdirectory for which
-// the function drop returns true. It returns the remaining files and the names
-// of the removed subdirectories. A subdirectory is always kept if it may
-// contain a policy or an extension that is not also defined in the top-level
-// directory. It is an error if a kept subdirectory redefines a policy or an
-// extension.
+// DropSubdirectories filters files by subdirectory. It removes each
+// subdirectory for which the callback drop returns true, and returns the
+// remaining files and the names of the removed subdirectories.
+//
+// To avoid silently losing access control, it never removes a subdirectory that
+// may hold a policy or an extension that the top-level directory lacks. It
+// returns an error if a remaining subdirectory defines a policy or an extension
+// a second time.
 func DropSubdirectories(files []File, drop func(name string) bool) (kept []File, dropped []string, err error) {
 	inTop := map[string]bool{}
 	for _, r := range readValidResources(slices.DeleteFunc(slices.Clone(files),

@@ -188,9 +188,10 @@ func (d *Destination) stopPod(r *runningPod) {
 	r.app.close()
 }
 
-// listenPorts returns the ports that the application of p listens on, which are
-// its declared container ports. If it declares none, the result is the single
-// port 0, which means any port.
+// listenPorts returns the ports on which the simulated pod p accepts
+// connections, which are its declared container ports. If p declares none, it
+// accepts connections on every port, which the result represents as the single
+// value 0.
 func listenPorts(p *manifests.Pod) []uint16 {
 	if len(p.ContainerPorts) == 0 {
 		return []uint16{0}

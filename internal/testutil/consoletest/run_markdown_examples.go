@@ -194,8 +194,10 @@ func (r *exampleRunner) runConsoleBlock(body string) (string, error) {
 	return out.String(), nil
 }
 
-// checkLastExitCode returns an error if the last command exited with a code
-// above 1 and no "echo $?" followed it.
+// checkLastExitCode returns an error if the most recent example command in a
+// Markdown page failed unexpectedly. Exit codes 0 and 1 are always accepted. A
+// higher code is accepted only if the page shows it with "echo $?" after the
+// command.
 func (r *exampleRunner) checkLastExitCode() error {
 	if r.lastUncheckedCommand != "" && r.lastExitCode > 1 {
 		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant",

@@ -23,12 +23,12 @@ type Options struct {
 	// PolicyCount is the approximate number of AuthorizationPolicies to
 	// generate.
 	PolicyCount int
-	// ChangeOneRule adds a method to one rule in the first namespace, so that
-	// two generated directories can be compared.
+	// AddMethodToOnePolicyRule adds a method to one rule in the first
+	// namespace, so that two generated directories can be compared.
 	AddMethodToOnePolicyRule bool
-	// VaryNamespaces makes the mesh more like one that has grown over years.
-	// Each namespace gets twelve Services, and each policy has one to four
-	// distinct rules.
+	// UseVariedServicesAndPolicies makes the mesh more like one that has grown
+	// over years. Each namespace gets twelve Services, and each policy has one
+	// to four distinct rules.
 	UseVariedServicesAndPolicies bool
 }
 
@@ -36,7 +36,7 @@ type Options struct {
 const (
 	policiesPerNamespace       = 20
 	servicesPerNamespace       = 8
-	variedServicesPerNamespace = 12 // with Options.VaryNamespaces
+	variedServicesPerNamespace = 12 // with Options.UseVariedServicesAndPolicies
 )
 
 // WriteManifests creates in dir one subdirectory for each namespace and one for
@@ -85,7 +85,7 @@ spec:
     - source: {namespaces: [legacy]}
 `
 
-// A teamNamespace generates the manifests of one namespace.
+// A namespaceManifestGenerator generates the manifests of one namespace.
 type namespaceManifestGenerator struct {
 	name                         string
 	teamIndex                    int

@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A TargetedQuery is a request to evaluate against authorization policies,
-// together with the Service or workload that it is sent to.
+// A RequestWithDestination is a request to evaluate against authorization
+// policies, together with the Service or workload that it is sent to.
 type RequestWithDestination struct {
 	query.Query
 	TargetResource string // as in --for; "" to infer from the input

@@ -56,8 +56,8 @@ type FakeCallbacks struct {
 
 var _ filter.Callbacks = (*FakeCallbacks)(nil)
 
-// CallbacksOf returns the fake callbacks of an exchange created by [New] or
-// [NewOnConn].
+// FakeCallbacksOf returns the fake callbacks of an exchange created by [New] or
+// [NewExchangeOnConn].
 func FakeCallbacksOf(x *filter.Exchange) *FakeCallbacks { return x.Callbacks.(*FakeCallbacks) }
 
 // PerRoute returns l.PerRouteConfig.

@@ -31,8 +31,9 @@ func New(method, path string, headers ...string) *filter.Exchange {
 	return NewExchangeOnConn(c, method, path, headers...)
 }
 
-// NewOnConn returns a [filter.Exchange] for testing filters, with a request
-// that arrived on the connection c. Each header has the form "name: value".
+// NewExchangeOnConn returns a [filter.Exchange] for testing filters, with a
+// request that arrived on the connection c. Each header has the form "name:
+// value".
 func NewExchangeOnConn(c *filter.Conn, method, path string, headers ...string) *filter.Exchange {
 	h := &message.Head{Method: method, Path: path, Authority: "shop.example", Scheme: "http"}
 	for _, line := range headers {
@@ -63,7 +64,8 @@ type exchangeFilterState struct{ x *filter.Exchange }
 func (s exchangeFilterState) Plain(key string) (string, bool)     { return s.x.FilterState(key) }
 func (s exchangeFilterState) Field(string, string) (string, bool) { return "", false }
 
-// SetPerRoute makes config the per-route configuration of every filter in x.
+// SetPerRouteConfig makes config the per-route configuration of every filter in
+// x.
 func SetPerRouteConfig(x *filter.Exchange, config any) { FakeCallbacksOf(x).PerRouteConfig = config }
 
 // ParseJSON unmarshals protobuf JSON into m and returns m. It fails the test on
@@ -88,7 +90,7 @@ func MustCompile[F any](t testing.TB, c filter.ConfigCompiler[F], name string, c
 
 // IgnoredSettingWarnings returns the warnings of the filter f about
 // configuration settings that it ignores. It returns nil if f is not a
-// [filter.NoteReporter].
+// [filter.ConfigWarningReporter].
 func IgnoredSettingWarnings(f any) []string {
 	if n, ok := f.(filter.ConfigWarningReporter); ok {
 		return n.ConfigWarnings()

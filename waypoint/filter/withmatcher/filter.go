@@ -14,19 +14,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An Action specifies the filters that run for a request that a [Matcher] has
-// matched.
+// A MatchAction specifies the filters that run for a request that a [Matcher]
+// has matched.
 type MatchAction struct {
 	// Filters run in place of the default ones. The list is empty for
 	// SkipFilter.
 	Filters []filter.HTTPFilter
-	// UnsampledFraction is the fraction of matching requests, from 0 to 1, for
-	// which no filter runs.
+	// SkipFiltersProbability is the fraction of matching requests, from 0 to 1,
+	// for which no filter runs.
 	SkipFiltersProbability float64
 }
 
-// A Filter implements Envoy's ExtensionWithMatcher. For each request, it
-// evaluates a matcher and runs the HTTP filters that the matcher selects.
+// An ExtensionWithMatcher implements Envoy's ExtensionWithMatcher. For each
+// request, it evaluates a matcher and runs the HTTP filters that the matcher
+// selects.
 type ExtensionWithMatcher struct {
 	filter.InstanceName
 	// Matcher may be nil. A route can replace it with a *Matcher as its
@@ -37,8 +38,9 @@ type ExtensionWithMatcher struct {
 	DefaultAction MatchAction
 }
 
-// A filterSelection holds the filters that the matcher selected for a request,
-// and the number of them that have run.
+// A matchedFilters is the per-request state of an ExtensionWithMatcher filter.
+// It holds the HTTP filters that the matcher chose for the request, and counts
+// how many of them have run so far.
 type matchedFilters struct {
 	filters             []filter.HTTPFilter
 	executedFilterCount int
@@ -56,7 +58,7 @@ func (f *ExtensionWithMatcher) selectFilters(x *filter.Exchange) *matchedFilters
 	return &matchedFilters{filters: action.Filters}
 }
 
-// Request implements [filter.HTTP].
+// Request implements [filter.HTTPFilter].
 func (f *ExtensionWithMatcher) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := f.selectFilters(x)
 	x.SetFilterPrivateData(f, s)
@@ -69,7 +71,7 @@ func (f *ExtensionWithMatcher) Request(x *filter.Exchange) filter.FilterChainAct
 	return filter.Continue
 }
 
-// Response implements [filter.Responder].
+// Response implements [filter.ResponseHeaderFilter].
 func (f *ExtensionWithMatcher) Response(x *filter.Exchange) {
 	if s, ok := x.FilterPrivateData(f).(*matchedFilters); ok {
 		s.runResponseFilters(x)
@@ -95,7 +97,7 @@ func (s *matchedFilters) runResponseFilters(x *filter.Exchange) {
 	}
 }
 
-// Finish implements [filter.Finisher].
+// Finish implements [filter.RequestEndObserver].
 func (f *ExtensionWithMatcher) Finish(x *filter.Exchange) {
 	// The request may not have reached the matcher.
 	filters := f.DefaultAction.Filters
@@ -109,8 +111,9 @@ func (f *ExtensionWithMatcher) Finish(x *filter.Exchange) {
 	}
 }
 
-// Filters returns all HTTP filters that f can run with its own configuration.
-// It omits those that only a per-route override of the matcher can select.
+// SelectableFilters returns every HTTP filter that f can delegate to: those of
+// its default action and those of its matcher's actions. Filters that appear
+// only in a per-route matcher are not included.
 func (f *ExtensionWithMatcher) SelectableFilters() []filter.HTTPFilter {
 	if f.Matcher == nil {
 		return f.DefaultAction.Filters
@@ -118,7 +121,7 @@ func (f *ExtensionWithMatcher) SelectableFilters() []filter.HTTPFilter {
 	return slices.Concat(f.DefaultAction.Filters, f.Matcher.selectableFilters)
 }
 
-// Policies implements [filter.PolicyEnforcer].
+// Policies implements [filter.AuthzPolicyNameLister].
 func (f *ExtensionWithMatcher) AuthzPolicyNames() (names []string) {
 	for _, inner := range f.SelectableFilters() {
 		if e, ok := inner.(filter.AuthzPolicyNameLister); ok {

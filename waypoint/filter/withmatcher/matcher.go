@@ -17,16 +17,16 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// A Matcher is a compiled xds.type.matcher.v3.Matcher. It is safe for
+// A FilterSelector is a compiled xds.type.matcher.v3.Matcher. It is safe for
 // concurrent use.
 type FilterSelector struct {
 	root              matcherNode
 	selectableFilters []filter.HTTPFilter // of all actions
 }
 
-// A matcherNode is a part of a compiled matcher. It returns the action for a
-// request, or nil if it has none. After a nil result, the search continues with
-// the next candidate, as in Envoy.
+// A matcherNode is one compiled branch of an xDS matcher. It returns the action
+// to take for the request x, or nil if the branch does not match. After a nil
+// result, the parent tries its next branch, as in Envoy.
 type matcherNode func(x *filter.Exchange) *MatchAction
 
 type requestPredicate func(x *filter.Exchange) bool
@@ -58,8 +58,8 @@ type matcherCompiler struct {
 	selectableFilters []filter.HTTPFilter
 }
 
-// firstMatch combines the given matcher nodes into one, which tries them in
-// order and returns the first action that matches.
+// firstMatch returns a matcher that tries each of the given matchers in order.
+// It returns the first non-nil action, or nil if none matches.
 func firstMatch(nodes []matcherNode) matcherNode {
 	return func(x *filter.Exchange) *MatchAction {
 		for _, n := range nodes {

@@ -30,8 +30,8 @@ import (
 	adaptivev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/adaptive_concurrency/v3"
 )
 
-// HTTP returns the filter's compiler. The filter registers its counters in
-// stats.
+// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.InstanceName, c *adaptivev3.AdaptiveConcurrency) (filter.HTTPFilter, error) {

@@ -84,8 +84,9 @@ func (g *gradientController) tryAcquire(now time.Time) bool {
 	return true
 }
 
-// release frees the concurrency slot of a request that began at start. The
-// request's latency is sampled only if responded is true.
+// release records that a request has finished, so that it no longer counts
+// against the concurrency limit. If the request got a response, its latency
+// (now minus start) is added to the samples that adjust the limit.
 func (g *gradientController) release(start, now time.Time, responded bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -112,8 +113,9 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 // updates. More samples would not improve the estimate.
 const maxLatencySamples = 10_000
 
-// runDueUpdates starts a new measurement of the minimum round-trip time, or
-// recomputes the concurrency limit, if the time for either has been reached.
+// updateMinRTTOrLimitIfDue starts a new measurement of the minimum round-trip
+// time, or recomputes the concurrency limit, if the time for either has been
+// reached.
 func (g *gradientController) updateMinRTTOrLimitIfDue(now time.Time) {
 	switch {
 	case g.measuringMinRTT:
@@ -127,7 +129,7 @@ func (g *gradientController) updateMinRTTOrLimitIfDue(now time.Time) {
 	}
 }
 
-// takeLatencyQuantile returns the configured quantile of the collected
+// latencyQuantileAndReset returns the configured quantile of the collected
 // latencies and discards the samples.
 func (g *gradientController) latencyQuantileAndReset() time.Duration {
 	slices.Sort(g.latencies)
@@ -155,7 +157,7 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	}
 }
 
-// maxUpdatesAtMinLimit is the number of consecutive updates that may leave the
-// concurrency limit at its minimum. After that many, the minimum round-trip
-// time is measured again.
+// intervalsBeforeRemeasuringMinRTT is the number of consecutive updates that
+// may leave the concurrency limit at its minimum. After that many, the minimum
+// round-trip time is measured again.
 const intervalsBeforeRemeasuringMinRTT = 5

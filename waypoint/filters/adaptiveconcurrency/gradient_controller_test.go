@@ -66,8 +66,8 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 	})
 }
 
-// TestFastServiceReachesMaxLimit verifies that only the configured maximum
-// limits a service whose latency stays low.
+// TestFastServiceReachesMaxLimit verifies that the concurrency limit keeps
+// growing while latency stays low, until it reaches the configured maximum.
 func TestFastServiceReachesMaxLimit(t *testing.T) {
 	now := time.Unix(1, 0)
 	g := newGradientController(gradientConfig{

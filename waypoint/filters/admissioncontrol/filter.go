@@ -39,8 +39,8 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// HTTP returns the filter's compiler. The filter registers its counters in
-// stats.
+// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.InstanceName, c *admissionv3.AdmissionControl) (filter.HTTPFilter, error) {
@@ -55,8 +55,9 @@ const (
 	defaultMaxRejectionProbability = 0.8
 )
 
-// defaultGRPCSuccessCodes lists the gRPC status codes that count as successes
-// by default, because sending fewer requests would not change them.
+// defaultGRPCSuccessCodes lists the gRPC status codes that admission control
+// counts as successes by default. Besides OK, it includes errors such as
+// NOT_FOUND, which do not indicate overload.
 var defaultGRPCSuccessCodes = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
 
 type httpFilter struct {

@@ -38,8 +38,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// HTTP returns the filter's compiler. The filter registers its counters in
-// stats.
+// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompiler(func(name filter.InstanceName, c *basicv3.BasicAuth) (filter.HTTPFilter, error) {
 		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {

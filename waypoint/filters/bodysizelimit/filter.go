@@ -23,7 +23,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// HTTP returns the filter's compiler.
+// NewHTTPFilterCompiler returns the filter's compiler.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *limitv3.BodySizeLimit) (filter.HTTPFilter, error) {
 		return &httpFilter{InstanceName: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil

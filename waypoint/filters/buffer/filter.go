@@ -32,7 +32,7 @@ type bodyLimit int
 // disabled.
 const bufferingDisabled bodyLimit = -1
 
-// HTTP returns the filter's compiler.
+// NewHTTPFilterCompiler returns the filter's compiler.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompiler(func(name filter.InstanceName, c *bufferv3.Buffer) (filter.HTTPFilter, error) {
 		return &httpFilter{InstanceName: name, maxBytes: configuredLimit(c)}, nil

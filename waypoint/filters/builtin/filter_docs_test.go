@@ -104,8 +104,8 @@ var networkFilterCaveats = map[string]string{
 		"unless the policy is FAIL_OPEN.",
 }
 
-// filterName returns the short name of a filter, which is the last element of
-// its protobuf package other than a version or "config".
+// filterNameFromConfigType returns the short name of a filter, which is the
+// last element of its protobuf package other than a version or "config".
 func filterNameFromConfigType(configType string) string {
 	parts := strings.Split(configType, ".")
 	parts = slices.DeleteFunc(parts[:len(parts)-1], func(p string) bool { return p == "v3" || p == "config" })

@@ -95,7 +95,8 @@ type Dependencies struct {
 	NodeClusterName string
 	OutageTracker   *callout.OutageTracker
 	Log             *slog.Logger
-	// MemoryBudget limits the memory that filters hold. See [deps.Deps].
+	// MemoryBudget limits the memory that filters hold. See
+	// [deps.FilterDependencies].
 	MemoryBudget *h2.MemoryBudget
 	// WasmOptions holds the options for Wasm plugins that the other fields do
 	// not cover.
@@ -112,7 +113,7 @@ func (d *Dependencies) wasmOptions() wasm.Options {
 	return o
 }
 
-// Registry returns the compilers of all built-in filters, keyed by
+// NewFilterRegistry returns the compilers of all built-in filters, keyed by
 // configuration type.
 func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 	policy := rbac.Options{

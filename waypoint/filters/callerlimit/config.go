@@ -30,7 +30,7 @@ const (
 // write in the pluginConfig field of a WasmPlugin.
 type Config struct {
 	Limits []Limit `json:"limits"`
-	// DryRun applies to all limits.
+	// DryRunAllLimits applies to all limits.
 	DryRunAllLimits bool `json:"dryRun"`
 }
 
@@ -40,12 +40,13 @@ type Limit struct {
 	// Name appears in logs and metrics. The default is the position, as in
 	// "limits[0]".
 	Name string `json:"name"`
-	// Rate is a count per period, such as "50/s", "5/m" or "100/10m".
+	// RequestsPerPeriod is a count per period, such as "50/s", "5/m" or
+	// "100/10m".
 	RequestsPerPeriod string `json:"rate"`
 	// Burst is the size of a bucket. The default is the count of Rate.
 	Burst *float64 `json:"burst"`
-	// Per is "client", "namespace", "header:NAME" or "claim:NAME". If it is
-	// empty, all requests to the Service share one bucket.
+	// GroupRequestsBy is "client", "namespace", "header:NAME" or "claim:NAME".
+	// If it is empty, all requests to the Service share one bucket.
 	GroupRequestsBy string `json:"per"`
 	// DryRun counts and logs the requests that exceed the limit, but allows
 	// them.
@@ -57,8 +58,8 @@ type Limit struct {
 // holds the parsed settings of a [Limit], its token buckets and its counter.
 type compiledLimit struct {
 	name, summary string
-	// bucketReuseKey is equal for limits that can share their buckets across a
-	// push.
+	// keyForReusingBuckets is equal for limits that can share their buckets
+	// across a push.
 	keyForReusingBuckets string
 	rate                 bucketRate
 	groupBy              bucketSelector

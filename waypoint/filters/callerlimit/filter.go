@@ -28,9 +28,9 @@ import (
 // Name is the name of the extension in a WasmPlugin's URL.
 const Name = "ratelimit"
 
-// A Registry holds the buckets and counters of all rate limit plugins. State is
-// kept while some configuration uses it, so it survives pushes. A Registry is
-// safe for concurrent use.
+// A RateLimiterStore holds the buckets and counters of all rate limit plugins.
+// State is kept while some configuration uses it, so it survives pushes. A
+// Registry is safe for concurrent use.
 type RateLimiterStore struct {
 	eventLog  *eventlog.RateLimitedLog
 	startTime time.Time
@@ -41,15 +41,16 @@ type RateLimiterStore struct {
 	overLimitRequestCounters filter.WeakValueCache[OverLimitCounterKey, atomic.Uint64]
 }
 
-// A bucketTableKey identifies the token buckets of one rate limit, so that an
-// unchanged limit keeps its buckets after a configuration push.
+// A rateLimitIdentity identifies the token buckets of one rate limit, so that
+// an unchanged limit keeps its buckets after a configuration push.
 type rateLimitIdentity struct {
 	pluginName, limitDefinition string
 	indexAmongIdenticalLimits   int // distinguishes a plugin's identical limits
 }
 
-// A CounterKey identifies the counter of the requests that have exceeded one
-// rate limit.
+// An OverLimitCounterKey identifies the metric that counts the requests over
+// one rate limit. It holds the name of the plugin, the name of the limit, and
+// whether the limit is a dry run.
 type OverLimitCounterKey struct {
 	Plugin, Limit string
 	DryRun        bool
@@ -71,8 +72,8 @@ func (r *RateLimiterStore) ExceededCounts(yield func(OverLimitCounterKey, uint64
 	}
 }
 
-// Extension returns the rate limit filter for the named WasmPlugin resource.
-// The name has istiod's form NAMESPACE.NAME.
+// NewRateLimitExtension returns the rate limit filter for the named WasmPlugin
+// resource. The name has istiod's form NAMESPACE.NAME.
 func (r *RateLimiterStore) NewRateLimitExtension(plugin string) extend.Extension {
 	return extend.Filter(Name, func(c Config) extend.Hooks {
 		namespace, _, _ := strings.Cut(plugin, ".")
@@ -94,7 +95,7 @@ func getOrCreateCachedValue[K comparable, V any](s *filter.WeakValueCache[K, V],
 	return v
 }
 
-// A limiter enforces one version of a plugin's configuration.
+// A pluginRateLimiter enforces one version of a plugin's configuration.
 type pluginRateLimiter struct {
 	registry   *RateLimiterStore
 	pluginName string
@@ -104,8 +105,9 @@ type pluginRateLimiter struct {
 	mu *sync.Mutex
 }
 
-// A tokenRequest describes the token that a request needs from one limit's
-// bucket.
+// A requiredBucketToken pairs a rate limit that applies to an HTTP request with
+// the token bucket to take a token from. It also holds the time until that
+// bucket has a token.
 type requiredBucketToken struct {
 	limit          *compiledLimit
 	bucketKey      bucketKey
@@ -156,14 +158,16 @@ func (l *pluginRateLimiter) hashBucketID(service, scope, value string) uint64 {
 	return maphash.Comparable(l.registry.hashSeed, [3]string{service, scope, value})
 }
 
-// takeTokens decides whether a request is within all of its rate limits. Each
-// element of its argument names the token bucket of one limit, and takeTokens
-// stores in it the time until that bucket has a token.
+// takeTokens checks a request against all of its rate limits. Each element of
+// charges names the token bucket for one limit. takeTokens stores in each
+// element the time until its bucket has a token.
 //
-// If all enforced limits have a token, takeTokens consumes these tokens and
-// returns nil. Otherwise it consumes none, and returns the enforced element
-// with the longest wait. Dry-run limits never reject a request, but their
-// tokens are consumed only if all of them have one, as if they were enforced.
+// If every enforced limit has a token, takeTokens takes one from each and
+// returns nil. Otherwise it takes no tokens, and returns the element for the
+// enforced limit with the longest wait.
+//
+// Dry-run limits never reject a request. To simulate enforcement, their tokens
+// are taken only if every dry-run limit has a token.
 func (l *pluginRateLimiter) takeTokens(charges []requiredBucketToken) (longest *requiredBucketToken) {
 	if len(charges) == 0 {
 		return nil
@@ -207,7 +211,7 @@ func (l *pluginRateLimiter) logDryRun(limit *compiledLimit, r *extend.Request, s
 
 type dryRunEvent struct{ service, reason string }
 
-// LogLine implements [eventlog.Event].
+// LogLine implements [eventlog.LoggableEvent].
 func (e dryRunEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "request would be rejected by a dry-run rate limit",
 		[]slog.Attr{slog.String("service", e.service), slog.String("reason", e.reason)}

@@ -288,9 +288,9 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 	}
 }
 
-// TestExcessClientsShareFallbackBucket verifies that when there are more
-// clients than the rate limiter has token buckets, the remaining clients share
-// one fallback bucket.
+// TestClientsShareOneTokenBucketWhenTableIsFull verifies that when there are
+// more clients than the rate limiter has token buckets, the remaining clients
+// share one fallback bucket.
 func TestClientsShareOneTokenBucketWhenTableIsFull(t *testing.T) {
 	var buckets tokenBucketTable
 	r, allowed := bucketRate{tokenInterval: time.Hour, burst: 1}, 0

@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
 )
 
-// A requestGrouping is the parsed form of [Limit.Per]. It determines which
-// requests share a bucket.
+// A bucketSelector is the parsed form of [Limit.GroupRequestsBy]. It determines
+// which requests share a bucket.
 type bucketSelector struct {
 	groupBy    string   // "", "client", "namespace", "header" or "claim"
 	headerName string   // in lowercase
@@ -54,13 +54,14 @@ func (p bucketSelector) String() string {
 	return p.groupBy
 }
 
-// groupingValue returns the request attribute, such as a header or JWT claim,
-// that selects the request's token bucket within its Service. ok is false if
-// the bucket is selected by the client's identity instead.
+// groupingValue returns the value by which a rate limit groups the request r,
+// such as a header value or JWT claim. Requests to one Service with the same
+// value share a token bucket. If ok is false, the caller groups by client
+// identity instead.
 //
-// The result scope is a namespace for the value, so that equal values in
-// different scopes use different buckets. A scope never equals a client
-// identity.
+// For a JWT claim, scope is the token's issuer, so that equal claims from
+// different issuers get different buckets. Otherwise scope is empty. A scope
+// never equals a client identity.
 func (p bucketSelector) groupingValue(r *extend.Request) (scope, value string, ok bool) {
 	switch p.groupBy {
 	case "":

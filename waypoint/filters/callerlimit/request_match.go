@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Match selects the requests that a limit applies to. Its fields are those of
-// the source, the operation and the conditions of an AuthorizationPolicy rule.
-// A request must match all fields that are set.
+// RequestMatch selects the requests that a limit applies to. Its fields are
+// those of the source, the operation and the conditions of an
+// AuthorizationPolicy rule. A request must match all fields that are set.
 type RequestMatch struct {
 	Principals           []string `json:"principals"`
 	NotPrincipals        []string `json:"notPrincipals"`
@@ -41,16 +41,17 @@ type RequestMatch struct {
 	When []WhenCondition `json:"when"`
 }
 
-// A Condition is an entry of an AuthorizationPolicy rule's "when".
+// A WhenCondition is an entry of an AuthorizationPolicy rule's "when".
 type WhenCondition struct {
 	Key       string   `json:"key"`
 	Values    []string `json:"values"`
 	NotValues []string `json:"notValues"`
 }
 
-// policyFieldPathPrefixPattern matches the field path prefix, such as
-// "rules[0].from[0].source.", in an AuthorizationPolicy validation error. The
-// name of a field of [Match] follows that prefix.
+// policyErrorPathPrefixRegexp matches a prefix such as
+// "rules[0].from[0].source." in an AuthorizationPolicy validation error.
+// Removing the prefix leaves the name of the [RequestMatch] field that is
+// invalid.
 var policyErrorPathPrefixRegexp = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
 
 // compile translates m into a policy that allows the matching requests. It

@@ -28,25 +28,27 @@ type bucketKey struct {
 	clientAndServiceHash uint64
 }
 
-// A bucket is a token bucket, represented by the time at which it will be full
-// again.
+// A tokenBucket is a token bucket, represented by the time at which it will be
+// full again.
 type tokenBucket struct {
 	fullyRefilledAt             time.Duration
 	creatorClientAndServiceHash uint64 // of the request that created it
 }
 
-// A bucketTable holds the token buckets of one rate limit, up to a fixed
-// number. The zero value is empty. It is not safe for concurrent use.
+// A tokenBucketTable holds the token buckets of one rate limit, for example one
+// bucket per header value. The number of buckets is limited. The zero value is
+// empty. It is not safe for concurrent use.
 //
-// A bucket is never removed before it has refilled, so no client can reset
-// another client's bucket. A client may create a new bucket only while it owns
-// fewer buckets than the table has free slots, which limits it to half of the
-// table. Its further requests share one overflow bucket.
+// Two rules protect clients from each other. First, a bucket is removed only
+// after it has refilled, so a client cannot reset another client's bucket by
+// forcing it out. Second, one client can fill at most half of the table,
+// because it gets a new bucket only while it owns fewer buckets than there are
+// free slots. Beyond that, the client's requests share one overflow bucket.
 type tokenBucketTable struct {
 	buckets              map[uint64]tokenBucket
 	bucketCountByCreator map[uint64]int // the number of buckets by owner
-	// overflowBucketFullAt is the time at which the spare bucket is full again.
-	// Requests that find no free slot share the spare bucket.
+	// overflowBucketRefilledAt is the time at which the spare bucket is full
+	// again. Requests that find no free slot share the spare bucket.
 	overflowBucketRefilledAt time.Duration
 
 	lastSweep          time.Duration
@@ -72,10 +74,11 @@ func (t *tokenBucketTable) findBucketAndWaitTime(key bucketKey, r bucketRate, no
 	return key, max(b.fullyRefilledAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
 }
 
-// assignBucket chooses a token bucket for a key that is not in the table yet.
-// It uses a new bucket if the client may create one. Otherwise it uses the
-// client's shared overflow bucket, or the fallback bucket that all clients
-// share.
+// assignBucket returns the key of the token bucket to use when the given key
+// has no bucket yet. It returns the same key if the client may create another
+// bucket. Otherwise it returns the key of the client's single overflow bucket.
+// If the table is too full even for that, it returns the key of a bucket that
+// all clients share.
 func (t *tokenBucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
 	if (!t.canAddBucket(key.clientAndServiceHash) || len(t.buckets) >= t.nextSweepThreshold) &&
 		now-t.lastSweep >= fullBucketSweepInterval {
@@ -94,8 +97,8 @@ func (t *tokenBucketTable) canAddBucket(owner uint64) bool {
 	return t.bucketCountByCreator[owner] < maxTokenBuckets-len(t.buckets)
 }
 
-// removeFullBuckets removes the token buckets that have completely refilled, to
-// make room for new ones.
+// evictRefilledBuckets removes the token buckets that have completely refilled,
+// to make room for new ones.
 func (t *tokenBucketTable) evictRefilledBuckets(now time.Duration) {
 	for id, b := range t.buckets {
 		if b.fullyRefilledAt > now {

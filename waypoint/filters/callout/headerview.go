@@ -50,8 +50,8 @@ func (v HeaderView) ForEachHeader(yield func(name, value string)) {
 	}
 }
 
-// status returns the response status as a string, or "" if v does not hold
-// response headers.
+// responseStatusString returns the response status as a string, or "" if v does
+// not hold response headers.
 func (v HeaderView) responseStatusString() string {
 	if v.Head == nil || v.Head.Status == 0 {
 		return ""

@@ -47,9 +47,9 @@ func NewMutationRules(c *rulesv3.HeaderMutationRules) (*MutationRules, error) {
 	return r, nil
 }
 
-// Allow reports whether a service may set the header with the given lower-case
-// name, or remove it if remove is true. It returns an error if the change is
-// not allowed and disallow_is_error is set.
+// AllowsHeaderChange reports whether a service may set the header with the
+// given lower-case name, or remove it if remove is true. It returns an error if
+// the change is not allowed and disallow_is_error is set.
 func (r *MutationRules) AllowsHeaderChange(name string, remove bool) (bool, error) {
 	if r == nil {
 		return true, nil

@@ -10,15 +10,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// ReadWholeBody buffers and returns the body of the request or response that a
-// filter is processing. The returned bytes belong to x, as with ReadBody. A
-// body larger than x.BodyLimit results in [BodyTooLargeReply]. The argument
-// reader is a description of the filter for log messages, such as "a Lua
-// script".
+// ReadWholeBody reads the entire body of the request or response that a filter
+// is processing. The returned bytes are owned by x. If the body exceeds
+// x.BodyLimit, the client gets a [BodyTooLargeReply]. The argument reader names
+// the calling filter in log messages, for example "a Lua script".
 //
-// If the returned action is not Continue, the request has failed. The filter's
-// Request method must then return that action, and its Response method must
-// simply return.
+// Any action other than Continue means that the request has failed. A filter's
+// Request method must then return that action. A filter's Response method must
+// just return.
 func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.FilterChainAction) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)

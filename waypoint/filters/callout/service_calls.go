@@ -97,10 +97,10 @@ func PayloadTooLargeReply(reason string) filter.Reply {
 	}
 }
 
-// A Fraction is the proportion of requests to which a feature applies.
+// A RequestFraction is the proportion of requests to which a feature applies.
 type RequestFraction struct{ Numerator, Denominator uint64 }
 
-// FractionOfAllRequests is the [Fraction] that selects every request.
+// HundredPercent is the [Fraction] that selects every request.
 var HundredPercent = RequestFraction{100, 100}
 
 // RuntimeFraction returns the default value of f, or fallback if f is nil. The
@@ -112,14 +112,15 @@ func RuntimeFraction(f *corev3.RuntimeFractionalPercent, fallback RequestFractio
 	return RequestFractionFromProto(f.GetDefaultValue())
 }
 
-// NewFraction converts p to a Fraction. A nil p selects no requests.
+// RequestFractionFromProto converts p to a Fraction. A nil p selects no
+// requests.
 func RequestFractionFromProto(p *typev3.FractionalPercent) RequestFraction {
 	numerator, denominator := xdsvalue.Fraction(p)
 	return RequestFraction{uint64(numerator), uint64(denominator)}
 }
 
-// Sample randomly decides whether a request is selected. It returns true with
-// the probability s.
+// SelectsRandomly randomly decides whether a request is selected. It returns
+// true with the probability s.
 func (s RequestFraction) SelectsRandomly() bool { return s.SampleWithRand(rand.Uint64N) }
 
 // SampleWithRand randomly decides whether a request is selected, and returns

@@ -31,9 +31,11 @@ type externalServiceOutage struct {
 // Outages must expire because the service may never be called again.
 const outageExpiry = 5 * time.Minute
 
-// RecordCall records the result err of a call to a service. description names
-// the service, for example "the rate limit service". denied reports whether
-// requests are denied while the service fails.
+// RecordCall records the outcome of a call to an external service in the given
+// cluster. A non-nil err starts or extends an outage, and a nil err ends it.
+// The argument description names the service, for example "the rate limit
+// service". The argument denied is true if the calling filter fails closed, so
+// that clients' requests are rejected during the outage.
 func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err error) {
 	if t == nil || err == nil && t.outageCount.Load() == 0 {
 		return

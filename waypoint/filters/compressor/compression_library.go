@@ -15,14 +15,14 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// A Library is a compression algorithm that the filter can use. It is compiled
-// once for each configuration.
+// A CompressionLibrary is a compression algorithm that the filter can use. It
+// is compiled once for each configuration.
 type CompressionLibrary struct {
 	// Encoding is the library's Content-Encoding value. StatName is the
 	// library's name within counter names.
 	Encoding, StatName string
 	// Compile compiles the library's configuration. It reports the fields that
-	// it ignores in [Settings.IgnoredSettingWarnings].
+	// it ignores in [CompiledLibraryConfig.IgnoredSettingWarnings].
 	Compile func(config proto.Message) (CompiledLibraryConfig, error)
 	// OpenDecoder is used by the decompressor filter. It may be nil.
 	OpenDecoder DecoderOpener
@@ -33,7 +33,8 @@ type CompressionLibrary struct {
 // reader needs, and returns that function's error, if any.
 type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
-// Settings is the compiled configuration of a [Library].
+// CompiledLibraryConfig is the compiled configuration of a
+// [CompressionLibrary].
 type CompiledLibraryConfig struct {
 	// NewWriter returns a Writer that writes compressed data to w. It must be
 	// safe for concurrent use.
@@ -56,7 +57,8 @@ type Writer interface {
 	Reset(w io.Writer)
 }
 
-// A codec is a configured compression library with its pool of encoders.
+// A pooledCompressor is a configured compression library with its pool of
+// encoders.
 type pooledCompressor struct {
 	encoding, statName     string
 	encoderMemoryBytes     int

@@ -31,7 +31,7 @@ type candidateCompressor struct {
 	encoders []*encoder // for the request and the response
 }
 
-// A negotiationOutcome is the result of evaluating Accept-Encoding. Each
+// An acceptEncodingOutcome is the result of evaluating Accept-Encoding. Each
 // outcome has a counter.
 type acceptEncodingOutcome uint8
 
@@ -64,9 +64,10 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 
 var encodingNegotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation) }}
 
-// negotiationStateKey is the key under which a request's [encodingNegotiation]
-// is stored with [filter.Exchange.SetPerFilterValue]. A separate key is needed
-// because all compressor filters of the chain share that value.
+// encodingNegotiationKey is the key for a request's [encodingNegotiation] in
+// [filter.Exchange.SetFilterPrivateData]. Filters normally use themselves as
+// the key. This type is used instead so that all compressor filters in a chain
+// share one value.
 type encodingNegotiationKey struct{}
 
 func addCandidateCompressor(x *filter.Exchange, m candidateCompressor) {
@@ -106,10 +107,11 @@ func findCandidateCompressor(x *filter.Exchange, f *httpFilter) (*encodingNegoti
 	return nil, nil
 }
 
-// isSelected reports whether m is the compressor filter that should compress
-// the response. Responses pass the filters in reverse order, so the last
-// compressor in the chain calls it first. That call selects the encoding for
-// all of them.
+// isSelected reports whether the compressor filter m should compress the
+// response. A chain can have several compressor filters, and each one calls
+// isSelected. The first call chooses the encoding for all of them. That call
+// comes from the last compressor in the chain, because responses pass the
+// filters in reverse order.
 func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompressor) bool {
 	count := &m.filter.counters
 	if !m.hasAcceptEncoding {

@@ -49,7 +49,7 @@ type Options struct {
 	Libraries map[string]CompressionLibrary
 }
 
-// HTTP returns the filter's compiler.
+// NewHTTPFilterCompiler returns the filter's compiler.
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.InstanceName, c *compressorv3.Compressor) (filter.HTTPFilter, error) {
@@ -293,9 +293,10 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// skipReasonWithoutStatusHeader is the result of reasonToSkipCompression if a
-// response must not be compressed, but the x-envoy-compression-status header
-// has no value for the cause.
+// unnamedCompressionSkipReason means that a response is not compressed, for a
+// reason that the x-envoy-compression-status header cannot report. An example
+// is "Cache-Control: no-transform". Other reasons are represented by their
+// value in that header, such as "EtagNotAllowed".
 const unnamedCompressionSkipReason = "-"
 
 // reasonToSkipCompression returns the reason why a sufficiently long response

@@ -29,8 +29,8 @@ import (
 	limitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/connection_limit/v3"
 )
 
-// Network returns the filter's compiler. The filter registers its counter in
-// stats.
+// NewNetworkFilterCompiler returns the filter's compiler. The filter registers
+// its counter in stats.
 func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
 		return &networkFilter{
@@ -74,7 +74,8 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		Reason: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.maxConnections, f.Name())}
 }
 
-// Report stops counting a session when it closes.
+// Report is called with telemetry for a TCP connection. When the connection
+// closes, Report removes it from the count of open connections.
 func (f *networkFilter) ReportTCPSession(r *telemetry.Record, phase filter.TCPSessionPhase) {
 	if phase == filter.SessionClosed {
 		f.mu.Lock()

@@ -29,8 +29,8 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// HTTP returns the filter's compiler. The filter registers its counters in
-// stats.
+// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.InstanceName, c *csrfv3.CsrfPolicy) (filter.HTTPFilter, error) {

@@ -16,8 +16,8 @@ import (
 )
 
 // inputBufferSize is the number of compressed bytes that the decompressor reads
-// at a time. Envoy checks its limit on the decompression ratio for reads of a
-// similar size.
+// at a time. The size is close to that of Envoy's reads, so the limit on the
+// decompression ratio is checked on similar amounts of data.
 const inputBufferSize = 32 << 10
 
 var errNoMemory = errors.New("not enough memory to decompress the body")
@@ -146,8 +146,9 @@ func (b *decompressedBody) releaseMemory() {
 	b.reservedBytes, b.memoryReleased = 0, true
 }
 
-// Buffered always reports zero bytes, because only decoding can determine
-// whether the buffered input yields any output.
+// Buffered implements [filter.BodySource]. It always returns n = 0, because the
+// amount of decompressed output is unknown until the input is decoded. complete
+// is true once the body has been read to the end.
 func (b *decompressedBody) Buffered() (n int, complete bool) { return 0, b.err == io.EOF }
 
 func (b *decompressedBody) Trailer() *header.Fields {

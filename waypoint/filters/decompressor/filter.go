@@ -38,7 +38,7 @@ type Options struct {
 	Libraries map[string]compressor.CompressionLibrary
 }
 
-// HTTP returns the filter's compiler.
+// NewHTTPFilterCompiler returns the filter's compiler.
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(o.compile)
 }
@@ -95,7 +95,7 @@ func (o Options) newDirectionConfig(
 	}
 }
 
-// Request implements [filter.HTTP].
+// Request implements [filter.HTTPFilter].
 func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	fields := &x.Request.Fields
 	if f.advertiseEncoding {
@@ -110,7 +110,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	return filter.Continue
 }
 
-// Response implements [filter.Responder].
+// Response implements [filter.ResponseHeaderFilter].
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.decompress(x, &x.Response.Fields, &f.responseConfig)
 }

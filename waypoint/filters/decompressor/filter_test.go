@@ -63,7 +63,7 @@ func (c testEncoding) buildFilter(t *testing.T, budget *h2.MemoryBudget, setting
 	}), "f", config)
 }
 
-// A readerSource supplies a compressed body from an io.Reader.
+// A readerBodySource supplies a compressed body from an io.Reader.
 type readerBodySource struct{ io.Reader }
 
 func (readerBodySource) Buffered() (int, bool)   { return 0, false }

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Deps holds the parts of the proxy that filters use, such as metrics, clusters
-// and the log. Each filter uses only some of them.
+// FilterDependencies holds the parts of the proxy that filters use, such as
+// metrics, clusters and the log. Each filter uses only some of them.
 type FilterDependencies struct {
 	Stats *metrics.Stats
 	// RouteOptions holds the options for settings that filters have in common
@@ -37,8 +37,9 @@ type FilterDependencies struct {
 	Log *slog.Logger
 }
 
-// WithDefaults returns a copy of p in which Log and DenialLogger are not nil.
-// All filters of one compiler share the copy.
+// WithDefaults returns a copy of p in which a nil Log or DenialLogger is
+// replaced by one that logs nothing. All filters that one
+// [filter.ConfigCompiler] creates share the returned copy.
 func (p FilterDependencies) WithDefaults() *FilterDependencies {
 	if p.Log == nil {
 		p.Log = slog.New(slog.DiscardHandler)

@@ -24,8 +24,8 @@ const (
 	responseCodeDetailsInvalid = "ext_authz_invalid"
 )
 
-// Request implements [filter.HTTP]. If the filter is enabled for the request,
-// it calls the authorization service and applies the decision.
+// Request implements [filter.HTTPFilter]. If the filter is enabled for the
+// request, it calls the authorization service and applies the decision.
 func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	routeConfig, _ := x.PerRouteFilterConfig(f.Name()).(*routeSettings)
 	if routeConfig != nil && routeConfig.disabled {
@@ -229,8 +229,8 @@ func (f *httpFilter) recordEnforcedOrDryRunDecision(x *filter.Exchange, allowed,
 	}
 }
 
-// Response implements [filter.Responder]. It applies the response header
-// mutations that the service returned when it allowed the request.
+// Response implements [filter.ResponseHeaderFilter]. It applies the response
+// header mutations that the service returned when it allowed the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if list, ok := x.FilterPrivateData(f).([]headerMutation); ok {
 		for i := range list {

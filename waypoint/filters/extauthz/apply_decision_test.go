@@ -148,9 +148,11 @@ func TestFailureReasonNamesInvalidMutation(t *testing.T) {
 	}
 }
 
-// TestDecisionIsRecorded verifies that the telemetry record names the policy
-// that triggered the check, or else the filter. The reason for allowing a
-// request is recorded only if telemetry needs it.
+// TestDecisionIsRecorded verifies how an ext_authz decision appears in the
+// request's telemetry. The decision is attributed to the CUSTOM policy that
+// triggered the check, or to the filter's name if there is no such policy. A
+// denial always includes its reason. An allowed request includes a reason only
+// if telemetry is configured to report reasons.
 func TestDecisionIsRecorded(t *testing.T) {
 	const (
 		mark   = "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]"
@@ -259,7 +261,7 @@ func TestPerClusterCounters(t *testing.T) {
 	}
 }
 
-// namesOfCountersEqualToOne returns the names of the counters whose value is 1,
+// countersIncrementedOnce returns the names of the counters whose value is 1,
 // separated by spaces.
 func (w *testEnv) countersIncrementedOnce() string {
 	w.t.Helper()

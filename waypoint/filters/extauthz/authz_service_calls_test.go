@@ -150,10 +150,11 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 	}
 }
 
-// TestCountersForAllowedAndSkippedConnections verifies that an allowed
-// connection counts as a decision, that a client disconnect is not a failure of
-// the service, and that a connection that matches no policy is only counted as
-// disabled.
+// TestCountersForAllowedAndSkippedConnections verifies the counters of the
+// ext_authz network filter in three cases. An allowed connection increments
+// "ok" and the decision metric. A client that disconnects during the check
+// increments only "total", and no error counter. A connection that matches no
+// CUSTOM policy increments only "disabled".
 func TestCountersForAllowedAndSkippedConnections(t *testing.T) {
 	gone, leave := context.WithCancel(t.Context())
 	leave()
@@ -301,9 +302,9 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	}
 }
 
-// TestContextExtensionsAreSentWithoutRoute verifies that the service receives
-// the context_extensions that apply to a request even if they are not attached
-// to a route.
+// TestContextExtensionsAreSentWithoutRoute verifies that the context_extensions
+// of an ExtAuthzPerRoute configuration are sent to the authorization service
+// even if the request has no matched route.
 func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)

@@ -20,7 +20,8 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// baseFilter holds the state that the HTTP filter and the network filter share.
+// commonFilterState holds the state that the HTTP filter and the network filter
+// share.
 type commonFilterState struct {
 	*deps.FilterDependencies
 	filter.InstanceName
@@ -32,11 +33,11 @@ type commonFilterState struct {
 	includeCertificate, includeTLSSession bool
 	metadataNamespaces                    []string // metadata_context_namespaces
 
-	decisionCache sync.Map // maps decisionKey to *rbac.PolicyOutcome
+	decisionCache sync.Map // maps policyDecisionCacheKey to *rbac.ReportableDecision
 }
 
-// baseConfig is the configuration that the HTTP filter and the network filter
-// have in common.
+// commonExtAuthzConfig is the configuration that the HTTP filter and the
+// network filter have in common.
 type commonExtAuthzConfig interface {
 	GetFilterEnabledMetadata() *matcherv3.MetadataMatcher
 	GetFailureModeAllow() bool
@@ -69,9 +70,9 @@ func (f *commonFilterState) recordCallResult(cluster string, err error) {
 	f.ExternalServiceOutages.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
 }
 
-// matchedCustomPolicyID returns the ID of the CUSTOM policy that triggered the
-// check, or "" if there is none. The preceding RBAC filter has stored the ID in
-// the dynamic metadata m.
+// triggeringCustomPolicyID returns the ID of the CUSTOM policy that triggered
+// the check, or "" if there is none. The preceding RBAC filter has stored the
+// ID in the dynamic metadata m.
 func (f *commonFilterState) triggeringCustomPolicyID(m *filter.DynamicMetadata) string {
 	if f.runOnlyIfMetadataMatches == nil {
 		return ""
@@ -84,10 +85,10 @@ type policyDecisionCacheKey struct {
 	allowed, dryRun bool
 }
 
-// cachedPolicyOutcome returns the [rbac.PolicyOutcome] for reporting that the
-// authorization service allowed or denied a request under the given CUSTOM
-// policy. Outcomes are cached and shared by all requests. The size of the cache
-// is bounded by the number of policies.
+// getOrCreatePolicyDecision returns the [rbac.ReportableDecision] for reporting
+// that the authorization service allowed or denied a request under the given
+// CUSTOM policy. Outcomes are cached and shared by all requests. The size of
+// the cache is bounded by the number of policies.
 func (f *commonFilterState) getOrCreatePolicyDecision(policy string, allowed, dryRun bool) *rbac.ReportableDecision {
 	k := policyDecisionCacheKey{policy, allowed, dryRun}
 	if found, ok := f.decisionCache.Load(k); ok {

@@ -192,8 +192,10 @@ func TestMutationRules(t *testing.T) {
 	}
 }
 
-// TestClearRouteCacheAfterMutation verifies that the request is routed again if
-// clear_route_cache is set and applies to a header that the service changes.
+// TestClearRouteCacheAfterMutation verifies that a request is routed again if
+// the authorization service changes a header and clear_route_cache is set. If
+// clear_route_cache_headers is also set, the changed header must be in that
+// list.
 func TestClearRouteCacheAfterMutation(t *testing.T) {
 	for config, want := range map[string]int{
 		``: 0, `,"clear_route_cache":true`: 1, `,"clear_route_cache":true,"clear_route_cache_headers":["X-A"]`: 1,

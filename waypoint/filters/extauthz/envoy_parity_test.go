@@ -153,9 +153,10 @@ func (n inMemoryNetwork) DialContext(ctx context.Context, _, address string) (ne
 	return nil, syscall.ECONNREFUSED
 }
 
-// TestEnvoyParityCasesMatchGoldenFile runs the cases in parityCasesFile and
-// compares the results with testdata/cases.txt. It uses simulated time, because
-// some cases have a timeout of 0.3 s that only a hanging service may exceed.
+// TestEnvoyParityCasesMatchGoldenFile runs the ext_authz test cases that are
+// used to compare this proxy with Envoy, and checks the results against
+// testdata/cases.txt. It uses simulated time, so that a slow machine cannot
+// trigger the 0.3 s timeout that some cases set.
 func TestEnvoyParityCasesMatchGoldenFile(t *testing.T) { synctest.Test(t, runParityCases) }
 
 func runParityCases(t *testing.T) {

@@ -68,7 +68,7 @@ const metadataNamespace = "envoy.filters.http.ext_authz"
 // sends ten minutes unless the provider specifies a timeout.
 const defaultTimeout = 200 * time.Millisecond
 
-// HTTP returns the compiler for the ext_authz HTTP filter.
+// NewHTTPFilterCompiler returns the compiler for the ext_authz HTTP filter.
 func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	out := filter.NewCompilerWithStatPrefix(

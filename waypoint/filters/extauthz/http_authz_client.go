@@ -149,7 +149,8 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkIn
 		h.Fields.SetByLowercaseName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
 	}
 	s.headersToAdd.Apply(h, x.Record)
-	h.Fields.SetByLowercaseName("x-envoy-internal", "true") // this and the timeout header match Envoy
+	// This and the timeout header match Envoy.
+	h.Fields.SetByLowercaseName("x-envoy-internal", "true")
 	if s.timeout > 0 {
 		h.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(s.timeout.Milliseconds(), 10))
 	}

@@ -17,13 +17,13 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-// Network returns the compiler for the ext_authz network filter, which
-// authorizes connections.
+// NewNetworkFilterCompiler returns the compiler for the ext_authz network
+// filter, which authorizes TCP connections by calling an external service.
 //
-// The filter calls the service after all other filters have allowed the
-// connection, and before the upstream connection is opened. Envoy calls the
-// service at the client's first byte. A push never causes a call for an open
-// TCP session.
+// The filter makes the call after all other network filters have allowed the
+// connection, and before the upstream connection is opened. Envoy instead waits
+// for the client's first byte. The filter does not call the service again for
+// an open connection after a configuration push.
 func NewNetworkFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.NetworkFilter] {
 	o := parts.WithDefaults()
 	return filter.NewCompiler(func(name filter.InstanceName, c *networkv3.ExtAuthz) (filter.NetworkFilter, error) {
@@ -49,14 +49,16 @@ func newNetworkFilter(name filter.InstanceName, c *networkv3.ExtAuthz, o *deps.F
 	return f, err
 }
 
-// ReadsServerName implements [filter.ServerNameReader]. It returns true,
-// because the server name is sent to the service.
+// ReadsServerName implements [filter.SNIReader]. It returns true, because the
+// server name is sent to the service.
 func (f *networkFilter) ReadsServerName() bool { return true }
 
 func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPrefix + name).Inc() }
 
-// Connect implements [filter.Network]. It queues a deferred call to the
-// service, unless the connection has already passed the same check.
+// Connect implements [filter.NetworkFilter]. It does not call the authorization
+// service itself, but schedules the call to run after all other network filters
+// have allowed the connection. No call is scheduled if the same service has
+// already allowed the connection for the same policy.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if f.runOnlyIfMetadataMatches != nil && !f.runOnlyIfMetadataMatches.Match(c.Metadata.Get) {
 		f.incCounter("disabled")

@@ -79,13 +79,13 @@ func (c *call) resume() (more bool) {
 	return false
 }
 
-// pause suspends the net/http middleware and returns control to the proxy,
-// until the proxy calls resume. If the middleware is writing the response body,
-// chunk holds the bytes to forward; otherwise it is nil.
+// yieldToProxy blocks the net/http middleware and lets the proxy continue with
+// the request. It returns after the proxy calls resume. The middleware and the
+// proxy take turns in this way. The argument chunk holds response body bytes
+// for the proxy to forward, or is nil.
 //
-// Any goroutine of the middleware may call pause. The calls run one at a time,
-// because only one goroutine can wait in a coroutine. The caller must hold
-// c.mu.
+// Any of the middleware's goroutines may call pause, but only one can be paused
+// at a time, and the others wait. The caller must hold c.mu.
 func (c *call) yieldToProxy(chunk []byte) {
 	for !c.middlewareRunning && !c.middlewareReturned {
 		c.stateChanged.Wait()
@@ -101,20 +101,21 @@ func (c *call) yieldToProxy(chunk []byte) {
 	c.stateChanged.Broadcast()
 }
 
-// abortHandler aborts a middleware whose upstream response is incomplete, so
-// that the middleware cannot mistake it for a complete one. Like
-// httputil.ReverseProxy, it panics with [http.ErrAbortHandler]. If it is called
-// on a goroutine that the middleware started, it simply returns, because an
-// unrecovered panic there would crash the process.
+// abortHandler panics with [http.ErrAbortHandler], as httputil.ReverseProxy
+// does when the upstream response is cut short. The panic stops the middleware
+// from treating a truncated response as complete. On a goroutine that the
+// middleware started itself, abortHandler does nothing, because a panic there
+// would crash the process.
 func abortHandler() {
 	if isCalledFromMiddlewareCoroutine() {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// isOnMiddlewareCoroutine reports whether the caller is running on the
-// middleware's coroutine, rather than on a goroutine that the middleware has
-// started.
+// isCalledFromMiddlewareCoroutine reports whether the current goroutine is the
+// one on which the proxy called the middleware's ServeHTTP. It returns false on
+// a goroutine that the middleware started itself. It works by inspecting the
+// call stack.
 func isCalledFromMiddlewareCoroutine() bool {
 	callers := make([]uintptr, 256)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])

@@ -36,10 +36,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// KeepAliveWithFilter prevents the given object from being garbage collected
-// while the filter f is in use, by storing a reference to it in f. This keeps
-// the object's entry alive in a cache of weak pointers. f must have been
-// returned by [New] and must not be in use yet.
+// PreventGCWhileFilterInUse stores a reference to owner in the filter f, so
+// that owner is not garbage collected while f is in use. Use it for an object
+// that is otherwise held only by weak pointers in a cache. f must come from
+// [New] and must not be serving requests yet.
 func PreventGCWhileFilterInUse(f filter.HTTPFilter, owner any) {
 	f.(interface{ protectFromGC(any) }).protectFromGC(owner)
 }
@@ -79,7 +79,7 @@ type commonFilterState struct {
 	filter.InstanceName
 	displayName        string
 	log                *slog.Logger
-	keepAliveReference any // see KeepAliveWithFilter
+	keepAliveReference any // see PreventGCWhileFilterInUse
 }
 
 // newRequest returns the request x in the form that an extension sees.
@@ -92,9 +92,9 @@ func (p *commonFilterState) newRequest(x *filter.Exchange) *extend.Request {
 	return &combined.Request
 }
 
-// A pooledExtendRequest holds an [extend.Request] and the state behind it, for
-// reuse across requests. Reuse is safe because an extension's callback may use
-// the request only until it returns.
+// A pooledExtensionRequest holds an [extend.Request] and the state behind it,
+// for reuse across requests. Reuse is safe because an extension's callback may
+// use the request only until it returns.
 type pooledExtensionRequest struct {
 	extend.Request
 	requestAccessor requestAccessor
@@ -127,15 +127,17 @@ func (p *commonFilterState) panicReply() filter.Reply {
 	}
 }
 
-// hookFilter is the HTTP filter for an extension that is written as request and
-// response callbacks ([extend.Hooks]). The callbacks see only headers.
+// headerCallbackFilter is the HTTP filter for an extension that is written as
+// request and response callbacks ([extend.Hooks]). The callbacks see only
+// headers.
 type headerCallbackFilter struct {
 	commonFilterState
 	extend.Hooks
 }
 
-// recoverPanicWithReply recovers from a panic in a hook and ends the request
-// with a 500. It stores the filter's action in *a. It must be deferred.
+// recoverPanicWithReply recovers from a panic in an extension's callback, logs
+// the panic and sends the client a 500. It sets *a to the action that the
+// filter must return. It must be called directly by a defer statement.
 func (h *headerCallbackFilter) recoverPanicWithReply(x *filter.Exchange, a *filter.FilterChainAction) {
 	if v := recover(); v != nil {
 		h.logPanic(&recoveredPanic{v, debug.Stack()})
@@ -175,7 +177,7 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChain
 	return x.SendLocalReply(out)
 }
 
-// responseHookFilter is a hookFilter that also has a response hook.
+// responseHookFilter is a headerCallbackFilter that also has a response hook.
 type responseHookFilter struct{ headerCallbackFilter }
 
 func (h *responseHookFilter) Response(x *filter.Exchange) {
@@ -213,7 +215,7 @@ func (m headerView) DelHeader(name string) {
 	}
 }
 
-// exchangeView gives an extension access to a request. It backs
+// requestAccessor gives an extension access to a request. It backs
 // [extend.Request].
 type requestAccessor struct {
 	headerView

@@ -54,10 +54,10 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	}
 }
 
-// findDuplicateHeaders checks whether other headers in f have the same name as
-// the header at index i. The first result is true if an earlier header has that
-// name. If none does, the second result is true if no later header has it
-// either.
+// findDuplicateHeaders searches f for other headers with the same name as the
+// header at index i. The result hasEarlier is true if such a header comes
+// before index i. The result last is true only if the name occurs exactly once
+// in f.
 func findDuplicateHeaders(f *header.Fields, i int) (hasEarlier, last bool) {
 	l := f.At(i)
 	last = true
@@ -104,14 +104,14 @@ func (n *headerNameCache) lowercaseName(name string) string {
 	return n.lowerNames.getOrConvert(name, strings.ToLower)
 }
 
-// A stringCache caches the results of a string conversion. It is safe for
-// concurrent use, because the map is replaced and never modified.
+// A stringConversionCache caches the results of a string conversion. It is safe
+// for concurrent use, because the map is replaced and never modified.
 type stringConversionCache struct {
 	resultsByInput atomic.Pointer[map[string]string]
 }
 
-// maxCachedHeaderNames limits the size of a stringCache, because clients can
-// choose header names.
+// maxCachedHeaderNames limits the size of a stringConversionCache, because
+// clients can choose header names.
 const maxCachedHeaderNames = 256
 
 func (t *stringConversionCache) getOrConvert(name string, convert func(string) string) string {

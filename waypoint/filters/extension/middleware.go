@@ -17,20 +17,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// A middleware runs a net/http middleware as an HTTP filter.
+// A middleware is an adapter that runs a net/http middleware (a handler that
+// wraps a next handler) as a proxy filter.
 //
-// The net/http middleware runs as a coroutine that alternates with the proxy
-// (see coroutine.go). It starts when the request reaches the filter, and pauses
-// when it calls the next handler. It resumes when the response arrives, and
-// pauses again each time it writes part of the body.
+// The handler and the proxy take turns running; see coroutine.go. The handler
+// starts when the request reaches the filter. It pauses when it calls the next
+// handler, and the proxy then forwards the request. It resumes when the
+// response arrives, and pauses again after each write of body data.
 //
-// If it has not wrapped the ResponseWriter, the proxy forwards the response
-// unchanged and resumes the middleware only after the request has ended. The
-// middleware can then still record the request's duration.
+// If the handler passes its ResponseWriter on without wrapping it, the proxy
+// forwards the response unchanged. The handler then resumes only after the
+// request has ended, and can still measure the request's duration.
 //
-// A middleware may call the next handler on another goroutine and respond
-// without waiting for it, as [http.TimeoutHandler] does. The proxy then stops
-// waiting for the upstream.
+// A handler may call the next handler on another goroutine and respond without
+// waiting, as [http.TimeoutHandler] does. The proxy then stops waiting for the
+// upstream.
 type middleware struct {
 	commonFilterState
 	handler   http.Handler
@@ -38,9 +39,11 @@ type middleware struct {
 	coroutinePool
 }
 
-// A call holds the state of one request while it passes through a net/http
-// middleware. Do not rename this type or its run method without updating
-// isOnMiddlewareCoroutine, which looks for these names in stack traces.
+// A call holds the state of one request while a net/http middleware handles it.
+//
+// The function isCalledFromMiddlewareCoroutine searches stack traces for
+// "(*call).run". Update that function if you rename this type or its run
+// method.
 type call struct {
 	middleware      *middleware
 	exchange        *filter.Exchange
@@ -87,7 +90,7 @@ type call struct {
 	requestAbortDisabled bool       // the exchange may have been reused
 }
 
-// Request implements [filter.HTTP].
+// Request implements [filter.HTTPFilter].
 func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
 	c := &call{middleware: m, exchange: x, requestAccessor: requestAccessor{headerView{x.Request}, x, &m.commonFilterState}}
 	c.extendRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
@@ -210,14 +213,18 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// forwardAndWait lets the request r continue to the remaining filters and the
-// upstream, and waits for the response. The argument direct is true if the
-// middleware has not wrapped the ResponseWriter.
+// forwardAndWait implements the middleware's call to the next handler. It sends
+// the request r on to the remaining filters and the upstream, and waits for the
+// response. The argument direct is true if the middleware has not wrapped the
+// ResponseWriter.
 //
-// The first result is the response that must be written to the middleware's
-// ResponseWriter. The second result is true instead if the proxy forwards the
-// response unchanged, so that there is nothing to write. If neither is set, the
-// request has ended without a response.
+// There are three possible results:
+//
+//   - A non-nil response, which the caller must write to the middleware's
+//     ResponseWriter.
+//   - nil and true, if there is nothing to write because the proxy sends the
+//     response to the client itself.
+//   - nil and false, if the request ended without a response.
 func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamResponse, passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -244,7 +251,7 @@ func (c *call) interruptUpstreamWait() {
 	}
 }
 
-// Response implements [filter.Responder].
+// Response implements [filter.ResponseHeaderFilter].
 func (m *middleware) Response(x *filter.Exchange) {
 	c, ok := x.FilterPrivateData(m).(*call)
 	if !ok || c.responseHandled {
@@ -269,10 +276,10 @@ func (m *middleware) Response(x *filter.Exchange) {
 	x.SendLocalReply(c.localReply())
 }
 
-// deliverResponse stores the upstream response for the net/http middleware,
-// which is waiting for it in its call to the next handler. It returns true if
-// the middleware does not need to see the response, in which case the proxy
-// forwards it unchanged.
+// deliverResponse hands the upstream response to the net/http middleware, which
+// is blocked in its call to the next handler. It returns true if the response
+// bypasses the middleware instead, for example because the middleware has not
+// wrapped the ResponseWriter. The proxy then forwards the response unchanged.
 func (c *call) deliverResponse() (passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -92,9 +92,9 @@ func isPlainPathByte(c byte) bool {
 
 func isQueryByte(c byte) bool { return c > ' ' && c < 0x7f }
 
-// hasURLChanged reports whether the given URL has a different path or query
-// than the request originally had, which means that the middleware has changed
-// it.
+// middlewareChangedURL reports whether the given URL has a different path or
+// query than the request originally had, which means that the middleware has
+// changed it.
 func (c *call) middlewareChangedURL(to *url.URL) bool {
 	return c.originalPathAndQuery != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
 		to.Scheme != "" && to != &c.parsedURL
@@ -135,8 +135,9 @@ func (c *call) applyRequestChanges() (reply *filter.Reply) {
 	return nil
 }
 
-// setBody reads r and adds the bytes as the body of a request that had none. It
-// returns a local reply if that fails.
+// setBody reads all of r and uses the bytes as the request body. It is for a
+// middleware that adds a body to a request that arrived without one. It returns
+// nil on success, and otherwise the error response to send to the client.
 func (c *call) setBody(r io.Reader) *filter.Reply {
 	all, err := io.ReadAll(io.LimitReader(r, int64(c.maxLocalReplyBodyBytes)+1))
 	switch {
@@ -165,8 +166,9 @@ func (p *commonFilterState) recoverPanic(reply **filter.Reply) {
 	}
 }
 
-// requestBody is the request body that the middleware reads. The first read
-// detaches the body from the proxied request. It is guarded by call.mu.
+// requestBody implements http.Request.Body for a net/http middleware. Once the
+// middleware starts to read it, the proxy no longer forwards the client's body
+// automatically. Its fields are guarded by call.mu.
 type requestBody struct {
 	call               *call
 	source             filter.BodySource
@@ -177,10 +179,10 @@ type requestBody struct {
 	requestSentUpstream atomic.Bool
 }
 
-// detach removes the body from the proxied request so that the middleware can
-// read it, and returns a reader for it. It returns nil if the body is already
-// being forwarded unchanged, or if the middleware has returned without calling
-// the next handler.
+// takeFromProxiedRequest returns a reader for the client's request body, and
+// stops the proxy from forwarding that body automatically. It returns nil if
+// the proxy is already forwarding the body. It also returns nil if the
+// middleware has returned without calling the next handler.
 func (b *requestBody) takeFromProxiedRequest() filter.BodySource {
 	c := b.call
 	c.mu.Lock()
@@ -191,8 +193,9 @@ func (b *requestBody) takeFromProxiedRequest() filter.BodySource {
 	return b.source
 }
 
-// forwardUnchanged leaves the body in the proxied request, so that it is
-// forwarded unchanged. It returns false if the body has already been detached.
+// forwardUnchanged lets the proxy forward the client's request body directly,
+// without passing it through the middleware. It returns false if that is no
+// longer possible because the middleware has started to read the body.
 func (b *requestBody) forwardUnchanged() bool {
 	b.call.mu.Lock()
 	defer b.call.mu.Unlock()

@@ -88,21 +88,21 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 	}
 }
 
-// isResponseNotStarted reports whether the middleware has not started its
-// response yet. In that case it presumably buffers the bytes that are written
-// to it.
+// isResponseNotStarted reports whether the middleware has yet to send its
+// response headers. Until it does, the proxy assumes that the middleware is
+// buffering the upstream body, and counts those bytes against the memory limit.
 func (c *call) isResponseNotStarted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.headersSent
 }
 
-// abortResponse marks the response as truncated, so that the client sees the
-// failure even if the middleware ignores it.
+// abortResponse records that the upstream response body was cut short. The
+// client then sees an error even if the middleware ignores the failure.
 //
-// There is one exception. A middleware such as [http.TimeoutHandler] runs the
-// next handler on another goroutine and sends its own response when its
-// deadline expires. After that deadline, abortResponse does nothing.
+// It does nothing if ctx has ended and the caller is a goroutine that the
+// middleware started. This exception lets a middleware such as
+// [http.TimeoutHandler] send its own response after a timeout.
 func (c *call) abortResponse(ctx context.Context) {
 	if ctx.Err() == nil || isCalledFromMiddlewareCoroutine() {
 		c.mu.Lock()
@@ -112,17 +112,19 @@ func (c *call) abortResponse(ctx context.Context) {
 	abortHandler()
 }
 
-// responseState holds the response that the middleware writes. It is guarded by
-// call.mu, except for header, which belongs to the middleware while it runs.
+// responseState holds the status, headers and buffered body that a net/http
+// middleware writes to its ResponseWriter. All fields except header are guarded
+// by call.mu. Only the middleware accesses header while the middleware is
+// running.
 type responseState struct {
 	header http.Header // nil until Header is called
 	status int
 	// headersSent is true once the response headers have been handed to the
 	// exchange, or the upstream response is being passed through.
 	headersSent bool
-	// respondedBeforeUpstream is true if the middleware started a response
-	// before the upstream response arrived. Such a response is buffered in
-	// localReplyBody and sent as a local reply.
+	// isLocalReply is true if the middleware started a response before the
+	// upstream response arrived. Such a response is buffered in localReplyBody
+	// and sent as a local reply.
 	isLocalReply          bool
 	localReplyBody        []byte
 	bodyTooLarge          bool   // localReplyBody exceeded its limit
@@ -180,9 +182,10 @@ func flattenHeaders(h http.Header) (out []string) {
 	return out
 }
 
-// applyResponseChanges replaces the response headers h with those that the
-// middleware has written, and the response body with the bytes that it writes
-// next. It returns false if the middleware has not produced a usable response.
+// applyResponseChanges copies the status and headers that the middleware wrote
+// into h, the response to the client. It also makes the proxy read the response
+// body from the middleware's subsequent writes. It returns false if the
+// upstream body was truncated or memory ran out.
 func (c *call) applyResponseChanges(h *message.Head) bool {
 	if c.isUpstreamBodyTruncated() || c.outOfMemory.Load() {
 		return false
@@ -241,9 +244,10 @@ func (w *responseWriter) WriteHeader(status int) {
 	(*call)(w).beginResponse(status)
 }
 
-// beginResponse records the status of the middleware's response. If the request
-// is waiting for the response headers, it pauses the middleware. The caller
-// must hold c.mu.
+// beginResponse records the status code when the middleware starts to write its
+// response. If the upstream response has already arrived, it pauses the
+// middleware so that the proxy can send the response headers to the client. The
+// caller must hold c.mu.
 func (c *call) beginResponse(status int) {
 	if c.status != 0 || c.headersSent || c.middlewareReturned {
 		return
@@ -293,8 +297,9 @@ func (w *responseWriter) Flush() {
 	}
 }
 
-// A middlewareResponseBody is the response body that the middleware writes, as
-// a [filter.BodySource]. Reading from it resumes the middleware.
+// A middlewareResponseBody is a [filter.BodySource] that returns the bytes that
+// a net/http middleware writes to its ResponseWriter. When it needs more data,
+// Read lets the paused middleware run until the middleware's next write.
 type middlewareResponseBody struct {
 	call        *call
 	unreadBytes []byte // the rest of the last chunk

@@ -22,8 +22,9 @@ type requestContext struct {
 
 var _ context.Context = (*requestContext)(nil)
 
-// Deadline implements [context.Context]. It returns no deadline, because the
-// proxy's timeouts end the request instead.
+// Deadline implements [context.Context]. It always reports that there is no
+// deadline. The proxy enforces its timeouts by ending the request, not through
+// a context deadline.
 func (*requestContext) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // Done implements [context.Context].

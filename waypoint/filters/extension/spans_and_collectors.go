@@ -34,11 +34,14 @@ func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
 	return trace.ContextWithSpan(ctx, nonRecordingParentSpan{trace.SpanFromContext(parent)})
 }
 
-// A proxySpan represents the waypoint's tracing span in the context that a
-// middleware sees. It records nothing itself, but it returns the global tracer
-// provider. That matters because libraries such as otelhttp create child spans
-// with the parent span's provider, and the provider of a plain non-recording
-// span would discard them.
+// A nonRecordingParentSpan is the OpenTelemetry span in a middleware's request
+// context. It represents the proxy's span for the request, and records nothing
+// itself.
+//
+// It differs from a plain non-recording span only in that TracerProvider
+// returns the global provider. Libraries such as otelhttp create child spans
+// with the parent's provider. With a plain non-recording parent, those spans
+// would be discarded.
 type nonRecordingParentSpan struct{ trace.Span }
 
 func (nonRecordingParentSpan) TracerProvider() trace.TracerProvider { return otel.GetTracerProvider() }

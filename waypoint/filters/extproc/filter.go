@@ -65,7 +65,7 @@ const (
 	defaultDeferredCloseTimeout = 5 * time.Second
 )
 
-// HTTP returns the compiler for the ext_proc HTTP filter.
+// NewHTTPFilterCompiler returns the compiler for the ext_proc HTTP filter.
 func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	if o.RouteOptions.Format.CEL == nil { // an environment without node attributes
@@ -78,7 +78,7 @@ func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[
 	return filter.WithPerRouteConfig(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
-// routeOverridableSettings holds the configuration that a route can override.
+// processorSettings holds the configuration that a route can override.
 type processorSettings struct {
 	grpcService    *rpc.GRPCService // nil if httpService is set
 	processingMode processingMode
@@ -217,7 +217,7 @@ type routeConfig struct {
 	overrides       *extprocv3.ExtProcOverrides
 	disabled        bool
 	initialMetadata []string
-	// compiledOverrides holds the overrides that need compiling: the mode, the
+	// overriddenSettings holds the overrides that need compiling: the mode, the
 	// service and the attributes.
 	overriddenSettings processorSettings
 }
@@ -297,8 +297,8 @@ func (r *routeConfig) overrideFilterSettings(s *processorSettings) {
 	}
 }
 
-// Request implements [filter.HTTP]. It sends the request to the processor and
-// applies the processor's response.
+// Request implements [filter.HTTPFilter]. It sends the request to the processor
+// and applies the processor's response.
 func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := f.settingsFor(x)
 	if s == nil || s.processingMode.sendsNothingToProcessor() {
@@ -327,8 +327,8 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 	}
 }
 
-// Response implements [filter.Responder]. It sends the response to the
-// processor and applies the processor's changes.
+// Response implements [filter.ResponseHeaderFilter]. It sends the response to
+// the processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if c, ok := x.FilterPrivateData(f).(*processorSession); ok && !c.isStopped() {
 		c.processMessage(dirResponse, x.Response)

@@ -275,9 +275,9 @@ func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 	}
 }
 
-// TestPerRouteMetadataIsLowercased verifies that the keys of a route's
-// grpc_initial_metadata may contain upper-case letters, for which an HTTP/2
-// server would reject the stream.
+// TestPerRouteMetadataIsLowercased verifies that the filter converts the keys
+// of a route's grpc_initial_metadata to lower case. An HTTP/2 server would
+// reject a stream with upper-case header names.
 func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	f := (&fakeProcessor{responseScript: []string{`{"request_headers":{}}`}}).startFilter(t, "")
 	config, err := NewHTTPFilterCompiler(deps.FilterDependencies{}).NewPerRouteConfig(ParseJSON(t, &extprocv3.ExtProcPerRoute{},

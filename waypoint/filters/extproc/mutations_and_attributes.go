@@ -121,16 +121,18 @@ func sanitizeResponseCodeDetails(s string) string {
 	}, s)
 }
 
-// An attributeSet holds the compiled CEL expressions, keyed by their source,
-// whose values are sent to the processor with a message.
+// A celAttributePrograms holds the compiled CEL expressions, keyed by their
+// source, whose values are sent to the processor with a message.
 type celAttributePrograms map[string]*cel.Program
 
 // attributeNamespace is the key under which the processor receives the
 // attributes, regardless of the filter's name.
 const attributeNamespace = "envoy.filters.http.ext_proc"
 
-// compileAttributes compiles the lists of request attributes and response
-// attributes. It returns a note for each unsupported attribute.
+// compileAttributes compiles the CEL expressions in the ext_proc fields
+// request_attributes and response_attributes. The caller passes the two lists
+// in that order, and gets one compiled set for each. The result notes holds a
+// warning for each unsupported attribute.
 func compileAttributes(env *cel.Env, lists ...[]string) (both [2]celAttributePrograms, notes []string, err error) {
 	for s, list := range lists {
 		both[s] = celAttributePrograms{}
@@ -146,9 +148,9 @@ func compileAttributes(env *cel.Env, lists ...[]string) (both [2]celAttributePro
 	return both, notes, nil
 }
 
-// evaluate returns the values of the attributes for the telemetry record r. The
-// argument response holds the response headers, which are not in the record
-// yet. It is nil if there is no response.
+// evaluateForRequest returns the values of the attributes for the telemetry
+// record r. The argument response holds the response headers, which are not in
+// the record yet. It is nil if there is no response.
 func (a celAttributePrograms) evaluateForRequest(r *telemetry.Record, response *message.Head) map[string]*structpb.Struct {
 	if len(a) == 0 {
 		return nil

@@ -43,16 +43,18 @@ func (c *processorSession) sendInObservabilityMode(s requestOrResponse, h *messa
 	return filter.Continue
 }
 
-// An observabilityModeMessage is a message that is queued for a processor in
-// observability_mode. It can outlive its request, so it reserves its own size
-// from the memory budget.
+// An observabilityModeMessage is a ProcessingRequest that is waiting to be sent
+// to an external processor in observability_mode. The HTTP request may end
+// before the message is sent. The message therefore has its own reservation, of
+// size bytes, in the proxy's memory budget.
 type observabilityModeMessage struct {
 	request *procRequest
 	size    int64
 }
 
-// sendObservedMessages sends the messages that are queued for an external
-// processor in observability_mode, until the request has ended.
+// sendObservedMessages is the loop that sends queued messages to an external
+// processor in observability_mode. After the HTTP request has ended and the
+// queue is empty, it closes the gRPC stream and returns.
 func (c *processorSession) sendObservedMessages() {
 	var err error
 	for o := range c.observabilityModeQueue {
@@ -78,8 +80,8 @@ func (c *processorSession) observabilityStreamError() error {
 	return c.err
 }
 
-// enqueueObservedMessage queues q for the observing processor. If the queue is
-// full or memory is short, it drops q and all later messages of the request.
+// enqueueInObservabilityMode queues q for the observing processor. If the queue
+// is full or memory is short, it drops q and all later messages of the request.
 func (c *processorSession) enqueueInObservabilityMode(q *procRequest) {
 	if c.observabilityQueueOverflowed.Load() {
 		return

@@ -85,9 +85,10 @@ func (c *processorSession) actionForError(err error, bodyLost bool) filter.Filte
 	return filter.Continue
 }
 
-// captureMetadataAndAttributes saves the metadata and the attributes that are
-// sent with the message in direction s. They are captured in advance because
-// body goroutines cannot access the exchange.
+// captureMetadataAndAttributes takes a snapshot of the dynamic metadata and
+// attributes to send to the external processor. The argument s selects the HTTP
+// request or the response. A snapshot is needed because the goroutines that
+// stream bodies must not access the [filter.Exchange].
 func (c *processorSession) captureMetadataAndAttributes(s requestOrResponse) {
 	c.metadataContext[s] = callout.SelectMetadata(c.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
 		if m := c.exchange.Metadata.NamespaceAsStruct(name); m != nil {
@@ -98,11 +99,11 @@ func (c *processorSession) captureMetadataAndAttributes(s requestOrResponse) {
 	c.unsentCELAttributes[s] = c.requestAndResponseAttributes[s].evaluateForRequest(c.exchange.Record, c.exchange.Response)
 }
 
-// newRequest returns a new ext_proc ProcessingRequest about the HTTP request or
-// response, as selected by s. The caller adds the headers, body or trailers.
-// newRequest also records that the processor is being sent a part of that HTTP
-// message. Only the first ProcessingRequest of each direction has the
-// attributes.
+// newRequest returns a ProcessingRequest with the common fields set. The caller
+// adds the headers, body or trailers. The argument s selects whether the
+// message concerns the HTTP request or the response. Only the first message for
+// each of the two includes the attributes. newRequest also records that the
+// processor has been sent data for s.
 func (c *processorSession) newRequest(s requestOrResponse) *procRequest {
 	q := &procRequest{
 		MetadataContext: c.metadataContext[s], Attributes: c.unsentCELAttributes[s],
@@ -147,12 +148,11 @@ func (c *processorSession) trailersRequest(s requestOrResponse, t *header.Fields
 	return q
 }
 
-// expectResponse verifies that the external processor has responded about the
-// expected HTTP message: the request or the response, as selected by s. The
-// variadic arguments are two fields of the ProcessingResponse, such as
-// request_headers and response_headers. It returns the field for the direction
-// s. If that field is not set, it returns a spuriousMessageError that mentions
-// partName.
+// expectResponse checks that a ProcessingResponse is of the expected kind, and
+// returns its payload. The caller passes two fields of the response as parts,
+// for example request_headers and response_headers. The argument s selects the
+// field that must be set. If that field is nil, the result is a
+// spuriousMessageError that mentions partName, such as "the headers".
 func expectResponse[T any](c *processorSession, s requestOrResponse, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
@@ -219,11 +219,13 @@ func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
 	return true
 }
 
-// applyHeadersResponse applies the external processor's changes to the headers
-// h. The last argument is the body of the HTTP message if that is already being
-// streamed to the processor, and nil otherwise. The first result is true if the
-// processor replaced the whole HTTP message, in which case its body and
-// trailers are not sent to the processor.
+// applyHeadersResponse applies a, the external processor's response to request
+// or response headers, to the headers h. The argument early is the body if it
+// is already being streamed to the processor, and is nil otherwise.
+//
+// The result replaced is true if the processor's status is
+// CONTINUE_AND_REPLACE. The original body and trailers are then not sent to the
+// processor.
 func (c *processorSession) applyHeadersResponse(
 	s requestOrResponse, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {
@@ -276,8 +278,8 @@ func (c *processorSession) applyHeadersResponse(
 	return true, nil
 }
 
-// applyMetadata stores the dynamic metadata from the processor's response, for
-// the namespaces that the processor may write.
+// storeReturnedDynamicMetadata stores the dynamic metadata from the processor's
+// response, for the namespaces that the processor may write.
 func (c *processorSession) storeReturnedDynamicMetadata(a *procResponse) {
 	for _, name := range c.receivedMetadataNamespaces {
 		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
@@ -381,8 +383,8 @@ func (c *processorSession) applyTrailersResponse(s requestOrResponse, t *header.
 	return c.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
 }
 
-// A bodyPrefixReplacer is a body filter that replaces the first bytes of a
-// body.
+// A replaceLeadingBytesFilter is a body filter that replaces the first bytes of
+// a body.
 type replaceLeadingBytesFilter struct {
 	bytesToSkip int
 	replacement []byte

@@ -6,7 +6,7 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 )
 
-// A direction selects the request or the response.
+// A requestOrResponse selects the request or the response.
 type requestOrResponse uint8
 
 const (
@@ -36,7 +36,8 @@ func (p directionProcessingMode) isStreamed() bool {
 	return p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.isDuplex()
 }
 
-// sendsNothing reports whether no part of the message is sent to the processor.
+// sendsNothingToProcessor reports whether no part of the message is sent to the
+// processor.
 func (p directionProcessingMode) sendsNothingToProcessor() bool {
 	return !p.sendHeaders && !p.sendTrailers && p.bodyMode == extprocv3.ProcessingMode_NONE
 }
@@ -101,9 +102,10 @@ func (m processingMode) withOverride(c *extprocv3.ProcessingMode) processingMode
 	return m
 }
 
-// allowsMode reports whether the processor may override the mode with m. The
-// request header mode is ignored, because the request headers have already been
-// sent.
+// allowsMode reports whether the external processor may switch to the
+// processing mode m with mode_override. The mode must be valid, and must be in
+// allowed_override_modes unless that list is empty. The comparison ignores
+// request_header_mode, because the request headers have already been sent.
 func (f *httpFilter) allowsMode(m processingMode) bool {
 	if m.validate() != nil {
 		return false

@@ -41,7 +41,7 @@ type (
 type processorSession struct {
 	parentFilter *httpFilter
 	*processorSettings
-	// x and mode may be used only on the request's goroutine.
+	// exchange and mode may be used only on the request's goroutine.
 	exchange *filter.Exchange
 	// mode is the configured mode, unless the processor has overridden it.
 	mode   processingMode
@@ -51,17 +51,17 @@ type processorSession struct {
 	// specify the body modes and make the stream part of the request's trace.
 	protocolConfig *servicev3.ProtocolConfiguration
 	traceHeaders   header.Fields
-	// metadataContext and attributeValues are sent to the processor with the
-	// messages of each direction. attributeValues is cleared once it has been
-	// sent.
+	// metadataContext and unsentCELAttributes are sent to the processor with
+	// the messages of each direction. unsentCELAttributes is cleared once it
+	// has been sent.
 	metadataContext     [2]*corev3.Metadata
 	unsentCELAttributes [2]map[string]*structpb.Struct
 
 	sendMu sync.Mutex // held while sending
 	stream *rpc.Stream
-	// firstRequestForRetry is the first request of the stream. It is kept until
-	// a second one is sent, so that it can be resent if the processor never saw
-	// the stream.
+	// firstMessageKeptForRetry is the first request of the stream. It is kept
+	// until a second one is sent, so that it can be resent if the processor
+	// never saw the stream.
 	firstMessageKeptForRetry *procRequest
 	sendClosed               bool // nothing more may be sent
 	// closeTimer limits how long the processor may take to close its side of
@@ -94,8 +94,8 @@ type processorSession struct {
 	processingStopped           bool  // further responses are ignored
 }
 
-// A responseWaiter is a pending wait for a response from the processor. The
-// processor may extend its timeout once.
+// A processorReplyWaiter is a pending wait for a response from the processor.
+// The processor may extend its timeout once.
 type processorReplyWaiter struct {
 	timer           *time.Timer
 	timeoutExtended bool
@@ -375,8 +375,9 @@ type immediateResponseError struct{ *servicev3.ImmediateResponse }
 
 func (immediateResponseError) Error() string { return "external processor sent an immediate response" }
 
-// nextResponse waits for the processor's next response about the message in
-// direction s. A limit of 0 means no timeout.
+// nextResponse waits for the external processor's next ProcessingResponse. The
+// argument s selects whether the response must concern the HTTP request or the
+// HTTP response. The argument limit is the timeout, and 0 means no timeout.
 func (c *processorSession) nextResponse(s requestOrResponse, limit time.Duration) (*procResponse, error) {
 	return c.awaitResponse(s, c.startResponseWait(s, limit, false))
 }
@@ -396,8 +397,9 @@ func (c *processorSession) sendWithTimeout(s requestOrResponse, q *procRequest) 
 	return nil, cmp.Or(context.Cause(c.ctx), c.err, err)
 }
 
-// startResponseWait starts the timeout for a response from the processor and
-// returns its waiter. The caller must call awaitResponse.
+// startResponseWait starts the timer that limits how long the external
+// processor may take to respond. A limit of 0 means no timeout. The caller must
+// pass the result to awaitResponse, which does the actual waiting.
 func (c *processorSession) startResponseWait(s requestOrResponse, limit time.Duration, sending bool) *processorReplyWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -89,9 +89,10 @@ func (f *streamedBody) start() {
 	go f.sendLoop()
 }
 
-// bypassProcessor stops sending the body to the external processor, and lets
-// the rest of the body pass unchanged. It reports whether data is lost, which
-// happens if the proxy sent part of the body without keeping a copy.
+// bypassProcessor stops sending the body to the external processor. The rest of
+// the body is forwarded unchanged. The result lost is true if part of the body
+// can no longer be forwarded, because the proxy sent it to the processor
+// without keeping a copy.
 func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()
@@ -113,8 +114,8 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	return f.onlyProcessorHasSentData
 }
 
-// wouldLoseDataOnProcessorFailure reports whether the proxy has sent part of
-// the body to the external processor without keeping a copy. That part would be
+// sentDataWithoutKeepingCopy reports whether the proxy has sent part of the
+// body to the external processor without keeping a copy. That part would be
 // lost if the processor stopped responding.
 func (f *streamedBody) sentDataWithoutKeepingCopy() bool {
 	f.session.mu.Lock()
@@ -122,8 +123,8 @@ func (f *streamedBody) sentDataWithoutKeepingCopy() bool {
 	return f.onlyProcessorHasSentData
 }
 
-// replace discards the original body and makes b the whole body that is
-// forwarded.
+// replaceWholeBody discards the original body and makes b the whole body that
+// is forwarded.
 func (f *streamedBody) replaceWholeBody(b []byte) {
 	f.unreadBytes, f.done, f.wholeBodyReplaced = b, true, true
 }
@@ -201,7 +202,8 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	c.stateChanged.Broadcast()
 	c.mu.Unlock()
 	if sends {
-		_ = c.send(c.newBodyProcessingRequest(f.direction, bytes.Clone(b), last)) // the waiter reports the error
+		// The waiter reports the error.
+		_ = c.send(c.newBodyProcessingRequest(f.direction, bytes.Clone(b), last))
 	}
 	if tail != nil && f.sendTrailers && !stopped {
 		_ = c.send(c.trailersRequest(f.direction, tail)) // the waiter reports the error
@@ -289,8 +291,9 @@ func (f *streamedBody) awaitProcessedChunk(p bodyChunk) ([]byte, error) {
 	return out, nil
 }
 
-// finishTrailers ends the body. If the trailers were sent to the processor, it
-// waits for the response and applies it.
+// finishTrailers marks the body as complete and passes on its trailers. If the
+// trailers were sent to the external processor, it first waits for the
+// processor's response and applies the requested changes to them.
 func (f *streamedBody) finishTrailers() error {
 	f.done, f.trailer = true, f.sourceTrailers
 	if f.sourceTrailers == nil || !f.sendTrailers || f.processorBypassed || f.session.isStopped() {

@@ -47,8 +47,8 @@ import (
 	faultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
 )
 
-// HTTP returns the filter's compiler. The filter registers its metrics in
-// stats.
+// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// metrics in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newCompiler(stats, rand.Uint64N)
 }

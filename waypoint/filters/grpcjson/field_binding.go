@@ -20,8 +20,8 @@ type fieldPath []protoreflect.FieldDescriptor
 
 func (p fieldPath) last() protoreflect.FieldDescriptor { return p[len(p)-1] }
 
-// mutableMessage returns the message at the end of the path in m. It creates
-// any missing messages along the path.
+// getOrCreateNestedMessage returns the message at the end of the path in m. It
+// creates any missing messages along the path.
 func (p fieldPath) getOrCreateNestedMessage(m protoreflect.Message) protoreflect.Message {
 	for _, f := range p {
 		m = m.Mutable(f).Message()
@@ -139,10 +139,13 @@ func unescape(text, keep string) string {
 	return string(out)
 }
 
-// applyURLFieldBindings stores the values from the URL's path and query in the
-// gRPC request message m, which already holds the fields from the body. The
-// body takes precedence over the query. The path takes precedence over both,
-// because policies have matched on the path.
+// applyURLFieldBindings sets fields of the gRPC request message m from the
+// URL's path variables and query parameters. m must already hold the fields
+// from the JSON body.
+//
+// If a field is set in several places, the path wins over the body, and the
+// body wins over the query. The path comes first because authorization policies
+// were evaluated against it.
 func (c *transcodedCall) applyURLFieldBindings(m protoreflect.Message) error {
 	strict := c.options.GetRequestValidationOptions().GetRejectBindingBodyFieldCollisions()
 	inBody := make([]bool, len(c.urlFieldBindings))

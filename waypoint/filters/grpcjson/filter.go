@@ -52,7 +52,8 @@ import (
 // configuration sets another. It is gRPC's usual limit.
 const defaultMaxMessageBytes = 4 << 20
 
-// HTTP returns the compiler for the gRPC-JSON transcoder filter.
+// NewHTTPFilterCompiler returns the compiler for the gRPC-JSON transcoder
+// filter.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompiler(func(name filter.InstanceName, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTPFilter, error) {
 		t, err := compile(c)

@@ -133,13 +133,13 @@ const (
 	httpBodyDataField        = "data"
 )
 
-// find returns the HTTP rule that matches the request's method and path, or nil
-// if none does. It also returns the segments of the path, which must not
-// include the query.
+// find returns the google.api.http rule that matches the request's method and
+// path, along with the path split at each "/". It returns nil if no rule
+// matches. The path must not include the query.
 //
-// A custom verb is a suffix such as ":list" in the last segment. It is normally
-// recognized only if some rule uses that verb. If anyVerb is true, any such
-// suffix is treated as a verb.
+// A path may end in a custom verb, as in "/v1/books:list". If anyVerb is false,
+// such a suffix is treated as a verb only if some rule uses that verb. If
+// anyVerb is true, it is always treated as a verb.
 func (rs *httpRuleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
 	verb := ""
 	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) &&

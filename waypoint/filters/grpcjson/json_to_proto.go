@@ -36,10 +36,12 @@ type jsonToProtoConverter struct {
 
 var errNestingTooDeep = errors.New("message is nested too deeply")
 
-// encodeLargeBody converts a large JSON request body to protobuf, one piece at
-// a time to limit memory use. If the argument bind is true, the fields that the
-// URL's path or query also sets are decoded into m, so that the caller can
-// merge them. All other fields are returned in protobuf encoding.
+// encodeLargeBody converts a large JSON request body to protobuf wire format.
+// It converts the body in parts to limit memory use.
+//
+// If bind is true, fields that are also set by the URL's path or query are left
+// out of the result and decoded into m instead. The caller then merges them
+// with the values from the URL.
 func (c *transcodedCall) encodeLargeBody(
 	body []byte, m proto.Message, bind bool, memory *filter.MemoryReservation,
 ) ([]byte, error) {
@@ -133,8 +135,9 @@ func (e *jsonToProtoConverter) reserveOutputMemory() error {
 	return nil
 }
 
-// convertField converts the JSON value of the field f to protobuf without
-// splitting it, and appends the encoding to the output.
+// convertField converts value, the JSON for the field f, to protobuf wire
+// format and appends it to the output. It decodes the whole value in memory in
+// one step, rather than element by element.
 func (e *jsonToProtoConverter) convertField(f protoreflect.FieldDescriptor, value []byte) error {
 	d, cost := f.ContainingMessage(), structureMemoryPerInputByte*len(value)
 	if isSingleString(value) {

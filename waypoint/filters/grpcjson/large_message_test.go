@@ -23,9 +23,10 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// newTranscodedTestCall returns a transcoded call of a test method. The
-// method's request and response messages have every kind of field that the
-// transcoder splits into parts when a message is large.
+// newTranscodedTestCall returns the gRPC-JSON transcoder's per-request state
+// for a call to a test gRPC method. The transcoder converts large messages in
+// parts, and the method's messages contain every kind of field that it can
+// split in this way.
 func newTranscodedTestCall(t *testing.T, options, query string, partSize int) *transcodedCall {
 	t.Helper()
 	file := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{

@@ -68,10 +68,11 @@ func parseTemplate(text string) (pathTemplate, error) {
 	return t, nil
 }
 
-// requestPathSegmentIndex maps the index i of a template segment to the index
-// of the corresponding segment in a request path. The two can differ because
-// "**" matches any number of segments. The second argument is the number of
-// segments in the request path.
+// requestPathSegmentIndex returns the index of the request path segment that
+// matches segment i of the template. The argument segments is the number of
+// segments in the request path. The index differs from i only after a "**"
+// wildcard. For example, segment 2 of "/a/**/b" matches segment 3 of
+// "/a/x/y/b".
 func (t *pathTemplate) requestPathSegmentIndex(i, segments int) int {
 	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
 		return i + segments - len(t.segments)

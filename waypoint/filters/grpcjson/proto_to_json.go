@@ -75,9 +75,10 @@ func (p *protoToJSONConverter) writeSeparator() {
 	}
 }
 
-// mergedFieldContent returns the content of the singular message field with the
-// given number in wire. If the field occurs several times, the contents are
-// concatenated.
+// concatFieldOccurrences finds the field with the given number in the
+// serialized protobuf message wire, and returns the field's payload. The field
+// must be a non-repeated message field. If it occurs several times, the
+// payloads are concatenated, which is how protobuf merges messages.
 func (p *protoToJSONConverter) concatFieldOccurrences(wire []byte, number protowire.Number) (content []byte, _ error) {
 	for f := range wireFields(wire) {
 		switch {
@@ -316,7 +317,9 @@ func packedFieldSplitOffset(kind protoreflect.Kind, packed []byte, size int) int
 	return n
 }
 
-// writeMapEntry writes a large entry of the map field f.
+// writeMapEntry converts one large entry of the protobuf map field f to a JSON
+// "key":value pair, and appends the pair to the output. The argument wire is
+// the serialized entry.
 func (p *protoToJSONConverter) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
 	// Map keys are printed differently from fields, so convert a map that has
 	// only the key. Its value must be valid by itself, which an empty Value is

@@ -8,9 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// A requestStream is a body filter that converts the body of a client-streaming
-// call while it streams. It produces one gRPC message for each element of a
-// JSON array, or for each chunk of a google.api.HttpBody.
+// A streamingRequestTranscoder is a body filter that converts the body of a
+// client-streaming call while it streams. It produces one gRPC message for each
+// element of a JSON array, or for each chunk of a google.api.HttpBody.
 type streamingRequestTranscoder struct {
 	*transcodedCall
 	contentType       string

@@ -31,8 +31,8 @@ import (
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
 )
 
-// HTTP returns the compiler that builds the grpc_stats HTTP filter from its xDS
-// configuration.
+// NewHTTPFilterCompiler returns the compiler that builds the grpc_stats HTTP
+// filter from its xDS configuration.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *grpcstatsv3.FilterConfig) (filter.HTTPFilter, error) {
 		f := &httpFilter{InstanceName: name}

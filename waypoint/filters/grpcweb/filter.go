@@ -29,8 +29,8 @@ import (
 	grpcwebv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_web/v3"
 )
 
-// HTTP returns the compiler that builds the grpc_web HTTP filter from its xDS
-// configuration.
+// NewHTTPFilterCompiler returns the compiler that builds the grpc_web HTTP
+// filter from its xDS configuration.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, _ *grpcwebv3.GrpcWeb) (filter.HTTPFilter, error) {
 		return &httpFilter{name}, nil

@@ -47,8 +47,8 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// HTTP returns the filter's compiler. The options o apply to the format strings
-// in header values.
+// NewHTTPFilterCompiler returns the filter's compiler. The options o apply to
+// the format strings in header values.
 func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	o.OmitEmpty = true // as in Envoy
 	// An unknown format operator must be an error, because failing closed is
@@ -92,9 +92,9 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutationLists
 	return &mutationLists{request, response}, err
 }
 
-// A mutation is one change that the header_mutation filter makes to the
-// headers. It adds a header, or removes headers if the embedded HeaderAdd has a
-// nil Value.
+// A mutation is one operation of the header_mutation filter. If Value is
+// non-nil, the operation adds a header. Otherwise it removes the header called
+// Name, or all headers that match headersToRemoveMatcher.
 type mutation struct {
 	route.HeaderAdd
 	headersToRemoveMatcher *route.NameMatcher // if set, replaces Name
@@ -186,10 +186,10 @@ type httpFilter struct {
 	mostSpecificMutationsWin bool // most_specific_header_mutations_wins
 }
 
-// routeMutations returns this filter's per-route configurations from every
-// level of the route configuration that applies to the request x. They are in
-// the order in which they must be applied, and all of them apply after the
-// filter's own mutations.
+// routeMutations returns the header_mutation configurations that the request x
+// gets from its route, its virtual host and the other levels of the route
+// configuration. The caller must apply them in the returned order, after the
+// mutations in the filter's own configuration.
 func (f *httpFilter) routeMutations(x *filter.Exchange) []any {
 	all := route.FilterConfigs(x, f.Name())
 	if !f.mostSpecificMutationsWin {

@@ -45,8 +45,8 @@ const defaultNamespace = "envoy.filters.http.header_to_metadata"
 // this length or longer is not written. Envoy uses the same limit.
 const maxValueLen = 8 << 10
 
-// HTTP returns the compiler that builds the header_to_metadata HTTP filter from
-// its xDS configuration.
+// NewHTTPFilterCompiler returns the compiler that builds the header_to_metadata
+// HTTP filter from its xDS configuration.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompiler(func(name filter.InstanceName, c *configv3.Config) (filter.HTTPFilter, error) {
 		r, err := compileRuleLists(c) // the rules may all be per route

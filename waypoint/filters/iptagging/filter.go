@@ -25,8 +25,8 @@ import (
 	tagv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ip_tagging/v3"
 )
 
-// HTTP returns the filter's compiler. The filter registers its counters in
-// stats.
+// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.InstanceName, c *tagv3.IPTagging) (filter.HTTPFilter, error) {

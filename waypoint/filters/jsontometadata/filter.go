@@ -42,8 +42,8 @@ import (
 // chain.
 const defaultNamespace = "envoy.filters.http.json_to_metadata"
 
-// HTTP returns the filter's compiler. The filter registers its counters in
-// stats.
+// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *jsonv3.JsonToMetadata) (filter.HTTPFilter, error) {
 		f := &httpFilter{InstanceName: name}
@@ -179,9 +179,10 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 	return nil
 }
 
-// A metadataBatch collects the metadata writes for one message and applies them
-// together. Deferring the writes lets preserve_existing_metadata_value see only
-// the values that existed before the filter ran.
+// A pendingMetadataWrites collects the dynamic metadata entries extracted from
+// one JSON body, and writes them together at the end. Because of the delay,
+// preserve_existing_metadata_value protects only entries that existed before
+// the filter ran, and not entries from an earlier rule.
 type pendingMetadataWrites struct {
 	dynamicMetadata *filter.DynamicMetadata
 	pendingWrites   []metadataWrite
@@ -206,10 +207,11 @@ func (w *pendingMetadataWrites) addValueFromEachRule(
 	}
 }
 
-// applyRule looks up the property that r selects in a JSON value and queues the
-// resulting write. The property must be a string, number or boolean. As in
-// Envoy, if on_present has a fixed value, only the property's parent object has
-// to exist.
+// applyRule evaluates the json_to_metadata rule r against the parsed JSON body.
+// It queues the rule's on_present entry if the selected property is a string,
+// number or boolean. Otherwise it queues the on_missing entry. As in Envoy, an
+// on_present entry with a fixed value requires only that the property's parent
+// object exists.
 func (w *pendingMetadataWrites) applyRule(r *rule, in *structpb.Value) {
 	last := len(r.jsonPath) - 1
 	if isScalar(in) {
@@ -238,9 +240,10 @@ func isScalar(v *structpb.Value) bool {
 	return false
 }
 
-// queueWrite queues a write to the metadata key that the rule entry e names. It
-// writes the fixed value of e if there is one, and otherwise jsonValue
-// converted to the type that e specifies. e may be nil.
+// queueWrite adds one dynamic metadata entry to the batch. The argument e is a
+// rule's on_present, on_missing or similar setting, and names the metadata key.
+// If e has a fixed value, that value is used. Otherwise jsonValue is converted
+// to the type that e specifies. If e is nil, queueWrite does nothing.
 func (w *pendingMetadataWrites) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, jsonValue *structpb.Value) {
 	if e == nil {
 		return

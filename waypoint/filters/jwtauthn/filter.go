@@ -60,8 +60,9 @@ import (
 // regardless of the filter's configured name.
 const metadataNamespace = "envoy.filters.http.jwt_authn"
 
-// HTTP returns the compiler for the JWT authentication filter. All filters that
-// it creates share fetched keys and the cache of verified tokens.
+// NewHTTPFilterCompiler returns the compiler for the JWT authentication filter.
+// All filters that it creates share fetched keys and the cache of verified
+// tokens.
 func NewHTTPFilterCompiler(o deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	m := &sharedJWKSAndTokenCaches{clusters: o.Clusters, outages: o.ExternalServiceOutages}
 	out := filter.NewCompilerWithStatPrefix(
@@ -87,9 +88,10 @@ type httpFilter struct {
 	tokenLocations      tokenLocations // token locations of all providers
 	tokenDerivedHeaders []string       // headers that are set from tokens
 
-	rules                          []requirementRule
-	requirementsByName             map[string]*jwtRequirement // requirement_map
-	commaSeparatedRequirementNames string                     // sorted and comma-separated, for errors
+	rules              []requirementRule
+	requirementsByName map[string]*jwtRequirement // requirement_map
+	// Sorted and comma-separated, for errors.
+	commaSeparatedRequirementNames string
 	requirementsByFilterState      map[string]*jwtRequirement // filter_state_rules
 	// Selects an entry of requirementsByFilterState.
 	filterStateKey       string
@@ -190,7 +192,8 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 	return nil
 }
 
-// A requestVerification holds the state of the JWT verification of one request.
+// A jwtVerificationState holds the state of the JWT verification of one
+// request.
 type jwtVerificationState struct {
 	exchange      *filter.Exchange
 	filter        *httpFilter

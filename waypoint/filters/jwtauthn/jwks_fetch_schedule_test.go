@@ -138,9 +138,9 @@ func checkFilterOutcome(t *testing.T, f filter.HTTPFilter, header, want string) 
 
 const fetchFailedReply = "401 Jwks remote fetch is failed"
 
-// TestKeysAreRenewedBeforeExpiry verifies that keys are renewed five seconds
-// before they expire, or a tenth of the cache duration before if that is
-// longer. They are never renewed in the first half of the cache duration.
+// TestKeysAreRenewedBeforeExpiry verifies how long before expiry the filter
+// fetches a cached JWKS again. The margin is a tenth of cache_duration or five
+// seconds, whichever is longer. It is at most half of cache_duration.
 func TestKeysAreRenewedBeforeExpiry(t *testing.T) {
 	for fields, renewed := range map[string]time.Duration{
 		``:                         9 * time.Minute,
@@ -224,8 +224,9 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 	}
 }
 
-// TestShortLivedKeysRefetchWithoutDelay verifies that the refetch delay applies
-// only after a failed fetch.
+// TestShortLivedKeysRefetchWithoutDelay verifies that a JWKS with a
+// cache_duration of 0.1 s is fetched again as soon as it expires. The minimum
+// wait between two fetches must apply only after a failed fetch.
 func TestShortLivedKeysRefetchWithoutDelay(t *testing.T) {
 	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		f := s.buildFilter(t, remoteProviderJSON(`,"cache_duration":"0.1s"`), "")
@@ -253,9 +254,10 @@ func TestFailedAsyncFetchIsRepeated(t *testing.T) {
 	})
 }
 
-// TestJWKSClusterArrivesAfterFilter verifies the handling of a JWKS cluster
-// that arrives shortly after the filter. The missing cluster is a problem only
-// if a request needed it, and it does not delay the next fetch.
+// TestJWKSClusterArrivesAfterFilter tests a filter that is configured shortly
+// before the cluster of its JWKS endpoint. The missing cluster must be reported
+// as an outage only if a request triggered the fetch, and not if async_fetch
+// did. Once the cluster exists, the next fetch must start without delay.
 func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 	for fields, want := range map[string]int{``: 1, `,"async_fetch":{}`: 0} {
 		runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {

@@ -121,10 +121,10 @@ func (r *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCo
 
 var errNoKeys = errors.New("JWKS is not available")
 
-// refetchKeys returns a JWKS that is newer than oldKeys, or nil if there is
-// none. It is called when oldKeys has no key for a token. If oldKeys is still
-// the latest JWKS and is at least minJWKSAgeForRefetch old, refetchKeys first
-// fetches the keys again.
+// refetchKeys looks for a newer JWKS after a token matched no key in oldKeys.
+// It returns nil if there is no newer JWKS. If oldKeys is still the cached JWKS
+// and is at least minJWKSAgeForRefetch old, refetchKeys fetches the JWKS again
+// and waits for the result.
 func (r *jwksFetcher) refetchKeys(
 	x *filter.Exchange, oldKeys *keySet, now time.Time, c *filterCounters,
 ) (*keySet, error) {

@@ -210,9 +210,10 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 	}
 }
 
-// TestValidTokenSetsMetadataAndClearsRoute verifies that a valid token's header
-// is stored as metadata, that the route is cleared if it may depend on the
-// claims, and that each use of the token is counted.
+// TestValidTokenSetsMetadataAndClearsRoute verifies three effects of a valid
+// JWT. The JWT's header section is stored in dynamic metadata. With
+// clear_route_cache, the request is routed again if the filter added claims to
+// its headers or metadata. Each use of the token increments a counter.
 func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me","aud":["http://shop.example/"],"scope":"  "}`))

@@ -180,9 +180,10 @@ func (p *provider) verifyToken(
 	return a, statusValid
 }
 
-// validateClaims checks the issuer, times, audience and subject in t against
-// the provider's settings. It runs on every use of a token, even a cached one.
-// If audiences is non-nil, it replaces the provider's audiences.
+// validateClaims checks the JWT claims t (issuer, validity period, audience and
+// subject) against the provider's settings. It runs each time a token is used,
+// even if the token's signature check is cached. A non-nil audiences argument
+// overrides the provider's list of allowed audiences.
 func (p *provider) validateClaims(
 	c *jwtVerificationState, f *extractedToken, t *registeredClaims, audiences audienceList,
 ) verifyStatus {
@@ -247,9 +248,10 @@ func (c *jwtVerificationState) recordFetchResult(err error) verifyStatus {
 	return statusJWKSFetchFailed
 }
 
-// newVerifiedToken computes the headers and metadata for the token t, and
-// estimates their size for the cache. The argument set holds the keys that
-// verified the token.
+// newVerifiedToken builds the cache entry for the JWT t after its signature has
+// been verified with the JWKS in the argument set. The entry holds the request
+// headers and dynamic metadata derived from the token's claims, and an estimate
+// of its own size.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
 	a := &verifiedToken{registeredClaims: t.registeredClaims, rawToken: t.rawToken, verifyingJWKS: set}
 	a.claimHeaderPairs, a.invalidClaimHeaderName = p.claimForwarding.buildHeaders(t)
@@ -268,9 +270,10 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 	return a
 }
 
-// addClaimsToRequest adds the headers and metadata of a verified token to the
-// request. Unless the provider forwards tokens, it also removes the token from
-// its location f.
+// addClaimsToRequest copies the claims of a verified JWT into the request's
+// headers and dynamic metadata. Unless the provider has forward set, it also
+// removes the JWT from the request. The argument f describes where in the
+// request the JWT was found.
 func (p *provider) addClaimsToRequest(c *jwtVerificationState, f *extractedToken, a *verifiedToken) {
 	h := c.exchange.Request
 	c.invalidClaimHeaderName = cmp.Or(c.invalidClaimHeaderName, a.invalidClaimHeaderName)

@@ -202,9 +202,10 @@ func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 	}
 }
 
-// TestFailedStatusInMetadata verifies that failed_status_in_metadata holds
-// Envoy's code and message. A failure that belongs to no specific provider is
-// recorded only if the filter has exactly one provider.
+// TestFailedStatusInMetadata verifies that with failed_status_in_metadata, a
+// failed JWT check stores the same status code and message as in Envoy. Some
+// failures, such as a missing token, cannot be attributed to a provider. Those
+// are stored only if the filter has exactly one provider.
 func TestFailedStatusInMetadata(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	one := `"p":` + w.hmacProviderJSON(t, "me", `,"failed_status_in_metadata":"failed"`)
@@ -244,9 +245,10 @@ func TestFailedStatusInMetadata(t *testing.T) {
 	}
 }
 
-// TestProvidersShareTokenLocations verifies that locations are sorted in
-// Envoy's order. Providers share a location with the same kind, name and
-// prefix, which then accepts the issuers of all of them.
+// TestProvidersShareTokenLocations tests the list of headers, query parameters
+// and cookies that the filter searches for a JWT. The list must be in the same
+// order as in Envoy. If several providers name the same place, the list has one
+// entry for it, which accepts the issuers of all those providers.
 func TestProvidersShareTokenLocations(t *testing.T) {
 	var providers []*jwtv3.JwtProvider
 	for _, config := range []string{
@@ -332,9 +334,10 @@ func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 	}
 }
 
-// TestSpaceDelimitedClaimsBecomeLists verifies that space-delimited claims
-// become lists for policies. Other claims are unchanged, and so is the token
-// from which headers are built.
+// TestSpaceDelimitedClaimsBecomeLists verifies that a claim named in
+// space_delimited_claims, such as "x y", appears to authorization policies as
+// the list [x y]. Other claims must not be split. The parsed token must stay
+// unchanged, because claims are also copied from it to headers.
 func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
 	token, s := parseToken(sharedTestIssuer().sign(t, "HS256", `{"a":"x  y","b":"z","n":1,"other":"x y"}`))
 	if s != statusValid {

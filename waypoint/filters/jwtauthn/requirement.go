@@ -27,7 +27,7 @@ const (
 	requireAll
 )
 
-// A requirement is a compiled JwtRequirement.
+// A jwtRequirement is a compiled JwtRequirement.
 type jwtRequirement struct {
 	kind      requirementKind
 	provider  *provider
@@ -77,10 +77,11 @@ func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]jwtReq
 	return xdsvalue.ConvertRepeatedField("requirements[%d]: %w", list, f.compileRequirement)
 }
 
-// compileRequiresAny compiles the list of requirements in a requires_any. An
-// allow_missing or allow_missing_or_failed entry in the list becomes a flag on
-// the result instead of a child requirement. These flags decide the outcome if
-// the token is missing or all child requirements reject it.
+// compileRequiresAny compiles the JWT requirements listed in requires_any, of
+// which a request must satisfy one. The entries allow_missing and
+// allow_missing_or_failed are stored as flags on the result, and all other
+// entries become its children. The flags decide whether to allow a request that
+// has no token or that satisfies no child.
 func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r jwtRequirement, err error) {
 	r.kind = requireAny
 	var real []*jwtv3.JwtRequirement
@@ -198,13 +199,13 @@ func (r *jwtRequirement) verifyPresentTokens(c *jwtVerificationState) verifyStat
 	return first
 }
 
-// providerForToken parses a JWT and returns the provider whose issuer matches
-// the token's. If no issuer matches, it returns the first provider, in name
-// order, that accepts any issuer.
+// providerForToken parses the JWT in text and returns the provider configured
+// for the token's issuer. If there is none, it returns the first provider, in
+// name order, that has no issuer configured.
 //
-// If the token is malformed or no provider accepts it, the status describes the
-// failure. The returned provider is then nil, unless the filter has exactly one
-// provider.
+// If the token is malformed or no provider is found, the returned status is an
+// error. The returned provider is then the filter's only provider, or nil if
+// the filter does not have exactly one.
 func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 	t, s := parseToken(text)
 	if s != statusValid {

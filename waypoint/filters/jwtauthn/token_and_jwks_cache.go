@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// keyAndTokenCaches holds the state that all JWT filters share and that
+// sharedJWKSAndTokenCaches holds the state that all JWT filters share and that
 // outlives a configuration: fetched keys and verified tokens.
 type sharedJWKSAndTokenCaches struct {
 	clusters   *cluster.Manager
@@ -37,8 +37,9 @@ func (m *sharedJWKSAndTokenCaches) fetcherFor(s jwksSource) *jwksFetcher {
 	return r
 }
 
-// scheduleFetch starts a fetch after the delay d, unless r has been garbage
-// collected by then because no filter uses it.
+// scheduleFetch starts a JWKS fetch after the delay d. The timer holds only a
+// weak pointer to r. If no filter uses r any more and it is garbage collected,
+// the fetch does not happen.
 func (r *jwksFetcher) scheduleFetch(d time.Duration) {
 	p := weak.Make(r)
 	time.AfterFunc(d, func() {
@@ -52,10 +53,13 @@ func (r *jwksFetcher) scheduleFetch(d time.Duration) {
 // enough for about 2,000 tokens of typical size.
 const maxTokenCacheBytes = 8 << 20
 
-// A tokenCache caches verified tokens in two maps, current and previous. When
-// the current map reaches half of maxTokenCacheBytes, it replaces the previous
-// map. A token in the previous map is therefore evicted unless it is used
-// again. The zero value is an empty cache.
+// A tokenCache caches verified JWTs and evicts those that have not been used
+// recently. The zero value is an empty cache.
+//
+// Entries are added to a current map. When that map reaches half of
+// maxTokenCacheBytes, it becomes the previous map, and the old previous map is
+// discarded. A token that is found in the previous map is added to the current
+// map again.
 type tokenCache struct {
 	mu                                    sync.RWMutex
 	currentGeneration, previousGeneration map[tokenCacheKey]*verifiedToken

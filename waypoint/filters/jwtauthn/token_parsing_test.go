@@ -47,8 +47,8 @@ func TestJSONDepth(t *testing.T) {
 	}
 }
 
-// modifiedJWKS returns a JWKS with the key for alg, after setting the given
-// members on the key. A nil value removes the member.
+// jwksWithKeyFieldOverrides returns a JWKS with the key for alg, after setting
+// the given members on the key. A nil value removes the member.
 func jwksWithKeyFieldOverrides(t *testing.T, alg string, members map[string]any) []byte {
 	t.Helper()
 	var set map[string][]map[string]any
@@ -167,9 +167,9 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 	}
 }
 
-// TestTokenCacheRotatesWhenHalfFull verifies that each of the token cache's two
-// maps, current and previous, holds 4 MiB. It also verifies that a token that
-// is verified again replaces its earlier entry.
+// TestTokenCacheStartsNewMapAtHalfItsSizeLimit verifies that each of the token
+// cache's two maps, current and previous, holds 4 MiB. It also verifies that a
+// token that is verified again replaces its earlier entry.
 func TestTokenCacheStartsNewMapAtHalfItsSizeLimit(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {

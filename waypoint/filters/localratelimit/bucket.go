@@ -84,8 +84,8 @@ func (b *bucket) tokensAndSecondsToWait(now time.Duration) (remaining uint64, se
 	return 0, int64((next + time.Second - 1) / time.Second)
 }
 
-// isIdleSince reports whether the token bucket was already full at the time
-// cutoff and no request has used it since then.
+// isIdleSince reports whether the token bucket has been full and unused from
+// the time cutoff until now.
 func (b *bucket) isIdleSince(cutoff time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

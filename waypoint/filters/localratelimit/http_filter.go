@@ -55,14 +55,15 @@ import (
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 )
 
-// HTTP returns the compiler of the HTTP filter. A recompiled filter keeps the
-// buckets of its previous version if their configuration is unchanged.
+// NewHTTPFilterCompiler returns the compiler of the HTTP filter. A recompiled
+// filter keeps the buckets of its previous version if their configuration is
+// unchanged.
 func NewHTTPFilterCompiler(o deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newCompiler(o, monotonicNow, rand.Uint64N)
 }
 
-// sharedFilterDeps holds the dependencies and the limiter cache that all
-// filters from one compiler share.
+// filterFactory holds the dependencies and the limiter cache that all filters
+// from one compiler share.
 type filterFactory struct {
 	deps.FilterDependencies
 	limitersByConfig *limiterCache
@@ -160,9 +161,10 @@ func (s *filterFactory) compileSettings(location string, c *localv3.LocalRateLim
 	return out, err
 }
 
-// compileLimitsAndHeaders compiles the rate_limits field of c and its two lists
-// of headers to add, and stores the results in s. These fields have the same
-// protobuf types as the corresponding fields of a route.
+// compileLimitsAndHeaders compiles three fields of the LocalRateLimit
+// configuration c into s: rate_limits, response_headers_to_add and
+// request_headers_to_add_when_not_enforced. It uses package route to do so,
+// because routes have fields of the same types.
 func (s *rateLimitSettings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o route.Options) error {
 	for i, l := range c.GetRateLimits() {
 		if l.GetHitsAddend().GetIsNegativeHits() { // as in Envoy
@@ -203,9 +205,9 @@ func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 	return p, p.addDescriptorLimits(c.GetDescriptors())
 }
 
-// limitersFor returns the limiters for the configuration c at the given
-// location. Only the bucket-related fields of c are part of the cache key, so
-// other fields can change without resetting the buckets.
+// getOrCreateLimitersForConfig returns the limiters for the configuration c at
+// the given location. Only the bucket-related fields of c are part of the cache
+// key, so other fields can change without resetting the buckets.
 func (s *filterFactory) getOrCreateLimitersForConfig(location string, c *localv3.LocalRateLimit) (*limitersByFilterChain, error) {
 	bucketFields := &localv3.LocalRateLimit{
 		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(),

@@ -342,8 +342,10 @@ func TestDescriptorsSelectTokenBuckets(t *testing.T) {
 	}
 }
 
-// TestWildcardBucketsAreEvictedLRU verifies that a wildcard descriptor keeps
-// the buckets of the most recently seen values.
+// TestWildcardBucketsAreEvictedLRU tests a rate limit descriptor without a
+// fixed value, which gets one token bucket per value seen. When the number of
+// buckets exceeds max_dynamic_descriptors, the least recently used bucket must
+// be evicted.
 func TestWildcardBucketsAreEvictedLRU(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(

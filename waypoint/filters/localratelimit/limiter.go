@@ -81,9 +81,10 @@ func (l *descriptorLimit) matches(entries []route.DescriptorEntry) bool {
 	})
 }
 
-// A limiter holds the token buckets for a [limitConfig]. A descriptor's bucket
-// is created by the first matching request, because it would be full until
-// then.
+// A limiter holds the token buckets of one local rate limit configuration: the
+// default bucket and the buckets for descriptors. A descriptor's bucket is
+// created when the first request matches it. Creating it earlier would make no
+// difference, because an unused bucket is full.
 type limiter struct {
 	*limitConfig
 	defaultBucket *bucket
@@ -92,7 +93,8 @@ type limiter struct {
 	nonWildcardTokenBuckets map[int]*bucket    // keyed by index into limits
 	wildcardBuckets         map[int]*bucketLRU // keyed by index into limits
 	// memoryBytes is the limiter's estimated memory use. It is included in
-	// parentSetMemoryBytes as long as the limiter is in its [limiterSet].
+	// sharedMemoryUsageBytes as long as the limiter is in its
+	// [limitersByFilterChain].
 	memoryBytes            int
 	sharedMemoryUsageBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
 }
@@ -123,9 +125,9 @@ func (l *limiter) trackMemory(n int) {
 	}
 }
 
-// untrackMemory subtracts the limiter's estimated memory use from the total of
-// the [limiterSet] that contains it. Later growth of the limiter is not added
-// to that total.
+// untrackMemory removes the limiter from the memory accounting of its
+// [limitersByFilterChain]. It subtracts the limiter's estimated size from the
+// set's total. Buckets that the limiter creates afterward are not counted.
 func (l *limiter) untrackMemory() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,9 +135,9 @@ func (l *limiter) untrackMemory() {
 	l.sharedMemoryUsageBytes = nil
 }
 
-// exactBucket returns the token bucket of the descriptor limit with index i,
-// and creates the bucket on first use. That limit must not have a wildcard
-// value.
+// getOrCreateNonWildcardBucket returns the token bucket of the descriptor limit
+// with index i, and creates the bucket on first use. That limit must not have a
+// wildcard value.
 func (l *limiter) getOrCreateNonWildcardBucket(i int, now time.Duration) *bucket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -151,8 +153,9 @@ func (l *limiter) getOrCreateNonWildcardBucket(i int, now time.Duration) *bucket
 	return b
 }
 
-// A bucketLRU holds the buckets of a wildcard limit, one for each recently seen
-// descriptor value.
+// A bucketLRU is an LRU cache of token buckets for a rate limit descriptor that
+// has no fixed value. Each value seen in requests, such as each user name, gets
+// its own bucket.
 type bucketLRU struct {
 	entriesByDescriptor map[string]*list.Element
 	recencyList         list.List // of *lruEntry, most recently used first
@@ -216,12 +219,12 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 	return true
 }
 
-// A limitDecision is the result of checking a request against a limiter.
+// A rateLimitDecision is the result of checking a request against a limiter.
 type rateLimitDecision struct {
 	limited             bool
 	limitedInShadowMode bool // only a shadow-mode limit was exceeded
-	// bucket is the bucket that limited the request, or else the bucket to
-	// describe in the x-ratelimit-* headers. It may be nil.
+	// bucketToReportInHeaders is the bucket that limited the request, or else
+	// the bucket to describe in the x-ratelimit-* headers. It may be nil.
 	bucketToReportInHeaders *bucket
 	xRateLimitHeaderMode    route.LimitHeaderMode
 }
@@ -267,10 +270,15 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	return l.takeDefaultToken(priorDecision, now)
 }
 
-// takeDefaultToken takes one token from the default bucket, if there is such a
-// bucket. If the bucket is empty, it returns a decision that limits the
-// request. Otherwise it returns priorDecision, and sets that decision's bucket
-// to the default bucket if it was nil.
+// takeDefaultToken applies the limiter's default token bucket to a request. The
+// argument priorDecision is the result of checking the request against the
+// descriptor buckets.
+//
+// If the default bucket is empty, the returned decision limits the request.
+// Otherwise takeDefaultToken takes one token and returns priorDecision. If
+// priorDecision names no bucket to describe in the x-ratelimit-* headers, the
+// default bucket is filled in. Without a default bucket, priorDecision is
+// returned unchanged.
 func (l *limiter) takeDefaultToken(priorDecision rateLimitDecision, now time.Duration) rateLimitDecision {
 	if l.defaultBucket == nil {
 		return priorDecision

@@ -24,8 +24,8 @@ func (m *limiterCache) getOrCreateSet(key string) *limitersByFilterChain {
 	return p
 }
 
-// A limiterSet holds the rate limiters of one filter configuration, with a
-// separate limiter for each filter chain. Envoy limits each Service port
+// A limitersByFilterChain holds the rate limiters of one filter configuration,
+// with a separate limiter for each filter chain. Envoy limits each Service port
 // separately, because each filter chain has its own filter instance. This proxy
 // shares one filter instance among identical chains, so it needs a limiter per
 // chain for the same behavior.
@@ -35,8 +35,8 @@ type limitersByFilterChain struct {
 	cleanupAtLimiterCount int // size that triggers the next sweep
 
 	perConnLimiterMemoryBytes atomic.Int64 // memory used by per-connection limiters
-	// evictionThresholdBytes is the value of connLimiterBytes above which
-	// limiters are evicted. Zero means maxConnLimiterBytes.
+	// maxBytesBeforeEviction is the value of perConnLimiterMemoryBytes above
+	// which limiters are evicted. Zero means maxConnLimiterBytes.
 	maxBytesBeforeEviction atomic.Int64
 }
 

@@ -9,8 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// perConnectionConfig returns a per-connection configuration with a limit for
-// each of n paths and a wildcard limit for users.
+// perConnectionConfig returns JSON for a local rate limit with
+// local_rate_limit_per_downstream_connection set. It has one descriptor for
+// each of the n paths "/0", "/1" and so on, and one descriptor that gives each
+// user a separate token bucket.
 func perConnectionConfig(n int) string {
 	var b strings.Builder
 	for i := range n {

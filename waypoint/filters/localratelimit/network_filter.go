@@ -12,9 +12,9 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/local_ratelimit/v3"
 )
 
-// Network returns the compiler of the network filter. Each new connection takes
-// a token and is closed if none is available. Connections that were already
-// open when the filter was added or changed take no token.
+// NewNetworkFilterCompiler returns the compiler of the network filter. Each new
+// connection takes a token and is closed if none is available. Connections that
+// were already open when the filter was added or changed take no token.
 //
 // The filter is configured by
 // envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit and
@@ -36,9 +36,9 @@ func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter
 	})
 }
 
-// bucketForShareKey returns the bucket shared by all filters with the given
-// share_key and bucket configuration. If key is empty, it returns a new,
-// unshared bucket.
+// getOrCreateSharedTokenBucket returns the bucket shared by all filters with
+// the given share_key and bucket configuration. If key is empty, it returns a
+// new, unshared bucket.
 func getOrCreateSharedTokenBucket(shared *filter.WeakValueCache[string, bucket], key string, z bucketConfig) *bucket {
 	create := func() (*bucket, error) { return newBucket(z, monotonicNow()), nil }
 	if key == "" {

@@ -80,10 +80,10 @@ func (s *luaStateWithScript) metatableFor(c objectClass) *vm.Table {
 	return meta
 }
 
-// pushObject creates a Lua API object of the given class, such as a headers
-// object, and pushes it onto the Lua stack. The object wraps the Go value data.
-// pushObject returns 1, the number of values pushed. As long as the object
-// exists, it may keep c from being garbage collected.
+// pushObject wraps the Go value data in a Lua object of the given class, such
+// as headers, and pushes the object onto the Lua stack. It returns 1, the
+// number of values pushed. The object may reference c, so a script that stores
+// the object can keep c from being garbage collected.
 func (c *scriptInvocation) pushObject(t *vm.Thread, of objectClass, data any) int {
 	return t.Return(t.NewUserdata(data, c.luaState.metatableFor(of), scriptInvocationSizeBytes).AsLuaValue())
 }
@@ -104,17 +104,19 @@ func selfUserdata[T any](t *vm.Thread) T {
 	panic("unreachable")
 }
 
-// scriptCallFromSelfArg returns the script invocation that owns the self
-// argument of the current Lua method call. That argument is the stream handle
-// or another API object for the same request. It raises a Lua error if the
-// object belongs to an invocation that is not the running one.
+// invocationFromLuaReceiver returns the invocation of envoy_on_request or
+// envoy_on_response that created the object whose Lua method is being called.
+// For example, in handle:headers(), it returns the invocation that handle was
+// passed to. It raises a Lua error if that is not the invocation currently
+// running.
 func invocationFromLuaReceiver(t *vm.Thread) *scriptInvocation {
 	return selfUserdata[*scriptInvocation](t).requireRunningOnLuaThread(t)
 }
 
-// newObjectGetter returns the implementation of a Lua getter such as
-// connection:ssl(). The getter returns an API object of the given class, which
-// belongs to the same script invocation as the getter's receiver.
+// newLuaGetterForClass returns the Go implementation of a Lua method that just
+// returns another API object, such as connection:ssl(). The argument is the
+// class of the returned object. The new object refers to the same request as
+// the object on which the method was called.
 func newLuaGetterForClass(of objectClass) vm.NativeFunc {
 	return func(t *vm.Thread) int {
 		c := invocationFromLuaReceiver(t)
@@ -211,7 +213,8 @@ func (c *scriptInvocation) virtualHostMetadata() *structpb.Struct {
 	return nil
 }
 
-// resolutionMicrosecond is the value of EnvoyTimestampResolution.MICROSECOND.
+// timestampResolutionMicrosecond is the value of
+// EnvoyTimestampResolution.MICROSECOND.
 const timestampResolutionMicrosecond = 1
 
 func currentTimestamp(t *vm.Thread) int64 {

@@ -62,7 +62,7 @@ func bufferMethods() vm.NativeFuncsByName {
 	}
 }
 
-// replacedContentBytes returns the size of the buffer if the script has
+// sizeIfReplacedByScript returns the size of the buffer if the script has
 // replaced its contents, and 0 otherwise.
 func (b *bodyBuffer) sizeIfReplacedByScript() int {
 	if b.changedByScript {

@@ -7,9 +7,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// A bodyStream feeds a body to a script that has called bodyChunks or trailers.
-// The script yields between chunks. The headers are forwarded when it first
-// yields.
+// A bodyStream passes a streaming body to a Lua script that has called
+// bodyChunks() or trailers(). The script is suspended while it waits for each
+// part of the body. The proxy forwards the headers the first time that the
+// script is suspended.
 type bodyStream struct {
 	// mu prevents close from running while Data has unlocked the Lua state.
 	mu             sync.Mutex

@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// bodyStreamCallbacks implements [filter.Callbacks] for a script that runs
-// while a body streams. Such a script might run outside the request's
-// goroutine, so it gets a copy of the [filter.Exchange]. The copy's callbacks
-// provide only the route and the trace headers.
+// bodyStreamCallbacks is a restricted [filter.Callbacks] for a Lua script that
+// processes a streaming body. Such a script may run on a goroutine other than
+// the request's, so it must use a copy of the [filter.Exchange]. Only the route
+// and the trace headers are available through these callbacks.
 type bodyStreamCallbacks struct {
 	filter.Callbacks
 	route        any
@@ -67,18 +67,22 @@ type metadataOrFilterStateKey struct {
 	namespace, key      string
 }
 
-// pendingMetadataWrites holds the metadata and filter state that a script has
-// written while the body was streaming. The changes are applied to the request
-// when the response arrives and when the request ends.
+// deferredMetadataWrites queues the changes that a Lua script makes to dynamic
+// metadata and filter state while a body is streaming. At that time, the script
+// works on a copy of the request's state. The proxy applies the queued changes
+// to the real request when the response arrives, and again when the request
+// ends.
 type deferredMetadataWrites struct {
 	mu      sync.Mutex
 	changes map[metadataOrFilterStateKey]func(*filter.Exchange)
 }
 
-// setMetadataOrFilterState writes one entry of the dynamic metadata or the
-// filter state by calling the function apply. It counts size bytes against the
-// script's memory limit. While a body streams, the script runs on a copy of the
-// request, so the write is also queued to be repeated on the original request.
+// setMetadataOrFilterState sets one entry of dynamic metadata or filter state
+// for a Lua script. The function apply performs the write, and size is the
+// number of bytes to count against the script's memory limit.
+//
+// While a body is streaming, the script works on a copy of the request's state.
+// In that case apply is also queued, to run later on the real request.
 func (c *scriptInvocation) setMetadataOrFilterState(
 	t *vm.Thread, key metadataOrFilterStateKey, size int, apply func(*filter.Exchange),
 ) {

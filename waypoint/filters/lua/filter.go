@@ -42,7 +42,7 @@ import (
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 )
 
-// HTTP returns the compiler for the Lua HTTP filter.
+// NewHTTPFilterCompiler returns the compiler for the Lua HTTP filter.
 func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	scripts := &scriptCache{filterDeps: o}
@@ -92,8 +92,9 @@ type scriptCache struct {
 // and source code. The filter name is "" for a per-route script.
 type scriptKey struct{ filterName, source string }
 
-// get returns the loaded Lua script for the source code in d and the given
-// filter name. It returns nil if d is nil.
+// get returns the script whose Lua source code is in d, and loads it if it is
+// not cached yet. The filter name is part of the cache key, so filters with
+// different names do not share global variables. If d is nil, get returns nil.
 func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, error) {
 	if d == nil {
 		return nil, nil

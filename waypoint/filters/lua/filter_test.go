@@ -134,9 +134,9 @@ func TestRespondSendsLocalReply(t *testing.T) {
 	}
 }
 
-// TestGlobalsSurviveRespondAndGC verifies that handle:respond stops a Lua
-// script even inside pcall. It also verifies that global variables keep their
-// values after such a stop and after garbage collections.
+// TestLuaGlobalsPersistAfterLocalReplyAndGC verifies that handle:respond stops
+// a Lua script even inside pcall. It also verifies that global variables keep
+// their values after such a stop and after garbage collections.
 func TestLuaGlobalsPersistAfterLocalReplyAndGC(t *testing.T) {
 	f, log := buildFilter(t,
 		scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
@@ -153,8 +153,8 @@ func TestLuaGlobalsPersistAfterLocalReplyAndGC(t *testing.T) {
 	}
 }
 
-// TestStatusHeaderByIndex verifies that a Lua script can read the :status
-// pseudo-header with getNumValues and getAtIndex.
+// TestScriptReadsStatusHeaderWithGetAtIndex verifies that a Lua script can read
+// the :status pseudo-header with getNumValues and getAtIndex.
 func TestScriptReadsStatusHeaderWithGetAtIndex(t *testing.T) {
 	f, _ := buildFilter(t,
 		scriptConfig(reportValuesLuaSource+
@@ -209,8 +209,9 @@ func TestScriptModifiesResponse(t *testing.T) {
 	}
 }
 
-// TestScriptModifiesBodyChunks verifies that a script can change each chunk,
-// and can change the last chunk even after its loop.
+// TestScriptModifiesBodyChunks verifies that a Lua script can change each body
+// chunk inside a "for chunk in handle:bodyChunks()" loop. The script must also
+// be able to change the last chunk after that loop has ended.
 func TestScriptModifiesBodyChunks(t *testing.T) {
 	f, log := buildFilter(t, scriptConfig(`
 		function envoy_on_response(h)

@@ -20,9 +20,9 @@ type headerView struct {
 // and value, in bytes.
 const headerOverheadBytes = 96
 
-// headersFromSelfArg returns the script call and the headers behind the Lua
-// headers object whose method is being called. It charges execution steps for
-// searching the headers.
+// headersFromSelfArg returns the HTTP headers that a Lua method call such as
+// headers:get() operates on, and the script invocation that they belong to. It
+// also charges the script's CPU budget for one search of the headers.
 func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 	f := selfUserdata[*headerView](t)
 	c := f.call.requireRunningOnLuaThread(t)
@@ -85,10 +85,12 @@ func headerMethods() vm.NativeFuncsByName {
 	}
 }
 
-// setHeader implements headers:add and headers:replace. An invalid header fails
-// the request. Envoy accepts such a header and runs the rest of the script, so
-// treating it as an ordinary script error would let a client skip the script's
-// access checks.
+// setHeader implements the Lua methods headers:add and headers:replace.
+//
+// An invalid header fails the whole request. An ordinary Lua error would only
+// skip the rest of the script, so a client could use an invalid header to
+// bypass the script's access checks. Envoy accepts the header and runs the rest
+// of the script.
 func setHeader(t *vm.Thread, add bool) int {
 	c, h := mutableHeadersFromSelfArg(t)
 	name, value := headerNameArg(t), t.CheckString(3)

@@ -6,8 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// A memoryAccount reserves the memory of one script from the proxy's budget. It
-// implements [vm.Budget] and is safe for concurrent use.
+// A scriptMemoryBudget reserves the memory of one script from the proxy's
+// budget. It implements [vm.Budget] and is safe for concurrent use.
 type scriptMemoryBudget struct {
 	budget *h2.MemoryBudget // may be nil
 	// If dryRun is true, the limits apply but nothing is reserved from budget.
@@ -26,15 +26,16 @@ func (a *scriptMemoryBudget) maxReservableBytes() int64 {
 	return a.budget.MaxReservableBytes()
 }
 
-// maxScriptBytes returns the maximum number of bytes that one script may use at
-// a time. It leaves a quarter of the memory available to filters for other
-// Services.
+// maxScriptBytes returns the memory limit for one Lua script, in bytes. The
+// limit is three quarters of the memory that all filters share, so that the
+// filters of other Services always have a quarter left.
 func (a *scriptMemoryBudget) maxScriptBytes() int64 { return a.maxReservableBytes() / 4 * 3 }
 
-// maxGlobalsBytes returns the maximum number of bytes that the globals of one
-// Lua state may keep between requests, given the script's number of states. It
-// is lower than [memoryAccount.maxScriptBytes], so that a script that leaks
-// does not starve other scripts permanently.
+// maxGlobalsBytes returns how many bytes of global variables one Lua
+// interpreter may keep between requests. A script runs in several interpreters,
+// and the argument states is their number. The limit is stricter than
+// [scriptMemoryBudget.maxScriptBytes], so that a script that leaks memory
+// cannot permanently starve other scripts.
 func (a *scriptMemoryBudget) maxGlobalsBytes(states int) int {
 	return max(int(a.maxReservableBytes())/2/states, 1<<20)
 }

@@ -31,8 +31,8 @@ func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.MemoryB
 	return f, budget
 }
 
-// maxIdleStateBytes is an upper bound on the memory that a Lua state reserves
-// between requests.
+// maxIdleLuaStateBytes is an upper bound on the memory that a Lua state
+// reserves between requests.
 const maxIdleLuaStateBytes = 150 << 10
 
 func newPOST(body []byte) *filter.Exchange {
@@ -247,8 +247,8 @@ func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 	}
 }
 
-// blockingCallbacks is a fake [filter.Callbacks] whose ReadBody blocks until
-// the test closes unblockRead.
+// blockingReadBodyCallbacks is a fake [filter.Callbacks] whose ReadBody blocks
+// until the test closes unblockRead.
 type blockingReadBodyCallbacks struct {
 	*filtertest.FakeCallbacks
 	readStarted, unblockRead chan struct{}
@@ -260,9 +260,10 @@ func (l *blockingReadBodyCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 	return l.FakeCallbacks.ReadBody(limit)
 }
 
-// TestWaitingRequestDoesNotBlockLuaState verifies that requests on one
-// connection share their globals. A waiting request does not block other
-// requests, and they cannot use its objects.
+// TestWaitingRequestDoesNotBlockLuaState tests two requests on one connection,
+// which share the script's global variables. While the first request's script
+// waits for its body, the second request must be able to run. The second must
+// get an error if it uses the first request's handle.
 func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		if first then
@@ -287,9 +288,10 @@ func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 	}
 }
 
-// TestConnectionAlwaysUsesSameLuaState verifies that each connection sees its
-// own counter grow by one for each request, while many connections run
-// concurrently.
+// TestConnectionAlwaysUsesSameLuaState verifies that all requests on a
+// connection see the same Lua global variables. The test script counts requests
+// per client in a global table. Each client's count must rise by exactly one
+// per request, while many connections are active.
 func TestConnectionAlwaysUsesSameLuaState(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `seen = {} function envoy_on_request(h)
 		local client = h:headers():get("client")

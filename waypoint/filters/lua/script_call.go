@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A scriptCall is one invocation of envoy_on_request or envoy_on_response.
+// A scriptInvocation is one invocation of envoy_on_request or
+// envoy_on_response.
 type scriptInvocation struct {
 	luaFilter     *httpFilter
 	exchange      *filter.Exchange
@@ -32,13 +33,13 @@ type scriptInvocation struct {
 	body           *bodyBuffer              // nil until the script calls body
 	// bodyStream is nil until the script waits for chunks or trailers.
 	bodyStream *bodyStream
-	// pendingMetadata is set once the headers have been forwarded. From then
-	// on, x and head are copies.
+	// deferredMetadataWrites is set once the headers have been forwarded. From
+	// then on, x and head are copies.
 	deferredMetadataWrites *deferredMetadataWrites
 
 	// bytesAddedToRequest is the number of bytes that the script has added to
-	// the request. metadataEntryBytes holds the part of that total for each
-	// metadata or filter state key.
+	// the request. addedBytesByMetadataKey holds the part of that total for
+	// each metadata or filter state key.
 	bytesAddedToRequest     int
 	addedBytesByMetadataKey map[metadataOrFilterStateKey]int
 
@@ -89,10 +90,10 @@ func (c *scriptInvocation) run(p *loadedScript) filter.FilterChainAction {
 	return action
 }
 
-// closeLuaThread closes the Lua thread after the script invocation has ended
-// with the error err. If the script's global variables have grown too large,
-// the Lua state is reset. That does not fail the request, because its script
-// has already run.
+// closeLuaThread cleans up after one invocation of a Lua script. The argument
+// err is the invocation's error, or nil. If the script's global variables have
+// exceeded their memory limit, they are reset and a warning is logged. The
+// request still continues, because its script has already finished.
 func (c *scriptInvocation) closeLuaThread(err error) {
 	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
 		c.luaFilter.errors.Inc()
@@ -112,8 +113,10 @@ func (c *scriptInvocation) pushHandlerFunction(t *vm.Thread) {
 	t.Return(handler, c.streamHandleObject.AsLuaValue())
 }
 
-// resume continues the script and reports whether it is now waiting for the
-// body.
+// resume runs the Lua script until it finishes or yields, for at most the given
+// number of execution steps. The function push supplies the values to pass to
+// the script. The result waiting is true if the script yielded to wait for more
+// of the body. Any other yield is an error.
 func (c *scriptInvocation) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
 	yielded, err := c.luaThread.Resume(steps, push)
 	if yielded && (c.bodyStream == nil || c.bodyStream.scriptWaitsFor == awaitsNothing) {
@@ -122,9 +125,9 @@ func (c *scriptInvocation) resume(steps int, push func(*vm.Thread)) (waiting boo
 	return yielded, err
 }
 
-// maxBytesWithoutReservation is the number of bytes that a script may add to a
-// request without reserving memory from the budget. The proxy already reserves
-// a fixed amount for every request, which covers these bytes.
+// unmeteredScriptBytesPerRequest is the number of bytes that a script may add
+// to a request without reserving memory from the budget. The proxy already
+// reserves a fixed amount for every request, which covers these bytes.
 const unmeteredScriptBytesPerRequest = 4 << 10
 
 // applyScriptResult applies the script's changes or its error err to the
@@ -154,9 +157,10 @@ func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.Fil
 	return filter.Continue
 }
 
-// clearRequestRefs drops the call's references to the request. This is needed
-// because a script can keep the call alive by storing one of its objects in a
-// global variable.
+// clearRequestRefs sets the fields of c that refer to the finished request to
+// nil. A script can keep c alive by storing an object, such as its stream
+// handle, in a global variable. Without this cleanup, the request's memory
+// would stay alive too.
 func (c *scriptInvocation) clearRequestRefs() {
 	if c.body != nil {
 		c.body.bytes = nil
@@ -197,10 +201,10 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 	}
 }
 
-// checkRunsOnThread returns c if it is the script invocation that the Lua
-// thread t is running. Otherwise it raises the same Lua error as Envoy. This
-// stops a script from using an API object outside the invocation that created
-// the object.
+// requireRunningOnLuaThread returns c if it is the script invocation that the
+// Lua thread t is running. Otherwise it raises the same Lua error as Envoy.
+// This stops a script from using an API object outside the invocation that
+// created the object.
 func (c *scriptInvocation) requireRunningOnLuaThread(t *vm.Thread) *scriptInvocation {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")

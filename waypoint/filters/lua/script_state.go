@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// A scriptState is a Lua state that has loaded a script. The lock of the
+// A luaStateWithScript is a Lua state that has loaded a script. The lock of the
 // embedded [vm.State] guards all fields.
 type luaStateWithScript struct {
 	*vm.State
@@ -48,8 +48,8 @@ func (p *loadedScript) newState(memory *scriptMemoryBudget, observe func(vm.Unde
 
 var errUnexpectedYield = errors.New("script performed an unexpected yield")
 
-// pinGlobalFunction returns the global function with the given name and keeps
-// it reachable. It returns Lua's nil if there is no such function.
+// lookUpAndRetainGlobalFunc returns the global function with the given name and
+// keeps it reachable. It returns Lua's nil if there is no such function.
 func (s *luaStateWithScript) lookUpAndRetainGlobalFunc(name string) vm.Value {
 	v := s.Globals().Field(name)
 	if v.Kind() != vm.KindFunction {
@@ -64,10 +64,10 @@ func (s *luaStateWithScript) startLuaThread(c *scriptInvocation) *vm.Thread {
 	return s.NewRootThread(c)
 }
 
-// closeLuaThread closes the Lua thread of one script invocation, which ended
-// with the error err. If the script's global variables now exceed their memory
-// limit, it returns an error and prevents further invocations on this Lua
-// state.
+// closeLuaThread closes the Lua coroutine that ran one invocation of the
+// script. The argument err is the invocation's error, or nil. If the script's
+// global variables now exceed their memory limit, closeLuaThread returns an
+// error, and the interpreter s accepts no further invocations.
 func (s *luaStateWithScript) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseRootThread(task)
 	p := s.script

@@ -18,8 +18,8 @@ import (
 	mongov3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/mongo_proxy/v3"
 )
 
-// Network returns the compiler that builds the mongo_proxy network filter from
-// its xDS configuration.
+// NewNetworkFilterCompiler returns the compiler that builds the mongo_proxy
+// network filter from its xDS configuration.
 func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *mongov3.MongoProxy) (filter.NetworkFilter, error) {
 		f := &filter.Noop{InstanceName: name, ConfigWarningList: []string{"stat_prefix: MongoDB commands are not counted"}}

@@ -61,7 +61,7 @@ type Options struct {
 	LocalBaggageHeader string
 }
 
-// HTTP returns the compiler of the HTTP filter.
+// NewHTTPFilterCompiler returns the compiler of the HTTP filter.
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	cache := &baggageCache{}
 	return filter.NewCompiler(func(name filter.InstanceName, c *structpb.Struct) (filter.HTTPFilter, error) {
@@ -82,7 +82,7 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	})
 }
 
-// MetadataExchange returns the compiler of the network filter
+// NewMetadataExchangeCompiler returns the compiler of the network filter
 // istio.metadata_exchange.
 func NewMetadataExchangeCompiler(o Options) filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *structpb.Struct) (filter.NetworkFilter, error) {
@@ -117,10 +117,10 @@ func (r *configReader) getFieldAndMarkUsed(name string) *structpb.Value {
 	return r.fields[camel]
 }
 
-// readPeerMethods reads the named list field of the configuration, and returns
-// the methods of peer discovery or propagation that it lists, in order. A
-// method that is not in supportedMethods is skipped and reported as unsupported
-// configuration.
+// readPeerExchangeMethods reads the named list field of the configuration, and
+// returns the methods of peer discovery or propagation that it lists, in order.
+// A method that is not in supportedMethods is skipped and reported as
+// unsupported configuration.
 func (r *configReader) readPeerExchangeMethods(name string, supportedMethods ...string) (list []string) {
 	for i, method := range r.getFieldAndMarkUsed(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
@@ -203,8 +203,8 @@ func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 	return nil
 }
 
-// A responseBaggageFilter is an httpFilter that also advertises this proxy's
-// workload in responses.
+// An addBaggageToResponseFilter is an httpFilter that also advertises this
+// proxy's workload in responses.
 type addBaggageToResponseFilter struct{ *httpFilter }
 
 // Response sets the baggage header that describes this proxy.

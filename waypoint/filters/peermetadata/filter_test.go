@@ -73,8 +73,10 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 	}
 }
 
-// TestConnectSharesPeerWithTunnel verifies that the client found for a CONNECT
-// request is passed to the tunnel only if shared_with_upstream is set.
+// TestTunnelInheritsClientMetadataOnlyIfSharedWithUpstream tests the client
+// workload metadata that the peer_metadata filter looks up for a CONNECT
+// request. Traffic inside the tunnel must inherit that metadata only if
+// shared_with_upstream is set.
 func TestTunnelInheritsClientMetadataOnlyIfSharedWithUpstream(t *testing.T) {
 	for config, want := range map[string]*telemetry.Peer{
 		downstreamConfig: webWorkloadPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil,

@@ -52,8 +52,8 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 )
 
-// HTTP returns the compiler that builds the global rate limit HTTP filter from
-// its xDS configuration.
+// NewHTTPFilterCompiler returns the compiler that builds the global rate limit
+// HTTP filter from its xDS configuration.
 func NewHTTPFilterCompiler(deps deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := deps.WithDefaults()
 	out := filter.NewCompiler(func(name filter.InstanceName, c *limitv3.RateLimit) (filter.HTTPFilter, error) {

@@ -21,15 +21,15 @@ import (
 // request counts as.
 const hitsAddendKey = "envoy.ratelimit.hits_addend"
 
-// A limitQuery holds the data that is sent to the rate limit service for one
-// request.
+// A rateLimitServiceRequest holds the data that is sent to the rate limit
+// service for one request.
 type rateLimitServiceRequest struct {
 	domain          string
 	descriptors     []route.Descriptor
 	upstreamCluster string // the request's upstream cluster
-	// hasSkippedLimits is true if some limits were skipped because they apply
-	// in the other phase. The two phases are the start of the request and, with
-	// apply_on_stream_done, its end.
+	// skippedLimitsOfOtherPhase is true if some limits were skipped because
+	// they apply in the other phase. The two phases are the start of the
+	// request and, with apply_on_stream_done, its end.
 	skippedLimitsOfOtherPhase bool
 }
 
@@ -172,11 +172,12 @@ func (f *httpFilter) headersToAdd(
 	return append(list, f.rateLimitHeaders(a.GetStatuses(), descriptors)...)
 }
 
-// rateLimitHeaders returns the x-ratelimit-* response headers
-// (draft-polli-ratelimit-headers-03). Their values describe the limit with the
-// fewest remaining requests. They also list every limit for which these headers
-// are enabled. rateLimitHeaders returns nil if the headers are disabled for the
-// limit with the fewest remaining requests.
+// rateLimitHeaders builds the x-ratelimit-* response headers
+// (draft-polli-ratelimit-headers-03) from the rate limit service's response.
+//
+// The header values describe the limit that has the fewest requests remaining.
+// If the headers are disabled for that limit, the result is nil. The headers
+// also list the quota of every limit for which they are enabled.
 func (f *httpFilter) rateLimitHeaders(
 	statuses []*servicev3.RateLimitResponse_DescriptorStatus, descriptors []route.Descriptor,
 ) []string {

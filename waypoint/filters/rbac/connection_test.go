@@ -66,9 +66,9 @@ func TestConnectionRecordsDecision(t *testing.T) {
 	}
 }
 
-// TestSNIWithTrailingDot verifies that a server name with a trailing dot must
-// be allowed both with and without the dot, because many servers treat the two
-// as the same name.
+// TestSNIWithTrailingDot verifies that an SNI such as "shop.example." is
+// allowed only if the policies allow both "shop.example." and "shop.example".
+// Many servers treat the two as the same name.
 func TestSNIWithTrailingDot(t *testing.T) {
 	for _, c := range []struct {
 		action, policy, sni string
@@ -94,8 +94,10 @@ func TestSNIWithTrailingDot(t *testing.T) {
 	}
 }
 
-// TestDenialReasonKeepsTrailingDotOfSNI verifies that the reason for allowing a
-// server name with a trailing dot quotes the name as the client sent it.
+// TestDenialReasonKeepsTrailingDotOfSNI verifies the explanation recorded when
+// a policy allows a connection with the SNI "shop.example.". The explanation
+// must quote the name exactly as the client sent it, including the trailing
+// dot.
 func TestDenialReasonKeepsTrailingDotOfSNI(t *testing.T) {
 	f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+

@@ -13,14 +13,13 @@ import (
 // that the ext_authz filter checks, and that filter reports the result.
 const extAuthzStatPrefix = "istio_ext_authz_"
 
-// NewCustomPolicyOutcome returns a [PolicyOutcome] that represents one result
-// of a CUSTOM authorization policy, for which an external service makes the
-// decision. The outcome is counted in the given decision metric, which may be
-// nil. If dryRun is true, the outcome is only reported and has no effect on the
-// request.
+// NewExtAuthzDecision returns a value for reporting one kind of decision, allow
+// or deny, that an external service makes for a CUSTOM AuthorizationPolicy. The
+// argument base names the policy and the decision. Each report increments a
+// counter in decisions, which may be nil. If dryRun is true, the decision is
+// reported but not enforced.
 //
-// Call NewCustomPolicyOutcome once for each policy and result, and reuse the
-// returned value.
+// Call NewExtAuthzDecision once per policy and decision, and reuse the result.
 func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *ReportableDecision {
 	v := &ReportableDecision{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
 	if decisions == nil {
@@ -55,9 +54,10 @@ func (d *DenialLogger) RecordConn(c *filter.Conn, v *ReportableDecision, reason 
 	}
 }
 
-// record increments the authorization decision metric for v. Unless v is a dry
-// run, it also stores v and reason in the given [telemetry.Authz], from which
-// logs and metrics read them.
+// record reports that the authorization decision v was made for a request or
+// connection. It increments the decision's counter. Unless v is a dry run, it
+// also stores v and reason in the given [telemetry.Authz], for access logs and
+// metrics.
 func (v *ReportableDecision) record(to *telemetry.Authz, reason string) {
 	v.counter.Inc()
 	if !v.dryRun {

@@ -18,15 +18,15 @@ type decisionCounters struct {
 	allowed, denied *metrics.Counter
 
 	mu sync.RWMutex
-	// countersByPolicy holds the denied and the allowed counters, by policy
-	// name. As in Envoy, each counter is created on first use.
+	// deniedAndAllowedByPolicy holds the denied and the allowed counters, by
+	// policy name. As in Envoy, each counter is created on first use.
 	deniedAndAllowedByPolicy [2]map[string]*metrics.Counter
 }
 
-// newDecisionCounters creates the "allowed" and "denied" counters for one
-// policy set. Their names start with the concatenation of the arguments base,
-// prefix and shadow. A dot is added after prefix unless it is empty or already
-// ends in a dot.
+// newDecisionCounters creates Envoy's "allowed" and "denied" counters for one
+// set of RBAC rules. The counters are named base + prefix + shadow + "allowed"
+// or "denied". If prefix is not empty and does not end in a dot, a dot is
+// appended to it.
 func newDecisionCounters(stats *metrics.Stats, base, prefix, shadow string) *decisionCounters {
 	if prefix != "" && !strings.HasSuffix(prefix, ".") {
 		prefix += "."

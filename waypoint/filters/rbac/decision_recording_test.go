@@ -29,9 +29,10 @@ func formatDecisionMetrics(d *metrics.Decisions) string {
 	return strings.Join(all, "; ")
 }
 
-// TestCustomOutcomeIsRecorded verifies that an external service's decision for
-// a CUSTOM policy is counted, and is logged if it is a denial. It is written to
-// the telemetry record unless it is a dry run.
+// TestExtAuthzDecisionIsCountedAndDenialLogged verifies how an external
+// service's decision for a CUSTOM AuthorizationPolicy is reported. Every
+// decision increments a metric. Only denials are logged. Only enforced
+// decisions, and not dry runs, are stored in the request's telemetry record.
 func TestExtAuthzDecisionIsCountedAndDenialLogged(t *testing.T) {
 	for _, c := range []struct {
 		allowed, dryRun bool
@@ -164,9 +165,9 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 	}
 }
 
-// TestRecordedPolicyAcrossFilters verifies that the telemetry record names the
-// policy that allowed a request that passes several filters. LOG rules do not
-// affect the record.
+// TestTelemetryNamesAllowingPolicyWithSeveralRBACFilters verifies that the
+// telemetry record names the policy that allowed a request that passes several
+// filters. LOG rules do not affect the record.
 func TestTelemetryNamesAllowingPolicyWithSeveralRBACFilters(t *testing.T) {
 	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON),
 		singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON),
@@ -194,9 +195,10 @@ func TestTelemetryNamesAllowingPolicyWithSeveralRBACFilters(t *testing.T) {
 	}
 }
 
-// TestUnusedDecisionSeriesExpire verifies that the metric series of a policy is
-// removed some time after the last filter or outcome that uses it is garbage
-// collected.
+// TestUnusedDecisionSeriesExpire verifies that the authorization decision
+// metric eventually drops the time series of a policy that is no longer used. A
+// policy is unused once every RBAC filter and [rbac.ReportableDecision] that
+// refers to it has been garbage collected.
 func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	var hours atomic.Int64
 	d := metrics.NewDecisions(func() time.Time { return time.Unix(3600*hours.Add(1), 0) })

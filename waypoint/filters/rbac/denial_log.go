@@ -92,10 +92,10 @@ var denialMessages = [2][2]string{
 	{"request denied", "request would be denied by a dry-run policy"},
 }
 
-// logDenial logs that the request or connection q was denied with the outcome
-// v. If the argument reason is empty and a policy set is given, the reason is
-// computed from the policies. That computation is skipped if the denial only
-// adds to the count of an existing log line.
+// logDenial logs that the request or connection q was denied by the policy that
+// v names. If reason is empty and set is non-nil, logDenial derives the reason
+// by evaluating the policies in set. Similar denials are merged into one log
+// line with a count, and the reason is derived only once per line.
 func (d *DenialLogger) logDenial(q *requestAttributes, v *ReportableDecision, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return
@@ -144,7 +144,7 @@ func (d *DenialLogger) logDenial(q *requestAttributes, v *ReportableDecision, re
 	example.SetExampleAndQueueLogLine(l)
 }
 
-// LogLine implements [eventlog.Event].
+// LogLine implements [eventlog.LoggableEvent].
 func (l *denialEvent) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
 	add := func(name, value string) {
 		if value != "" {

@@ -32,10 +32,11 @@ func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 	return f.Enforced
 }
 
-// TestDenialExplanationLimitsEvaluatedConditions verifies that explaining a
-// denial evaluates at most 1,000 policy conditions, and no more than the rate
-// limit for explanations currently allows. If that is not enough, the logged
-// reason only names the policy.
+// TestDenialExplanationLimitsEvaluatedConditions verifies the cap on the work
+// of explaining why a policy denied a request. One explanation may evaluate at
+// most 1,000 policy conditions, and fewer if the rate limiter for explanations
+// is running low. If the explanation needs more, the log must show only the
+// policy's name.
 func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 	const (
 		named     = "DENY policy p matched (the rule is too large to explain in the log)"
@@ -63,9 +64,10 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 	}
 }
 
-// TestDenialExplanationCostsRateLimitTokens verifies how many tokens explaining
-// a denial takes from the rate limiter for explanations: a fixed base cost,
-// plus one for each policy condition evaluated.
+// TestExplainingDenialCostsOneTokenPerCondition tests the token bucket that
+// limits the CPU time spent on explaining denials. Each explanation must take a
+// fixed number of tokens, plus one token for each policy condition that it
+// evaluates.
 func TestExplainingDenialCostsOneTokenPerCondition(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
 	q := newHTTPRequestAttributes(filtertest.New("GET", "/"))

@@ -109,7 +109,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// HTTP returns the compiler for the HTTP RBAC filter.
+// NewHTTPFilterCompiler returns the compiler for the HTTP RBAC filter.
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	o = o.withDefaults()
 	out := filter.NewCompilerWithStatPrefix(func(base string, name filter.InstanceName, c *httpv3.RBAC) (filter.HTTPFilter, error) {
@@ -134,9 +134,9 @@ func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
 	return &routeConfig{newPolicySets(compiled, o.DecisionMetrics)}, nil
 }
 
-// policySets holds the enforced policies and the shadow (not enforced) policies
-// of one RBAC configuration. For each set, it also holds the precomputed data
-// for reporting every possible decision.
+// policySets holds the compiled rules and shadow_rules of one RBAC filter.
+// Shadow rules are evaluated but not enforced. For both sets, it also holds a
+// precomputed counter and log data for each decision that the set can make.
 type policySets struct {
 	*rules.Filter
 	enforcedOutcomes, shadowOutcomes *policyDecisionTable
@@ -155,8 +155,8 @@ func newPolicySets(f *rules.Filter, d *metrics.Decisions) policySets {
 // Notes returns the warnings from compiling the RBAC configuration.
 func (p policySets) ConfigWarnings() []string { return p.Filter.Notes }
 
-// Policies implements [filter.PolicyEnforcer]. It returns the names of all
-// policies, including dry-run policies.
+// Policies implements [filter.AuthzPolicyNameLister]. It returns the names of
+// all policies, including dry-run policies.
 func (p policySets) AuthzPolicyNames() (names []string) {
 	for _, set := range []*policyDecisionTable{p.enforcedOutcomes, p.shadowOutcomes} {
 		if set == nil {
@@ -178,10 +178,10 @@ var decisionMetadataValues = [2]*structpb.Value{
 	structpb.NewStringValue(rules.Result(authz.Decision{Allowed: true})),
 }
 
-// setDecisionMetadata writes the matching policy and the result of the decision
-// d to the dynamic metadata m. Several RBAC filters may write the same keys. If
-// no policy matched, the policy name that an earlier filter wrote is kept, as
-// in Envoy.
+// setDecisionMetadata writes the RBAC decision d to the dynamic metadata m,
+// under the given namespace and keys. It writes the result (allowed or denied)
+// and the name of the matching policy. If no policy matched, it does not
+// overwrite a policy name from an earlier RBAC filter, as in Envoy.
 func setDecisionMetadata(m *filter.DynamicMetadata, namespace string, keys rules.Keys, d *authz.Decision, v *ReportableDecision) {
 	if d.Policy != "" {
 		m.Set(namespace, keys.Policy, v.policyNameValue)
@@ -196,7 +196,7 @@ func boolToIndex(b bool) int {
 	return 0
 }
 
-// rbacFilterCore is the part that the HTTP and the network RBAC filter share.
+// commonRBACFilter is the part that the HTTP and the network RBAC filter share.
 // It counts, logs and audits authorization decisions.
 type commonRBACFilter struct {
 	policySets
@@ -219,11 +219,13 @@ func newRBACFilterCore(base string, name filter.InstanceName, f *rules.Filter, o
 	}
 }
 
-// evaluateShadowRules evaluates the shadow (not enforced) RBAC rules of p and
-// writes the result to the dynamic metadata m and to Envoy's counters. The
-// denial log and the decision metric also consider the enforced rules. They
-// report a denial only if the request would be denied with both sets of rules
-// enforced.
+// evaluateAndRecordShadowRules evaluates the RBAC shadow_rules of p, which are
+// not enforced. It writes the result to the dynamic metadata m and to Envoy's
+// shadow counters.
+//
+// It also reports the result in the denial log and the decision metric, with
+// one exception. A shadow denial is omitted there if an enforced ALLOW policy
+// would still allow the request.
 func (j *commonRBACFilter) evaluateAndRecordShadowRules(
 	q *requestAttributes, p *policySets, m *filter.DynamicMetadata, namespace string, keys rules.Keys,
 ) {
@@ -242,9 +244,10 @@ func (j *commonRBACFilter) evaluateAndRecordShadowRules(
 	}
 }
 
-// isAllowedByEnforcedPolicy reports whether an enforced ALLOW policy allows a
-// request that no dry-run ALLOW policy matches. ALLOW policies are additive, so
-// such a request would still be allowed if the dry-run policies were enforced.
+// isAllowedByEnforcedPolicy reports whether a request that the dry-run ALLOW
+// policies deny is allowed by an enforced ALLOW policy. The argument shadow is
+// the dry-run decision. One matching ALLOW policy is enough, so enforcing the
+// dry-run policies would not deny such a request.
 func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *authz.Decision) bool {
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
@@ -254,10 +257,11 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *aut
 }
 
 // recordDecision reports the decision d of the enforced RBAC rules. It updates
-// the counters, writes the audit log, and stores the outcome v in the request's
-// telemetry. It always adds an explanation to a denial. For other decisions
-// that matched a policy, it adds one only if telemetry is configured to report
-// reasons.
+// the counters, writes the audit log, and stores the decision in record, which
+// is part of the request's telemetry.
+//
+// A stored denial always includes an explanation. A request that a policy
+// allowed gets an explanation only if wanted includes telemetry.WantReasons.
 func (j *commonRBACFilter) recordDecision(
 	q *requestAttributes, p *policySets, d *authz.Decision, v *ReportableDecision, record *telemetry.Authz,
 	wanted telemetry.Details,

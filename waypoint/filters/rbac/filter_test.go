@@ -213,9 +213,10 @@ func TestLogActionOnlySetsHint(t *testing.T) {
 }
 
 // TestRulesMatchEachRequestAttribute verifies that RBAC rules can match on each
-// request attribute. Each case has one function that makes a request match its
-// rule and one that makes it not match. A nil function leaves the request
-// unmodified.
+// request attribute, such as the client's principal. For each attribute, it
+// checks one request that must match the rule and one that must not. The
+// functions change and mismatch build these two requests from a default
+// request, and nil means no modification.
 func TestRulesMatchEachRequestAttribute(t *testing.T) {
 	jwt, err := structpb.NewStruct(map[string]any{"payload": map[string]any{"iss": "me"}})
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// Network returns the compiler for the network RBAC filter.
+// NewNetworkFilterCompiler returns the compiler for the network RBAC filter.
 //
 // The filter decides before the upstream connection is opened. Envoy decides at
 // the client's first byte, by which time the server of a server-first protocol
@@ -42,7 +42,7 @@ type networkFilter struct {
 	needsServerName bool
 }
 
-// ReadsServerName implements [filter.ServerNameReader].
+// ReadsServerName implements [filter.SNIReader].
 func (f *networkFilter) ReadsServerName() bool { return f.needsServerName }
 
 func (f *networkFilter) ConfigWarnings() []string {

@@ -11,24 +11,27 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
-// A precomputedOutcomes holds a precomputed [PolicyOutcome] for every decision
-// that a policy set can make, so that making a decision does not allocate. It
-// is read-only after construction.
+// A policyDecisionTable holds a precomputed [ReportableDecision] for every
+// decision that a policy set can make, so that making a decision does not
+// allocate. It is read-only after construction.
 type policyDecisionTable struct {
 	policySet            *authz.PolicySet
 	precomputedDecisions map[policyDecisionKey]*ReportableDecision
 }
 
-// An outcomeKey identifies a decision in an precomputedOutcomes. Its policy is
-// empty if no policy matched.
+// A policyDecisionKey is a map key for one possible RBAC decision. It consists
+// of the matching policy, the action (such as ALLOW or DENY), and whether the
+// request was allowed. The policy is empty if no policy matched.
 type policyDecisionKey struct {
 	matchedPolicyName string
 	action            authz.Action
 	allowed           bool
 }
 
-// A PolicyOutcome is one possible decision of a policy, together with the data
-// needed to report it in the decision metric and in the log.
+// A ReportableDecision holds the precomputed data for reporting one kind of
+// authorization decision, for example "denied by policy shop/admin-only". The
+// data includes the policy's name for logs and the counter to increment. All
+// requests with that decision share the value.
 type ReportableDecision struct {
 	telemetry.Verdict
 	dryRun bool
@@ -38,10 +41,11 @@ type ReportableDecision struct {
 	counter         *metrics.Counter
 }
 
-// newOutcomeTable precomputes a [PolicyOutcome] for every decision that the
-// policy set can make. It returns nil if the set is nil. Each outcome gets a
-// time series in the given decision metric. The series are released when the
-// table is garbage collected.
+// newPolicyDecisionTable returns a lookup table with a [ReportableDecision] for
+// each decision that set can make, so that reporting a decision needs no
+// further setup. It returns nil if set is nil. It creates one time series in
+// counts for each decision. The time series are released when the table is
+// garbage collected.
 func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *policyDecisionTable {
 	if set == nil {
 		return nil
@@ -90,14 +94,15 @@ func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry
 	return v
 }
 
-// lookup returns the outcome for d, which must be a decision of the table's
-// policy set.
+// lookup returns the precomputed counter and log data for the authorization
+// decision d. The decision must have been made by vs.policySet.
 func (vs *policyDecisionTable) lookup(d *authz.Decision) *ReportableDecision {
 	return vs.precomputedDecisions[policyDecisionKey{d.Policy, d.Action, d.Allowed}]
 }
 
-// decideAndCount evaluates the policy set for q and counts the result in the
-// decision metric. It returns the decision and its outcome.
+// evaluateAndUpdateMetric evaluates the RBAC policies for the request or
+// connection q, and increments the counter for the resulting decision. It
+// returns the decision and the precomputed data for logging that decision.
 func (vs *policyDecisionTable) evaluateAndUpdateMetric(q *requestAttributes) (authz.Decision, *ReportableDecision) {
 	d := authorizeCheckingSNITrailingDot(vs.policySet, &q.authzRequest)
 	v := vs.lookup(&d)
@@ -105,11 +110,13 @@ func (vs *policyDecisionTable) evaluateAndUpdateMetric(q *requestAttributes) (au
 	return d, v
 }
 
-// shouldReplaceEarlierOutcome reports whether the outcome v should overwrite
-// the outcome that an earlier RBAC filter has stored in the request's
-// telemetry. A denial always does. Otherwise, a policy that allowed the request
-// takes precedence over an outcome in which no policy matched. Outcomes of LOG
-// rules are never stored, because they decide nothing.
+// overridesEarlierFilterDecision reports whether the RBAC decision v should be
+// stored in a request's telemetry, which holds only one decision. The argument
+// current is the decision from an earlier RBAC filter, if any.
+//
+// A denial is always stored. An allow decision is stored if a policy matched,
+// or if there is no earlier decision. A decision of rules with the action LOG
+// is never stored, because such rules do not affect access.
 func (v *ReportableDecision) overridesEarlierFilterDecision(current *telemetry.Authz, action authz.Action) bool {
 	return !v.Allowed || action != authz.Log && (current.Verdict == nil || v.Policy != telemetry.NoPolicy)
 }

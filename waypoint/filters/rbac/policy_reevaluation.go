@@ -17,17 +17,17 @@ var (
 	_ filter.ReevaluablePolicy = (*networkFilter)(nil)
 )
 
-// WritesRequestMetadata implements [filter.Policy]. It reports whether a later
-// filter, such as ext_authz, may depend on the dynamic metadata that this
-// filter writes. It returns true if the filter has shadow rules, unless they
-// belong to Istio's dry-run policies.
+// WritesRequestMetadata implements [filter.ReevaluablePolicy]. It reports
+// whether this RBAC filter writes dynamic metadata that a later filter, such as
+// ext_authz, may act on. That is assumed for any filter with shadow_rules,
+// except for the shadow rules that Istio generates for dry-run policies.
 func (j *commonRBACFilter) WritesRequestMetadata() bool {
 	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunStatPrefix)
 }
 
-// Reevaluate implements [filter.Policy]. It evaluates the filter's policies
-// again for a stream or TCP session that is already open. It logs a denial, so
-// that the operator can see why the stream or session was reset.
+// Reevaluate implements [filter.ReevaluablePolicy]. It evaluates the filter's
+// policies again for a stream or TCP session that is already open. It logs a
+// denial, so that the operator can see why the stream or session was reset.
 func (j *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
 	if j.Enforced == nil {
 		return nil, true

@@ -10,9 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// TestForgedXFFCannotBypassIPRules verifies which address each kind of IP
-// principal matches. Only a trusted x-forwarded-for can satisfy an ALLOW
-// policy, and no x-forwarded-for lets a client escape a DENY policy.
+// TestForgedXFFCannotBypassIPRules verifies that a client cannot get around
+// IP-based RBAC rules by forging X-Forwarded-For. An address in that header
+// satisfies an ALLOW policy only if the sender is trusted. A client that a DENY
+// policy matches stays denied, regardless of the header's contents.
 func TestForgedXFFCannotBypassIPRules(t *testing.T) {
 	const peer, forwarded = "10.0.0.1", "192.0.2.7"
 	// Each function leaves the request as package exchange does.

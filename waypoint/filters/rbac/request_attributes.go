@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An authzQuery gives the policy engine in package authz access to the
+// A requestAttributes gives the policy engine in package authz access to the
 // attributes of an HTTP request or a connection. Values are pooled, so that
 // making an authorization decision does not allocate.
 type requestAttributes struct {
@@ -22,15 +22,15 @@ type requestAttributes struct {
 	peerURISANStorage [1]string
 
 	// These fields record which attributes a decision depended on. See
-	// [rbacFilterCore.Reevaluate].
+	// [commonRBACFilter.Reevaluate].
 	policyReadMutableAttributes bool // headers, dynamic metadata or custom filter state
 	policyReadRouteMetadata     bool // the route's metadata
 }
 
 var queryPool = sync.Pool{New: func() any { return &requestAttributes{} }}
 
-// newRequestQuery returns a pooled query for the request x. The caller must
-// release it.
+// newHTTPRequestAttributes returns a pooled query for the request x. The caller
+// must release it.
 func newHTTPRequestAttributes(x *filter.Exchange) *requestAttributes {
 	q := newConnQuery(x.Conn)
 	q.exchange = x
@@ -75,7 +75,7 @@ func newConnQuery(c *filter.Conn) *requestAttributes {
 	return q
 }
 
-// PolicyChainAllowsRequest reports whether the given chain of authorization
+// PoliciesAllowRequest reports whether the given chain of authorization
 // policies allows the request x. It updates no metrics and logs nothing, so
 // other filters can use a policy as a match condition.
 func PoliciesAllowRequest(chain authz.Chain, x *filter.Exchange) bool {

@@ -9,10 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// TestQueryFillsAllRequestFields verifies that a request with all attributes
-// fills every field of authz.Request, so that policies can match on each one. A
-// new field must be filled too, or be listed here with the reason that a
-// waypoint never sets it.
+// TestEveryAuthzRequestFieldIsPopulated verifies that a request with all
+// attributes fills every field of authz.Request, so that policies can match on
+// each one. A new field must be filled too, or be listed here with the reason
+// that a waypoint never sets it.
 func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	never := []string{
 		"PeerUnknown", // tunnels always use mutual TLS

@@ -50,7 +50,7 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 )
 
-// HTTP returns the compiler of the HTTP filter.
+// NewHTTPFilterCompiler returns the compiler of the HTTP filter.
 func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *httpv3.Config) (filter.HTTPFilter, error) {
 		entries, err := compileValues("on_request_headers[%d].%w", c.GetOnRequestHeaders(), o)
@@ -61,7 +61,7 @@ func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFi
 	})
 }
 
-// Network returns the compiler of the network filter.
+// NewNetworkFilterCompiler returns the compiler of the network filter.
 func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *networkv3.Config) (filter.NetworkFilter, error) {
 		if len(c.GetOnDownstreamData()) > 0 {
@@ -94,16 +94,19 @@ var keysParsedAsAddress = map[string]bool{
 	"envoy.network.transport_socket.original_dst_address": true,
 }
 
-// stringFactoryKeys lists the values of factory_key with which Envoy stores a
-// filter state value as a string. This proxy treats them all as plain strings.
-// In Envoy, a hashable string also selects the upstream connection to reuse,
-// which is unnecessary here because tunnels never share an inner connection.
+// stringValuedFactoryKeys is the set of factory_key values for which
+// set_filter_state stores a plain string.
+//
+// In Envoy, a "hashable" string also becomes part of the upstream connection
+// pool key. This proxy does not need that distinction, because it never shares
+// one connection to an internal listener between tunnels.
 var stringValuedFactoryKeys = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
 }
 
-// boolFactoryName is the factory that parses the value as true or false. Any
-// other value is not set.
+// boolFactoryName is the set_filter_state factory_key for boolean values. If
+// the formatted value is neither true nor false, the filter state key is not
+// set.
 const boolFactoryName = "envoy.bool"
 
 // A filterStateEntry is a compiled FilterStateValue.
@@ -117,7 +120,7 @@ type filterStateEntry struct {
 }
 
 // compileValues compiles a list of FilterStateValue messages. errFormat is the
-// format of error messages, as in [xdsvalue.CompileEach].
+// format of error messages, as in [xdsvalue.ConvertRepeatedField].
 func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format.Options) ([]filterStateEntry, error) {
 	return xdsvalue.ConvertRepeatedField(errFormat, list,
 		func(v *commonv3.FilterStateValue) (filterStateEntry, error) { return compileValue(v, o) })
@@ -153,8 +156,8 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 	return e, nil
 }
 
-// A filterStateAction is the change that evaluating a [filterStateEntry] makes
-// to its filter state key.
+// A filterStateChangeKind specifies whether the set_filter_state filter sets a
+// key, removes it, or leaves it unchanged.
 type filterStateChangeKind uint8
 
 const (
@@ -165,11 +168,13 @@ const (
 	actionKeepExistingValue
 )
 
-// computeValue formats the entry's filter state value from the request
-// attributes in r. It returns the value and whether to set, remove or keep the
-// key. The callback intern converts the formatted bytes to a string. It can
-// usually avoid an allocation by returning an equal string that the request or
-// connection already has.
+// computeValue expands the entry's format string with the request attributes in
+// r. It returns the resulting filter state value, and whether the key must be
+// set, removed or left unchanged.
+//
+// The argument intern is a function that converts the expanded bytes to a
+// string. It can usually avoid an allocation by returning an equal string that
+// already exists.
 func (e *filterStateEntry) computeValue(
 	r *telemetry.Record, intern func([]byte) string,
 ) (text string, o filterStateChangeKind) {
@@ -271,7 +276,7 @@ type networkFilter struct {
 	readsServerName bool
 }
 
-// ReadsServerName implements [filter.ServerNameReader].
+// ReadsServerName implements [filter.SNIReader].
 func (f *networkFilter) ReadsServerName() bool { return f.readsServerName }
 
 // Connect computes the configured values and stores them in the connection's

@@ -8,9 +8,10 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// compileFormat compiles a SubstitutionFormatString that is given as text. It
-// ignores the formatters field, because every %OPERATOR% that such an extension
-// could add is either built in or rejected.
+// compileFormat compiles the text_format or text_format_source of a
+// SubstitutionFormatString. It ignores the formatters field, which lists Envoy
+// extensions that define extra %OPERATOR%s. That is safe because each such
+// operator is either built into this proxy or causes an error.
 func compileFormat(s *corev3.SubstitutionFormatString, o format.Options) (*format.Format, error) {
 	o.OmitEmpty = s.GetOmitEmptyValues()
 	// An unknown operator must be an error, because its empty value could be

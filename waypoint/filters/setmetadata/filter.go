@@ -25,8 +25,8 @@ import (
 	setv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_metadata/v3"
 )
 
-// HTTP returns the filter's compiler. The filter registers its counter in
-// stats.
+// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// counter in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(func(base string, name filter.InstanceName, c *setv3.Config) (filter.HTTPFilter, error) {
 		f := &httpFilter{InstanceName: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}

@@ -21,8 +21,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// HTTP returns the compiler of the istio.stats HTTP filter. The filter records
-// Istio's standard metrics in the given [metrics.Mesh].
+// NewHTTPFilterCompiler returns the compiler of the istio.stats HTTP filter.
+// The filter records Istio's standard metrics in the given [metrics.Mesh].
 func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
 		chain, notes := mesh.Chain(c)
@@ -32,8 +32,9 @@ func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTP
 	})
 }
 
-// Network returns the compiler of the istio.stats network filter. The filter
-// records Istio's standard TCP metrics in the given [metrics.Mesh].
+// NewNetworkFilterCompiler returns the compiler of the istio.stats network
+// filter. The filter records Istio's standard TCP metrics in the given
+// [metrics.Mesh].
 func NewNetworkFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
 		chain, notes := mesh.Chain(c)
@@ -61,8 +62,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	return filter.Continue
 }
 
-// Response arranges for the CEL expressions of custom metric labels to be
-// evaluated when the response body of a gRPC stream starts.
+// Response is called with the response headers. For a gRPC stream, it installs
+// a body filter that computes the stream's custom metric labels when the first
+// response data arrives. The labels are defined by CEL expressions.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if s, ok := x.FilterPrivateData(f).(*grpcStream); ok && !s.labelsEvaluated {
 		x.AddBodyFilter((*responseObserver)(s))
@@ -94,7 +96,9 @@ type networkFilter struct {
 	sessions map[tcpSessionKey]*tcpSessionMetrics
 }
 
-// A sessionKey identifies a TCP session across its reports.
+// A tcpSessionKey identifies a TCP connection by its ID and start time. The
+// stats filter receives telemetry for an open connection several times, and
+// uses the key to recognize the connection.
 type tcpSessionKey struct {
 	connID uint64
 	start  time.Time

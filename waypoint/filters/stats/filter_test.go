@@ -87,7 +87,8 @@ func TestTCPSessionMetrics(t *testing.T) {
 	if len(f.sessions) != 0 {
 		t.Errorf("%d sessions are left", len(f.sessions))
 	}
-	f.ReportTCPSession(at(3, time.Second, 1, 1), filter.SessionClosed) // first report of this session
+	// First report of this session.
+	f.ReportTCPSession(at(3, time.Second, 1, 1), filter.SessionClosed)
 	expectSeries(t, m, "istio_tcp_connections_opened_total 3", "istio_tcp_connections_closed_total 3",
 		"istio_tcp_received_bytes_total 112")
 	if f.Connect(&filter.Conn{}) != nil || len(f.sessions) != 0 {

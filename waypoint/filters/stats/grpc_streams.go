@@ -11,11 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// A streamTracker holds the in-flight gRPC requests of one stats filter. At
-// each reporting interval, it adds their new messages to the message count
-// metrics. A stream that lasts for days therefore shows up in rates while it is
-// open, even if it is idle when the interval ends. The timer runs only while
-// there are streams.
+// A streamTracker periodically updates the gRPC message count metrics for the
+// open streams of one stats filter. Without it, the messages of a stream that
+// lasts for days would be counted only when the stream ends. A timer drives the
+// updates, so they also happen while a stream is idle. The timer runs only
+// while streams are open.
 type streamTracker struct {
 	chainMetrics *metrics.Chain
 	shards       [8]grpcStreamListShard
@@ -31,7 +31,7 @@ type grpcStreamListShard struct {
 
 // A grpcStream is the state of one in-flight gRPC request whose message counts
 // are reported periodically. All fields except sentUpstream are guarded by the
-// mutex of the [streamShard] that holds the stream.
+// mutex of the [grpcStreamListShard] that holds the stream.
 type grpcStream struct {
 	tracker    *streamTracker
 	exchange   *filter.Exchange
@@ -88,9 +88,10 @@ type (
 	responseObserver grpcStream
 )
 
-// Data records the stream's source and destination when the first chunk of the
-// request is sent upstream. It is called on the request's goroutine or on the
-// goroutine that forwards the request body.
+// Data implements [filter.BodyFilter] and returns p unchanged. On its first
+// call, it saves the source and destination of the gRPC stream, for use as
+// labels in the periodic message count metrics. It may run on the request's
+// goroutine or on the goroutine that forwards the request body.
 func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s.sentUpstream.Load() {
 		return p, nil
@@ -107,11 +108,11 @@ func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-// Data evaluates the CEL expressions of custom metric labels when the first
-// chunk of the response arrives, so that a long stream can be reported before
-// it ends. They are evaluated only once, so all messages of a stream have the
-// same labels. Only the request's goroutine calls Data, because an expression
-// may read any attribute of the request.
+// Data implements [filter.BodyFilter] and returns p unchanged. On its first
+// call, it evaluates the CEL expressions of the custom metric labels. The gRPC
+// stream's messages can then be counted before the stream ends, and always with
+// the same labels. Only the request's goroutine may call Data, because an
+// expression can read any attribute of the request.
 func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s.labelsEvaluated {
 		return p, nil
@@ -190,8 +191,9 @@ func (t *streamTracker) onReportTimer() {
 	}
 }
 
-// reportAllStreams reports the new messages of all tracked streams. It returns
-// false if there are no streams.
+// reportAllStreams updates the gRPC message count metrics with the messages
+// that each open stream has carried since its last update. It returns false if
+// no stream is open.
 func (t *streamTracker) reportAllStreams(now time.Time) (hasStreams bool) {
 	for i := range t.shards {
 		sh := &t.shards[i]

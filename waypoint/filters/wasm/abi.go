@@ -29,9 +29,10 @@ const (
 
 // A hostFunction is a function of the Proxy-Wasm ABI that plugins can call.
 type hostFunction struct {
-	// paramTypes has one letter for each parameter: i for a 32-bit integer, I
-	// for a 64-bit integer, p and l for the address and the length of bytes in
-	// the plugin's memory, and o for the address at which a result is stored.
+	// paramTypeLetters has one letter for each parameter: i for a 32-bit
+	// integer, I for a 64-bit integer, p and l for the address and the length
+	// of bytes in the plugin's memory, and o for the address at which a result
+	// is stored.
 	paramTypeLetters string
 	// implementation implements the function. Its arguments have passed
 	// [hostFunction.validateArgs].

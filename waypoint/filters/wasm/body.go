@@ -20,15 +20,15 @@ type pluginBody struct {
 	source                  filter.BodySource
 	maxBufferedBytes        int                       // maximum size of paused, in bytes
 	bufferMemoryReservation *filter.MemoryReservation // reserves paused and ready
-	// headersWaitForBody is true while the headers wait for the plugin to
-	// release the body.
+	// headersHeldUntilBodyResumes is true while the headers wait for the plugin
+	// to release the body.
 	headersHeldUntilBodyResumes bool
 
 	pausedBytes []byte // buffered until the plugin continues
 	// pendingRead receives the result of a background read of source. It is nil
 	// if no such read is in progress.
 	pendingRead         chan readResult
-	resumeSignal        <-chan struct{} // see requestOrResponseState.wakeSignal
+	resumeSignal        <-chan struct{} // see httpMessageState.wakeSignal
 	bytesReadyToForward []byte          // released by the plugin, not yet read
 	trailers            *header.Fields
 	err                 error // nil until the body ends or fails
@@ -69,10 +69,13 @@ type readResult struct {
 	err   error
 }
 
-// waitForChunk reads the next chunk of the original body, up to size bytes. If
-// the plugin has paused the body, it may resume or abort it before a chunk
-// arrives. In that case waitForChunk makes the buffered bytes readable or sets
-// b.err, and returns false.
+// waitForChunk reads up to size more bytes of the body, for passing to the Wasm
+// plugin.
+//
+// A plugin that has paused the body may resume or abort it while the read is
+// blocked. waitForChunk then returns false without new data. After a resume,
+// the bytes that the plugin had paused are ready to be forwarded. After an
+// abort, b.err is set.
 func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 	read := func() readResult {
 		chunk := make([]byte, min(size, message.LargeChunkSize))
@@ -100,9 +103,9 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 	}
 }
 
-// applyPluginActions acts on what the Wasm plugin has requested since it
-// received the last part of the body. The plugin may have resumed the paused
-// body or sent a local reply.
+// applyPluginActions checks whether the Wasm plugin has resumed the paused body
+// or sent a local reply since its last body callback. If so, it releases the
+// paused bytes or ends the body with that reply.
 func (b *pluginBody) applyPluginActions() {
 	s := b.stream
 	if !s.instance.lockIfHealthy() {

@@ -7,7 +7,7 @@
 // compiled into the binary instead (package extension).
 //
 // Modules are fetched, compiled and started in the background. Meanwhile, the
-// filter reports a [filter.PendingResource], and its chain keeps its previous
+// filter reports a [filter.AwaitedResource], and its chain keeps its previous
 // version. If a plugin cannot be loaded or traps, its failure policy applies.
 // If it exceeds one of the proxy's limits, the request fails regardless of the
 // policy. Network plugins do not run, and reject connections unless they are
@@ -37,7 +37,7 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// HTTP returns the compiler for HTTP Wasm plugins.
+// NewHTTPFilterCompiler returns the compiler for HTTP Wasm plugins.
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newPluginManager(o).httpFilterCompiler()
 }
@@ -142,9 +142,11 @@ type httpFilter struct {
 // Notes lists the unimplemented host functions that the plugin has called.
 func (f *httpFilter) ConfigWarnings() []string { return f.plugin.module.unimplementedFuncWarnings() }
 
-// Pending returns a notification that fires when the Wasm plugin calls an
-// unimplemented host function for the first time. The proxy then compiles the
-// configuration again, so that the function is reported as unsupported.
+// AwaitedResource returns a value whose IsDone function becomes true when the
+// Wasm plugin calls an unimplemented host function that it has not called
+// before. The proxy then recompiles the configuration, which adds the function
+// to the report of unsupported configuration. No resource is actually being
+// loaded.
 func (f *httpFilter) AwaitedResource() *filter.AwaitedResource {
 	m := f.plugin.module
 	known := m.unimplementedHostFuncsCalled.Load()
@@ -157,8 +159,9 @@ func (f *httpFilter) AwaitedResource() *filter.AwaitedResource {
 // compiled into the binary. The host name can never exist (RFC 6761).
 const extensionImagePrefix = "oci://gowaypoint.invalid/"
 
-// extensionName returns the name of the compiled-in extension that the plugin's
-// image URL selects. It returns false if the URL refers to a Wasm module.
+// compiledInExtensionName returns the name of the compiled-in extension that
+// the plugin's image URL selects. It returns false if the URL refers to a Wasm
+// module.
 func compiledInExtensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
 	name, ok = strings.CutPrefix(plugin.GetVmConfig().GetCode().GetRemote().GetHttpUri().GetUri(), extensionImagePrefix)
 	name, _, _ = strings.Cut(name, "@")
@@ -208,8 +211,10 @@ func (h *pluginManager) compileExtension(name, extension string, plugin *wasmv3.
 	return nil, fmt.Errorf("unknown extension %q: this binary includes %s", extension, strings.Join(names, ", "))
 }
 
-// Network returns the compiler for network Wasm plugins. These plugins do not
-// run, so the compiler returns an error unless the failure policy is FAIL_OPEN.
+// NewNetworkFilterCompiler returns the compiler for Envoy's Wasm network
+// filter. TCP Wasm plugins are not supported. If the plugin's failure policy is
+// FAIL_OPEN, the plugin is skipped. Otherwise the compiler returns an error, so
+// that connections are rejected.
 func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.ConfigCompiler[filter.NetworkFilter]{
 		New: func(name string, config proto.Message) (filter.NetworkFilter, error) {
@@ -241,7 +246,8 @@ func failsOpen(plugin *wasmv3.PluginConfig) bool {
 			plugin.GetFailOpen() //nolint:staticcheck // deprecated, but older istiod sends it
 }
 
-// A skippedPlugin is a no-op filter that replaces a plugin that does not run.
+// A noopPluginPlaceholder is a no-op filter that replaces a plugin that does
+// not run.
 type noopPluginPlaceholder struct {
 	filter.Noop
 	awaitedModule *filter.AwaitedResource

@@ -53,7 +53,7 @@ func wrapSerializedMessage(b []byte) (proto.Message, error) {
 	return m, proto.Unmarshal(b, m)
 }
 
-// receiveSerializedMessage receives one message from a gRPC service through the
+// receiveRawGRPCMessage receives one message from a gRPC service through the
 // given callback, and returns its serialized bytes.
 func receiveRawGRPCMessage(read func(proto.Message) error) ([]byte, error) {
 	m := &emptypb.Empty{}
@@ -203,10 +203,11 @@ func (in *moduleInstance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, 
 	in.deliverGRPCClose(token, end)
 }
 
-// deliverGRPCEvent notifies the Wasm plugin of an event on the gRPC call with
-// the given token. It invokes the plugin callback e, with n as the final
-// argument, unless the plugin has canceled the call. If the argument last is
-// true, no further events are delivered for the call.
+// deliverGRPCEvent calls the Wasm plugin's callback e, such as
+// proxy_on_grpc_receive, for a gRPC call that the plugin started. The argument
+// token is the call's ID, and n is passed as the callback's last argument.
+// Nothing is delivered if the plugin has canceled the call. If last is true,
+// this is the call's final event, and the call is forgotten.
 func (in *moduleInstance) deliverGRPCEvent(token uint64, last bool, a *calloutResult, e pluginCallback, n uint64) {
 	in.invokeRootCallback(func() bool {
 		d := in.grpcCalls[token]

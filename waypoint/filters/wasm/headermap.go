@@ -127,10 +127,13 @@ func replaceHeaderValue(in *moduleInstance, a []uint64) abiStatus {
 	return setHeaderValue(in, a, false)
 }
 
-// setHeaderValue adds a header to a header map if add is true, and otherwise
-// replaces it. Connection-level headers belong to the proxy and are ignored. If
-// the plugin sets content-length, the header is removed and the body is sent
-// without a length.
+// setHeaderValue implements proxy_add_header_map_value if add is true, and
+// proxy_replace_header_map_value otherwise. The slice a holds the host
+// function's arguments.
+//
+// Attempts to set connection-level headers are ignored, because the proxy
+// manages those. Setting content-length removes that header instead, so the
+// body is sent without a declared length.
 func setHeaderValue(in *moduleInstance, a []uint64, add bool) abiStatus {
 	name, value := strings.ToLower(string(in.readBytes(a[1], a[2]))), string(in.readBytes(a[3], a[4]))
 	m, ok := mutableHeaderMap(in, a[0])

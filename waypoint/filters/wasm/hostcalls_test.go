@@ -20,8 +20,8 @@ const (
 	getRandomImportIndex        // address, length
 )
 
-// hostCallCode returns Wasm code that calls an imported function and drops the
-// result. The arguments must be below 8,192.
+// bytecodeCallingHostFunc returns Wasm code that calls an imported function and
+// drops the result. The arguments must be below 8,192.
 func bytecodeCallingHostFunc(function byte, args ...int) (code []byte) {
 	for _, a := range args {
 		code = append(code, 0x41, byte(a&0x7f|0x80), byte(a>>7))

@@ -41,7 +41,7 @@ type calloutResult struct {
 	statusMessage string
 }
 
-// currentCallResult returns the call result that is being delivered to the
+// calloutResultOrZero returns the call result that is being delivered to the
 // plugin, or the zero value if there is none.
 func (in *moduleInstance) calloutResultOrZero() calloutResult {
 	return *cmp.Or(in.calloutResultBeingDelivered, &calloutResult{})
@@ -55,13 +55,13 @@ func handleProxyGetStatus(in *moduleInstance, a []uint64) abiStatus {
 	return copyToPlugin(in, now.statusMessage, a[1], a[2])
 }
 
-// startCallout starts an HTTP or gRPC call that a Wasm plugin has requested, by
-// running the function call on a new goroutine. It writes the call's ID to the
-// plugin's memory at the address tokenAt. It reserves size bytes from the
-// memory budget until the call ends.
+// startCallout starts an outgoing HTTP or gRPC call for a Wasm plugin. The
+// function call makes the request, and runs on a new goroutine. The new call's
+// ID is written to the plugin's memory at the address tokenAt.
 //
-// A timeout of 0 means no timeout. d is the state that lets the plugin cancel a
-// gRPC call, and is nil for an HTTP call.
+// The call reserves size bytes of the proxy's memory budget until it ends. A
+// timeout of 0 means no timeout. For a gRPC call, d lets the plugin cancel the
+// call. For an HTTP call, d is nil.
 func (in *moduleInstance) startCallout(
 	d *grpcCallState, timeout time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {

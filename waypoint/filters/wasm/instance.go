@@ -42,8 +42,8 @@ const (
 	numCallbacks
 )
 
-// callbacksByDirection lists the callbacks for the headers, body and trailers
-// of a message, indexed by direction.
+// requestAndResponseCallbacks lists the callbacks for the headers, body and
+// trailers of a message, indexed by direction.
 var requestAndResponseCallbacks = [...]struct{ head, body, trailers pluginCallback }{
 	directionRequest:  {onRequestHeaders, onRequestBody, onRequestTrailers},
 	directionResponse: {onResponseHeaders, onResponseBody, onResponseTrailers},
@@ -64,9 +64,9 @@ var callbackNames = [numCallbacks]string{
 // separate context with a higher ID.
 const rootContextID = 1
 
-// randomSource supplies a plugin's random bytes. wazero's default source is
-// deterministic, so it would produce the same bytes in every instance of every
-// pod.
+// pluginRandomReader supplies a plugin's random bytes. wazero's default source
+// is deterministic, so it would produce the same bytes in every instance of
+// every pod.
 type pluginRandomReader struct{ instance *moduleInstance }
 
 func (r pluginRandomReader) Read(p []byte) (int, error) {
@@ -124,7 +124,7 @@ type moduleInstance struct {
 	grpcCalls                   map[uint64]*grpcCallState // gRPC calls in flight, by token
 	calloutResultBeingDelivered *calloutResult            // the result being delivered, or nil
 	// configVisibleToPlugin is the configuration that the plugin may read now.
-	// configBufferType is its buffer type: bufferVMConfig or
+	// visibleConfigBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
 	configVisibleToPlugin   []byte
 	visibleConfigBufferType uint64
@@ -136,7 +136,7 @@ type moduleInstance struct {
 type moduleInstanceContextKey struct{}
 
 // Value implements [context.Context]. It returns the instance for the key
-// instanceContextKey{}.
+// moduleInstanceContextKey{}.
 func (in *moduleInstance) Value(key any) any {
 	if key == (moduleInstanceContextKey{}) {
 		return in
@@ -374,9 +374,9 @@ func (in *moduleInstance) lockIfHealthy() bool {
 	return in.keepLockIfNotTerminated()
 }
 
-// checkHealthyOrUnlock reports whether the Wasm instance is still usable. The
-// caller must hold the instance's lock. If the instance has been terminated,
-// the lock is released.
+// keepLockIfNotTerminated must be called with the Wasm instance locked. If the
+// instance is still usable, it returns true and keeps the lock. If the instance
+// has been terminated, it releases the lock and returns false.
 func (in *moduleInstance) keepLockIfNotTerminated() bool {
 	if in.terminated.Load() {
 		in.unlock()
@@ -387,11 +387,13 @@ func (in *moduleInstance) keepLockIfNotTerminated() bool {
 
 func (in *moduleInstance) unlock() { in.mu.unlock() }
 
-// invokeRootCallback locks the Wasm instance and calls the plugin callback e on
-// the root context, which belongs to no request. The [calloutResult], if
-// non-nil, is made available to the plugin during the callback. If
-// shouldDeliver is non-nil, it is called first with the lock held, and can
-// return false to skip the callback.
+// invokeRootCallback calls the Wasm plugin's callback e on the proxy-wasm root
+// context, which is not tied to a request. It locks the instance for the
+// duration of the call.
+//
+// If a is non-nil, it is the response to an outgoing HTTP or gRPC call, which
+// the plugin can read during the callback. If shouldDeliver is non-nil, it runs
+// first with the lock held, and returns false to skip the callback.
 func (in *moduleInstance) invokeRootCallback(
 	shouldDeliver func() bool, a *calloutResult, e pluginCallback, args ...uint64,
 ) {

@@ -23,9 +23,9 @@ func lockSoleInstance(t *testing.T, f *httpFilter) *moduleInstance {
 	return in
 }
 
-// TestInstanceBreaksUnderWaitingRequest verifies that a request that a plugin
-// has paused still gets a response when the Wasm instance crashes, and that the
-// instance's memory is released.
+// TestPausedRequestGetsResponseWhenWasmInstanceCrashes verifies that a request
+// that a plugin has paused still gets a response when the Wasm instance
+// crashes, and that the instance's memory is released.
 func TestPausedRequestGetsResponseWhenWasmInstanceCrashes(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	waits := filtertest.New("GET", "/", "x-do: call:/there-is-no-cluster")
@@ -53,9 +53,10 @@ func TestPausedRequestGetsResponseWhenWasmInstanceCrashes(t *testing.T) {
 	}
 }
 
-// TestFailedRequestBreaksOnlyOneInstance verifies that a request that crashes
-// one Wasm instance does not crash a second instance when its response is
-// processed.
+// TestFailedRequestBreaksOnlyOneInstance tests a request that makes a Wasm
+// plugin panic. The resulting error response must not be passed to another
+// instance of the plugin, because the same request could crash that instance
+// too.
 func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-do: panic")
@@ -67,9 +68,10 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	}
 }
 
-// TestStaleWakeUpDoesNotResume verifies that a request or response that a
-// plugin has paused stays paused after an unrelated signal. Such a signal is
-// left over from an earlier pause, or resumes the opposite direction.
+// TestStaleWakeUpDoesNotResume verifies that a request paused by a Wasm plugin
+// continues only when the plugin resumes it. A spurious wakeup of the waiting
+// goroutine must not be enough. Such a wakeup can be left over from an earlier
+// pause, or be meant for the response instead of the request.
 func TestStaleWakeUpDoesNotResume(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	s := &streamContext{filter: f, instance: lockSoleInstance(t, f)}
@@ -176,8 +178,8 @@ func TestSharedQueueIsBounded(t *testing.T) {
 	t.Error("a queue of empty messages has no end")
 }
 
-// chanBody is a body whose chunks arrive when the test sends them on the
-// channel.
+// channelBodySource is a body whose chunks arrive when the test sends them on
+// the channel.
 type channelBodySource chan string
 
 func (p channelBodySource) Read(b []byte) (int, error) {
@@ -256,7 +258,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 	}
 }
 
-// bodyWithTrailers is a chanBody that ends with trailers.
+// bodyWithTrailers is a channelBodySource that ends with trailers.
 type bodyWithTrailers struct {
 	channelBodySource
 	trailers header.Fields

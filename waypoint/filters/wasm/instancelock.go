@@ -9,7 +9,8 @@ import (
 // a few nanoseconds, compared with fifty for a channel.
 type instanceLock struct {
 	holderAndWaiterCount atomic.Int32 // the holder plus the waiters
-	// handoff passes the lock from its holder to one waiter. It has capacity 1.
+	// passLockToWaiter passes the lock from its holder to one waiter. It has
+	// capacity 1.
 	passLockToWaiter    chan struct{}
 	timesPassedToWaiter atomic.Uint64 // number of handoffs so far
 }

@@ -27,13 +27,16 @@ func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained in
 	return 16*size.CodeBytes + 4*int64(length), 8*size.CodeBytes + int64(length)
 }
 
-// A memoryPool accounts for the memory that plugins keep between requests:
-// compiled modules, instances and shared data. Together they can use half of
-// the process's memory limit. Compiling a module or moving a linear memory can
-// raise that to three quarters for a short time.
+// A pluginMemoryBudget limits the long-lived memory of all Wasm plugins:
+// compiled modules, instances and shared data. The limit is half of the
+// process's memory limit.
 //
-// Memory that belongs to a request is reserved from the proxy's buffer budget
-// instead.
+// Short peaks may reach three quarters. They occur while a module is compiled,
+// and while an instance's growing linear memory is copied to a larger
+// allocation.
+//
+// Per-request memory is not counted here, but in the proxy's budget for
+// buffers.
 type pluginMemoryBudget struct {
 	processMemoryLimitFunc func() int64 // Options.MemoryLimit
 
@@ -71,10 +74,10 @@ func (e *memoryError) Error() string {
 		e.allocationPurpose, (e.neededBytes+1<<20-1)>>20, max(e.availableBytes, 0)>>20, e.limitBytes>>20)
 }
 
-// reserve reserves n bytes from the plugins' memory pool. The last argument is
-// an additional number of bytes that must be free now but are not reserved. If
-// the memory is not available, reserve returns a *memoryError whose message
-// includes purpose.
+// reserve counts n more bytes against the memory limit for Wasm plugins. The
+// argument extra is additional memory that the caller needs only briefly, such
+// as for a copy. It must be available now, but is not reserved. If there is not
+// enough memory, reserve returns a *memoryError that mentions purpose.
 func (p *pluginMemoryBudget) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,19 +95,21 @@ func (p *pluginMemoryBudget) release(n int64) {
 	p.usedBytes -= n
 }
 
-// canAffordExtraInstance reports whether the pool can spare n bytes for an
-// additional instance of a plugin. Such an instance only adds throughput, so it
-// must leave enough memory for other plugins to start.
+// hasMemoryForAnotherInstance reports whether there is enough memory to start
+// another instance, of n bytes, for a Wasm plugin that is already running.
+// Extra instances only add throughput. They may therefore bring the pool's
+// usage to at most a third of the process's memory limit, which leaves memory
+// for other plugins to start.
 func (p *pluginMemoryBudget) hasMemoryForAnotherInstance(n int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.usedBytes+n <= p.processMemoryLimit()/3
 }
 
-// withTransientMemory reserves n bytes for as long as f runs. If concurrent
-// calls of this method hold the memory that it needs, it waits for them to
-// finish. If n bytes would not be free even then, it returns a *memoryError
-// without running f.
+// reserveMemoryDuring reserves n bytes, calls f, and then releases the bytes.
+// If other calls of reserveMemoryDuring are using the needed memory, this call
+// waits for them to finish. If the pool's long-lived reservations leave less
+// than n bytes, f is not called, and the result is a *memoryError.
 func (p *pluginMemoryBudget) reserveMemoryDuring(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {

@@ -120,8 +120,8 @@ func compileModule(bytes []byte) (_ *module, err error) {
 	return m, nil
 }
 
-// A moduleLoad holds the progress and the result of fetching and compiling a
-// Wasm module.
+// A moduleFetchAndCompileState holds the progress and the result of fetching
+// and compiling a Wasm module.
 type moduleFetchAndCompileState struct {
 	result            atomic.Pointer[loadResult] // nil until the first attempt ends
 	resultChangeCount atomic.Int32               // incremented when result changes

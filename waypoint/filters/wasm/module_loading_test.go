@@ -50,9 +50,9 @@ func eventually(t *testing.T, desc string, ok func() bool) {
 	}
 }
 
-// TestReconfigureWithoutRegistry verifies that a module in use is not fetched
-// again when the plugin's configuration changes, and that a new pull secret is
-// tried immediately.
+// TestPluginConfigChangeDoesNotRefetchModule verifies that a module in use is
+// not fetched again when the plugin's configuration changes, and that a new
+// pull secret is tried immediately.
 func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
 	if err != nil {

@@ -20,9 +20,9 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// A plugin is a module with its configuration, and the instances that run it.
-// Envoy has one instance for each worker thread. A plugin here starts with one
-// instance and adds another when all are busy, up to GOMAXPROCS.
+// A configuredPlugin is a module with its configuration, and the instances that
+// run it. Envoy has one instance for each worker thread. A plugin here starts
+// with one instance and adds another when all are busy, up to GOMAXPROCS.
 type configuredPlugin struct {
 	host               *pluginManager
 	module             *module

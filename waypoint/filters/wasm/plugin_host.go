@@ -39,20 +39,21 @@ type Options struct {
 	// Budget limits the memory of the plugins' calls. If it is nil, there is no
 	// limit.
 	Budget *h2.MemoryBudget
-	// If SkipModuleFetch is true, no modules are fetched, and each Wasm plugin
-	// compiles to a no-op filter as if it had loaded.
+	// If CompilePluginsAsNoops is true, no modules are fetched, and each Wasm
+	// plugin compiles to a no-op filter as if it had loaded.
 	CompilePluginsAsNoops bool
-	// OnChange, if non-nil, is called from any goroutine when a filter that was
-	// waiting for its module must be compiled again.
+	// OnRecompileNeeded, if non-nil, is called from any goroutine when a filter
+	// that was waiting for its module must be compiled again.
 	OnRecompileNeeded func()
 	// Log receives the plugins' log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
-// A pluginHost holds the state that all plugins of a proxy share.
+// A pluginManager holds the state that all plugins of a proxy share.
 type pluginManager struct {
 	Options
-	moduleFetchesBySource filter.WeakValueCache[string, moduleFetchAndCompileState] // by source, so each is fetched once
+	// By source, so each is fetched once.
+	moduleFetchesBySource filter.WeakValueCache[string, moduleFetchAndCompileState]
 	sharedData            sharedDataAndQueues
 	customMetrics         metricRegistry
 	fetchRetryDelay       time.Duration // initial delay before retrying a fetch

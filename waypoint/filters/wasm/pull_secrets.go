@@ -56,7 +56,8 @@ func (s *Secrets) store(secret string) string {
 	return name
 }
 
-// lookup returns the secret with the given name, or "" if there is none.
+// pullSecretByName returns the secret with the given name, or "" if there is
+// none.
 func (s *Secrets) pullSecretByName(name string) string {
 	if s == nil {
 		return ""

@@ -27,7 +27,7 @@ func isOutOfMemory(err error) bool {
 }
 
 // These constants limit the CPU time of a plugin callback. CPU time is measured
-// in slices of [meter.IterationsPerCPUTimeSlice] loop iterations and function
+// in slices of [meter.LoopsAndCallsPerTimeSlice] loop iterations and function
 // calls. One slice takes about half a millisecond.
 const (
 	// maxCPUTimeSlicesPerCallback limits a callback to about one second of CPU
@@ -52,9 +52,11 @@ const maxCopyBytesPerCallback = 64 << 20
 // starts.
 const maxCopyBytesDuringStartup = 16 * maxCopyBytesPerCallback
 
-// hostCallCostBytes is the fixed number of bytes that every host call counts
-// toward maxCopyBytesPerCallback. It lets a callback make about 65,000 host
-// calls.
+// copyBudgetBytesPerHostCall is the minimum cost of one call from a Wasm plugin
+// to a host function. Each plugin callback may copy up to
+// maxCopyBytesPerCallback bytes, and every host call counts as copying this
+// many bytes in addition to its data. This limits a callback to about 65,000
+// host calls.
 const copyBudgetBytesPerHostCall = 1 << 10
 
 // setCallLimits sets the limits for the next call into the plugin: the number
@@ -75,10 +77,10 @@ func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
 	}
 }
 
-// failRequestOnLimit fails the request that the plugin is processing, if any,
-// because a host function has reached a limit. The argument names the limited
-// resource. The Wasm instance stays usable. The result is the status for the
-// host function to return.
+// failRequestOnLimit fails the current request, if any, because the Wasm plugin
+// has exceeded a limit in a host function. The argument resource names the
+// limit, for example "concurrent calls". The plugin instance keeps running. The
+// host function should return the resulting status to the plugin.
 func (in *moduleInstance) failRequestOnLimit(resource string) abiStatus {
 	in.currentStream.failOnLimit(resource)
 	return statusInternalFailure
@@ -95,9 +97,9 @@ func (s *streamContext) failOnLimit(resource string) {
 	}
 }
 
-// reserveHeaderOrReplyBytes accounts for n bytes that the plugin adds to the
-// current request's headers or local reply. If no memory is available, it fails
-// the request and returns false.
+// reserveMemoryForHeadersOrReply reserves memory for n bytes of headers or
+// local reply that the Wasm plugin is adding to the current request. If the
+// proxy has no memory available, it fails the request and returns false.
 func (in *moduleInstance) reserveMemoryForHeadersOrReply(n int) bool {
 	s := in.currentStream
 	if s == nil || s.finished {

@@ -53,9 +53,9 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// TestExceededResourceLimitFailsClosed verifies that exceeding one of the
-// proxy's limits fails the request even with FAIL_OPEN, and releases the
-// instance's memory.
+// TestPluginOverResourceLimitFailsRequestDespiteFailOpen verifies that
+// exceeding one of the proxy's limits fails the request even with FAIL_OPEN,
+// and releases the instance's memory.
 func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 	for module, want := range map[string]string{
 		"wat/table-grow.wasm": "table size limit", "wat/memory-grow.wasm": "memory limit of 16 MiB",
@@ -81,10 +81,11 @@ func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 	}
 }
 
-// TestLimitFailsOtherBodies verifies that when one request exceeds a resource
-// limit, other bodies that the same Wasm instance is processing fail too.
-// Otherwise a client could use that to get a body past a FAIL_OPEN security
-// plugin.
+// TestExceedingResourceLimitFailsAllBodiesInSameInstance tests a Wasm instance
+// that is terminated because one request exceeded a resource limit. Other
+// requests whose bodies the instance was inspecting must fail, even with
+// FAIL_OPEN. Otherwise a client could terminate a security plugin on purpose,
+// to get a body through without inspection.
 func TestExceedingResourceLimitFailsAllBodiesInSameInstance(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true

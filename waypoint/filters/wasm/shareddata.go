@@ -14,8 +14,8 @@ const (
 	entryOverheadBytes = 128
 )
 
-// A sharedStore holds the key-value data and the queues that plugins share.
-// Both are scoped by vm_id. It is safe for concurrent use.
+// A sharedDataAndQueues holds the key-value data and the queues that plugins
+// share. Both are scoped by vm_id. It is safe for concurrent use.
 type sharedDataAndQueues struct {
 	mu               sync.Mutex
 	valuesByVMAndKey map[[2]string]sharedValue // by vm_id and name
@@ -106,8 +106,8 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 	return statusOK
 }
 
-// queueToken returns the token of the queue with the given vm_id and name, or 0
-// if there is none.
+// sharedQueueIDByName returns the token of the queue with the given vm_id and
+// name, or 0 if there is none.
 func (s *sharedDataAndQueues) sharedQueueIDByName(vm, name string) uint32 {
 	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool {
 		return q.vmID == vm && q.name == name

@@ -16,9 +16,9 @@ import (
 // chains.
 const synchronousStartTimeout = 250 * time.Millisecond
 
-// A pluginStartup holds the progress and the result of starting a Wasm plugin
-// in the background. The resulting filter keeps a reference to it, so a plugin
-// starts only once for as long as its configuration is in use.
+// A pluginStartupState holds the progress and the result of starting a Wasm
+// plugin in the background. The resulting filter keeps a reference to it, so a
+// plugin starts only once for as long as its configuration is in use.
 type pluginStartupState struct {
 	result atomic.Pointer[startupResult] // nil until the first attempt ends
 	// A chain has been compiled without a filter.
@@ -31,18 +31,22 @@ type startupResult struct {
 	err    error
 }
 
-// A startupKey identifies a plugin by the filter's name and configuration, and
-// by its module. The module is nil for a Go filter.
+// A pluginConfigAndModuleKey is the cache key that ensures that a plugin is
+// started only once. The field config holds the filter's name and
+// configuration. The field module is the Wasm module, or nil for a filter that
+// is implemented in Go.
 type pluginConfigAndModuleKey struct {
 	config string
 	module *module
 }
 
-// startFilter starts the Wasm plugin that key identifies and returns its HTTP
-// filter. It returns a *pluginNotReadyError if the filter is not available. The
-// function create builds the filter. It receives a [pluginStartup] and must
-// store it in the filter, so that the plugin is not started again while it is
-// in use.
+// startFilter returns the HTTP filter for the Wasm plugin that key identifies,
+// and starts the plugin if necessary. If the plugin is still starting or has
+// failed to start, the error is a *pluginNotReadyError.
+//
+// The function create builds the filter. It must store its *pluginStartup
+// argument in the filter. That reference keeps the cache entry alive, so the
+// plugin is not started a second time.
 func (h *pluginManager) startFilter(
 	key pluginConfigAndModuleKey, name string, create func(*pluginStartupState) (filter.HTTPFilter, error),
 ) (filter.HTTPFilter, error) {

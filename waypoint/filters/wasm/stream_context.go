@@ -38,28 +38,29 @@ type streamContext struct {
 	inLogPhase          bool
 	properties          map[string]string // set by proxy_set_property
 	storedPropertyBytes int               // see maxPropertyBytes
-	// addedHeaderAndReplyBytes is the size of the headers and local replies
-	// that the plugin has added. memory reserves these bytes, and is nil until
-	// it is needed.
+	// headerAndLocalReplyBytesAdded is the size of the headers and local
+	// replies that the plugin has added. memory reserves these bytes, and is
+	// nil until it is needed.
 	headerAndLocalReplyBytesAdded int
 	headerMemoryReservation       *filter.MemoryReservation
-	// seenBodyBytes is the size of the bodies that the plugin has seen.
+	// bodyBytesShownToPlugin is the size of the bodies that the plugin has
+	// seen.
 	bodyBytesShownToPlugin int
 	pendingLocalReply      *filter.Reply
 	// closeRequested is true if the plugin has called proxy_close_stream.
 	// finished is true once the request has ended.
 	closeRequested, finished bool
-	// bypassedAfterFailure is true if the plugin has failed and its failure
-	// policy lets the request continue without it. It is atomic because bodies
-	// read it without the instance's lock.
+	// pluginFailedOpen is true if the plugin has failed and its failure policy
+	// lets the request continue without it. It is atomic because bodies read it
+	// without the instance's lock.
 	pluginFailedOpen atomic.Bool
 	// finishCalled is like finished, but is used only by the request's own
 	// goroutine, without the lock.
 	finishCalled bool
 }
 
-// A requestOrResponseState is the state of the request or of the response in a
-// stream context.
+// A httpMessageState is the state of the request or of the response in a stream
+// context.
 type httpMessageState struct {
 	headersBeingProcessed *message.Head             // nil unless the plugin is processing it
 	trailers              *header.Fields            // nil unless the plugin is processing them
@@ -88,13 +89,14 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 	return err
 }
 
-// lockOrReplaceInstance locks the Wasm instance that serves the request and
-// returns s.
+// lockInstanceReplacingIfDead locks a Wasm instance for the request, and
+// returns the request's proxy-wasm context in that instance. Normally the
+// result is s itself.
 //
-// If that instance has been terminated, it locks another instance and returns a
-// new stream context in it. The new instance receives a copy of the request
-// headers, and its changes to that copy are discarded. Bodies that are already
-// streaming keep using s.
+// If the request's instance has been terminated, the result is a new context in
+// another instance. The plugin there is shown a copy of the request headers,
+// and any changes that it makes to the copy are discarded. A body that is
+// already streaming keeps using the old context s.
 func (s *streamContext) lockInstanceReplacingIfDead() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
 		s.runningOnRequestGoroutine = true
@@ -136,10 +138,11 @@ func countHeaders(h *message.Head) (n uint64) {
 	return n + uint64(h.Fields.Len()) // never negative
 }
 
-// invokeCallback calls the plugin's headers, body or trailers callback e for
-// one direction. size is the number of headers or bytes, and last marks the end
-// of the message. It reports whether the plugin has paused the message without
-// sending a local reply.
+// invokePluginHTTPCallback calls the Wasm plugin's callback e for headers, body
+// data or trailers. The argument direction selects the request or the response.
+// The argument size is the number of headers or body bytes, and last is the
+// end_of_stream flag. The result paused is true if the plugin wants processing
+// to wait and has not sent a local reply.
 func (s *streamContext) invokePluginHTTPCallback(
 	direction int, e pluginCallback, size uint64, last bool,
 ) (paused bool, err error) {
@@ -173,13 +176,14 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 	return err
 }
 
-// statusStopIteration is the result of a headers callback that pauses only the
-// headers, if allow_on_headers_stop_iteration is set.
+// headersStatusStopIteration is the result of a headers callback that pauses
+// only the headers, if allow_on_headers_stop_iteration is set.
 const headersStatusStopIteration = 1
 
-// interceptBody returns the pluginBody that streams the request or response
-// body through the plugin, depending on direction. The first call takes the
-// original body over from the proxy.
+// interceptBody returns a reader that passes the body through the Wasm plugin's
+// body callbacks. The argument direction selects the request body or the
+// response body. The first call for a direction creates the reader, and stops
+// the proxy from forwarding the original body directly.
 func (s *streamContext) interceptBody(direction int) *pluginBody {
 	d := &s.stateByDirection[direction]
 	if d.pluginBody == nil {
@@ -192,8 +196,10 @@ func (s *streamContext) interceptBody(direction int) *pluginBody {
 	return d.pluginBody
 }
 
-// streamBodyWhileHeadersPaused passes the body to the plugin while the headers
-// are paused. It returns when the plugin resumes or ends the message.
+// feedBodyToPluginUntilResumed feeds the body to a Wasm plugin that has paused
+// processing in its headers callback. The headers are not forwarded during this
+// time. The method returns when the plugin resumes or ends the request or
+// response.
 func (s *streamContext) feedBodyToPluginUntilResumed(direction int) error {
 	b := s.interceptBody(direction)
 	b.headersHeldUntilBodyResumes, b.resumeSignal = true, s.wakeChannel(direction)
@@ -220,11 +226,12 @@ func (s *streamContext) feedBodyToPluginUntilResumed(direction int) error {
 	return nil
 }
 
-// waitForResume blocks until the Wasm plugin resumes the paused message or ends
-// the request. The argument direction selects the request or the response. The
-// blocking is done by the function wait, which runs with the Wasm instance
-// unlocked. It returns an error if that function fails or the instance is
-// terminated.
+// waitForResume blocks until the Wasm plugin resumes the paused request or
+// response, as selected by direction, or ends the request.
+//
+// It blocks by calling the function wait, with the Wasm instance unlocked. That
+// function must return when its channel receives a value. waitForResume returns
+// an error if wait fails or the instance is terminated.
 func (s *streamContext) waitForResume(direction int, wait func(woken <-chan struct{}) error) error {
 	d := &s.stateByDirection[direction]
 	woken := s.wakeChannel(direction)
@@ -263,7 +270,7 @@ func (s *streamContext) wakeUp() {
 	}
 }
 
-// Request implements [filter.HTTP].
+// Request implements [filter.HTTPFilter].
 func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := &streamContext{filter: f, exchange: x, runningOnRequestGoroutine: true}
 	in, err := f.plugin.acquireInstance()
@@ -283,10 +290,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	return s.finishHeaders(directionRequest, err)
 }
 
-// finishHeaders unlocks the Wasm instance after the plugin's headers callback,
-// and returns the action for the filter chain. err is the callback's error, if
-// any. If the plugin has body or trailer callbacks, finishHeaders also arranges
-// for the body to pass through the plugin.
+// finishHeaders completes the processing of request or response headers after
+// the Wasm plugin's callback has run. The argument err is the callback's error,
+// or nil. If the plugin has callbacks for the body or trailers, the body is
+// routed through the plugin. finishHeaders then unlocks the Wasm instance, and
+// returns whether the filter chain should continue or stop.
 func (s *streamContext) finishHeaders(direction int, err error) filter.FilterChainAction {
 	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, requestAndResponseCallbacks[direction]
 	if err == nil && reply == nil && s.exchange.HasBody() &&
@@ -299,9 +307,9 @@ func (s *streamContext) finishHeaders(direction int, err error) filter.FilterCha
 	return s.actionForReplyOrError(reply, err)
 }
 
-// filterAction converts a plugin's local reply or error into the
-// [filter.Action] for the filter chain. The reply and the error may both be
-// nil.
+// actionForReplyOrError converts a plugin's local reply or error into the
+// [filter.FilterChainAction] for the filter chain. The reply and the error may
+// both be nil.
 func (s *streamContext) actionForReplyOrError(reply *filter.Reply, err error) filter.FilterChainAction {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
@@ -315,9 +323,10 @@ func (s *streamContext) actionForReplyOrError(reply *filter.Reply, err error) fi
 	return filter.Continue
 }
 
-// telemetryRecord returns the request's telemetry record. While the plugin is
-// processing the response, it returns a copy that includes the response
-// headers, because the record gets them only after they have been sent.
+// telemetryRecord returns the request attributes that the Wasm plugin can read.
+// While the plugin processes the response, the result is a copy of the
+// request's telemetry record with the response status and headers added. The
+// original record gets those only after the response headers have been sent.
 func (s *streamContext) telemetryRecord() *telemetry.Record {
 	h := s.exchange.Response
 	if h == nil || s.inLogPhase {
@@ -354,7 +363,7 @@ func (s *streamContext) takeLocalReply() (r *filter.Reply) {
 	return r
 }
 
-// Response implements [filter.Responder].
+// Response implements [filter.ResponseHeaderFilter].
 func (f *httpFilter) Response(x *filter.Exchange) {
 	s, _ := x.FilterPrivateData(f).(*streamContext)
 	if s == nil || s.pluginFailedOpen.Load() {
@@ -368,8 +377,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	s.finishHeaders(directionResponse, s.processHeaders(directionResponse, x.Response))
 }
 
-// Finish implements [filter.Finisher]. It calls proxy_on_log and deletes the
-// request's context.
+// Finish implements [filter.RequestEndObserver]. It calls proxy_on_log and
+// deletes the request's context.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	s, _ := x.FilterPrivateData(f).(*streamContext)
 	if s == nil {
@@ -379,8 +388,9 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	s.finish(true)
 }
 
-// onRequestEnd is the request's OnEnd callback. It deletes the request's
-// context without calling proxy_on_log, unless Finish has already deleted it.
+// onRequestEnd runs when the request ends. It deletes the request's proxy-wasm
+// context, without calling proxy_on_log. If the filter's Finish method has
+// already deleted the context, it does nothing.
 func (s *streamContext) onRequestEnd() { s.finish(false) }
 
 func (s *streamContext) finish(log bool) {

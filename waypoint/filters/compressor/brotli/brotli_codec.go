@@ -25,8 +25,8 @@ const (
 	defaultWindowBits = 18
 )
 
-// Libraries returns the Brotli library, keyed by the type name of its
-// configuration, for use in [compressor.Options].
+// CompressorsByConfigType returns the Brotli library, keyed by the type name of
+// its configuration, for use in [compressor.Options].
 func CompressorsByConfigType() map[string]compressor.CompressionLibrary {
 	return map[string]compressor.CompressionLibrary{
 		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {

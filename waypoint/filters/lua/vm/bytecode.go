@@ -30,10 +30,13 @@ type upvalueSource struct {
 	inRegister bool
 }
 
-// An instruction is one operation of the register machine. In the list of
-// opcodes, R[x] is a register and K[x] is a constant. RK[x] is R[x] if x is not
-// negative, and K[^x] otherwise. A count of allResults means "up to
-// Thread.stackTop".
+// An instruction is one bytecode instruction of the Lua VM, with an opcode and
+// the operands a, b and c.
+//
+// The comments on the opcodes use this notation: R[x] is register x, and K[x]
+// is constant x. RK[x] is R[x] if x >= 0, and K[^x] otherwise. If an operand
+// that counts values equals allResults, the values extend to the top of the
+// stack.
 type instruction struct {
 	op       opcode
 	operandA uint16

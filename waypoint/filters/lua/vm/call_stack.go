@@ -32,7 +32,7 @@ type Thread struct {
 
 	// These fields are used only by tasks.
 	hostData                           any
-	retainedBytes                      int  // see ChargeRootThreadMemory
+	retainedBytes                      int  // see CountGoMemoryAgainstLimit
 	allocatedBytes                     int  // bytes, in total
 	visibleToScript                    bool // the script has a reference to the task
 	nextRootThread, previousRootThread *Thread
@@ -55,15 +55,15 @@ type frame struct {
 	registerBase      int32 // register 0, or the first argument of a NativeFunc
 	pc                int32 // the next instruction
 	varargCount       int32 // how many extra arguments lie just below base
-	// interruptedConcatSlot is the stack slot of the last operand of a
+	// concatResumeStackIndex is the stack slot of the last operand of a
 	// concatenation that a metamethod has interrupted, or 0 if there is none.
 	concatResumeStackIndex int32
 	resultTarget           returnValueDestination
 	catchMode              errorCatchMode
 }
 
-// A callResultTarget describes where the results of a call are stored and how
-// the caller continues.
+// A returnValueDestination describes where the results of a call are stored and
+// how the caller continues.
 type returnValueDestination struct {
 	firstStackSlot      int32
 	expectedResultCount int32 // or allResults
@@ -72,10 +72,10 @@ type returnValueDestination struct {
 
 const allResults = -1
 
-// An afterReturnAction identifies the work that remains in the calling function
-// when a Lua call returns, such as finishing a pcall. The interpreter stores
-// this as data instead of waiting for the call in Go code, because a coroutine
-// may yield during the call and Go code cannot be suspended.
+// A callContinuationKind identifies the work that remains in the calling
+// function when a Lua call returns, such as finishing a pcall. The interpreter
+// stores this as data instead of waiting for the call in Go code, because a
+// coroutine may yield during the call and Go code cannot be suspended.
 type callContinuationKind uint8
 
 const (
@@ -99,8 +99,8 @@ const (
 	protectedByXpcall // the handler is at the frame's base
 )
 
-// resultsPending is the result count that a Go library function returns if it
-// has no results yet, because it has yielded or has started another call.
+// resultCountNotYetKnown is the result count that a Go library function returns
+// if it has no results yet, because it has yielded or has started another call.
 const resultCountNotYetKnown = -1
 
 const (
@@ -117,7 +117,8 @@ const (
 	executionStepsPerError = 300
 )
 
-// usedStackSlots returns the end of the part of the stack that is in use.
+// usedStackSlots returns the number of slots in use on the thread's value
+// stack, including all registers of the running Lua function.
 func (t *Thread) usedStackSlots() int {
 	if n := len(t.frames); n > 0 && t.frames[n-1].fn.proto != nil {
 		return max(t.stackTop, int(t.frames[n-1].registerBase)+t.frames[n-1].fn.proto.registerCount)
@@ -248,10 +249,13 @@ func (t *Thread) returnFromCall(first, n int) {
 	}
 }
 
-// run calls the function start and then executes Lua code until the thread
-// yields or only minFrames call frames remain. It handles any error that a
-// pcall within this run catches. It returns other errors and leaves their call
-// frames in place.
+// runUntilReturnOrYield calls the function start and then interprets Lua code.
+// It stops when the thread yields, or when the call stack has shrunk to
+// minFrames frames.
+//
+// If a Lua error occurs under a pcall that started during this run, execution
+// continues after that pcall. Any other error is returned, and the call stack
+// is not unwound.
 func (t *Thread) runUntilReturnOrYield(minFrames int, start func()) *Error {
 	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes
 	err := t.runAndRecoverError(minFrames, start)
@@ -371,10 +375,10 @@ func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 	return t.stack[slot], nil
 }
 
-// resume runs the Lua thread t until it yields, returns or fails. The callback
-// argument must push the values to pass to t. The values that t yields or
-// returns are left at the top of its stack, and t.yieldedValueCount is their
-// number.
+// resume runs the Lua thread t until it yields, returns or fails. It first
+// calls the function push, which must push the values to pass to the thread.
+// Afterward, the values that the thread yielded or returned are on top of its
+// stack, and t.yieldedValueCount is their number.
 func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.runningThread, t.goStackDepth
 	t.runningThread, t.status = t, statusRunning

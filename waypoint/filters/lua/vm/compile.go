@@ -31,8 +31,8 @@ func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) V
 	return fn
 }
 
-// A compileUnit holds the state that all functions of a chunk share during
-// compilation.
+// A chunkCompileState holds the state that all functions of a chunk share
+// during compilation.
 type chunkCompileState struct {
 	*lexer
 	stringConstants map[string]Value // equal constants share one object
@@ -140,8 +140,8 @@ func (c *compiler) reserveRegisters(n, line int) int {
 	return c.firstFreeRegister - n
 }
 
-// recordRegisterUse records that the function being compiled needs at least the
-// given number of registers (the argument end). It raises a syntax error if
+// ensureRegisterCount records that the function being compiled needs at least
+// the given number of registers (the argument end). It raises a syntax error if
 // that number exceeds maxRegisters.
 func (c *compiler) ensureRegisterCount(end, line int) {
 	if end > maxRegisters {

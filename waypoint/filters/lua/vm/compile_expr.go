@@ -2,12 +2,14 @@ package vm
 
 import "strings"
 
-// An operand is the location of an evaluated expression that an instruction
-// will read: a register, a constant or the upvalue cell of a captured variable.
+// An operand tells the Lua compiler where the value of an expression is stored.
+// The value is in a register, in a constant, or in the heap cell of a local
+// variable that a closure has captured.
 //
-// LuaJIT reads a local variable when the instruction runs, so in a + f() it
-// sees a value that f has assigned to a. To match that, a captured variable
-// stays in its cell until loadOperand is called.
+// A captured variable is not copied from its cell until loadOperand is called.
+// The delay matches LuaJIT, which reads a local variable only when the
+// instruction runs. For example, if f assigns to a, then a + f() uses the new
+// value of a.
 type operand struct {
 	registerOrConstant int32
 	inUpvalueCell      bool // rk is the register of a cell
@@ -56,9 +58,9 @@ func (c *compiler) toRegister(o operand, line int) int {
 	return r
 }
 
-// evalOperands emits code that evaluates both sides of the binary expression e.
-// It returns them encoded as instruction operands, each of which refers to a
-// register or a constant.
+// compileBinaryOperands emits code that evaluates both sides of the binary
+// expression e. It returns them encoded as instruction operands, each of which
+// refers to a register or a constant.
 func (c *compiler) compileBinaryOperands(e *expr) (left, right int32) {
 	x := c.evalOperand(e.left)
 	y := c.evalOperand(e.right)
@@ -157,10 +159,13 @@ func (c *compiler) incExprDepth(e *expr) {
 	}
 }
 
-// evalIntoRegister emits code that evaluates e and stores its first value in
-// the given register. That register must belong to a local variable or be the
-// first free register. A variable's register is written only by the last
-// instruction, because e may read the variable.
+// evalIntoRegister emits bytecode that evaluates the expression e and stores
+// the result in the given register. If e has several values, only the first is
+// kept.
+//
+// The register must be a local variable's register or the first free register.
+// A variable's register is not written until the last instruction, because e
+// may read the variable's old value.
 func (c *compiler) evalIntoRegister(e *expr, to int) {
 	c.incExprDepth(e)
 	first := c.firstFreeRegister

@@ -129,8 +129,8 @@ func (c *compiler) compileReturn(s *stmt) {
 	}
 }
 
-// An assignTarget is the left side of an assignment, with its table and key
-// evaluated.
+// An assignmentLeftSide is the left side of an assignment, with its table and
+// key evaluated.
 type assignmentLeftSide struct {
 	*expr
 	table, key operand

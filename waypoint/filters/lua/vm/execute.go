@@ -181,9 +181,10 @@ func (t *Thread) executeFrame(f *frame) {
 	}
 }
 
-// resolveValueCount converts n, an instruction operand that counts arguments or
-// results, to the actual number of values. If n is allResults, it counts the
-// values from the stack index first to the top of the stack.
+// actualArgOrResultCount returns the number of arguments or results that the
+// instruction operand n specifies. That is normally n itself. The special value
+// allResults means all values from the stack index first to the top of the
+// stack.
 func (t *Thread) actualArgOrResultCount(n int32, first int) int {
 	if n == allResults {
 		return t.stackTop - first

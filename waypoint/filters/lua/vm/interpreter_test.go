@@ -150,9 +150,10 @@ func TestLanguageEdgeCases(t *testing.T) {
 	}
 }
 
-// TestTableMatchesModel verifies that a Lua table has the same contents as a
-// reference table that uses only string keys. This checks that no value is lost
-// when keys move between the table's array part and its hash part.
+// TestTableMatchesModel verifies that no value is lost when integer keys move
+// between a Lua table's array part and its hash part. It applies the same
+// random writes to two tables and compares them. The second table uses string
+// keys, so its entries never move.
 func TestTableMatchesModel(t *testing.T) {
 	const source = `math.randomseed(1)
 		for round = 1, 60 do

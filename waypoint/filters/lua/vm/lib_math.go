@@ -81,9 +81,9 @@ func log10(x float64) float64 {
 	return y
 }
 
-// minMaxFunc returns an implementation of math.min or math.max. Its argument is
-// a comparison that reports whether the result so far (best) is preferred to
-// the next number (x).
+// minMaxFunc returns the implementation of Lua's math.min or math.max. The
+// function keep compares the best number so far with the next argument x, and
+// returns true to keep the former.
 func minMaxFunc(keep func(best, x float64) bool) NativeFunc {
 	return func(t *Thread) int {
 		t.ChargeExecutionSteps(t.argCount)
@@ -97,9 +97,10 @@ func minMaxFunc(keep func(best, x float64) bool) NativeFunc {
 	}
 }
 
-// checkUint32Arg returns argument i of the current library call as a 32-bit
-// integer for a bit operation. It converts the number as LuaJIT does: adding
-// 2^52 + 2^51 rounds it and leaves its low 32 bits at the end of the mantissa.
+// checkUint32Arg returns argument i of the current Lua function call, rounded
+// to an integer and reduced modulo 2^32, for use in a bit operation. It uses
+// the same floating-point trick as LuaJIT: after adding 2^52 + 2^51, the low 32
+// bits of the float64 are the result.
 func checkUint32Arg(t *Thread, i int) uint32 {
 	return uint32(math.Float64bits(t.CheckNumber(i) + (1<<52 + 1<<51)))
 }

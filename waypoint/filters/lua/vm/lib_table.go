@@ -129,9 +129,10 @@ func tableMove(t *Thread) int {
 	return t.Return(to.Value())
 }
 
-// A tableSorter implements table.sort as a quicksort with a median-of-three
-// pivot. Lua's sort is not stable, so it makes the same comparisons as LuaJIT
-// in order to leave equal elements in the same order.
+// A tableSorter implements Lua's table.sort, as a quicksort with a
+// median-of-three pivot. The sort is not stable, so the order of equal elements
+// depends on the algorithm. To give the same order as LuaJIT, it makes exactly
+// the same comparisons.
 type tableSorter struct {
 	t        *Thread
 	table    *Table

@@ -35,13 +35,12 @@ const (
 	frameSize       = int(unsafe.Sizeof(frame{}))
 )
 
-// allowedBytesOverReservation is the number of bytes that a Lua state may
-// allocate in addition to the memory that it has reserved from its [Budget]. It
-// lets small scripts keep running while large requests have exhausted the
-// budget.
+// memoryOverdraftBytes is the number of bytes that a Lua state may allocate in
+// addition to the memory that it has reserved from its [Budget]. It lets small
+// scripts keep running while large requests have exhausted the budget.
 const memoryOverdraftBytes = 32 << 10
 
-// A memoryAccount tracks the memory of a State. All sizes are in bytes.
+// A memoryUsageTracker tracks the memory of a State. All sizes are in bytes.
 type memoryUsageTracker struct {
 	budget                    Budget
 	reservedBytes             int
@@ -49,8 +48,8 @@ type memoryUsageTracker struct {
 	bytesReachableFromGlobals int // the part of live that does not depend on a task
 	usedBytes                 int // live plus later allocations
 	totalAllocatedBytes       int // allocated since the state was created
-	// closedThreadBytes is the memory allocated by the tasks that were closed
-	// since the last measurement.
+	// bytesAllocatedByClosedThreads is the memory allocated by the tasks that
+	// were closed since the last measurement.
 	bytesAllocatedByClosedThreads int
 	gcMarkEpoch                   uint32
 }
@@ -73,9 +72,9 @@ func (s *State) measureHeapAndReserveBytes(n int) {
 	s.usedBytes += n
 }
 
-// adjustReservation changes the amount of memory reserved from the [Budget] to
-// the given number of bytes plus some headroom. It returns false if the memory
-// is not available.
+// reserveMemoryWithHeadroom changes the amount of memory reserved from the
+// [Budget] to the given number of bytes plus some headroom. It returns false if
+// the memory is not available.
 func (s *State) reserveMemoryWithHeadroom(need int) bool {
 	small := need < 4*memoryOverdraftBytes && need < s.reservedBytes+memoryOverdraftBytes/2
 	return s.trySetReservedMemory(need+need/2) || s.trySetReservedMemory(need+need/16) || small
@@ -304,7 +303,7 @@ func (t *Thread) ChargeTemporaryMemory(n int) {
 	t.temporaryGoMemoryBytes += n
 }
 
-// ChargeRootThreadMemory counts n bytes of Go memory against the script's
+// CountGoMemoryAgainstLimit counts n bytes of Go memory against the script's
 // memory limit until the top-level Lua thread is closed with
 // [State.CloseRootThread]. A negative n undoes an earlier call.
 func (t *Thread) CountGoMemoryAgainstLimit(n int) {

@@ -183,9 +183,11 @@ func (f *frame) currentPos() *sourcePos {
 	return &f.fn.proto.sourcePositions[max(f.pc-1, 0)]
 }
 
-// operandName returns the source-level name of an instruction operand for error
-// messages, such as "local 'x'". The instruction is the current one in the call
-// frame at the given stack level. It returns "" if the operand has no name.
+// operandName returns a description such as "local 'x'" for use in a Lua error
+// message. It describes the variable behind the given operand of the
+// instruction being executed. The argument level selects the call frame, where
+// 0 is the running function. The result is "" if the operand has no name in the
+// source code.
 func (t *Thread) operandName(level, operand int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil && operand != noOperand {

@@ -4,7 +4,7 @@ package vm
 // called like any other function: the operator starts the call and returns
 // false, and the interpreter loop continues with the new frame.
 
-// A metaEvent identifies a field of a metatable, such as __index.
+// A metamethodID identifies a field of a metatable, such as __index.
 type metamethodID uint8
 
 const (
@@ -68,8 +68,10 @@ func (s *State) metamethodOfEitherOperand(x, y Value, e metamethodID) Value {
 	return s.metamethod(y, e)
 }
 
-// startMetamethod starts a call of handler, using the stack slots above the
-// registers of the running function.
+// startMetamethod begins a call to the Lua metamethod handler with the given
+// arguments. The argument results specifies where the return values go. The
+// call uses the stack slots above the running function's registers, so those
+// registers are preserved.
 func (t *Thread) startMetamethod(results returnValueDestination, handler Value, args ...Value) {
 	f := &t.frames[len(t.frames)-1]
 	slot := int(f.registerBase) + f.fn.proto.registerCount
@@ -86,10 +88,13 @@ func (t *Thread) startMetamethod(results returnValueDestination, handler Value, 
 	t.enterCall(slot, len(args), results)
 }
 
-// lookupValueOrMetamethod looks up object[key] and follows __index tables, but
-// never calls a function. If it finds the value, it returns the value as v, and
-// handler is nil. If it reaches an __index function, it returns that function
-// as handler, and v is the object that the caller must pass to it.
+// lookupValueOrMetamethod evaluates the Lua expression object[key] as far as it
+// can without calling a function. It follows __index metamethods that are
+// tables.
+//
+// If the lookup completes, v is the value and handler is nil. If the lookup
+// reaches an __index metamethod that is a function, handler is that function.
+// The caller must then call handler(v, key).
 func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
 	t.chargeStepsForCompare(key)
 	operand := 0
@@ -162,8 +167,8 @@ func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 	return true
 }
 
-// rawSet is like [State.Set], but raises an error if key is nil or NaN. It is
-// for keys that a script has chosen.
+// rawSet is like [State.RawSet], but raises an error if key is nil or NaN. It
+// is for keys that a script has chosen.
 func (t *Thread) rawSet(table *Table, key, v Value) {
 	if key.IsNil() {
 		t.runtimeError("table index is nil")
@@ -213,10 +218,12 @@ func (t *Thread) evalLengthOperator(v Value, dst int) (done bool) {
 	return true
 }
 
-// compare evaluates the comparison op for x and y, which are not both numbers.
-// If a metamethod is needed, compare starts the call and returns done as false.
-// jumpIf is the result for which the comparison instruction jumps once that
-// call returns.
+// compare evaluates the Lua comparison op (==, < or <=) for operands that are
+// not both numbers. It normally returns the result with done set to true.
+//
+// If the comparison needs a metamethod, compare only starts that call, and done
+// is false. When the metamethod returns, the comparison instruction jumps if
+// the result equals jumpIf.
 func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool) {
 	var handler Value
 	if a, b := x.asLuaString(), y.asLuaString(); a != nil && b != nil {
@@ -285,9 +292,10 @@ func (t *Thread) less(x, y Value) bool {
 
 func isStringOrNumber(v Value) bool { return v.isNumber() || v.asLuaString() != nil }
 
-// concat concatenates the stack slots first to last, from right to left, and
-// leaves the result in slot first. It returns false if it started a metamethod
-// call.
+// concat implements Lua's .. operator for the values in the stack slots first
+// through last. It works from right to left and stores the result in slot
+// first. It returns false if the result is not ready yet because it had to
+// start a call to a __concat metamethod.
 func (t *Thread) concat(first, last int) (done bool) {
 	for last > first {
 		x, y := t.stack[last-1], t.stack[last]
@@ -316,9 +324,11 @@ func (t *Thread) concat(first, last int) (done bool) {
 	return true
 }
 
-// raiseConcatError raises a Lua error because v, operand number i of the
-// current concatenation, cannot be concatenated. It can find the operand's name
-// because the compiler stores the names of all operands consecutively.
+// raiseConcatError raises the Lua error "attempt to concatenate ..." for the
+// value v. The argument i is the zero-based position of v in the a .. b .. c
+// expression being evaluated. It is used to look up the variable's name for the
+// message, which works because the compiler stores the operands' names
+// consecutively.
 func (t *Thread) raiseConcatError(v Value, i int) {
 	f := t.frameAt(0)
 	if name := f.fn.proto.operandNames[int(f.fn.proto.code[f.pc-1].c)+i]; name != "" {
@@ -327,17 +337,18 @@ func (t *Thread) raiseConcatError(v Value, i int) {
 	t.typeError(v, "concatenate", noOperand)
 }
 
-// minLenToOverallocateConcat is the string length, in bytes, from which the
+// minConcatLenForSpareCapacity is the string length, in bytes, from which the
 // result of a concatenation is allocated with spare capacity. A later
 // concatenation can then append to it without copying.
 const minConcatLenForSpareCapacity = 256
 
-// joinStrings concatenates strings and numbers. It overwrites the numbers in
-// parts.
+// joinStrings returns the concatenation of parts, which must be strings or
+// numbers. As a side effect, each number in parts is replaced by its string
+// form.
 //
-// Scripts often build a string with s = s .. x, which would take quadratic
-// time. A long result therefore gets spare capacity, and the next concatenation
-// that starts with that result appends in place.
+// A long result is allocated with spare capacity, so that a later concatenation
+// can append to it in place. Otherwise the common Lua loop s = s .. x would
+// take quadratic time.
 func (s *State) joinStrings(parts []Value) Value {
 	size := 0
 	for i, v := range parts {

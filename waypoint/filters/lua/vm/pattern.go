@@ -119,8 +119,10 @@ func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool
 	return noMatch
 }
 
-// matchLazy matches the shortest possible repetition of class at position s,
-// followed by p.pattern[i:].
+// matchLazy implements the "-" quantifier of Lua patterns. Starting at text
+// position s, it consumes as few characters of the given class as needed for
+// the rest of the pattern, p.pattern[i:], to match. It returns the position
+// where the whole match ends, or noMatch.
 func (p *patternMatcher) matchLazy(s int, class string, i int) int {
 	for ; ; s++ {
 		p.chargeComparisons(1 + len(class)/4)
@@ -317,9 +319,9 @@ func inCharClass(c, class byte) bool {
 	return found == (class == toLowerASCII(class))
 }
 
-// capture returns the value of the capture with the zero-based index k. The
-// arguments s and end are the bounds of the whole match, which serves as
-// capture 0 if the pattern has no captures.
+// capture returns the value of the parenthesized capture with the zero-based
+// index k, after a Lua pattern has matched. If the pattern has no captures,
+// index 0 yields the whole match, which is p.text[s:end].
 func (p *patternMatcher) capture(k, s, end int) Value {
 	switch {
 	case k == 0 && p.captureCount == 0:

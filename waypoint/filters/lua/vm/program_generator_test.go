@@ -29,9 +29,9 @@ type scopedVariable struct {
 	luaTypeLetter byte
 }
 
-// expressionTemplates lists the templates for random Lua expressions, keyed by
-// a letter that identifies the result type. The templates under a lowercase
-// letter contain no nested expressions.
+// randomExprTemplatesByType lists the templates for random Lua expressions,
+// keyed by a letter that identifies the result type. The templates under a
+// lowercase letter contain no nested expressions.
 var randomExprTemplatesByType = map[byte][]string{
 	'n': {
 		"@N", "@N", "@N", "0", "1", "2", "3", "7", "-1", "-4", "0.5", "2.25", "255", "1e3", "0x10", "010", "3e9", "0.1",
@@ -139,8 +139,10 @@ var simpleStatements = []string{
 	"out(loadstring('local a = ...; return a, ' .. $i)($A))", "do local a, b, c = $M; out(a, b, c) end",
 }
 
-// programPrelude gives every program a variable of each type. The metamethods
-// yield when they can, which tests that every operator can be suspended.
+// programPrelude is the Lua code at the start of every randomly generated test
+// program. It declares a variable of each type. Its metamethods call
+// coroutine.yield where possible, to test that a script can be suspended inside
+// any operator.
 const programPrelude = `local n, s, b, l, r, a, counter = 1, "s", true, {1, 2}, {x = 1}, nil, 0
 local function bump() counter = counter + 1; n = n + 1; return counter end
 local function pair(x) return x, x end

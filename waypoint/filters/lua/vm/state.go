@@ -44,16 +44,18 @@ func (e *Error) Error() string {
 // Unwrap returns e.AbortReason.
 func (e *Error) Unwrap() error { return e.AbortReason }
 
-// Abort stops the running Lua script with an error that the script cannot
+// AbortScript stops the running Lua script with an error that the script cannot
 // catch.
 func AbortScript(reason error) { panic(&Error{AbortReason: reason}) }
 
-// A State is a set of Lua globals together with the tasks that run on them. A
-// task is a Lua thread that the host runs; see [State.NewRootThread].
+// A State is one Lua interpreter with its own global variables. Go code runs
+// Lua functions in it on top-level threads, also called tasks; see
+// [State.NewRootThread]. Several such threads can be in progress, but only one
+// runs at a time.
 //
-// A State is not safe for concurrent use. Callers hold its lock while they use
-// the state or any of its values. Tasks interleave only where one of them
-// yields or calls [Thread.RunUnlocked].
+// A State is not safe for concurrent use. Hold its lock while you use the State
+// or any of its values. Another thread can run only when the current one yields
+// or calls [Thread.RunWithStateUnlocked].
 type State struct {
 	sync.Mutex
 	memoryUsageTracker
@@ -79,13 +81,14 @@ type State struct {
 	reusableHeapWalkStack []Value // for reuse by measure
 
 	// lastConcatResult is the result of the last long concatenation, and
-	// lastConcatBuf is its backing memory. See [State.joinStrings].
+	// lastConcatResultBuffer is its backing memory. See [State.joinStrings].
 	lastConcatResult       *luaString
 	lastConcatResultBuffer []byte
 }
 
-// New returns a State with the standard library. It reserves its memory from
-// budget, starting with its first task.
+// New returns a Lua interpreter with the standard library loaded. The
+// interpreter's memory counts against budget, but only from the time that it
+// first runs Lua code on a thread.
 func New(budget Budget) *State {
 	s := &State{memoryUsageTracker: memoryUsageTracker{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64())}
 	s.globals, s.Registry = s.NewTable(0, 48), s.NewTable(0, 0)
@@ -103,8 +106,8 @@ func (s *State) Globals() *Table { return s.globals }
 // threads created with [State.NewRootThread] must already be closed.
 func (s *State) Close() { s.trySetReservedMemory(0) }
 
-// bytesPerExecutionStep is the number of bytes that can be copied or compared
-// in about the time of one instruction.
+// bytesCopiedPerInstructionCost is the number of bytes that can be copied or
+// compared in about the time of one instruction.
 const bytesCopiedPerInstructionCost = 32
 
 // ChargeExecutionSteps counts n execution steps against the running script's
@@ -128,13 +131,14 @@ func (s *State) chargeStepsForCompare(v Value) {
 	}
 }
 
-// IncreaseStepLimit raises the running script's limit on execution steps by n.
+// RaiseInstructionLimit raises the running script's limit on execution steps by
+// n.
 func (s *State) RaiseInstructionLimit(n int) { s.remainingSteps += n }
 
-// NewRootThread returns a new task, which is a top-level Lua thread on which Go
-// code can run a Lua function. The argument is an arbitrary value that library
-// functions can retrieve with [Thread.HostData]. The caller must close the
-// task.
+// NewRootThread returns a top-level Lua thread, on which Go code can run a Lua
+// function by calling [Thread.Resume]. The argument host is an arbitrary value
+// that Go functions called from Lua can retrieve with [Thread.HostData]. The
+// caller must close the thread with [State.CloseRootThread].
 func (s *State) NewRootThread(host any) *Thread {
 	t := s.reusableRootThread
 	if s.reusableRootThread = nil; t == nil {
@@ -158,11 +162,13 @@ func (t *Thread) HostData() any { return t.rootThread.hostData }
 // [State.NewRootThread] rather than a coroutine created by the script.
 func (t *Thread) IsRootThread() bool { return t.rootThread == t }
 
-// Resume starts the top-level Lua thread t or continues it after a yield, and
-// lets it run for the given number of execution steps. The callback pushes
-// values onto the stack: the function and its arguments on the first call, and
-// the results of the yield on later calls. Resume reports whether the thread
-// has yielded. A non-nil error is always an [*Error].
+// Resume runs the top-level Lua thread t until it yields, returns or fails, and
+// reports whether it yielded. The argument steps is the CPU limit, in execution
+// steps. A non-nil error is always an [*Error].
+//
+// The function push supplies the input. On the first call, it must push the Lua
+// function to run and its arguments. On later calls, it must push the values
+// that the pending yield returns.
 func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	s := t.State
 	s.remainingSteps, s.goStackDepth = steps, 0
@@ -178,8 +184,8 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	return t.status == statusSuspended, nil
 }
 
-// RunUnlocked unlocks the Lua state while f runs, so that other Lua threads can
-// use the state. f must not use the state or its values.
+// RunWithStateUnlocked unlocks the Lua state while f runs, so that other Lua
+// threads can use the state. f must not use the state or its values.
 func (t *Thread) RunWithStateUnlocked(f func()) {
 	s := t.State
 	steps, depth := s.remainingSteps, s.goStackDepth

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A Library is a set of [NativeFunc] functions, keyed by name.
+// A NativeFuncsByName is a set of [NativeFunc] functions, keyed by name.
 type NativeFuncsByName map[string]NativeFunc
 
 // registerLibrary adds the functions of a library to a table.

@@ -152,7 +152,7 @@ func (s *State) SetField(t *Table, name string, v Value) { s.RawSet(t, s.String(
 // Append stores v after the last array element of t.
 func (s *State) Append(t *Table, v Value) { s.RawSet(t, Int(len(t.array)+1), v) }
 
-// Set sets the value of key, without metamethods. The key must not be nil or
+// RawSet sets the value of key, without metamethods. The key must not be nil or
 // NaN.
 func (s *State) RawSet(t *Table, key, v Value) {
 	// Growing can move keys between the two parts, and counting the memory can
@@ -192,9 +192,10 @@ func (s *State) RawSet(t *Table, key, v Value) {
 	}
 }
 
-// setTableLiteralItem sets array element i of a table while a Lua table
-// constructor is evaluated. Preceding nils stay in the array, so that #{1, nil,
-// 3} is 3 as in LuaJIT.
+// setTableLiteralItem sets t[i] = v for a positional item of a Lua table
+// literal such as {1, nil, 3}. Unlike an ordinary assignment, it keeps earlier
+// nil items in the table's array part. The length of that example is therefore
+// 3, as in LuaJIT.
 func (s *State) setTableLiteralItem(t *Table, i int, v Value) {
 	if i > len(t.array) && i <= cap(t.array) && t.numericKeyCount == 0 && !v.IsNil() {
 		t.array = t.array[:i]
@@ -238,10 +239,12 @@ func (t *Table) removeNumericKey(key Value) Value {
 	return v
 }
 
-// moveEntriesToArrayPart moves entries from the hash part of t to its array
-// part, for as long as their integer keys continue the array. It checks the
-// memory limit last, because exceeding the limit aborts the script and must
-// leave the table consistent.
+// moveEntriesToArrayPart extends the array part of the Lua table t with entries
+// from its hash part. If the array has length n, it moves the keys n+1, n+2 and
+// so on, until one is missing.
+//
+// It checks the memory limit only after moving the entries. Exceeding the limit
+// aborts the script, and the table must be consistent at that point.
 func (s *State) moveEntriesToArrayPart(t *Table) {
 	capacity := cap(t.array)
 	for key := Int(len(t.array) + 1); !t.Get(key).IsNil(); key = Int(len(t.array) + 1) {

@@ -8,7 +8,7 @@ import (
 
 // Value is a Lua value. The zero Value is nil.
 //
-// For a number, objectPtr points to numberSentinel and kindOrNumberBits holds
+// For a number, objectPtr points to numberTypeTag and kindOrNumberBits holds
 // the bits of the float64. For any other value, kindOrNumberBits holds the
 // [Kind] and objectPtr points to the object, if there is one. Unlike an
 // interface, this layout stores a number without allocating.
@@ -17,7 +17,7 @@ type Value struct {
 	kindOrNumberBits uint64
 }
 
-// numberSentinel marks a [Value] as a number: the Value's object pointer is set
+// numberTypeTag marks a [Value] as a number: the Value's object pointer is set
 // to this variable's address. The variable itself is never read or written.
 var numberTypeTag byte
 
@@ -45,7 +45,7 @@ func (k Kind) String() string {
 	}[k]
 }
 
-// Number returns n as a Value.
+// NumberValue returns n as a Value.
 func NumberValue(n float64) Value { return Value{unsafe.Pointer(&numberTypeTag), math.Float64bits(n)} }
 
 // Int returns n as a Value.
@@ -76,7 +76,7 @@ func (v Value) Truthy() bool { return v.objectPtr != nil || v.kindOrNumberBits =
 func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberTypeTag) }
 func (v Value) float() float64 { return math.Float64frombits(v.kindOrNumberBits) }
 
-// objectPtrIfKind returns the object pointer of v if v has kind k, and nil
+// pointerIfTypeMatches returns the object pointer of v if v has kind k, and nil
 // otherwise. Every conversion of that pointer to a concrete type goes through
 // this check.
 func (v Value) pointerIfTypeMatches(k Kind) unsafe.Pointer {
@@ -104,7 +104,7 @@ func (v Value) asUpvalueCell() *upvalueCell {
 // Value returns t as a Value.
 func (t *Table) Value() Value { return Value{unsafe.Pointer(t), uint64(KindTable)} }
 
-// Value returns u as a Value.
+// AsLuaValue returns u as a Value.
 func (u *Userdata) AsLuaValue() Value { return Value{unsafe.Pointer(u), uint64(KindUserdata)} }
 
 func (s *luaString) value() Value           { return Value{unsafe.Pointer(s), uint64(KindString)} }
@@ -112,8 +112,8 @@ func (f *luaOrNativeFunction) value() Value { return Value{unsafe.Pointer(f), ui
 func (t *Thread) asLuaValue() Value         { return Value{unsafe.Pointer(t), uint64(KindThread)} }
 func (c *upvalueCell) value() Value         { return Value{unsafe.Pointer(c), uint64(kindUpvalueCell)} }
 
-// AsString returns v if it is a string, or formats v as Lua does if it is a
-// number. It returns false for any other value.
+// CoerceToString returns v if it is a string, or formats v as Lua does if it is
+// a number. It returns false for any other value.
 func (v Value) CoerceToString() (string, bool) {
 	if s := v.asLuaString(); s != nil {
 		return s.text, true
@@ -168,7 +168,8 @@ func (s *luaString) cachedHash() uint32 {
 	return s.hash
 }
 
-// A shortLuaString stores a short string and its bytes in a single allocation.
+// A luaStringWithInlineBytes stores a short string and its bytes in a single
+// allocation.
 type luaStringWithInlineBytes struct {
 	luaString
 	bytes [16]byte
@@ -225,7 +226,7 @@ func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), l
 // pushes its results and returns their number.
 type NativeFunc func(t *Thread) int
 
-// A function is a Lua closure or a NativeFunc.
+// A luaOrNativeFunction is a Lua closure or a NativeFunc.
 type luaOrNativeFunction struct {
 	proto    *funcProto // nil for a NativeFunc
 	native   NativeFunc

@@ -37,7 +37,7 @@ const DefaultMaxModuleBytes = 256 << 20
 // second, and the delay doubles for each further retry.
 const MaxAttempts = 5
 
-// A Source describes where to download a module from.
+// A ModuleSource describes where to download a module from.
 type ModuleSource struct {
 	// URL is the location of the module. Its scheme is http, https or oci.
 	URL string

@@ -10,8 +10,8 @@ import (
 	"path"
 )
 
-// unpack returns the module in the file b, which may be packed with gzip or
-// tar. Only the first file of a tar archive is used.
+// extractModuleFromArchive returns the module in the file b, which may be
+// packed with gzip or tar. Only the first file of a tar archive is used.
 func extractModuleFromArchive(b []byte, limit int64) ([]byte, error) {
 	for range 3 { // tar in gzip, plus one more level
 		switch {

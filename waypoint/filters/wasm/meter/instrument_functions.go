@@ -126,18 +126,19 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.rewrittenBody), nil
 }
 
-// conditionalTrapCode returns Wasm code that pops a condition from the stack
-// and traps if it is true. Before it traps, the code stores the given reason in
-// the global [CPUTimeSlicesGlobalName], where the host can read it.
+// conditionalTrapCode returns Wasm bytecode that pops an i32 from the stack and
+// traps if the value is not zero. Before trapping, the bytecode writes the code
+// reason to the exported global named [CPUBudgetGlobalName]. The host reads
+// that global to find out why the module trapped.
 func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
 	return append(binary.AppendUvarint(code, uint64(f.cpuCounterGlobalIndex())+1), opUnreachable, opEnd)
 }
 
-// emitTableGrowCheck emits Wasm code that traps if the preceding table.grow
-// instruction failed because of a size limit added by [Instrument]. Without the
-// trap, a plugin could ignore the failure and behave differently than it does
-// in Envoy.
+// emitTableGrowCheck emits Wasm bytecode that traps if the preceding table.grow
+// instruction failed. It does so only for a table whose maximum size
+// [Instrument] has lowered. Envoy has no such limit, so a plugin that ignored
+// the failure would silently behave differently than in Envoy.
 func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	if uint64(table) >= uint64(len(f.maxSizeCappedByTableIndex)) || !f.maxSizeCappedByTableIndex[table] {
 		return
@@ -150,10 +151,10 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	)...)
 }
 
-// emitBulkOpCPUCharge emits Wasm code that counts the next bulk memory or table
-// instruction against the CPU budget. Every 64 bytes written cost as much as
-// one loop iteration. The code reads the instruction's length operand from the
-// top of the stack and leaves it there.
+// emitCPUAccountingForBulkOp emits Wasm code that counts the next bulk memory
+// or table instruction against the CPU budget. Every 64 bytes written cost as
+// much as one loop iteration. The code reads the instruction's length operand
+// from the top of the stack and leaves it there.
 func (f *funcRewriter) emitCPUAccountingForBulkOp() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
@@ -180,8 +181,8 @@ func (f *funcRewriter) skipBulkOperands(r *binaryReader, subOpcode uint32) bool 
 	return subOpcode == 8 || subOpcode >= 10 && subOpcode <= 12 || subOpcode == 14 || subOpcode == 17
 }
 
-// skipOperands skips the immediate operands of the instruction op. It fails r
-// if the instruction is not supported.
+// skipOperands advances r past the immediate operands of the Wasm instruction
+// with the opcode op. If the instruction is not supported, it sets r.err.
 func skipOperands(r *binaryReader, op byte) {
 	switch {
 	case op == 0x02, op == 0x04, op == 0x0c, op == 0x0d, op == 0x10, op >= 0x20 && op <= 0x26, op == 0x3f, op == 0x40,

@@ -9,8 +9,8 @@
 // Instead, a module is rewritten before it is compiled. Each loop iteration and
 // each function call is one round, and decrements a fuel counter. When the fuel
 // runs out, the code briefly returns to Go and starts a new slice of
-// [IterationsPerCPUTimeSlice] rounds. It traps when it has used as many slices
-// as the global [CPUTimeSlicesGlobalName] allows.
+// [LoopsAndCallsPerTimeSlice] rounds. It traps when it has used as many slices
+// as the global [CPUBudgetGlobalName] allows.
 package meter
 
 import (
@@ -21,24 +21,26 @@ import (
 	"slices"
 )
 
-// CPUTimeSlicesGlobalName is the name of an i32 global that [Instrument]
-// exports. The global holds the module's remaining CPU budget, in slices of
-// [IterationsPerCPUTimeSlice] loop iterations and function calls. The host sets
+// CPUBudgetGlobalName is the name of an i32 global that [Instrument] exports.
+// The global holds the module's remaining CPU budget, in slices of
+// [LoopsAndCallsPerTimeSlice] loop iterations and function calls. The host sets
 // it before each call.
 const CPUBudgetGlobalName = "gowaypoint.slices"
 
-// StackSizeGlobalName is the name of an i32 global that [Instrument] exports.
-// It holds an estimate of the size of the call stack. The host resets it before
-// each call.
+// StackSizeGlobalName is the name of an exported i32 global that [Instrument]
+// adds to a Wasm module. The instrumented code uses the global to track the
+// estimated size of its call stack. The host resets the global before each call
+// into the module.
 const StackSizeGlobalName = "gowaypoint.stack"
 
-// StartupCPUTimeSlices is the initial value of [CPUTimeSlicesGlobalName], about
-// a minute of CPU time. It is enough for plugins that compile thousands of
-// rules when they start.
+// InitialCPUBudgetSlices is the CPU budget that a Wasm module starts with, and
+// equals about a minute of CPU time. The unit is [LoopsAndCallsPerTimeSlice]
+// loop iterations or function calls. The budget is enough for plugins that
+// compile thousands of rules when they start.
 const InitialCPUBudgetSlices = 120_000
 
-// These are the values of [CPUTimeSlicesGlobalName] after a module has trapped
-// on a limit other than CPU time.
+// These are the values of [CPUBudgetGlobalName] after a module has trapped on a
+// limit other than CPU time.
 const (
 	TrapStackExceeded = -1
 	TrapTableExceeded = -2
@@ -55,7 +57,7 @@ const (
 	maxTableGrowth = 1 << 16
 )
 
-// IterationsPerCPUTimeSlice is the number of loop iterations and function calls
+// LoopsAndCallsPerTimeSlice is the number of loop iterations and function calls
 // that a module may execute in one CPU time slice. A slice takes a fraction of
 // a millisecond, which is the longest that other goroutines may wait for the
 // CPU.
@@ -111,19 +113,21 @@ type moduleInfo struct {
 	importedFuncCount, importedGlobalCount uint32
 	definedGlobalCount                     uint32
 	hasMemory                              bool
-	// isTableMaxSizeLowered records for each table whether its maximum size has
-	// been lowered.
+	// maxSizeCappedByTableIndex records for each table whether its maximum size
+	// has been lowered.
 	maxSizeCappedByTableIndex []bool
 }
 
-// cpuCounterGlobalIndex returns the index of the added Wasm global that counts
-// the loop iterations and calls left in the current CPU time slice. The next
-// two globals are CPUTimeSlicesGlobalName and StackSizeGlobalName.
+// cpuCounterGlobalIndex returns the index of the first of three globals that
+// [Instrument] appends to a Wasm module. That global counts down the loop
+// iterations and function calls left in the current unit of CPU budget. The
+// other two globals are exported as [CPUBudgetGlobalName] and
+// [StackSizeGlobalName].
 func (m *moduleInfo) cpuCounterGlobalIndex() uint32 {
 	return m.importedGlobalCount + m.definedGlobalCount
 }
 
-// cpuSliceRefillFuncIndex returns the index of the added Wasm function that
+// timeSliceExpiredFuncIndex returns the index of the added Wasm function that
 // runs whenever the module has used up a CPU time slice.
 func (m *moduleInfo) timeSliceExpiredFuncIndex() uint32 {
 	return m.importedFuncCount + uint32(len(m.typeIndexByFunc))
@@ -246,10 +250,10 @@ func appendToVector(vector, entry []byte) []byte {
 	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.remainingBytes, entry)
 }
 
-// addGlobals appends three globals to the body of a Wasm global section: the
-// counter for the current CPU time slice, [CPUTimeSlicesGlobalName] and
-// [StackSizeGlobalName]. It returns the new body. r must be positioned at the
-// start of the section.
+// appendCPUAndStackGlobals appends three globals to the body of a Wasm global
+// section: the counter for the current CPU time slice, [CPUBudgetGlobalName]
+// and [StackSizeGlobalName]. It returns the new body. r must be positioned at
+// the start of the section.
 func (m *moduleInfo) appendCPUAndStackGlobals(body []byte, r *binaryReader) []byte {
 	if len(r.remainingBytes) > 0 {
 		m.definedGlobalCount = r.readU32()

@@ -160,7 +160,7 @@ func (s *codeGenerator) randomExpr() []byte {
 	}
 }
 
-// loopFreeExpr returns an expression that contains no loops.
+// randomExprWithoutLoops returns an expression that contains no loops.
 func (s *codeGenerator) randomExprWithoutLoops() []byte {
 	return []byte{0x20, 0, 0x20, 1, 0x6a, 0x41, byte(s.IntN(64)), 0x73}
 }
