@@ -16,7 +16,9 @@ func checkWithRandomLargePolicySets(t *testing.T, rounds uint64, check func(w la
 	t.Helper()
 	for seed := range propertyTestIterations(rounds) {
 		w := largePolicySetGenerator{
-			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
+			policyGenerator{
+				Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true,
+			},
 		}
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)

@@ -47,7 +47,8 @@ type requestEvaluator struct {
 // matchPolicy reports whether the request matches p, that is, at least one of
 // its permissions and at least one of its principals.
 func (e *requestEvaluator) matchPolicy(p *compiledPolicy) bool {
-	return e.matchClause(p.permissions, p.requiredMatchCertainty) && e.matchClause(p.principals, p.requiredMatchCertainty)
+	return e.matchClause(p.permissions, p.requiredMatchCertainty) &&
+		e.matchClause(p.principals, p.requiredMatchCertainty)
 }
 
 // matchClause reports whether the request satisfies the policy condition c.

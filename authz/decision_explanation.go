@@ -167,7 +167,8 @@ func (e *requestEvaluator) pickPoliciesForExplanation(
 			ranked[i].distance = -1
 		case !e.matchPolicy(p):
 			ranked[i].distance = 1 +
-				distanceFromMatching(e.mismatchReasons(And{p.permissions, p.principals}, p.requiredMatchCertainty, true))
+				distanceFromMatching(e.mismatchReasons(And{p.permissions, p.principals},
+					p.requiredMatchCertainty, true))
 		}
 	}
 	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })
@@ -184,7 +185,8 @@ func (e *requestEvaluator) pickPoliciesForExplanation(
 
 func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	x := PolicyExplanation{
-		Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action, Matched: e.matchPolicy(p),
+		Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action,
+		Matched: e.matchPolicy(p),
 	}
 	if whole := (And{p.permissions, p.principals}); x.Matched {
 		x.Reasons = e.explainClauseResult(whole, p.requiredMatchCertainty, true)

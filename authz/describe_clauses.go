@@ -67,7 +67,8 @@ func (e *requestEvaluator) describeLeafClause(c Clause) Reason {
 			wanted = "not " + wanted
 		}
 		got := formatMetadataValue(e.lookUpMetadataValueAtPath(c))
-		if _, boolean := e.lookUpMetadataValueAtPath(c).GetKind().(*structpb.Value_BoolValue); boolean && wanted != got &&
+		if _, boolean := e.lookUpMetadataValueAtPath(c).GetKind().(*structpb.Value_BoolValue); boolean &&
+			wanted != got &&
 			strings.Contains(wanted, `"`) {
 			got += " (a boolean)" // as opposed to the expected string
 		}

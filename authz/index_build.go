@@ -38,11 +38,13 @@ type policyIndexBuilder struct {
 // minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	b := &policyIndexBuilder{
-		minPoliciesToIndex: minPolicies, minOrOperandsToIndex: minAlternatives, lookupKeyExtractor: newIndexKeyExtractor(),
+		minPoliciesToIndex: minPolicies, minOrOperandsToIndex: minAlternatives,
+		lookupKeyExtractor: newIndexKeyExtractor(),
 	}
 	for i := range s.policies {
 		p := &s.policies[i]
-		p.permissions, p.principals = b.addIndexesToLargeOrClauses(p.permissions), b.addIndexesToLargeOrClauses(p.principals)
+		p.permissions, p.principals = b.addIndexesToLargeOrClauses(p.permissions),
+			b.addIndexesToLargeOrClauses(p.principals)
 	}
 	if len(s.policies) >= b.minPoliciesToIndex {
 		s.index = &policyLookupIndex{policies: s.policies}
@@ -77,7 +79,9 @@ func (b *policyIndexBuilder) addIndexesToLargeOrClauses(c Clause) Clause {
 		}
 		if len(c) >= b.minOrOperandsToIndex {
 			x := &policyLookupIndex{orClauseOperands: c}
-			b.queueIndexForPopulation(x, len(c), func(i int) []requiredAttributeValues { return b.lookupKeyExtractor.valuesRequiredByClause(c[i]) })
+			b.queueIndexForPopulation(x, len(c), func(i int) []requiredAttributeValues {
+				return b.lookupKeyExtractor.valuesRequiredByClause(c[i])
+			})
 			return &indexedOrClause{c, x}
 		}
 	case *Not:
@@ -86,12 +90,15 @@ func (b *policyIndexBuilder) addIndexesToLargeOrClauses(c Clause) Clause {
 	return c
 }
 
-func (b *policyIndexBuilder) queueIndexForPopulation(x *policyLookupIndex, n int, read func(i int) []requiredAttributeValues) {
+func (b *policyIndexBuilder) queueIndexForPopulation(
+	x *policyLookupIndex, n int, read func(i int) []requiredAttributeValues,
+) {
 	all := make([][]requiredAttributeValues, n)
 	for i := range all {
 		all[i] = read(i)
 	}
-	b.indexesToPopulate, b.requiredValuesPerIndex = append(b.indexesToPopulate, x), append(b.requiredValuesPerIndex, all)
+	b.indexesToPopulate, b.requiredValuesPerIndex = append(b.indexesToPopulate, x),
+		append(b.requiredValuesPerIndex, all)
 }
 
 // chooseIndexedAttributes returns the request attributes that the policies test
@@ -103,7 +110,8 @@ func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int {
-		return cmp.Compare(b.lookupKeyExtractor.keyCountByRequestAttribute[j], b.lookupKeyExtractor.keyCountByRequestAttribute[i])
+		return cmp.Compare(b.lookupKeyExtractor.keyCountByRequestAttribute[j],
+			b.lookupKeyExtractor.keyCountByRequestAttribute[i])
 	})
 	b.attributeCacheSlots = make([]int8, len(order))
 	for i := range b.attributeCacheSlots {
@@ -318,7 +326,8 @@ func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyBeingIndexed) in
 			const few = maxLinearScanGroupSize / 2
 			a, b := conditions[i].acceptedValues, conditions[best].acceptedValues
 			if cmp.Or(
-				cmp.Compare(max(most, few), max(rarest, few)), cmp.Compare(matchTypeOfFirstLookupKey(a), matchTypeOfFirstLookupKey(b)),
+				cmp.Compare(max(most, few), max(rarest, few)),
+				cmp.Compare(matchTypeOfFirstLookupKey(a), matchTypeOfFirstLookupKey(b)),
 				cmp.Compare(most, rarest), cmp.Compare(len(a), len(b)),
 			) >= 0 {
 				continue
@@ -406,7 +415,9 @@ func (w *policyIndexTreeBuilder) finalizeNewPolicyGroups(from int, candidates []
 		}
 		same[name] = len(w.oversizedPolicyGroups)
 		w.oversizedPolicyGroups = append(w.oversizedPolicyGroups,
-			oversizedPolicyGroup{[]policyOrGroupRef{^policyOrGroupRef(i)}, selectPoliciesByPosition(candidates, packed)})
+			oversizedPolicyGroup{
+				[]policyOrGroupRef{^policyOrGroupRef(i)}, selectPoliciesByPosition(candidates, packed),
+			})
 	}
 }
 

@@ -118,7 +118,9 @@ func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAt
 	case And:
 		return x.valuesRequiredByAndClause(c)
 	case Or:
-		return x.valuesRequiredByOrClause(len(c), func(i int) []requiredAttributeValues { return x.valuesRequiredByClause(c[i]) })
+		return x.valuesRequiredByOrClause(len(c), func(i int) []requiredAttributeValues {
+			return x.valuesRequiredByClause(c[i])
+		})
 	case *indexedOrClause:
 		return x.valuesRequiredByClause(c.Or)
 	case *Header:
@@ -132,7 +134,8 @@ func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAt
 			name = ":authority"
 		}
 		if c.hostPatternIgnoringCase != nil { // its keys are necessary in both modes
-			return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrHeader, name: name}, c.hostPatternIgnoringCase)
+			return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrHeader, name: name},
+				c.hostPatternIgnoringCase)
 		}
 		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrHeader, name: name}, &c.Pattern)
 	case *Path:
@@ -195,7 +198,9 @@ func (x *policyLookupKeyExtractor) valuesRequiredByAndClause(parts []Clause) []r
 //
 // The clause has n operands, and the callback part(i) returns the conditions of
 // operand i.
-func (x *policyLookupKeyExtractor) valuesRequiredByOrClause(n int, part func(i int) []requiredAttributeValues) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) valuesRequiredByOrClause(
+	n int, part func(i int) []requiredAttributeValues,
+) []requiredAttributeValues {
 	if n == 0 {
 		return x.requireAnyOfKeys(nil)
 	}
@@ -243,7 +248,9 @@ func hasConditionOnAttribute(conditions []requiredAttributeValues, attr int32) b
 // mixedRequestAttributesIndex. The function returns false if some operand has
 // no eligible condition. An operand that never matches adds nothing to the
 // result.
-func (x *policyLookupKeyExtractor) unionOfOrOperandValues(parts [][]requiredAttributeValues, attr int32) (requiredAttributeValues, bool) {
+func (x *policyLookupKeyExtractor) unionOfOrOperandValues(
+	parts [][]requiredAttributeValues, attr int32,
+) (requiredAttributeValues, bool) {
 	chosen := make([]*requiredAttributeValues, len(parts))
 	n := 0
 	for i, conditions := range parts {
@@ -309,7 +316,9 @@ func (x *policyLookupKeyExtractor) estimateSelectivity(c *requiredAttributeValue
 // request attribute ("path"), test is the comparison ("starts with"), and text
 // is the value ("/api"). The result is nil if adding a would exceed the limit
 // on distinct attributes.
-func (x *policyLookupKeyExtractor) requireAttributeValue(a indexedRequestAttribute, test lookupMatchType, text string) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) requireAttributeValue(
+	a indexedRequestAttribute, test lookupMatchType, text string,
+) []requiredAttributeValues {
 	id := requestAttributeID{a.kind, a.whichIPAddress, a.name}
 	n, ok := x.attributeIndexes[id]
 	if !ok {
@@ -322,7 +331,9 @@ func (x *policyLookupKeyExtractor) requireAttributeValue(a indexedRequestAttribu
 	}
 	x.keyCountByRequestAttribute[n]++
 	keys := x.lookupKeyAllocator.alloc(1)
-	keys[0] = policyLookupKey{attributeValue: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchType: test}
+	keys[0] = policyLookupKey{
+		attributeValue: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchType: test,
+	}
 	return x.requireAnyOfKeys(keys)
 }
 
@@ -337,7 +348,9 @@ func hashKey(text string, seed uint32) uint32 {
 	return h ^ h>>15
 }
 
-func (x *policyLookupKeyExtractor) valuesRequiredByPattern(a indexedRequestAttribute, p *Pattern) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) valuesRequiredByPattern(
+	a indexedRequestAttribute, p *Pattern,
+) []requiredAttributeValues {
 	exactly, begins, ends := keyExact, keyPrefix, keySuffix
 	if p.ignoreCase {
 		exactly, begins, ends = keyExactIgnoreCase, keyPrefixIgnoreCase, keySuffixIgnoreCase
@@ -402,7 +415,8 @@ func (x *policyLookupKeyExtractor) valuesRequiredByGlob(a indexedRequestAttribut
 		for i, literal := range g.literals {
 			if segment, ok := pathSegmentAfterSubstring(literal, part.marker, i == last); ok {
 				all = append(all,
-					x.requireAttributeValue(indexedRequestAttribute{kind: part.kind, name: a.name}, keyExact, segment)...)
+					x.requireAttributeValue(indexedRequestAttribute{kind: part.kind, name: a.name},
+						keyExact, segment)...)
 				break
 			}
 		}
@@ -448,7 +462,9 @@ func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []re
 // Only a string or a list of strings can be looked up, so a test on a nested
 // list yields no keys. The argument topLevel is false if t applies to an
 // element of a list.
-func (x *policyLookupKeyExtractor) valuesRequiredByMetadataMatch(m *MetadataIs, t ValueTest, topLevel bool) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) valuesRequiredByMetadataMatch(
+	m *MetadataIs, t ValueTest, topLevel bool,
+) []requiredAttributeValues {
 	switch t := t.(type) {
 	case *ValueString:
 		return x.valuesRequiredByPattern(indexedRequestAttribute{

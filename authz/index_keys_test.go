@@ -157,7 +157,8 @@ func TestIndexSizeThresholds(t *testing.T) {
 		policies = append(policies, policyWithClauses(fmt.Sprint(i), clauseRequiringHeaderValue1("a")))
 	}
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
-		mustCompileSet(Allow, policies...); few.index != nil || few.indexedRequestAttributes != nil || enough.index == nil {
+		mustCompileSet(Allow, policies...); few.index != nil || few.indexedRequestAttributes != nil ||
+		enough.index == nil {
 		t.Errorf("of five policies: %v, of six: %v", few.index != nil, enough.index != nil)
 	}
 	for _, n := range []int{9, 10} {

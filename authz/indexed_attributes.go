@@ -110,7 +110,9 @@ func (c *requestAttributeCache) release(pool *sync.Pool) {
 // For a repeated header, the result depends on r. If one matching line is
 // enough (possibleMatch), all lines are returned. If every line must match
 // (certainMatch), the first line is sufficient.
-func (c *requestAttributeCache) valuesOfAttribute(e *requestEvaluator, id uint8, r matchCertainty) *requestAttributeValues {
+func (c *requestAttributeCache) valuesOfAttribute(
+	e *requestEvaluator, id uint8, r matchCertainty,
+) *requestAttributeValues {
 	v := &c.valuesByAttribute[id]
 	if !v.loaded {
 		v.loaded = true
@@ -128,7 +130,9 @@ func (v *requestAttributeValues) setSingleValue(s string, ok bool) {
 	}
 }
 
-func (c *requestAttributeCache) loadAttribute(e *requestEvaluator, a *indexedRequestAttribute, v *requestAttributeValues) {
+func (c *requestAttributeCache) loadAttribute(
+	e *requestEvaluator, a *indexedRequestAttribute, v *requestAttributeValues,
+) {
 	switch a.kind {
 	case attrPath:
 		if path := e.requestPath(); path.parseState == pathUnambiguous {

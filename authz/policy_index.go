@@ -101,7 +101,9 @@ func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r matchCertainty) in
 //
 // Each list of candidates is sorted, so its scan stops at bestPosition. The
 // lists therefore never need to be merged.
-func (x *policyLookupIndex) searchNode(e *requestEvaluator, n *policyLookupTreeNode, bestPosition int32, r matchCertainty) int32 {
+func (x *policyLookupIndex) searchNode(
+	e *requestEvaluator, n *policyLookupTreeNode, bestPosition int32, r matchCertainty,
+) int32 {
 	for i := range n.lookupTables {
 		if t := &n.lookupTables[i]; t.minPolicyIndex < bestPosition {
 			bestPosition = x.searchTable(e, t, bestPosition, r)
@@ -145,7 +147,9 @@ func (e *requestEvaluator) indexSearchBudgetExhausted() bool {
 	return e.remainingIndexSearchSteps < 0
 }
 
-func (x *policyLookupIndex) firstMatchInPolicyOrGroup(e *requestEvaluator, to policyOrGroupRef, bestPosition int32, r matchCertainty) int32 {
+func (x *policyLookupIndex) firstMatchInPolicyOrGroup(
+	e *requestEvaluator, to policyOrGroupRef, bestPosition int32, r matchCertainty,
+) int32 {
 	if e.indexSearchBudgetExhausted() {
 		return bestPosition
 	}
@@ -165,7 +169,9 @@ func (x *policyLookupIndex) firstMatchInPolicyOrGroup(e *requestEvaluator, to po
 	return x.findFirstMatchAtPositions(e, g.sortedPolicyIndexes, bestPosition, r)
 }
 
-func (x *policyLookupIndex) searchTable(e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty) int32 {
+func (x *policyLookupIndex) searchTable(
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty,
+) int32 {
 	switch t.matchType {
 	case keyCIDR:
 		return x.searchAddress(e, t, bestPosition, r)
@@ -208,7 +214,8 @@ func (x *policyLookupIndex) firstMatchByStringValue(
 			}
 		}
 	default:
-		for i := t.policiesByPrefixOrSuffix.longestMatch(v); i >= 0; i = t.policiesByPrefixOrSuffix.parentKeyIndexes[i] {
+		for i := t.policiesByPrefixOrSuffix.longestMatch(
+			v); i >= 0; i = t.policiesByPrefixOrSuffix.parentKeyIndexes[i] {
 			bestPosition = x.firstMatchInPolicyOrGroup(e, t.policiesByPrefixOrSuffix.policiesPerKey[i], bestPosition, r)
 		}
 	}
@@ -222,7 +229,9 @@ func (x *policyLookupIndex) firstMatchByStringValue(
 //
 // If the address is unknown and r is possibleMatch, as for DENY rules, the
 // policies of all ranges are evaluated.
-func (x *policyLookupIndex) searchAddress(e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty) int32 {
+func (x *policyLookupIndex) searchAddress(
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty,
+) int32 {
 	of := e.attributeCache.attributes[t.requestAttributeIndex].whichIPAddress
 	if addr := e.requestAddress(of); addr.IsValid() {
 		bestPosition = x.firstMatchByIPAddress(e, t, addr, bestPosition, r)
@@ -259,7 +268,9 @@ func (x *policyLookupIndex) firstMatchByIPAddress(
 //
 // If the destination is unknown and r is possibleMatch, as for DENY rules, the
 // policies of all ports are evaluated.
-func (x *policyLookupIndex) searchPort(e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty) int32 {
+func (x *policyLookupIndex) searchPort(
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty,
+) int32 {
 	if e.request.Destination.Addr().IsValid() {
 		if to, ok := t.entriesByPort[e.request.Destination.Port()]; ok {
 			bestPosition = x.firstMatchInPolicyOrGroup(e, to, bestPosition, r)

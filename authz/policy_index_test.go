@@ -219,9 +219,12 @@ func (w largePolicySetGenerator) randomRequest() *Request {
 		HTTP: w.IntN(12) > 0, Method: randomElement(w, sampleMethods),
 		Path:      w.maybeInsertOrDeleteChar(randomElement(w, samplePaths)),
 		Authority: w.maybeInsertOrDeleteChar(randomElement(w, sampleHosts)),
-		Headers:   fakeHeaders{"x-a": w.randomHeaderLines(), "x-b": w.randomHeaderLines(), "via": w.randomHeaderLines()},
+		Headers: fakeHeaders{
+			"x-a": w.randomHeaderLines(), "x-b": w.randomHeaderLines(), "via": w.randomHeaderLines(),
+		},
 		FilterState: fakeFilterState{
-			PeerPrincipal: w.maybeInsertOrDeleteChar(randomElement(w, sampleIdentities)), "a": w.randomWord(), "b": "10.0.0.1",
+			PeerPrincipal: w.maybeInsertOrDeleteChar(randomElement(w, sampleIdentities)), "a": w.randomWord(),
+			"b": "10.0.0.1",
 		},
 		Metadata:   fixedMetadata{claims},
 		ServerName: randomElement(w, sampleHosts), SourceIP: w.randomAddr(), DirectRemoteIP: w.randomAddr(),
@@ -297,7 +300,9 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 	indexed, matched, all := 0, 0, 0
 	for seed := range propertyTestIterations(1_000) {
 		w := largePolicySetGenerator{
-			policyGenerator{Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
+			policyGenerator{
+				Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true,
+			},
 		}
 		built := compilePerActionAndOrderedSets(w.randomRules())
 		for range 25 {
@@ -430,10 +435,15 @@ func FuzzIndexedIsPlain(f *testing.F) {
 				c = &Path{Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: path[:w.IntN(len(path)+1)]}}
 			case 1:
 				c = &FilterStateIs{
-					PeerPrincipal, Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: identity[w.IntN(len(identity)+1):]},
+					PeerPrincipal,
+					Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: identity[w.IntN(len(identity)+1):]},
 				}
 			case 2:
-				c = &Header{Name: "x-a", Pattern: Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: randomElement(w, header)}}
+				c = &Header{
+					Name: "x-a", Pattern: Pattern{
+						matchOp: stringMatchType(w.IntN(4)), textToMatch: randomElement(w, header),
+					},
+				}
 			default:
 				continue
 			}

@@ -97,7 +97,8 @@ func (e *requestEvaluator) matchPath(r matchCertainty, matchFunc func(path strin
 	case pathUnambiguous:
 		return matchFunc(p.path)
 	case pathAmbiguous:
-		return matchFunc(p.path) || p.shouldAlsoMatchOriginalPath && matchFunc(e.request.pathFromTarget(e.request.Path)) ||
+		return matchFunc(p.path) ||
+			p.shouldAlsoMatchOriginalPath && matchFunc(e.request.pathFromTarget(e.request.Path)) ||
 			r == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, matchFunc)
 	}
 	return r == possibleMatch && p.parseState == pathUnknown

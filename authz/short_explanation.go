@@ -49,7 +49,8 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		p := &s.policies[first]
 		w.Decision, w.Looked = p.decisionIfPolicyMatches, 1
 		w.Policy = PolicyExplanation{
-			Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action, Matched: true,
+			Policy: p.name, Source: p.decisionIfPolicyMatches.Source,
+			Action: p.decisionIfPolicyMatches.Action, Matched: true,
 		}
 		if size, ok := p.countLeafClausesUpToLimit(maxClauses); ok {
 			w.Spent = size
@@ -70,7 +71,8 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		if d := distanceFromMatching(reasons); i == 0 || d < nearest {
 			nearest = d
 			w.Policy = PolicyExplanation{
-				Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action, Reasons: reasons,
+				Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action,
+				Reasons: reasons,
 			}
 		}
 	}

@@ -19,7 +19,9 @@ import (
 // waitForReportedProblem waits until the proxy reports an operational problem
 // with the given kind and reason in three places: its list of current problems,
 // its metrics and its log.
-func (m *fakeMeshEnvironment) waitForReportedProblem(t *testing.T, log *syncBuffer, kind problems.Category, reason string) {
+func (m *fakeMeshEnvironment) waitForReportedProblem(
+	t *testing.T, log *syncBuffer, kind problems.Category, reason string,
+) {
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {
 		all := m.server.Problems().Current()

@@ -90,7 +90,8 @@ func (m *stateMachine) snapshotForTypeURL(typeURL string) TypeSnapshot {
 	for _, name := range slices.Sorted(maps.Keys(s.entries)) {
 		e := s.entries[name]
 		out.Entries = append(out.Entries, Entry{
-			Name: name, Accepted: s.resourceForCallers(e.lastAcceptedResource), LastUpdated: e.lastUpdated, Failure: e.failure,
+			Name: name, Accepted: s.resourceForCallers(e.lastAcceptedResource), LastUpdated: e.lastUpdated,
+			Failure: e.failure,
 		})
 	}
 	return out
@@ -106,7 +107,8 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	for name, e := range s.entries {
 		if e.failure != nil {
 			out = append(out, Entry{
-				Name: name, Accepted: s.resourceForCallers(e.lastAcceptedResource), LastUpdated: e.lastUpdated, Failure: e.failure,
+				Name: name, Accepted: s.resourceForCallers(e.lastAcceptedResource), LastUpdated: e.lastUpdated,
+				Failure: e.failure,
 			})
 		}
 	}

@@ -84,7 +84,9 @@ func (b *memBlockList) releaseUnused() {
 }
 
 func newFramePool() *grpcFrameBufferPool {
-	f := &grpcFrameBufferPool{goHeapMemoryBlock: &memBlock{memory: make([]byte, heapBlockSize)}, offHeapBlocks: &memBlockList{}}
+	f := &grpcFrameBufferPool{
+		goHeapMemoryBlock: &memBlock{memory: make([]byte, heapBlockSize)}, offHeapBlocks: &memBlockList{},
+	}
 	// When a connection breaks, gRPC drops undelivered buffers without
 	// returning them, so unmap the blocks once the pool is unreachable. This is
 	// safe because every holder of a buffer also references the pool in order

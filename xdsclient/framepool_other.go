@@ -2,8 +2,8 @@
 
 package xdsclient
 
-// mapMemory allocates n bytes on the Go heap. Memory is mapped outside the heap
+// allocOffHeapMemory allocates n bytes on the Go heap. Memory is mapped outside the heap
 // only on Linux, where waypoints run; see framepool_linux.go.
 
-func mapMemory(n int) []byte { return make([]byte, n) }
-func unmapMemory([]byte)     {}
+func allocOffHeapMemory(n int) []byte { return make([]byte, n) }
+func freeOffHeapMemory([]byte)        {}

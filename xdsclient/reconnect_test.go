@@ -71,12 +71,13 @@ func startScriptedADSServer(t *testing.T, attempts []reconnectTestStep) string {
 	testutil.NoError(t, err)
 	var streams atomic.Int32
 	server := grpc.NewServer()
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scriptedADSServer{script: func(s deltaADSServerStream) error {
-		if code := attempts[int(streams.Add(1)-1)%len(attempts)].code; code != codes.OK {
-			return status.Error(code, "rejected by the script")
-		}
-		return s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: "1"})
-	}})
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server,
+		&scriptedADSServer{script: func(s deltaADSServerStream) error {
+			if code := attempts[int(streams.Add(1)-1)%len(attempts)].code; code != codes.OK {
+				return status.Error(code, "rejected by the script")
+			}
+			return s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: "1"})
+		}})
 	go func() { _ = server.Serve(l) }() // the result after Stop is irrelevant
 	t.Cleanup(server.Stop)
 	return l.Addr().String()

@@ -58,7 +58,8 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 		if last != nil {
 			copied := 0
 			for _, f := range res.Fields {
-				if !slices.ContainsFunc(last.lastAcceptedResource.Fields, func(o []byte) bool { return &o[0] == &f[0] }) {
+				if !slices.ContainsFunc(last.lastAcceptedResource.Fields,
+					func(o []byte) bool { return &o[0] == &f[0] }) {
 					copied += len(f)
 				}
 			}
@@ -79,7 +80,8 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	// message is copied, which limits the wasted memory.
 	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
-	if res.storeSerializedMessage(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.lastAcceptedResource.Fields[0][0] ||
+	if res.storeSerializedMessage(rest, last); !res.equalsBytes(rest) ||
+		&res.Fields[0][0] == &last.lastAcceptedResource.Fields[0][0] ||
 		res.fieldsAllocation.sizeBytes != len(rest) {
 		t.Error("what has gone is kept by what has stayed")
 	}

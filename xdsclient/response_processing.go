@@ -76,7 +76,8 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 	}
 	alreadyRemoved := make(map[string]bool, len(removed))
 	for _, name := range removed {
-		if e := s.entries[name]; e != nil && e.lastAcceptedResource != nil && first[name] == nil && !alreadyRemoved[name] {
+		if e := s.entries[name]; e != nil && e.lastAcceptedResource != nil && first[name] == nil &&
+			!alreadyRemoved[name] {
 			alreadyRemoved[name] = true // report each removal only once
 			f.update.Removed = append(f.update.Removed, name)
 		}

@@ -321,11 +321,12 @@ func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 	}
 	server := grpc.NewServer()
 	token := make(chan string, 1)
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scriptedADSServer{script: func(s deltaADSServerStream) error {
-		token <- callerMetadata(s.Context(), "authorization")
-		<-s.Context().Done()
-		return nil
-	}})
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server,
+		&scriptedADSServer{script: func(s deltaADSServerStream) error {
+			token <- callerMetadata(s.Context(), "authorization")
+			<-s.Context().Done()
+			return nil
+		}})
 	go func() { _ = server.Serve(l) }() // returns on Stop
 	defer server.Stop()
 	_, _, lines := startClient(t, &testPKI{}, l.Addr().String(), func(cfg *Config) {

@@ -33,7 +33,8 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 	var cases [][]byte
 	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{
 		{}, responseWithResourceSizes(), responseWithResourceSizes(0), responseWithResourceSizes(3000),
-		responseWithResourceSizes(10, 3000, 20), responseWithResourceSizes(3000, 3000), responseWithResourceSizes(1, 2, 3),
+		responseWithResourceSizes(10, 3000, 20), responseWithResourceSizes(3000, 3000),
+		responseWithResourceSizes(1, 2, 3),
 		{
 			Resources: []*discoveryv3.Resource{
 				{Name: "no resource at all, and yet the longest field of the message by far"},

@@ -53,7 +53,8 @@ func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool
 		asURL = decoded[:i]
 	}
 	for _, text := range []string{decoded, percentDecode(asURL)} {
-		resolved, _, ok := pathnorm.Normalize(percentAndQuestionMarkEscaper.Replace(text), pathnorm.DecodeAndMergeSlashes)
+		resolved, _, ok := pathnorm.Normalize(percentAndQuestionMarkEscaper.Replace(text),
+			pathnorm.DecodeAndMergeSlashes)
 		if !ok {
 			return r, false
 		}

@@ -78,7 +78,8 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
 				"provider nor logged")
 		}
-		if err := r.translatePolicy(p, t, g.enforcedAndDryRunRules.ensureEnforcedOrShadowRules(dry, rbacv3.RBAC_DENY), prefix); err != nil {
+		if err := r.translatePolicy(p, t, g.enforcedAndDryRunRules.ensureEnforcedOrShadowRules(dry, rbacv3.RBAC_DENY),
+			prefix); err != nil {
 			return p.wrapError(err)
 		}
 	}

@@ -247,7 +247,8 @@ func (e *policyEnforcementAnalyzer) warnIfWaypointHidesClient(g *Gateway, worklo
 // analyzed might match a connection from the gateway g to a workload's ztunnel.
 func (e *policyEnforcementAnalyzer) mayAllowTrafficFromGateway(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return !analyzeRuleForZtunnel(r, true).matchesNoConnection && ruleMayMatchTrafficFromGateway(r, e.policy.Namespace, g, true)
+		return !analyzeRuleForZtunnel(r, true).matchesNoConnection &&
+			ruleMayMatchTrafficFromGateway(r, e.policy.Namespace, g, true)
 	})
 }
 
@@ -269,7 +270,8 @@ func (e *policyEnforcementAnalyzer) allWorkloadsAcceptGatewayTraffic(g *Gateway,
 // workload w allows g as a client.
 func (e *policyEnforcementAnalyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool {
-		return e.newAnalyzerForPolicy(p).isAllowEnforcedOnWorkload(w) && e.newAnalyzerForPolicy(p).mayAllowTrafficFromGateway(g)
+		return e.newAnalyzerForPolicy(p).isAllowEnforcedOnWorkload(w) &&
+			e.newAnalyzerForPolicy(p).mayAllowTrafficFromGateway(g)
 	}
 	selecting, plain := e.candidatePoliciesForWorkload(w)
 	if slices.ContainsFunc(selecting, admits) {

@@ -196,7 +196,9 @@ func (r *Rules) Chain() (authz.Chain, error) {
 			compiled.Shadow.KeepHostCase()
 			compiled.Enforced.KeepHostCase()
 		}
-		chain = append(chain, authz.Stage{Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.extAuthzProviderName})
+		chain = append(chain, authz.Stage{
+			Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.extAuthzProviderName,
+		})
 	}
 	return chain, nil
 }

@@ -262,8 +262,9 @@ func (p *extAuthzProvider) networkFilterConfig(policyPrefix string) *networkexta
 	}
 	return &networkextauthzv3.ExtAuthz{
 		StatPrefix: tcpStatPrefix, FailureModeAllow: p.grpcConfig.GetFailOpen(),
-		TransportApiVersion: corev3.ApiVersion_V3,
-		GrpcService:         p.grpcService(), FilterEnabledMetadata: matcherThatEnablesExtAuthz(tcpRBACFilter, policyPrefix),
+		TransportApiVersion:   corev3.ApiVersion_V3,
+		GrpcService:           p.grpcService(),
+		FilterEnabledMetadata: matcherThatEnablesExtAuthz(tcpRBACFilter, policyPrefix),
 	}
 }
 

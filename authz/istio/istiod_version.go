@@ -146,7 +146,8 @@ func (v Version) validatesPathTemplatesStrictly() bool {
 // (CVE-2026-39350). Namespaces and principals were fixed later; see
 // escapesNamespaceAndPrincipalRegex.
 func (v Version) regexEscapesServiceAccountNames() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 9), versionFromMinorAndPatch(28, 6), versionFromMinorAndPatch(29, 2))
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 9), versionFromMinorAndPatch(28, 6),
+		versionFromMinorAndPatch(29, 2))
 }
 
 // These constants list the first releases that escape names in regular
@@ -183,14 +184,16 @@ func (v Version) supportsRequiredTokens() bool {
 // it could not fetch with a key whose private key was discarded. In earlier
 // releases, the private key was published in istiod's source code.
 func (v Version) usesSafeKeyOnJWKSFetchFailure() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 8), versionFromMinorAndPatch(28, 5), versionFromMinorAndPatch(29, 1))
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 8), versionFromMinorAndPatch(28, 5),
+		versionFromMinorAndPatch(29, 1))
 }
 
 // matchesHTTPMethodIgnoringCase reports whether release v matches methods
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
 func (v Version) matchesHTTPMethodIgnoringCase() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(29, 9), versionFromMinorAndPatch(30, 6), versionFromMinorAndPatch(31, 2))
+	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(29, 9), versionFromMinorAndPatch(30, 6),
+		versionFromMinorAndPatch(31, 2))
 }
 
 // matchesHostHeaderIgnoringCase reports whether release v matches conditions on

@@ -283,8 +283,9 @@ func (e *policyEnforcementAnalyzer) addPitfall(kind policyMisconfigurationKind, 
 	}
 	r := strings.NewReplacer(pairs...)
 	t := Pitfall{
-		ID: misconfigurationMessageTemplates[kind].id, Field: field, Text: r.Replace(misconfigurationMessageTemplates[kind].text),
-		Fix: r.Replace(misconfigurationMessageTemplates[kind].fix),
+		ID: misconfigurationMessageTemplates[kind].id, Field: field,
+		Text: r.Replace(misconfigurationMessageTemplates[kind].text),
+		Fix:  r.Replace(misconfigurationMessageTemplates[kind].fix),
 	}
 	if !slices.Contains(e.enforcersAndPitfalls.Traps, t) {
 		e.enforcersAndPitfalls.Traps = append(e.enforcersAndPitfalls.Traps, t)

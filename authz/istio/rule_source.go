@@ -203,7 +203,8 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 		return peerIdentityPrincipal(regexMatcher(".+"))
 	case strings.HasPrefix(v, "*"):
 		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" +
-			t.policyValueAsRegex(v[1:], t.target.Version.escapesNamespaceAndPrincipalRegex(), releasesEscapingNamesInRegex)))
+			t.policyValueAsRegex(v[1:], t.target.Version.escapesNamespaceAndPrincipalRegex(),
+				releasesEscapingNamesInRegex)))
 	case strings.HasSuffix(v, "*"):
 		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v[:len(v)-1]))
 	}

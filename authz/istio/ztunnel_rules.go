@@ -47,9 +47,10 @@ func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleCompa
 		e.unsupportedL7Fields = append(e.unsupportedL7Fields, nonEmptyFields(path,
 			append(jwtSourceFields(s), policyFieldNameAndValues{"remoteIpBlocks", s.GetRemoteIpBlocks()},
 				policyFieldNameAndValues{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
-		e.fieldsIstiodSilentlyDrops = append(e.fieldsIstiodSilentlyDrops, nonEmptyFields(path, []policyFieldNameAndValues{
-			{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
-		})...)
+		e.fieldsIstiodSilentlyDrops = append(e.fieldsIstiodSilentlyDrops,
+			nonEmptyFields(path, []policyFieldNameAndValues{
+				{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
+			})...)
 		if len(nonEmptyFields("", sourceFieldsZtunnelSupports(s))) > 0 {
 			froms++
 		}
@@ -136,7 +137,8 @@ func httpOnlyFieldPaths(r *securityv1beta1.Rule) (out []string) {
 // the client of a connection.
 func clientIdentityFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
-		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), sourceFieldsZtunnelSupports(from.GetSource()))...)
+		out = append(out,
+			nonEmptyFields(fmt.Sprintf("from[%d].source.", i), sourceFieldsZtunnelSupports(from.GetSource()))...)
 	}
 	for i, w := range r.GetWhen() {
 		if slices.Contains([]string{"source.ip", "source.namespace", "source.principal"}, w.GetKey()) {
@@ -204,7 +206,8 @@ func ruleMayMatchTrafficFromGateway(r *securityv1beta1.Rule, namespace string, g
 		}
 	}
 	return len(r.GetFrom()) == 0 || slices.ContainsFunc(r.GetFrom(), func(f *securityv1beta1.Rule_From) bool {
-		return len(nonEmptyFields("", sourceFieldsZtunnelSupports(f.GetSource()))) > 0 && client.matchesSource(f.GetSource())
+		return len(nonEmptyFields("", sourceFieldsZtunnelSupports(f.GetSource()))) > 0 &&
+			client.matchesSource(f.GetSource())
 	})
 }
 
@@ -268,7 +271,9 @@ func matchesWildcard(pattern, s string) bool {
 // malformed principals, and source IP addresses in a policy that a waypoint
 // enforces.
 func (e *policyEnforcementAnalyzer) reportRuleValuePitfalls() {
-	atWaypoint := slices.ContainsFunc(e.enforcersAndPitfalls.By, func(b EnforcedBy) bool { return b.Enforcer == ByWaypoint })
+	atWaypoint := slices.ContainsFunc(e.enforcersAndPitfalls.By, func(b EnforcedBy) bool {
+		return b.Enforcer == ByWaypoint
+	})
 	for i, r := range e.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d].", i)
 		for j, from := range r.GetFrom() {

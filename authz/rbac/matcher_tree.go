@@ -135,7 +135,9 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 // appendRulesForBranch converts m, one branch of a matcher tree, to ordered
 // rules and appends them to t.flattenedRules. The branch is a nested matcher or
 // an action. The argument path lists the conditions for reaching it.
-func (t *matcherTreeFlattener) appendRulesForBranch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
+func (t *matcherTreeFlattener) appendRulesForBranch(
+	m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int,
+) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
 	}

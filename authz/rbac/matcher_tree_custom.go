@@ -71,7 +71,8 @@ func (t *matcherTreeFlattener) addIPMatcher(
 				guard = append(guard, &authz.Not{Clause: in.buildIPRangesClause(before...)})
 			}
 		}
-		if err := t.appendRulesForBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard, depth); err != nil {
+		if err := t.appendRulesForBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard,
+			depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("range_matchers[%d].on_match", r.rangeMatcherIndex), err)
 		}
 	}

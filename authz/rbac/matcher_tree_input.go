@@ -117,7 +117,9 @@ func newStringAttributeDataInput(text func(authz.Pattern) authz.Clause) *matcher
 // newIPAddressMatcherInput returns an input for an IP address, which Envoy
 // compares in its canonical string form.
 func newIPAddressMatcherInput(of authz.Address) *matcherTreeDataInput {
-	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause { return &authz.AddressText{Of: of, Pattern: p} })
+	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
+		return &authz.AddressText{Of: of, Pattern: p}
+	})
 	is := in.clauseMatchingExactValue
 	in.clauseMatchingExactValue = func(s string) authz.Clause {
 		if addr, err := netip.ParseAddr(s); err == nil && addr.Zone() == "" && addr.String() == s {

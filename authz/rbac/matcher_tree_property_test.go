@@ -386,7 +386,9 @@ func (p requestWithoutRepeatedHeaders) evalMatcher(
 // Two special results mean that p lacks a tested attribute. If m is a map
 // lookup, the whole result is nil. If m is a matcher list, the element for the
 // affected predicate is nil.
-func (p requestWithoutRepeatedHeaders) matcherBranchesEnvoyWouldTry(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
+func (p requestWithoutRepeatedHeaders) matcherBranchesEnvoyWouldTry(
+	m *xdsmatcherv3.Matcher,
+) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {
 		switch p.evaluateMatcherPredicate(fm.GetPredicate()) {
@@ -468,7 +470,9 @@ func lookupMatchMapBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (a
 	return all
 }
 
-func (p requestWithoutRepeatedHeaders) evaluateMatcherPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) matchResult {
+func (p requestWithoutRepeatedHeaders) evaluateMatcherPredicate(
+	m *xdsmatcherv3.Matcher_MatcherList_Predicate,
+) matchResult {
 	switch kind := m.GetMatchType().(type) {
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher:
 		r := p.evaluateMatcherPredicate(kind.NotMatcher)

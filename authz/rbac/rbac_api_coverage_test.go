@@ -96,7 +96,8 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			}
 		}
 	}
-	roots := append([]proto.Message{&httpv3.RBAC{}, &httpv3.RBACPerRoute{}, &networkv3.RBAC{}}, protoTypesEmbeddedInAny...)
+	roots := append([]proto.Message{&httpv3.RBAC{}, &httpv3.RBACPerRoute{}, &networkv3.RBAC{}},
+		protoTypesEmbeddedInAny...)
 	seen, fields := map[protoreflect.FullName]bool{}, 0
 	var walk func(protoreflect.MessageDescriptor)
 	walk = func(d protoreflect.MessageDescriptor) {

@@ -40,7 +40,7 @@ func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 		}
 		slices.Sort(got)
 		if s := strings.Join(got, " "); s != strings.TrimSpace(want) {
-			t.Errorf("%s has messages in %q, hasOnlyKnownFieldsFastPath knows of %q",
+			t.Errorf("%s has messages in %q, surelyHasNoUnknownProtoFields knows of %q",
 				m.ProtoReflect().Descriptor().Name(), s, want)
 		}
 	}
@@ -57,7 +57,7 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 			{"or_ids": {"ids": [{"filter_state": {"key": "k", "string_match": {"prefix": "x"}}}, {"url_path": {"path": {"suffix": "a"}}}]}},
 			{"not_id": {"header": {"name": "x", "string_match": {"contains": "GET"}}}}, {"any": true}]}}]}}}`)
 	if !surelyHasNoUnknownProtoFields(rules) || !isValidProtoWithoutReflection(rules) {
-		t.Fatal("hasOnlyKnownFieldsFastPath gives up at what istiod writes")
+		t.Fatal("surelyHasNoUnknownProtoFields gives up at what istiod writes")
 	}
 	for name, invalid := range map[string]*rbacv3.RBAC{
 		"action": {Action: 77}, "policy": {Policies: map[string]*rbacv3.Policy{"p": nil}},
@@ -69,7 +69,7 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 		},
 	} {
 		if isValidProtoWithoutReflection(invalid) {
-			t.Errorf("%s: not valid, but passesFastValidation", name)
+			t.Errorf("%s: not valid, but isValidProtoWithoutReflection", name)
 		}
 	}
 	n := 0

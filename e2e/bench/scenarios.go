@@ -80,7 +80,10 @@ const (
 // Scenarios returns all benchmark scenarios.
 func Scenarios() []Scenario {
 	scenarios := []Scenario{
-		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", HasFloor: true, runLoad: closedLoopLoad(1, 1)},
+		{
+			Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", HasFloor: true,
+			runLoad: closedLoopLoad(1, 1),
+		},
 		{
 			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSuite: true,
 			HasFloor: true, runLoad: closedLoopLoad(2, 50),
@@ -147,8 +150,9 @@ func Scenarios() []Scenario {
 			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
 				"like 2x50, with policies on method, path and client (%s in all), of which the last matches",
 				formatThousands(n)),
-			Policy: testmesh.AllowPolicyOptions{PolicyCount: n, MatchPrincipal: true}, OnlyInFullSuite: n != 1 && n != 10_000,
-			slowWithEnvoy: n == 10_000, runLoad: closedLoopLoad(2, 50),
+			Policy:          testmesh.AllowPolicyOptions{PolicyCount: n, MatchPrincipal: true},
+			OnlyInFullSuite: n != 1 && n != 10_000,
+			slowWithEnvoy:   n == 10_000, runLoad: closedLoopLoad(2, 50),
 		})
 	}
 	return slices.Concat(scenarios, rateScenarios(), idleCPUScenarios(), http2Scenarios(), fairnessScenarios(),

@@ -65,7 +65,9 @@ func TestRequestsSurviveCollectorFaults(t *testing.T) {
 	}, ""
 	protocols := []string{"zipkin", "grpc", "http"}
 	for i, kind := range protocols {
-		p := &collectorProcess{protocol: kind, address: portalloc.ClaimLoopbackAddress(t), receivedSpans: map[string]bool{}}
+		p := &collectorProcess{
+			protocol: kind, address: portalloc.ClaimLoopbackAddress(t), receivedSpans: map[string]bool{},
+		}
 		collectors[kind] = p
 		images[map[string]string{
 			"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http",

@@ -105,7 +105,8 @@ func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 			t.Parallel()
 			faulty := strings.Replace(intendedPolicyManifests, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				PortProtocol: testmesh.HTTP, EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+				PortProtocol: testmesh.HTTP,
+				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					installHTTPPolicies(t, r, faulty)
 				}, ServeTunnel: serveOK,
 			})
@@ -161,7 +162,8 @@ spec:
 			t.Parallel()
 			faulty := strings.Replace(declared+policy, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				PortProtocol: testmesh.TCP, EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+				PortProtocol: testmesh.TCP,
+				EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					if installTCPPolicies(t, r, faulty); fault.name == "the node is gone" {
 						text, err := json.Marshal(r.Endpoints)
 						testutil.NoError(t, err)

@@ -14,7 +14,8 @@ import (
 // for any other reason, the string result describes the mismatch. It is empty
 // if the outcomes agree.
 func compareOutcomes(
-	s *pair.FilterChainPolicies, c *pair.CompiledPolicySet, request *authz.Request, envoy pair.RBACFilterChainResult, explain bool,
+	s *pair.FilterChainPolicies, c *pair.CompiledPolicySet, request *authz.Request,
+	envoy pair.RBACFilterChainResult, explain bool,
 ) (exceptions oracle.EnvoyDeviation, difference string) {
 	authzOutcome, err := c.Decide(request, explain)
 	if err != nil {

@@ -119,7 +119,9 @@ func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 // together, and the same sets compiled by package authz. Half of the sets are
 // generated directly as Envoy RBAC protobufs. The other half are translated
 // from random AuthorizationPolicies.
-func generatePolicySets(seed, load uint64, network bool) ([]*pair.FilterChainPolicies, []*pair.CompiledPolicySet, error) {
+func generatePolicySets(
+	seed, load uint64, network bool,
+) ([]*pair.FilterChainPolicies, []*pair.CompiledPolicySet, error) {
 	var sets []*pair.FilterChainPolicies
 	var compiled []*pair.CompiledPolicySet
 	for i := range uint64(policySetsPerBatch) {
@@ -167,7 +169,8 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 		port := e.Port(c.Listener)
 		group.Go(func() error {
 			return e.RunQueries(ctx, c, queries[k], func(q reference.Query, reply *reference.Reply) {
-				r.compareEnvoyReply(c, port, sets[q.LoadedPolicySetIndex], compiled[q.LoadedPolicySetIndex], q.Request, reply)
+				r.compareEnvoyReply(c, port, sets[q.LoadedPolicySetIndex], compiled[q.LoadedPolicySetIndex],
+					q.Request, reply)
 			})
 		})
 	}
@@ -177,7 +180,8 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 // compareEnvoyReply compares Envoy's reply to one HTTP request with authz's
 // outcome, and records the result in r.
 func (r *Report) compareEnvoyReply(
-	c *pair.ClientConnSettings, port uint16, s *pair.FilterChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request,
+	c *pair.ClientConnSettings, port uint16, s *pair.FilterChainPolicies, compiled *pair.CompiledPolicySet,
+	request *pair.Request,
 	reply *reference.Reply,
 ) {
 	fail := func(description string) { r.recordFailure(s, request, c, description) }
@@ -205,7 +209,8 @@ func (r *Report) compareEnvoyReply(
 // recordComparison compares the outcome of package authz for one policy set and
 // request with Envoy's outcome, and updates the statistics in r.
 func (r *Report) recordComparison(
-	s *pair.FilterChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ClientConnSettings, view *authz.Request,
+	s *pair.FilterChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ClientConnSettings,
+	view *authz.Request,
 	envoy pair.RBACFilterChainResult,
 ) {
 	explain := false
@@ -236,7 +241,9 @@ func (r *Report) recordComparison(
 // recordFailure counts an unexplained difference between package authz and
 // Envoy. Of consecutive failures for one policy set it keeps only the first,
 // because they often have the same cause.
-func (r *Report) recordFailure(s *pair.FilterChainPolicies, request *pair.Request, c *pair.ClientConnSettings, description string) {
+func (r *Report) recordFailure(
+	s *pair.FilterChainPolicies, request *pair.Request, c *pair.ClientConnSettings, description string,
+) {
 	r.runHoldingMutex(func() {
 		if r.FailureCount++; len(r.Failures) < maxReportedFailures &&
 			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].PolicySet != s) {

@@ -137,7 +137,9 @@ func plainConnSpecForListener(listener string) *pair.ClientConnSettings {
 
 // envoyOutcome loads s into the shared Envoy and returns its outcome for r on
 // the connection c.
-func envoyOutcome(t *testing.T, s *pair.FilterChainPolicies, c *pair.ClientConnSettings, r *pair.Request) pair.RBACFilterChainResult {
+func envoyOutcome(
+	t *testing.T, s *pair.FilterChainPolicies, c *pair.ClientConnSettings, r *pair.Request,
+) pair.RBACFilterChainResult {
 	t.Helper()
 	ctx := context.Background()
 	e := sharedEnvoy(t)

@@ -37,12 +37,14 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
 		}}}
 		sets = append(sets,
-			&pair.FilterChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
-				"p": {
-					Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
-					Principals:  []*rbacv3.Principal{comma},
-				},
-			}}}}})
+			&pair.FilterChainPolicies{
+				Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
+					"p": {
+						Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+						Principals:  []*rbacv3.Principal{comma},
+					},
+				}}}},
+			})
 		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
 		queries = append(queries, reference.Query{
 			LoadedPolicySetIndex: i,

@@ -44,7 +44,8 @@ func firstCaseThatDiffersFromEnvoy(
 	first, description := -1, ""
 	err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
 		r := newReport()
-		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.LoadedPolicySetIndex], compiled[q.LoadedPolicySetIndex], q.Request, reply)
+		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.LoadedPolicySetIndex], compiled[q.LoadedPolicySetIndex],
+			q.Request, reply)
 		if len(r.Failures) > 0 && first < 0 {
 			first, description = q.LoadedPolicySetIndex, r.Failures[0].Description
 		}

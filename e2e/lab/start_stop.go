@@ -79,7 +79,9 @@ func Start(ctx context.Context, logf func(format string, args ...any)) (*Lab, er
 // cluster, which takes about 20 seconds on two cores. It must be called at most
 // once per process, from a test that [Main] runs. If it returns an error,
 // nothing is left running.
-func StartClusterWithOptions(ctx context.Context, options Options, logf func(format string, args ...any)) (lab *Lab, err error) {
+func StartClusterWithOptions(
+	ctx context.Context, options Options, logf func(format string, args ...any),
+) (lab *Lab, err error) {
 	tools := os.Getenv(envToolsDir)
 	if tools == "" {
 		return nil, errors.New("lab.Start has to run inside lab.Main")

@@ -220,7 +220,9 @@ func TestFloods(t *testing.T) {
 // runFlood sends the steps of a flood attack on c until the connection closes.
 // It returns the number of steps sent, the number of frames received, and the
 // GOAWAY frame, if any.
-func runFlood(t *testing.T, c net.Conn, a http2FloodTestCase, number int64) (sent, received int, goAway *http2.GoAwayFrame) {
+func runFlood(
+	t *testing.T, c net.Conn, a http2FloodTestCase, number int64,
+) (sent, received int, goAway *http2.GoAwayFrame) {
 	t.Helper()
 	defer func() { _ = c.Close() }() // best-effort cleanup
 	_ = c.SetDeadline(time.Now().Add(time.Minute))

@@ -84,7 +84,8 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 func TestH2specInsideATunnel(t *testing.T) {
 	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.22", serveHello)
 	addr := n.startTunnelForwarder()
-	runHTTP2ConformanceCases(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelH2specExceptions)
+	runHTTP2ConformanceCases(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())},
+		tunnelH2specExceptions)
 }
 
 // runHTTP2ConformanceCases runs each h2spec case on a separate connection. It

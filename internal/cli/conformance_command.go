@@ -237,7 +237,9 @@ func (f *conformanceFlags) buildRequestPlan(
 // forwards to the waypoint and to istiod unless the flags specify their
 // addresses. Client certificates are signed with --ca-cert if that is set, and
 // by istiod otherwise.
-func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.KubeCluster) (*conformance.Client, error) {
+func (f *conformanceFlags) newClient(
+	ctx context.Context, cluster *conformance.KubeCluster,
+) (*conformance.Client, error) {
 	c := &conformance.Client{WaypointAddr: f.waypointAddr, WaypointIdentity: f.waypointIdentity}
 	gateway := f.Gateway[strings.Index(f.Gateway, "/")+1:]
 	var err error

@@ -104,7 +104,8 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	}
 	registry := waypoint.NewRegistry(b.Node,
 		metrics.MeshOptions{Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval}, log)
-	b.Identity.Log, b.Identity.Node, b.Identity.CSR.OnRequestDone = log, b.Node, admin.NewCertRequestMetricsRecorder(registry.Agent)
+	b.Identity.Log, b.Identity.Node, b.Identity.CSR.OnRequestDone = log, b.Node,
+		admin.NewCertRequestMetricsRecorder(registry.Agent)
 	source, err := identity.NewSource(b.Identity)
 	if err != nil {
 		return err
@@ -183,7 +184,9 @@ func ignoredSettings(b *bootstrap.Bootstrap) []bootstrap.SettingReport {
 	var out []bootstrap.SettingReport
 	add := func(set bool, loud bool, field, value, reason string) {
 		if set {
-			out = append(out, bootstrap.SettingReport{Setting: field, Value: value, Reason: reason, ShouldLogAsWarning: loud})
+			out = append(out, bootstrap.SettingReport{
+				Setting: field, Value: value, Reason: reason, ShouldLogAsWarning: loud,
+			})
 		}
 	}
 	d := &b.Discovery

@@ -56,9 +56,10 @@ each replica. The output reports how many were skipped.
 				return usageError{err}
 			}
 			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.Set) error {
-				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw), func(coverage *admin.IncludedAndMissingReplicas) {
-					fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
-				})
+				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw),
+					func(coverage *admin.IncludedAndMissingReplicas) {
+						fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
+					})
 			})
 		},
 	}

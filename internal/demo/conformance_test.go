@@ -119,7 +119,9 @@ func conformancePlan(t *testing.T, o conformance.Options) *conformance.TestReque
 	return plan
 }
 
-func (s *runningDemo) runConformance(t *testing.T, plan *conformance.TestRequestPlan, perSecond float64) []conformance.Result {
+func (s *runningDemo) runConformance(
+	t *testing.T, plan *conformance.TestRequestPlan, perSecond float64,
+) []conformance.Result {
 	t.Helper()
 	client := &conformance.Client{
 		WaypointAddr:     "10.245.0.1:15008",

@@ -74,8 +74,9 @@ func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed
 	}
 	path := a.pathMatchingRoute()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
-	if found, err := witness.Generate(a.mesh.Policies, witness.Options{PolicyCompileSettings: policyTarget(a.mesh, a.service),
-		DefaultRequestAttributes: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
+	if found, err := witness.Generate(a.mesh.Policies,
+		witness.Options{PolicyCompileSettings: policyTarget(a.mesh, a.service),
+			DefaultRequestAttributes: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
 	defaultPod, _ := findClientPod(a.mesh, "")

@@ -162,7 +162,8 @@ func (s *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedReques
 		if loc := resp.Header.Get("Location"); loc != "" {
 			r.body = "Location: " + loc
 		}
-		if !r.responseDependsOnLoadBalancing || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
+		if !r.responseDependsOnLoadBalancing || strings.Contains(r.body, r.wantBody) ||
+			r.status != r.wantStatus || try == 50 {
 			return nil
 		}
 	}

@@ -319,11 +319,12 @@ func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 // where they are free.
 func (s *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
 	addr := func(port int) string { return s.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
-	s.admin = admin.New(s.opts.NewAdminDataSources(s.waypointServer, b.UnsupportedSettings, &s.logLevel, quit), admin.Options{
-		AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health),
-		PrometheusAddr: addr(b.Ports.Prometheus),
-		Logger:         s.log,
-	})
+	s.admin = admin.New(s.opts.NewAdminDataSources(s.waypointServer, b.UnsupportedSettings, &s.logLevel, quit),
+		admin.Options{
+			AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health),
+			PrometheusAddr: addr(b.Ports.Prometheus),
+			Logger:         s.log,
+		})
 	if err := s.admin.Listen(); err != nil {
 		return err
 	}

@@ -79,7 +79,8 @@ func TestExpiredBatchIsAbandoned(t *testing.T) {
 		}
 		n := len(c.attemptTimes)
 		s := Sender{Timeout: time.Second}
-		if err := s.Send(t.Context(), c.start, c.export); !errors.Is(err, errCollectorBusy) || len(c.attemptTimes) != n+1 {
+		if err := s.Send(t.Context(), c.start, c.export); !errors.Is(err, errCollectorBusy) ||
+			len(c.attemptTimes) != n+1 {
 			t.Errorf("%d attempts for an old one, error %v", len(c.attemptTimes)-n, err)
 		}
 	})

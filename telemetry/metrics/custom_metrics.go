@@ -118,7 +118,8 @@ type customMetricTimeSeries struct {
 func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	for _, d := range c.config.customMetrics {
 		id := customMetricNameAndLabels{
-			d.name, applyLabelOverrides(d.overrideRules, nil, splitJoinedCELExprValues(d.overrideExpressions.evaluate(r))),
+			d.name, applyLabelOverrides(d.overrideRules, nil,
+				splitJoinedCELExprValues(d.overrideExpressions.evaluate(r))),
 		}
 		s, amount := c.meshMetrics.getOrCreateCustomSeries(id, d, c.config.seriesIdleTimeout), d.evalValue(r)
 		switch {
@@ -132,7 +133,9 @@ func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	}
 }
 
-func (m *Mesh) getOrCreateCustomSeries(id customMetricNameAndLabels, d *customMetric, idle time.Duration) *customMetricTimeSeries {
+func (m *Mesh) getOrCreateCustomSeries(
+	id customMetricNameAndLabels, d *customMetric, idle time.Duration,
+) *customMetricTimeSeries {
 	now := m.opts.Now()
 	m.customMetricSeries.mu.Lock()
 	defer m.customMetricSeries.mu.Unlock()

@@ -126,7 +126,8 @@ func NewMesh(o MeshOptions) *Mesh {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	m := &Mesh{
-		opts: o, seriesByLabels: map[seriesID]*timeSeriesGroup{}, metricValuesByID: map[metricAndLabelsKey]*labeledMetricValue{},
+		opts: o, seriesByLabels: map[seriesID]*timeSeriesGroup{},
+		metricValuesByID:  map[metricAndLabelsKey]*labeledMetricValue{},
 		statsConfigs:      map[string]*statsConfig{},
 		lastIdleSweepTime: o.Now(),
 	}
@@ -287,7 +288,8 @@ func (c *Chain) getOrCreateTimeSeries(
 	k := seriesKey{
 		config: c.config, sourcePeer: r.Source, destinationPeer: r.Destination, service: r.Service,
 		principal:           r.PeerPrincipal,
-		joinedCELExprValues: string(v), responseFlags: flags, responseCode: code, kind: sh, isMTLS: r.LocalPrincipal != "",
+		joinedCELExprValues: string(v), responseFlags: flags, responseCode: code, kind: sh,
+		isMTLS: r.LocalPrincipal != "",
 	}
 	if sh == seriesKindHTTP && r.GRPC {
 		k.grpcStatus, k.isGRPC = grpc, true
@@ -444,7 +446,8 @@ func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 	id, values := seriesID{kind: k.kind}, splitJoinedCELExprValues(k.joinedCELExprValues)
 	for i, metric := range metricIndexesBySeriesKind[k.kind] {
 		if same := k.config.metricIndexToCopyLabelsFrom[metric]; same != metric {
-			id.renderedLabelsByMetric[i] = id.renderedLabelsByMetric[slices.Index(metricIndexesBySeriesKind[k.kind], same)]
+			id.renderedLabelsByMetric[i] = id.renderedLabelsByMetric[slices.Index(metricIndexesBySeriesKind[k.kind],
+				same)]
 			continue
 		}
 		if rules := k.config.overrideRules[metric]; isMetricDropped(rules, values) {

@@ -145,7 +145,9 @@ func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
 	snap := s.dataSources.XDSClient().Snapshot(xdsclient.TypeListener)
 	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
-		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: toUpdateFailureStateProto(e.Failure)}
+		l := &adminv3.ListenersConfigDump_DynamicListener{
+			Name: e.Name, ErrorState: toUpdateFailureStateProto(e.Failure),
+		}
 		if e.Accepted != nil {
 			l.ActiveState = &adminv3.ListenersConfigDump_DynamicListenerState{
 				VersionInfo: e.Accepted.Version, Listener: redactResource(e.Accepted.Any()),

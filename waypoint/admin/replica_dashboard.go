@@ -22,7 +22,10 @@ type AllReplicasDataSource interface {
 	GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
 	// the coverage changes, until ctx is canceled.
-	Tap(ctx context.Context, filter url.Values, emit func(*TapStreamMessage) error, report func(*IncludedAndMissingReplicas)) error
+	Tap(
+		ctx context.Context, filter url.Values, emit func(*TapStreamMessage) error,
+		report func(*IncludedAndMissingReplicas),
+	) error
 }
 
 // IncludedAndMissingReplicas describes how many of a waypoint's pods

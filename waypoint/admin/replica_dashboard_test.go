@@ -23,7 +23,9 @@ func (r fakeTwoPodWaypoint) GetFromAllPods(_ context.Context, path string) (map[
 	return map[string][]byte{"a": []byte(r[path][0]), "b": []byte(r[path][1])}, nil
 }
 
-func (fakeTwoPodWaypoint) Tap(_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*IncludedAndMissingReplicas)) error {
+func (fakeTwoPodWaypoint) Tap(
+	_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*IncludedAndMissingReplicas),
+) error {
 	return emit(&TapStreamMessage{Pod: "a"})
 }
 

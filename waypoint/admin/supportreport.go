@@ -48,7 +48,8 @@ func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
 		Notes: append([]config.IgnoredSettingWarning{}, rep.Notes...),
 		UnsupportedStartupSettings: slices.Concat([]bootstrap.SettingReport{},
 			s.dataSources.IgnoredSettings,
-			s.optionalStatsMatcher.reportUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats, s.collectOptionalStats)),
+			s.optionalStatsMatcher.reportUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats,
+				s.collectOptionalStats)),
 	}
 	for class, n := range rep.FieldCountBySupportLevel {
 		// class indexes a short array.

@@ -130,7 +130,8 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	cur := c.snapshot.Load()
 	sanCheckAdded := cfg.AutoSANValidation && !cur.cfg.AutoSANValidation
 	v := &configAndHostsSnapshot{
-		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)), warmingState: c.warmingStateAfterConfigUpdate(cur.warmingState, cfg),
+		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)),
+		warmingState: c.warmingStateAfterConfigUpdate(cur.warmingState, cfg),
 	}
 	c.ejectedHostCount = 0
 	c.endpointUpdateCount++

@@ -38,7 +38,9 @@ type ttlReportingDNSResolver struct {
 	strictErrors bool
 }
 
-func (r *ttlReportingDNSResolver) Lookup(ctx context.Context, network, host string) ([]netip.Addr, time.Duration, error) {
+func (r *ttlReportingDNSResolver) Lookup(
+	ctx context.Context, network, host string,
+) ([]netip.Addr, time.Duration, error) {
 	addrs, ttl, err := r.lookup(ctx, network, host, r.strictErrors)
 	if !isNameNotFound(err) {
 		return addrs, ttl, err

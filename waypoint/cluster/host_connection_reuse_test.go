@@ -290,7 +290,8 @@ func TestOnlyStricterTLSEndsLongLivedStreams(t *testing.T) {
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
-				if gen.MeetsCurrentTLSRequirements() != c.holds || !now.CurrentDialConfigVersion().MeetsCurrentTLSRequirements() ||
+				if gen.MeetsCurrentTLSRequirements() != c.holds ||
+					!now.CurrentDialConfigVersion().MeetsCurrentTLSRequirements() ||
 					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c,
 						gen.MeetsCurrentTLSRequirements(), old.closed)
@@ -436,7 +437,8 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 		f.checkRequestUsesConn(h, name(101), "101") // evicts the only idle connection
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
-		if n := h.Stats.ConnectActive.Load(); n != maxIdleSNIOrClientBoundConns || f.tunnels[99].closeReasonAndTime == "" {
+		if n := h.Stats.ConnectActive.Load(); n != maxIdleSNIOrClientBoundConns ||
+			f.tunnels[99].closeReasonAndTime == "" {
 			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeReasonAndTime)
 		}
 	})

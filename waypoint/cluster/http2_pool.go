@@ -308,7 +308,8 @@ func (p *HTTP2Pool) removeConn(key string, c *pooledHTTP2Conn) {
 // dials or waiters. No periodic sweep is needed, because idle connections close
 // on their own timeout. The caller must hold p.mu.
 func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *destinationConnGroup) {
-	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.callersWaitingForConn) == 0 && p.connGroupsByPoolKey[key] == g {
+	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.callersWaitingForConn) == 0 &&
+		p.connGroupsByPoolKey[key] == g {
 		delete(p.connGroupsByPoolKey, key)
 	}
 }

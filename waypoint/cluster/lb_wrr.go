@@ -63,7 +63,9 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 // weightUnlessBlackoutOrExpired returns the host's reported weight. It returns
 // false if the host is still in its blackout period or its last report has
 // expired.
-func (r *hostWeightFromORCAReports) weightUnlessBlackoutOrExpired(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
+func (r *hostWeightFromORCAReports) weightUnlessBlackoutOrExpired(
+	now int64, cfg *compiled.LoadReportConfig,
+) (weight uint32, ok bool) {
 	since := r.firstReportAt.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):

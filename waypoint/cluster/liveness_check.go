@@ -170,7 +170,8 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		if e.respondedBetweenLastTwoChecks = atLastResponse != e.totalRequestsWhenLastResponded ||
 			!e.hasBeenCheckedOnce; e.respondedBetweenLastTwoChecks {
 			e.hasBeenCheckedOnce, e.totalRequestsWhenLastResponded, e.ticksSinceResponse = true, atLastResponse, 0
-			e.requestCountsBeforeHostWentQuiet.own, e.requestCountsBeforeHostWentQuiet.all = e.requestCounts, was.requestCounts
+			e.requestCountsBeforeHostWentQuiet.own, e.requestCountsBeforeHostWentQuiet.all = e.requestCounts,
+				was.requestCounts
 			e.requestCountsBeforeHostWentQuiet.activeElsewhere = was.active - e.inFlightRequestsAtLastCheck
 		}
 		more := now.sub(e.requestCounts)
@@ -182,7 +183,8 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		e.requestTotalsAtRecentChecks[0] = now.startedRequests
 	}
 	c.requestTotalsAtLastLivenessCheck.active = active
-	if c.requestTotalsAtLastLivenessCheck.ticks++; c.requestTotalsAtLastLivenessCheck.ticks%livenessTicksPerMinute == 0 {
+	if c.requestTotalsAtLastLivenessCheck.ticks++; c.requestTotalsAtLastLivenessCheck.ticks%livenessTicksPerMinute ==
+		0 {
 		c.decayRaisedHostDownThresholds(v)
 	}
 	var changes []livenessChange
@@ -230,7 +232,8 @@ func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) Liveness 
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
 		return s.recoveryProbe.hostStateIfConnectSucceeds
-	case was == Unreachable && s.previousObservation.respondedBetweenLastTwoChecks && s.recoveryProbe.lastProbeHitMaxConnections.Load():
+	case was == Unreachable && s.previousObservation.respondedBetweenLastTwoChecks &&
+		s.recoveryProbe.lastProbeHitMaxConnections.Load():
 		// max_connections prevents a probe, so accept a response as proof of
 		// recovery.
 		return Responsive
@@ -241,8 +244,9 @@ func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) Liveness 
 		return Unreachable
 	case was == Unresponsive && s.previousObservation.respondedBetweenLastTwoChecks:
 		// The host may always be this slow.
-		s.previousObservation.checksBeforeMarkingUnresponsive = min(max(2*s.previousObservation.checksBeforeMarkingUnresponsive,
-			2*livenessTicksPerSecond),
+		s.previousObservation.checksBeforeMarkingUnresponsive = min(
+			max(2*s.previousObservation.checksBeforeMarkingUnresponsive,
+				2*livenessTicksPerSecond),
 			maxResponseGraceTicks)
 		return Responsive
 	case was == Unresponsive:
@@ -264,7 +268,8 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.previousObservation
 	// Only requests at least a second old.
 	old := e.requestTotalsAtRecentChecks[livenessTicksPerSecond]
-	if old < e.totalRequestsWhenLastResponded+minRequestsWithoutResponse || e.ticksSinceResponse < e.checksBeforeMarkingUnresponsive {
+	if old < e.totalRequestsWhenLastResponded+minRequestsWithoutResponse ||
+		e.ticksSinceResponse < e.checksBeforeMarkingUnresponsive {
 		return false
 	}
 	all, own := c.requestTotalsAtLastLivenessCheck.sub(e.requestCountsBeforeHostWentQuiet.all),
@@ -272,7 +277,8 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 	others := float64(all.startedRequests - own.startedRequests +
 		uint64(max(e.requestCountsBeforeHostWentQuiet.activeElsewhere, 0)))
 	waiting := max(others-float64(all.respondedRequests-own.respondedRequests), 0)
-	return float64(old-e.totalRequestsWhenLastResponded)*math.Log((waiting+1)/(others+1)) < lnFalseUnresponsiveProbability
+	return float64(old-e.totalRequestsWhenLastResponded)*math.Log((waiting+
+		1)/(others+1)) < lnFalseUnresponsiveProbability
 }
 
 // pingTunnelConns sends PINGs on the connections that carry the tunnels of h

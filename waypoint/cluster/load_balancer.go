@@ -68,7 +68,8 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 		return v.dnsCache.pickHost(p.DynamicDNSHost, p.DynamicDNSPort)
 	}
 	if c.unresponsiveHostToTryNext.Load() != nil {
-		if h := c.unresponsiveHostToTryNext.Swap(nil); h != nil && h.IsExcludedFromLoadBalancing() && h.Liveness() == Unresponsive {
+		if h := c.unresponsiveHostToTryNext.Swap(nil); h != nil && h.IsExcludedFromLoadBalancing() &&
+			h.Liveness() == Unresponsive {
 			return h, nil
 		}
 	}

@@ -86,7 +86,8 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 		},
 		{
 			"not enforced", gateway,
-			[]OutlierDetectionResult{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError}, false,
+			[]OutlierDetectionResult{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError},
+			false,
 		},
 		{
 			"split: local failures", split,
@@ -102,7 +103,8 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 		},
 		{
 			"none configured", nil,
-			[]OutlierDetectionResult{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError}, false,
+			[]OutlierDetectionResult{OutcomeServerError, OutcomeServerError, OutcomeServerError, OutcomeServerError},
+			false,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

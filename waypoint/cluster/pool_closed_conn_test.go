@@ -28,7 +28,8 @@ func TestPoolDropsImmediatelyClosedConnections(t *testing.T) {
 	p := newPool(m)
 	for range 2000 {
 		if s, _, err := p.openStream(context.Background(), "k",
-			func(context.Context) (message.TransportConn, error) { return closedConn{}, nil }, poolConfig{}); err == nil {
+			func(context.Context) (message.TransportConn, error) { return closedConn{}, nil },
+			poolConfig{}); err == nil {
 			s.Reset(message.Cancel)
 		}
 	}

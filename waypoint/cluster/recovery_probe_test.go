@@ -155,7 +155,8 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			}
 			w.setDialResult(0, back)
 			took := w.advanceUntilLivenessState(Responsive)
-			if _, log = w.dialTimesAndLogSinceLastCall(); took != 6500*time.Millisecond || w.hostUnderTest.IsExcludedFromLoadBalancing() ||
+			if _, log = w.dialTimesAndLogSinceLastCall(); took != 6500*time.Millisecond ||
+				w.hostUnderTest.IsExcludedFromLoadBalancing() ||
 				!strings.Contains(log, "is responding again") {
 				t.Errorf("back after %v; the log has %s", took, log)
 			}

@@ -169,7 +169,9 @@ func (c *ResourceValidator) decodeAndValidate(v *validationErrorCollector, typeU
 	return nil
 }
 
-func (c *ResourceValidator) checkListener(v *validationErrorCollector, name string, r, old Resource) (*lazyDecodedListener, error) {
+func (c *ResourceValidator) checkListener(
+	v *validationErrorCollector, name string, r, old Resource,
+) (*lazyDecodedListener, error) {
 	var before []serializedFilterChain
 	if old.lazyListener != nil {
 		before = old.lazyListener.undecodedFilterChains
@@ -271,7 +273,8 @@ func (c *ResourceValidator) checkExtension(v *validationErrorCollector, a *anypb
 	case typeIPMatcher:
 		return c.isValidIPMatcher(v, a)
 	}
-	c.checkUnlessCached(v, c.validationCacheKey(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
+	c.checkUnlessCached(v,
+		c.validationCacheKey(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
 		func() { v.checkAny(a) })
 	return true
 }

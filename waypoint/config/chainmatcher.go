@@ -90,7 +90,9 @@ func (m *matcherCompiler) compileFilterChainMatcher(top *matcherv3.Matcher) erro
 // nestedMatcherTree returns the matcher nested in onMatch, which must be a
 // matcher_tree, and the input that it tests. It returns a nil matcher if
 // onMatch is an action.
-func (m *matcherCompiler) nestedMatcherTree(onMatch *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
+func (m *matcherCompiler) nestedMatcherTree(
+	onMatch *matcherv3.Matcher_OnMatch,
+) (*matcherv3.Matcher, matcherInput, error) {
 	if onMatch.GetKeepMatching() {
 		return nil, matcherInputOther, errors.New("keep_matching is not supported")
 	}
@@ -302,7 +304,8 @@ func mergePorts(a, b *compiled.PortMatch) *compiled.PortMatch {
 		out.Ports = map[uint16]*compiled.ProtocolMatch{}
 	}
 	for p, m := range a.Ports {
-		out.Ports[p] = mergeProtocolMatches(mergeProtocolMatches(m, a.AnyPort), mergeProtocolMatches(b.Ports[p], b.AnyPort))
+		out.Ports[p] = mergeProtocolMatches(mergeProtocolMatches(m, a.AnyPort),
+			mergeProtocolMatches(b.Ports[p], b.AnyPort))
 	}
 	for p, m := range b.Ports {
 		if _, ok := a.Ports[p]; !ok {

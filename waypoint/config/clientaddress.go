@@ -34,7 +34,9 @@ func (c *filterChainCompiler) compileAddressDetectors(m *hcmv3.HttpConnectionMan
 	}
 }
 
-func (c *filterChainCompiler) compileAddressDetector(x *corev3.TypedExtensionConfig) (d compiled.AddressDetector, _ error) {
+func (c *filterChainCompiler) compileAddressDetector(
+	x *corev3.TypedExtensionConfig,
+) (d compiled.AddressDetector, _ error) {
 	e, err := c.unpack(x.GetTypedConfig())
 	if err != nil {
 		return d, err

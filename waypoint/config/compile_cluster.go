@@ -117,7 +117,8 @@ func (g *configCompilation) updateCachedClusterSettings(name string, r Resource)
 		old.serializedCluster = raw
 		return old
 	}
-	return g.storeCluster(name, raw, g.newestOrLastGoodCluster(old.settingsWithoutEndpoints, g.compileClusterSettings(name, raw)))
+	return g.storeCluster(name, raw,
+		g.newestOrLastGoodCluster(old.settingsWithoutEndpoints, g.compileClusterSettings(name, raw)))
 }
 
 // compileClusterSettings compiles the serialized xDS Cluster raw, except for
@@ -157,7 +158,8 @@ func (g *configCompilation) compileClusterSettings(name string, raw []byte) *com
 	b := shared.copyForCluster(m)
 	b.clusterTemplate.Name = name
 	b.xdsFieldStats = append(slices.Clip(shared.xdsFieldStats), g.fieldCounter.countFields(newAnyDecoder(), m))
-	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr, unsafeUnsupportedFieldsError(b.xdsFieldStats[1:]...))
+	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr,
+		unsafeUnsupportedFieldsError(b.xdsFieldStats[1:]...))
 	return b
 }
 

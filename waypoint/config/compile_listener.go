@@ -110,7 +110,8 @@ func (c *listenerCompiler) compileIfTunnelingListener(chain *serializedFilterCha
 	}
 	p := c.compileTunnelForwarder(c.listener, fc, c.opt.LocalPeerBaggageHeader)
 	c.result.xdsFieldStats = []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, c.listener, fc)}
-	if err := errors.Join(chain.validationErr, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...)); err != nil && p.err == nil {
+	if err := errors.Join(chain.validationErr, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...)); err != nil &&
+		p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
 	}
 	c.result.tunnelingBeforeClusterLookup = p
@@ -224,7 +225,8 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
 				"supports only a single catch-all chain", len(chains)))
 	}
-	c.result.socketListener, c.result.xdsFieldStats = out, []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)}
+	c.result.socketListener, c.result.xdsFieldStats = out,
+		[]*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)}
 	out.ConfigErr = errors.Join(append(errs, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...))...)
 }
 
@@ -305,7 +307,8 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 		out.Addresses = compiled.NewAddressTable(0)
 	}
 	c.result.internalListener, c.result.matcherIPRanges = out, m.ipRanges
-	c.result.xdsFieldStats = slices.Concat(m.ipMatcherFieldStats, []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)})
+	c.result.xdsFieldStats = slices.Concat(m.ipMatcherFieldStats,
+		[]*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)})
 	c.result.reportNotes = append(c.result.reportNotes, m.chainSelectionErrors...)
 	out.ConfigErr = errors.Join(append(errs, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...))...)
 }

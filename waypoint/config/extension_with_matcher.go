@@ -74,7 +74,9 @@ func (c *filterChainCompiler) filterTypeString(e decodedAny) string {
 
 // compileRouteMatcher compiles the matcher with which a route overrides the
 // matcher of the named filter.
-func (c *filterChainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
+func (c *filterChainCompiler) compileRouteMatcher(
+	name string, m *matchingv3.ExtensionWithMatcherPerRoute,
+) (any, error) {
 	innerType, ok := strings.CutPrefix(c.configTypeByFilterName[name], matcherWrappedTypePrefix)
 	if !ok {
 		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
@@ -131,7 +133,8 @@ func (c *filterChainCompiler) compileExecuteAction(
 	}
 	for _, config := range configs {
 		var err error
-		if action.Filters, err = c.appendFilterNestedInMatcher(action.Filters, name, config.GetTypedConfig(), h); err != nil {
+		if action.Filters, err = c.appendFilterNestedInMatcher(action.Filters, name, config.GetTypedConfig(),
+			h); err != nil {
 			return nil, fmt.Errorf("filter %q: %w", config.GetName(), err)
 		}
 	}

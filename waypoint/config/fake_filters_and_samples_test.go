@@ -60,7 +60,8 @@ func fakeOptions() Options {
 	per := func(m proto.Message) (any, error) { return m, nil }
 	o := Options{
 		FilterRegistry: filter.CompilerRegistry{
-			HTTP: map[string]filter.ConfigCompiler[filter.HTTPFilter]{}, Network: map[string]filter.ConfigCompiler[filter.NetworkFilter]{},
+			HTTP:    map[string]filter.ConfigCompiler[filter.HTTPFilter]{},
+			Network: map[string]filter.ConfigCompiler[filter.NetworkFilter]{},
 		},
 		CompileAccessLogs: func(l []*accesslogv3.AccessLog) ([]filter.AccessLogger, []string, error) {
 			return make([]filter.AccessLogger, len(l)), nil, nil

@@ -124,7 +124,8 @@ func (g *configCompilation) compileChain(fc *listenerv3.FilterChain) *compiledFi
 	c.chainBeingBuilt.dependencies = c.dependencyRecorder.dependenciesSoFar
 	c.chainBeingBuilt.xdsFieldStats = append(c.chainBeingBuilt.xdsFieldStats,
 		g.fieldCounter.countFields(c.protoAnyDecoder, append(c.referencedXDSMessages, fc)...))
-	if err := errors.Join(append(c.errs, unsafeUnsupportedFieldsError(c.chainBeingBuilt.xdsFieldStats...))...); err != nil {
+	if err := errors.Join(append(c.errs,
+		unsafeUnsupportedFieldsError(c.chainBeingBuilt.xdsFieldStats...))...); err != nil {
 		c.chainBeingBuilt.failClosed(err)
 	}
 	return c.chainBeingBuilt
@@ -248,7 +249,8 @@ func (c *filterChainCompiler) compileNetworkFilter(name, where string, e decoded
 	}
 	c.addFilterReportNotes(where, n)
 	c.chainBeingBuilt.runtimeChain.NetworkFilters = append(c.chainBeingBuilt.runtimeChain.NetworkFilters, n)
-	if entry := newFilterRecheckInfo(n, e, packed); entry.accessControlRole != filterRolePassive || entry.rbacPolicy != nil {
+	if entry := newFilterRecheckInfo(n, e, packed); entry.accessControlRole != filterRolePassive ||
+		entry.rbacPolicy != nil {
 		if c.chainBeingBuilt.runtimeChain.NetworkPlan == nil {
 			c.chainBeingBuilt.runtimeChain.NetworkPlan = new(recheck.AccessControlFilters)
 		}

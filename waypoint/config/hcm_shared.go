@@ -31,7 +31,9 @@ type commonSettingsCache struct {
 }
 
 func newSharedCompileCache() *commonSettingsCache {
-	return &commonSettingsCache{compiledHCMsByConfig: map[string]*filterChainCompiler{}, clusters: map[string]*compiledClusterSettings{}}
+	return &commonSettingsCache{
+		compiledHCMsByConfig: map[string]*filterChainCompiler{}, clusters: map[string]*compiledClusterSettings{},
+	}
 }
 
 // compileHCM compiles the serialized HttpConnectionManager raw into the current
@@ -50,9 +52,11 @@ func (c *filterChainCompiler) compileHCM(raw []byte) {
 		c.dependencyRecorder.commonSettingsCache.compiledHCMsByConfig[string(rest)] = m
 	}
 	c.chainBeingBuilt.reportNotes = append(c.chainBeingBuilt.reportNotes, m.chainBeingBuilt.reportNotes...)
-	c.chainBeingBuilt.pendingResources = append(c.chainBeingBuilt.pendingResources, m.chainBeingBuilt.pendingResources...)
+	c.chainBeingBuilt.pendingResources = append(c.chainBeingBuilt.pendingResources,
+		m.chainBeingBuilt.pendingResources...)
 	c.errs = append(c.errs, m.errs...)
-	c.dependencyRecorder.dependenciesSoFar.resourceLookups = append(c.dependencyRecorder.dependenciesSoFar.resourceLookups,
+	c.dependencyRecorder.dependenciesSoFar.resourceLookups = append(
+		c.dependencyRecorder.dependenciesSoFar.resourceLookups,
 		m.dependencyRecorder.dependenciesSoFar.resourceLookups...)
 	c.dependencyRecorder.dependenciesSoFar.resourcesFiltersWaitFor = append(
 		c.dependencyRecorder.dependenciesSoFar.resourcesFiltersWaitFor,
@@ -80,8 +84,9 @@ func (c *filterChainCompiler) compileHCM(raw []byte) {
 // warnings, and a count of the xDS fields that are set.
 func (c *filterChainCompiler) compileHCMWithoutRoutes(raw []byte) *filterChainCompiler {
 	x := &filterChainCompiler{
-		protoAnyDecoder: newAnyDecoder(), dependencyRecorder: &dependencyRecorder{configCompilation: c.dependencyRecorder.configCompilation},
-		chainBeingBuilt: &compiledFilterChain{runtimeChain: &compiled.Chain{}},
+		protoAnyDecoder:    newAnyDecoder(),
+		dependencyRecorder: &dependencyRecorder{configCompilation: c.dependencyRecorder.configCompilation},
+		chainBeingBuilt:    &compiledFilterChain{runtimeChain: &compiled.Chain{}},
 	}
 	manager := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(raw, manager); err != nil {

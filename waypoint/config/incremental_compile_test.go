@@ -99,7 +99,10 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 				l.FilterChains[0].Filters[0].Name = "x"
 			})
 		}, []string{"listener connect_terminate"}},
-		{"a service goes", TypeCluster, helloworldClusterName, func(s ResourceSet) { delete(s, helloworldClusterName) }, nil},
+		{
+			"a service goes", TypeCluster, helloworldClusterName,
+			func(s ResourceSet) { delete(s, helloworldClusterName) }, nil,
+		},
 		{"everything comes again as it was", TypeListener, "main_internal", func(s ResourceSet) {
 			for name, r := range s {
 				s[name] = Resource{Serialized: slices.Clone(r.Serialized)}
@@ -166,12 +169,14 @@ func TestClusterIsWarmOnceEndpointsArrive(t *testing.T) {
 		t.Error("warm without endpoints")
 	}
 	res.Endpoints[helloworldClusterName] = cla
-	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm || len(p.Clusters[helloworldClusterName].Endpoints) != 2 {
+	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm ||
+		len(p.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Error("not warm with endpoints")
 	}
 	// Sent instead of a removal.
 	res.Endpoints[helloworldClusterName] = Resource{Serialized: []byte{}}
-	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm || len(p.Clusters[helloworldClusterName].Endpoints) != 0 {
+	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm ||
+		len(p.Clusters[helloworldClusterName].Endpoints) != 0 {
 		t.Error("an empty assignment is one")
 	}
 }

@@ -156,7 +156,8 @@ func (c *filterChainCompiler) addRouteConfigToAccessFilters(h *compiled.HTTPMana
 		if off && !c.filtersToggledByRoutes[name] {
 			continue
 		}
-		if c.filtersWithPerRouteConfig[name] && (entry.accessControlRole != filterRolePassive || entry.rbacPolicy != nil) {
+		if c.filtersWithPerRouteConfig[name] &&
+			(entry.accessControlRole != filterRolePassive || entry.rbacPolicy != nil) {
 			if entry.rbacPolicy != nil {
 				entry.rbacPolicy, entry.accessControlRole = nil, filterRoleAccessControl
 			}

@@ -56,7 +56,9 @@ func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledCluster
 	if previous.clusterTemplate.ConfigErr != nil || g.neverKeepLastGoodConfig {
 		return b
 	}
-	h := &clusterVersionFallback{newestVersionErr: b.clusterTemplate.ConfigErr, secretsOfActiveVersion: previous.secretsOfActiveVersion()}
+	h := &clusterVersionFallback{
+		newestVersionErr: b.clusterTemplate.ConfigErr, secretsOfActiveVersion: previous.secretsOfActiveVersion(),
+	}
 	out := *previous
 	if h.newestVersionErr != nil {
 		if !out.copySecuritySettingsFrom(b) {

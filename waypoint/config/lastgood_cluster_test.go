@@ -24,7 +24,8 @@ import (
 // its last valid version. It returns the report's entry for that resource.
 func requireLastGoodVersionInUse(t *testing.T, r *UnsupportedConfigReport) UnappliedResource {
 	t.Helper()
-	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].ServesLastGoodVersion || r.UnappliedResources[0].Reason == "" {
+	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].ServesLastGoodVersion ||
+		r.UnappliedResources[0].Reason == "" {
 		t.Fatalf("behind: %+v", r.UnappliedResources)
 	}
 	return r.UnappliedResources[0]
@@ -46,8 +47,9 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 			m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 		})
 	p, report := c.Compile(res)
-	if x := p.Clusters[helloworldClusterName]; x.ConfigErr != nil || c.clusters[helloworldClusterName].settingsWithoutEndpoints.discoveryType !=
-		clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
+	if x := p.Clusters[helloworldClusterName]; x.ConfigErr != nil ||
+		c.clusters[helloworldClusterName].settingsWithoutEndpoints.discoveryType !=
+			clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Errorf("%+v", x)
 	}
 	if b := requireLastGoodVersionInUse(t, report); b.TypeURL != TypeCluster || b.Name != helloworldClusterName {
@@ -100,7 +102,9 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	checkProblemReportIsComplete(t, c)
 	// The endpoints now fail for an unrelated reason: this TLS socket replaces
 	// the socket that passes their destination to the tunnel.
-	if slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool { return b.ServesLastGoodVersion }) ||
+	if slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool {
+		return b.ServesLastGoodVersion
+	}) ||
 		p.Clusters[helloworldClusterName] == held {
 		t.Errorf("the secret has come: %+v", report.UnappliedResources)
 	}

@@ -44,7 +44,8 @@ func (g *configCompilation) fallBackToLastGoodRoutesAndWarm(ch, last *compiledFi
 		if ch.failedValidation {
 			g.applyLastGoodRoutes(ch, last)
 		}
-		ch.wasPreviouslyValid = last.wasPreviouslyValid || errors.Join(last.runtimeChain.ConfigErr, last.routeErr) == nil
+		ch.wasPreviouslyValid = last.wasPreviouslyValid ||
+			errors.Join(last.runtimeChain.ConfigErr, last.routeErr) == nil
 	}
 	ch.hasErrorsOrWarnings = ch.status("").hasErrorsOrWarnings()
 	if g.opt.EnableFilterChainWarming {

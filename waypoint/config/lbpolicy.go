@@ -108,7 +108,9 @@ func (d *protoAnyDecoder) compileLBPolicyList(
 
 // compileLBExtension applies the load balancing extension a to lb, and reports
 // whether it is supported.
-func (d *protoAnyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nested bool) (notes []string, known bool) {
+func (d *protoAnyDecoder) compileLBExtension(
+	lb *compiled.LBConfig, a *anypb.Any, nested bool,
+) (notes []string, known bool) {
 	e, err := d.unpack(a)
 	if err != nil {
 		return nil, false

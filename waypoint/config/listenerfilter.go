@@ -61,7 +61,9 @@ const numPorts = 1 << 16
 // match p, the filter_disabled predicate of a listener filter. Instead of
 // testing every port, it evaluates p only at the start and end of each port
 // range in p, because the result cannot change in between.
-func portsWithListenerFilterDisabled(p *listenerv3.ListenerFilterChainMatchPredicate) (out compiled.PortSet, err error) {
+func portsWithListenerFilterDisabled(
+	p *listenerv3.ListenerFilterChainMatchPredicate,
+) (out compiled.PortSet, err error) {
 	if p == nil {
 		return nil, nil
 	}

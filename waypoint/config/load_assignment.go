@@ -149,7 +149,9 @@ func (r Resource) splitLoadAssignment() (*lazyLoadAssignment, error) {
 // errors to v. For a large, valid resource, it returns the partly decoded
 // message, with the endpoints still serialized, so that the compiler need not
 // decode it again. Otherwise the first result is nil.
-func (c *ResourceValidator) checkAssignment(v *validationErrorCollector, name string, raw []byte) (*lazyLoadAssignment, error) {
+func (c *ResourceValidator) checkAssignment(
+	v *validationErrorCollector, name string, raw []byte,
+) (*lazyLoadAssignment, error) {
 	if len(raw) >= largeLoadAssignmentThresholdBytes {
 		if a, err := splitLoadAssignment(raw); err == nil && c.isValidLoadAssignment(name, a) {
 			return a, nil

@@ -99,7 +99,8 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 			t.Fatal(push.name, problems)
 		}
 		res.Endpoints[helloworldClusterName] = r
-		now, report := c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}}), c.Report()
+		now, report := c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}}),
+			c.Report()
 
 		old := map[*compiled.Endpoint]bool{}
 		for _, ep := range before.Clusters[helloworldClusterName].Endpoints {
@@ -142,7 +143,9 @@ func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	c.Compile(res)
 	delete(res.Listeners, "connect_originate")
 	res.Endpoints[helloworldClusterName] = marshalResource(t, newLargeAssignment(t, 998))
-	p := c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}, TypeListener: {"connect_originate"}})
+	p := c.CompileIncrementally(res, ChangedResourceNames{
+		TypeEndpoint: {helloworldClusterName}, TypeListener: {"connect_originate"},
+	})
 	for _, ep := range p.Clusters[helloworldClusterName].Endpoints {
 		if ep.ConfigErr == nil {
 			t.Fatal("an endpoint still has its way")

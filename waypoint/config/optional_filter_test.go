@@ -48,8 +48,9 @@ func compileFiltersAndReturnError(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustAny(t, &routerv3.Router{})}}),
 	}
 	opt := fakeOptions()
-	opt.FilterRegistry = builtin.NewFilterRegistry(builtin.Dependencies{Stats: &metrics.Stats{}, MeshMetrics: &metrics.Mesh{},
-		LookupPeer: func(netip.Addr) *telemetry.Peer { return nil }})
+	opt.FilterRegistry = builtin.NewFilterRegistry(builtin.Dependencies{Stats: &metrics.Stats{},
+		MeshMetrics: &metrics.Mesh{},
+		LookupPeer:  func(netip.Addr) *telemetry.Peer { return nil }})
 	ch := New(opt).newResourceGraph(&Resources{}).compileChain(&listenerv3.FilterChain{Name: "c",
 		Filters: []*listenerv3.Filter{
 			{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustAny(t, hcm)}}}})

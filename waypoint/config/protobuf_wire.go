@@ -53,7 +53,9 @@ type protoFieldSplitter struct{ selectedFields, remainingFields []byte }
 // extractFieldsByNumber separates the fields of raw that have the given numbers
 // from the rest, preserving their order. The results are valid until the next
 // call.
-func (c *protoFieldSplitter) extractFieldsByNumber(raw []byte, numbers []protowire.Number) (selected, rest []byte, err error) {
+func (c *protoFieldSplitter) extractFieldsByNumber(
+	raw []byte, numbers []protowire.Number,
+) (selected, rest []byte, err error) {
 	c.selectedFields, c.remainingFields = c.selectedFields[:0], c.remainingFields[:0]
 	err = ForEachWireField(raw, func(f WireField) {
 		if slices.Contains(numbers, f.Number) {

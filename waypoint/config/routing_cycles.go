@@ -55,7 +55,9 @@ func (g *configCompilation) findRoutingCycles(p *compiled.Config) {
 			}
 		}
 	}
-	g.internalListenerLoops = internalListenerLoops{maps.Clone(g.internalListenerClusters), map[string]*compiled.Cluster{}}
+	g.internalListenerLoops = internalListenerLoops{
+		maps.Clone(g.internalListenerClusters), map[string]*compiled.Cluster{},
+	}
 	for name, c := range g.internalListenerClusters {
 		if canReachListener(c.InternalListener, c.InternalListener, successors, map[*compiled.InternalListener]bool{}) {
 			failed := *c

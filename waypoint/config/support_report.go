@@ -130,7 +130,8 @@ func (s configCompileStatus) hasErrorsOrWarnings() bool {
 func (c *Compiler) forEachCompileStatus(onlyFaulty bool, visit func(configCompileStatus)) {
 	for _, name := range slices.Sorted(maps.Keys(c.internalListenerLoops.loopingClusterReplacements)) {
 		visit(configCompileStatus{
-			resourceKind: "Cluster", resourceName: name, configErr: c.internalListenerLoops.loopingClusterReplacements[name].ConfigErr,
+			resourceKind: "Cluster", resourceName: name,
+			configErr: c.internalListenerLoops.loopingClusterReplacements[name].ConfigErr,
 		})
 	}
 	// The endpoints of a forwarder's cluster need not be usable by themselves.
@@ -273,8 +274,9 @@ func (c *Compiler) buildReport(onlyFaulty bool) *UnsupportedConfigReport {
 		for i, reason := range [...]error{s.configErr, s.invalidRoutesErr, s.newestVersionErr} {
 			if reason != nil {
 				r.UnappliedResources = append(r.UnappliedResources, UnappliedResource{
-					Resource: s.String(), Reason: reason.Error(), ServesLastGoodVersion: i == 2, NotifyIstiod: s.shouldNACK,
-					TypeURL: s.typeURL(), Name: s.resourceName,
+					Resource: s.String(), Reason: reason.Error(), ServesLastGoodVersion: i == 2,
+					NotifyIstiod: s.shouldNACK,
+					TypeURL:      s.typeURL(), Name: s.resourceName,
 				})
 			}
 		}

@@ -162,7 +162,8 @@ func (p *tunnelingListener) connectionLayersToCluster(
 	switch {
 	case c.nextTunnelingListener != nil:
 		return c.nextTunnelingListener.computeConnectionLayers(internalConnectionAttributes{
-			endpointMetadata: c.nextListenerEndpointMetadata, internalUpstreamTransport: c.transportSocket, filterState: shared,
+			endpointMetadata: c.nextListenerEndpointMetadata, internalUpstreamTransport: c.transportSocket,
+			filterState: shared,
 		})
 	case c.endpointSocketAddr != "":
 		return []compiled.Hop{{Dial: c.endpointSocketAddr}}, nil

@@ -159,7 +159,9 @@ func (g *configCompilation) resolveInternalListeners() {
 		case ls.internalListener != nil:
 			g.internalListenersByName[name] = resolvedInternalListener{chainSelectingListener: ls.internalListener}
 		case ls.tunnelingBeforeClusterLookup != nil:
-			g.internalListenersByName[name] = resolvedInternalListener{tunnelingListener: g.resolveTunnelingListener(name, nil)}
+			g.internalListenersByName[name] = resolvedInternalListener{
+				tunnelingListener: g.resolveTunnelingListener(name, nil),
+			}
 		}
 	}
 }
@@ -191,7 +193,8 @@ func (g *configCompilation) resolveTunnelingListener(name string, visiting []str
 	if p.err == nil {
 		p.err = g.resolveConnectTunnelCluster(&p, append(visiting, name))
 	}
-	if last := ls.tunnelingListener; last == nil || last.destinationCluster.clusterSettings != p.destinationCluster.clusterSettings ||
+	if last := ls.tunnelingListener; last == nil ||
+		last.destinationCluster.clusterSettings != p.destinationCluster.clusterSettings ||
 		last.destinationCluster.nextTunnelingListener != p.destinationCluster.nextTunnelingListener ||
 		!equalBytes(last.destinationCluster.serializedLoadAssignment, p.destinationCluster.serializedLoadAssignment) ||
 		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
@@ -237,7 +240,8 @@ func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, vi
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_EnvoyInternalAddress:
 		next := a.EnvoyInternalAddress.GetServerListenerName()
-		to.nextTunnelingListener, to.nextListenerEndpointMetadata = g.resolveTunnelingListener(next, visiting), lb.GetMetadata()
+		to.nextTunnelingListener, to.nextListenerEndpointMetadata = g.resolveTunnelingListener(next, visiting),
+			lb.GetMetadata()
 	case *corev3.Address_SocketAddress:
 		if err := checkSocketAddress(a.SocketAddress, false); err != nil {
 			return fmt.Errorf("cluster %q: %w", to.name, err)

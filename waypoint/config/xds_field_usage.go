@@ -41,8 +41,10 @@ type xdsFieldCounter struct {
 
 func newFieldCounter() *xdsFieldCounter {
 	return &xdsFieldCounter{
-		fieldSupportTable: xdsfields.LoadFieldSupportTable(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule{},
-		rulesByPath: map[string]*xdsfields.FieldSupportRule{}, cachedStatsByFieldCounts: map[fieldCountBySupportLevel]*xdsFieldSupportStats{},
+		fieldSupportTable:        xdsfields.LoadFieldSupportTable(),
+		rulesByField:             map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule{},
+		rulesByPath:              map[string]*xdsfields.FieldSupportRule{},
+		cachedStatsByFieldCounts: map[fieldCountBySupportLevel]*xdsFieldSupportStats{},
 	}
 }
 
@@ -105,7 +107,10 @@ func mergeXDSFieldStats(ts []*xdsFieldSupportStats) *xdsFieldSupportStats {
 // countFields counts the xDS fields that are set in the messages ms, and lists
 // the unsupported ones. It reuses the Any messages that d has already decoded.
 func (c *xdsFieldCounter) countFields(d *protoAnyDecoder, ms ...proto.Message) *xdsFieldSupportStats {
-	w := xdsFieldWalker{xdsFieldCounter: c, decoder: d, unsupportedFields: map[*xdsfields.FieldSupportRule]*unsupportedFieldOccurrences{}}
+	w := xdsFieldWalker{
+		xdsFieldCounter: c, decoder: d,
+		unsupportedFields: map[*xdsfields.FieldSupportRule]*unsupportedFieldOccurrences{},
+	}
 	for _, m := range ms {
 		w.walkMessage(m.ProtoReflect())
 	}

@@ -237,7 +237,9 @@ func (l *RateLimitedLog) writeLine(e LoggableEvent, times int) {
 // queue. It returns the line's counter t, the number of events that the line
 // summarizes, and one example event. If no line may be written now, t is nil,
 // and wait is how long the caller should wait before trying again.
-func (l *RateLimitedLog) dequeueLogLine(now time.Time) (t *EventGroupCounter, times int, event LoggableEvent, wait time.Duration) {
+func (l *RateLimitedLog) dequeueLogLine(
+	now time.Time,
+) (t *EventGroupCounter, times int, event LoggableEvent, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wait = time.Hour

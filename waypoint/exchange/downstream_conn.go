@@ -222,7 +222,8 @@ func (l *connLifetimeUsage) countRequestAndCheckLimits(requests uint32) bool {
 	if requests > 0 {
 		l.requestCount++
 	}
-	return requests > 0 && l.requestCount >= requests || !l.maxConnAgeDeadline.IsZero() && !time.Now().Before(l.maxConnAgeDeadline)
+	return requests > 0 && l.requestCount >= requests ||
+		!l.maxConnAgeDeadline.IsZero() && !time.Now().Before(l.maxConnAgeDeadline)
 }
 
 func (env *HTTPProxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) error {
@@ -255,6 +256,8 @@ func (env *HTTPProxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) 
 //
 // The argument info describes the connection. Filters work on a copy of it, so
 // concurrent streams may share it. info.State must not be modified.
-func (env *HTTPProxy) ServeStream(s message.Stream, info *filter.Conn, chain *compiled.Chain, chains FilterChainResolver) {
+func (env *HTTPProxy) ServeStream(
+	s message.Stream, info *filter.Conn, chain *compiled.Chain, chains FilterChainResolver,
+) {
 	env.serveRequest(s, info, true, chain, chains)
 }

@@ -241,7 +241,8 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 			e.getOrAllocRarelyUsedState().firstAttemptStart = e.rec.Timing.PoolWait
 		}
 		if r.VirtualHost != nil && r.VirtualHost.SendTimeoutRetryHeader {
-			e.req.Fields.SetByLowercaseName("x-envoy-is-timeout-retry", strconv.FormatBool(failed.hasFlag(reasonIsTimeout)))
+			e.req.Fields.SetByLowercaseName("x-envoy-is-timeout-retry",
+				strconv.FormatBool(failed.hasFlag(reasonIsTimeout)))
 		}
 	}
 	// The retry was allowed, but the client disconnected before it started.
@@ -341,7 +342,8 @@ func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext 
 	if len(f.HashPolicies) > 0 {
 		p.Hash, p.HasHash = f.Hash(&e.req, e.rec.DownstreamRemote.Addr(), func(h *route.HashPolicy) string {
 			v := route.CookieValue(e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
-			e.getOrAllocRarelyUsedState().hashCookies = append(e.getOrAllocRarelyUsedState().hashCookies, h.SetCookie(v))
+			e.getOrAllocRarelyUsedState().hashCookies = append(e.getOrAllocRarelyUsedState().hashCookies,
+				h.SetCookie(v))
 			return v
 		})
 	}

@@ -136,7 +136,9 @@ func (s *socketResponseStream) Read(p []byte) (int, error) {
 // a socket is a system call.
 func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	const size = 1 << 20
-	e, up := &exchange{requestState: requestState{httpConnManager: &compiled.HTTPManager{}, downstream: &slowClientStream{}}},
+	e, up := &exchange{
+		requestState: requestState{httpConnManager: &compiled.HTTPManager{}, downstream: &slowClientStream{}},
+	},
 		&socketResponseStream{remainingBytes: size}
 	e.copyResponseBody(up)
 	if e.phase != phaseComplete || e.rec.BytesSent != size || up.readCount > size/maxFilterChunkBytes+1 {

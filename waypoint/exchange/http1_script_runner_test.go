@@ -396,9 +396,11 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	client, server := net.Pipe()
 	served := make(chan struct{})
 	go func() {
-		_ = env.ServeConn(&DownstreamConn{Conn: readStoppingConn{hbone.FromNetConn(server), server}, ConnInfo: &filter.Conn{
-			LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
-		}, ChainResolver: w, IsHTTP2: w.clientUsesHTTP2, H2Options: &h2.Options{}}) // Fails when the client closes.
+		_ = env.ServeConn(&DownstreamConn{Conn: readStoppingConn{hbone.FromNetConn(server), server},
+			ConnInfo: &filter.Conn{
+				LocalAddr:  netip.MustParseAddrPort("10.96.0.10:80"),
+				RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
+			}, ChainResolver: w, IsHTTP2: w.clientUsesHTTP2, H2Options: &h2.Options{}}) // Fails when the client closes.
 		close(served)
 	}()
 	do(client)

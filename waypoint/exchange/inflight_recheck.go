@@ -92,7 +92,9 @@ func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent >
 // another request. The argument tunnel is the result of the same check for the
 // HBONE tunnel that carries the request. The argument sent is true if the
 // upstream may already have received the request.
-func (e *exchange) recheckAgainstNewConfig(generation uint64, chain *compiled.Chain, tunnel recheck.Decision, sent bool) {
+func (e *exchange) recheckAgainstNewConfig(
+	generation uint64, chain *compiled.Chain, tunnel recheck.Decision, sent bool,
+) {
 	d := &e.deadlines
 	d.mu.Lock()
 	if d.upstream == nil || d.generation != generation {

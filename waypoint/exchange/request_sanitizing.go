@@ -58,7 +58,8 @@ func (e *exchange) send100Continue() {
 // because its port is part of the destination.
 func (e *exchange) normalizeHost() {
 	h := &e.req
-	if !e.httpConnManager.StripAnyPort && !e.httpConnManager.StripMatchingPort && !e.httpConnManager.StripHostDot || h.Method == http.MethodConnect {
+	if !e.httpConnManager.StripAnyPort && !e.httpConnManager.StripMatchingPort && !e.httpConnManager.StripHostDot ||
+		h.Method == http.MethodConnect {
 		return
 	}
 	host, port := h.Authority, ""
@@ -68,7 +69,8 @@ func (e *exchange) normalizeHost() {
 	if e.httpConnManager.StripHostDot {
 		host = strings.TrimSuffix(host, ".")
 	}
-	if e.httpConnManager.StripAnyPort || e.httpConnManager.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.LocalAddr.Port())) {
+	if e.httpConnManager.StripAnyPort ||
+		e.httpConnManager.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.LocalAddr.Port())) {
 		port = ""
 	}
 	if len(host)+len(port) < len(h.Authority) {
@@ -142,7 +144,8 @@ func (e *exchange) normalizePath() bool {
 	path, unescaped, ok := pathnorm.Normalize(pathnorm.StripFragment(h.Path), pathnorm.Options{
 		Normalize:    e.httpConnManager.NormalizePath,
 		MergeSlashes: e.httpConnManager.MergeSlashes,
-		UnescapeSlashes: e.httpConnManager.EscapedSlashes != hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT &&
+		UnescapeSlashes: e.httpConnManager.EscapedSlashes !=
+			hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT &&
 			e.httpConnManager.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
 	})
 	switch {
@@ -206,7 +209,8 @@ func (e *exchange) sanitizeHeaders() {
 			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) ||
 				e.httpConnManager.UseRemoteAddress && slices.Contains(downstreamServiceHeaderNames[:], f.Name)
 		}
-		return internalHeaders.Has(f.WellKnownID) || f.WellKnownID == header.XForwardedClientCert && !e.forwardsClientCertHeader()
+		return internalHeaders.Has(f.WellKnownID) ||
+			f.WellKnownID == header.XForwardedClientCert && !e.forwardsClientCertHeader()
 	})
 	if routes := e.httpConnManager.Routes; routes != nil {
 		for _, name := range routes.InternalOnlyHeaders {

@@ -75,7 +75,9 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamA
 	case unknown && n.IsDNSCacheOverflow:
 		return nil, &upstreamAttemptFailure{requestEndReason: endReasonDNSCacheOverflow, err: n}
 	case unknown:
-		return nil, &upstreamAttemptFailure{requestEndReason: endReasonDNSFailure, transportFailureReason: n.Error(), err: n}
+		return nil, &upstreamAttemptFailure{
+			requestEndReason: endReasonDNSFailure, transportFailureReason: n.Error(), err: n,
+		}
 	case err != nil:
 		return nil, &upstreamAttemptFailure{requestEndReason: endReasonNoHealthyUpstream}
 	}
@@ -147,7 +149,8 @@ func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.Res
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if !a.OnAbort(cancel) {
-		return cluster.ReservedUpstreamStream{}, &cluster.ConnectError{FailedDialOrHandshakeStep: "dial", Err: context.Canceled}
+		return cluster.ReservedUpstreamStream{},
+			&cluster.ConnectError{FailedDialOrHandshakeStep: "dial", Err: context.Canceled}
 	}
 	defer a.OnAbort(nil)
 	return host.AcquireStream(ctx, version, a.connReuseConstraint)
@@ -167,7 +170,9 @@ func (a *attempt) classifyDialError(host *cluster.Host, err error) *upstreamAtte
 	case expired != nil:
 		return &upstreamAttemptFailure{requestEndReason: expired}
 	case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
-		return &upstreamAttemptFailure{requestEndReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxPendingSetting}
+		return &upstreamAttemptFailure{
+			requestEndReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxPendingSetting,
+		}
 	case a.hasClientAborted():
 	case errors.Is(err, cluster.ErrHostUnreachable):
 		f.endpointUnresponsive = true
@@ -226,7 +231,9 @@ func (a *attempt) classifySendError(err error) *upstreamAttemptFailure {
 		return nil
 	}
 	a.lease.Stream.Reset(message.Cancel)
-	return &upstreamAttemptFailure{requestEndReason: endReasonUnsendableRequest, transportFailureReason: err.Error(), err: err}
+	return &upstreamAttemptFailure{
+		requestEndReason: endReasonUnsendableRequest, transportFailureReason: err.Error(), err: err,
+	}
 }
 
 // receiveHeaders waits for the next response headers and stores them in a.resp.

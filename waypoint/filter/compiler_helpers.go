@@ -61,7 +61,9 @@ func NewCompilerWithStatPrefix[M proto.Message](
 // per-route configuration. The function compile builds a value from each
 // route's configuration, and [Callbacks.PerRouteFilterConfig] returns that
 // value.
-func WithPerRouteConfig[M proto.Message, R any](k ConfigCompiler[HTTPFilter], compile func(c M) (R, error)) ConfigCompiler[HTTPFilter] {
+func WithPerRouteConfig[M proto.Message, R any](
+	k ConfigCompiler[HTTPFilter], compile func(c M) (R, error),
+) ConfigCompiler[HTTPFilter] {
 	k.NewPerRouteConfig = func(config proto.Message) (any, error) {
 		c, err := CastAndValidateConfig[M](config)
 		if err != nil {

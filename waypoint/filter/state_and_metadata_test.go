@@ -185,7 +185,8 @@ func (r resetCallbackChan) OnReset(f func(*message.ResetError)) { r <- f }
 
 func TestTakeReplyClearsLocalReply(t *testing.T) {
 	var x Exchange
-	if x.SendLocalReply(Reply{Status: 403}) != Stop || x.TakePendingLocalReply().Status != 403 || x.TakePendingLocalReply().Status != 0 {
+	if x.SendLocalReply(Reply{Status: 403}) != Stop || x.TakePendingLocalReply().Status != 403 ||
+		x.TakePendingLocalReply().Status != 0 {
 		t.Error("a reply must end the request, once")
 	}
 }

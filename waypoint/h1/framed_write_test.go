@@ -51,7 +51,8 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.unfreedBufferCount = 1
-	if err := message.WriteBlock(s, &testZeroCopyBuffer{[]byte(long), &f.zeroCopyMemConn}); err != nil || f.unfreedBufferCount != 0 {
+	if err := message.WriteBlock(s, &testZeroCopyBuffer{[]byte(long), &f.zeroCopyMemConn}); err != nil ||
+		f.unfreedBufferCount != 0 {
 		t.Fatal(err, f.unfreedBufferCount)
 	}
 	if _, err := s.Write([]byte("short")); err != nil {

@@ -83,7 +83,8 @@ func (w *headerBuilder) endLine() {
 // one LF per line, no NUL, and only valid names. It is the final defense
 // against header injection, and covers names and values from every source.
 func (w *headerBuilder) isValid() bool {
-	return !w.invalid && bytes.Count(w.serialized, lf) == w.lineCount && bytes.Count(w.serialized, carriageReturn) == w.lineCount &&
+	return !w.invalid && bytes.Count(w.serialized, lf) == w.lineCount &&
+		bytes.Count(w.serialized, carriageReturn) == w.lineCount &&
 		bytes.IndexByte(w.serialized, 0) < 0
 }
 

@@ -213,7 +213,8 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 // mustClose reports whether the connection must be closed after this response.
 func (s *ServerStream) mustClose() bool {
 	switch {
-	case !s.keepAlive, s.closeAfterResponse, s.reader.bodyMalformedOrTruncated.Load(), s.serverConn.closeAfterNextResponse.Load():
+	case !s.keepAlive, s.closeAfterResponse, s.reader.bodyMalformedOrTruncated.Load(),
+		s.serverConn.closeAfterNextResponse.Load():
 		return true
 	case s.wantsUpgrade:
 		// The upgrade was rejected, and the client may already have sent bytes

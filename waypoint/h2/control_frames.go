@@ -44,7 +44,8 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()
 	for ; len(p) > 0; p = p[6:] {
-		if err := c.applySetting(settingsFrameEntry{binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])}); err != nil {
+		if err := c.applySetting(settingsFrameEntry{binary.BigEndian.Uint16(p),
+			binary.BigEndian.Uint32(p[2:])}); err != nil {
 			return err
 		}
 	}

@@ -136,7 +136,8 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 		}
 		s.frameEndOffsets = append(s.frameEndOffsets, b.Len())
 		if see != nil {
-			s.expectedEvents = append(s.expectedEvents, expectedStateChange{inputByteOffset: b.Len(), updateExpectedState: see})
+			s.expectedEvents = append(s.expectedEvents,
+				expectedStateChange{inputByteOffset: b.Len(), updateExpectedState: see})
 		}
 	}
 	data := func(index, size, pad int, end bool) {
@@ -146,12 +147,14 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 			first++
 			padding = make([]byte, pad)
 		}
-		s.expectedEvents = append(s.expectedEvents, expectedStateChange{inputByteOffset: first, bodyBytes: size, receivingStreamIndex: index})
-		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding), func(v *receivedFrameEffects) {
-			if end {
-				v.streams[index].endStreamCount++
-			}
-		})
+		s.expectedEvents = append(s.expectedEvents,
+			expectedStateChange{inputByteOffset: first, bodyBytes: size, receivingStreamIndex: index})
+		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding),
+			func(v *receivedFrameEffects) {
+				if end {
+					v.streams[index].endStreamCount++
+				}
+			})
 	}
 	headers := func(index int, end bool) {
 		add(fr.WriteHeaders(http2.HeadersFrameParam{
@@ -241,7 +244,8 @@ func (s *scriptedPeerInput) expectedStateAtInputOffset(at int) (v receivedFrameE
 func (s *scriptedPeerInput) sendAndVerify(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{
-		scriptedPeerInput: s, supportsZeroCopyIO: bulk, inputOffsetsToPauseAt: pauses, tlsRecordSize: record, done: make(chan struct{}),
+		scriptedPeerInput: s, supportsZeroCopyIO: bulk, inputOffsetsToPauseAt: pauses, tlsRecordSize: record,
+		done: make(chan struct{}),
 	}
 	p.observedStateChanged.L = &p.mu
 	o := Options{
@@ -340,7 +344,8 @@ func (p *scriptTransport) Read(b []byte) (int, error) {
 }
 
 func (p *scriptTransport) isPaused() bool {
-	return p.inputByteOffset == len(p.wireBytes) || len(p.inputOffsetsToPauseAt) > 0 && p.inputOffsetsToPauseAt[0] == p.inputByteOffset
+	return p.inputByteOffset == len(p.wireBytes) ||
+		len(p.inputOffsetsToPauseAt) > 0 && p.inputOffsetsToPauseAt[0] == p.inputByteOffset
 }
 
 func (p *scriptTransport) readNext(b []byte) int {
@@ -367,7 +372,8 @@ func (p *scriptTransport) waitForExpected() bool {
 		p.observedStateChanged.Wait()
 	}
 	if p.failure != "" {
-		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v", p.inputByteOffset,
+		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v",
+			p.inputByteOffset,
 			len(p.wireBytes), p.observed, want)
 		return false
 	}

@@ -110,10 +110,12 @@ func FuzzServer(f *testing.F) {
 				c.mu.Lock()
 				n := c.runningHandlerCount
 				c.mu.Unlock()
-				if n == 0 && budget.RecvWindowGrowthBytes() == 0 && budget.QueuedBytes() == 0 && budget.HeldBytes() == 0 {
+				if n == 0 && budget.RecvWindowGrowthBytes() == 0 && budget.QueuedBytes() == 0 &&
+					budget.HeldBytes() == 0 {
 					return nil
 				}
-				return fmt.Errorf("left: %d handlers, and in the budget %d, %d and %d", n, budget.RecvWindowGrowthBytes(),
+				return fmt.Errorf("left: %d handlers, and in the budget %d, %d and %d", n,
+					budget.RecvWindowGrowthBytes(),
 					budget.QueuedBytes(), budget.HeldBytes())
 			})
 		}

@@ -310,7 +310,8 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		return head, c.resetForPeerError(s, message.ProtocolError, b.malformedReason)
 	}
 	if !final {
-		if v.informationalResponseCount++; int(v.informationalResponseCount) > c.opts.AbuseLimits.MaxInformationalResponses {
+		if v.informationalResponseCount++; int(
+			v.informationalResponseCount) > c.opts.AbuseLimits.MaxInformationalResponses {
 			return head, c.resetForPeerError(s, message.EnhanceYourCalm, "too many informational responses")
 		}
 	} else {

@@ -13,7 +13,9 @@ import (
 
 // runWithConnPairInSynctest calls f with a connected server and client inside a
 // synctest bubble, where time advances whenever all goroutines are blocked.
-func runWithConnPairInSynctest(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
+func runWithConnPairInSynctest(
+	t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn),
+) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := net.Pipe()

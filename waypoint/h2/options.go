@@ -257,9 +257,10 @@ const maxControlFramesEarnedByData = 1 << 20
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
 	if sent := c.writer.dataFramesSent.Swap(0); sent > 0 {
-		c.controlFrameLimiter.tokensEarnedBySendingData = int(min(int64(c.controlFrameLimiter.tokensEarnedBySendingData)+
-			sent*controlFramesAllowedPerDataFrame,
-			maxControlFramesEarnedByData))
+		c.controlFrameLimiter.tokensEarnedBySendingData = int(
+			min(int64(c.controlFrameLimiter.tokensEarnedBySendingData)+
+				sent*controlFramesAllowedPerDataFrame,
+				maxControlFramesEarnedByData))
 	}
 	if !c.controlFrameLimiter.take(n) {
 		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")

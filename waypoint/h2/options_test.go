@@ -16,7 +16,8 @@ func TestOptionDefaults(t *testing.T) {
 		MaxHeaderListSize: 60 * kib, KeepaliveTimeout: 20 * time.Second, PrefaceTimeout: 10 * time.Second,
 		Logger: slog.Default(),
 		AbuseLimits: Limits{
-			MaxHeaderFields: 100, MaxContinuations: 16, MaxStreamResetBurst: 500, ResetsPerSecond: 50, ControlFrameBurst: 1000,
+			MaxHeaderFields: 100, MaxContinuations: 16, MaxStreamResetBurst: 500, ResetsPerSecond: 50,
+			ControlFrameBurst:      1000,
 			ControlFramesPerSecond: 100,
 			MaxQueuedControlFrames: 1000, MaxInformationalResponses: 16,
 		},

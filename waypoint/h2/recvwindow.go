@@ -107,7 +107,8 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	want = min(want, int64(c.opts.MaxWindow))
 	for _, larger := range [...]int64{want, min(want, 2*w.size)} { // the budget may only allow less
 		if larger > w.size &&
-			c.opts.Budget.reserveWindowGrowth(bytesAboveInitialWindow(larger, w.initialSize)-bytesAboveInitialWindow(w.size, w.initialSize)) {
+			c.opts.Budget.reserveWindowGrowth(bytesAboveInitialWindow(larger,
+				w.initialSize)-bytesAboveInitialWindow(w.size, w.initialSize)) {
 			w.size = larger
 			return
 		}
@@ -212,7 +213,9 @@ func (c *Conn) announceInitialWindow() {
 	c.mu.Lock()
 	below := c.nextStreamID
 	c.mu.Unlock()
-	*f = announcedInitialWindow{size: size, awaitingAck: true, sizeChangeBytes: size - f.size, appliesFromStreamID: below}
+	*f = announcedInitialWindow{
+		size: size, awaitingAck: true, sizeChangeBytes: size - f.size, appliesFromStreamID: below,
+	}
 	b := o.pendingBuffer()
 	b.b = appendSettings(b.b, settingsFrameEntry{settingInitialWindowSize, uint32(size)})
 	o.wakeWriter()

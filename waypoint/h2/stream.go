@@ -468,7 +468,8 @@ func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffe
 	o, w := &s.conn.writer, &s.send
 	o.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
 	b := o.pendingBuffer()
-	w.lastFrameOffsetInOutput, w.bufferSwapCountAtLastFrame, w.hasQueuedAnyFrame = int32(len(b.b)), o.bufferSwapCount, true
+	w.lastFrameOffsetInOutput, w.bufferSwapCountAtLastFrame, w.hasQueuedAnyFrame = int32(len(b.b)),
+		o.bufferSwapCount, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
 	o.direct.queuedStreamFrames++
 	return b

@@ -23,9 +23,10 @@ func TestSendWindowSharingThresholds(t *testing.T) {
 			mediumStreamQuota: kib, smallStreamQuota: kib,
 		},
 		{
-			largestConnWindowSeen: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128, mediumQuotaThreshold: 262128,
-			smallQuotaThreshold: 65532,
-			mediumStreamQuota:   16383, smallStreamQuota: 2621,
+			largestConnWindowSeen: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128,
+			mediumQuotaThreshold: 262128,
+			smallQuotaThreshold:  65532,
+			mediumStreamQuota:    16383, smallStreamQuota: 2621,
 		},
 		{
 			largestConnWindowSeen: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib,
@@ -153,7 +154,8 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
 			t.Errorf("%d requests: options of 1 MiB and 100 bytes become %d and %d", c.requests, large, small)
 		}
-		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) || b.RecvWindowGrowthBytes() != c.growth {
+		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) ||
+			b.RecvWindowGrowthBytes() != c.growth {
 			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.RecvWindowGrowthBytes(), c.growth)
 		}
 	}
@@ -184,7 +186,8 @@ func TestTunnelCountScalesWindows(t *testing.T) {
 
 func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	b := NewBudget(1)
-	if b.SetLimit(100); b.Limit() != 100 || b.TryReserve(51) || !b.TryReserve(49) || !b.TryReserve(1) || b.TryReserve(1) {
+	if b.SetLimit(100); b.Limit() != 100 || b.TryReserve(51) || !b.TryReserve(49) || !b.TryReserve(1) ||
+		b.TryReserve(1) {
 		t.Errorf("%d are held of %d", b.HeldBytes(), b.Limit())
 	}
 	if b.Release(1); b.HeldBytes() != 49 {

@@ -18,7 +18,8 @@ func (f *Field) hasName(id ID, name string) bool {
 // Head.Authority. TE is forwarded only with the value "trailers" (RFC 9110,
 // 7.6.1; RFC 9113, 8.2.2).
 func (f *Field) IsConnectionSpecific() bool {
-	const framing WellKnownHeaderSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection | 1<<TransferEncoding | 1<<Upgrade
+	const framing WellKnownHeaderSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection |
+		1<<TransferEncoding | 1<<Upgrade
 	return framing.Has(f.WellKnownID) || f.WellKnownID == TE && f.Value != "trailers"
 }
 

@@ -251,7 +251,8 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 		if d := time.Since(start); d < 250*time.Millisecond || d > 500*time.Millisecond {
 			t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
 		}
-		if seen := s.observedAttempts(); len(seen) != 3 || seen[0].grpcStatusCode == codes.OK || seen[2].grpcStatusCode != codes.OK {
+		if seen := s.observedAttempts(); len(seen) != 3 || seen[0].grpcStatusCode == codes.OK ||
+			seen[2].grpcStatusCode != codes.OK {
 			t.Errorf("observed %v", seen)
 		}
 	})

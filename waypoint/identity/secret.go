@@ -46,7 +46,9 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 	if err := checkSupportedFields(in); err != nil {
 		return nil, fmt.Errorf("secret %q: %w", name, err)
 	}
-	s := &secretVersion{SecretStatus: SecretStatus{Name: name, Version: version, LastUpdated: now, Secret: proto.CloneOf(in)}}
+	s := &secretVersion{
+		SecretStatus: SecretStatus{Name: name, Version: version, LastUpdated: now, Secret: proto.CloneOf(in)},
+	}
 	var err error
 	switch t := s.Secret.GetType().(type) {
 	case *tlsv3.Secret_TlsCertificate:

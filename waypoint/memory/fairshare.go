@@ -131,7 +131,9 @@ func (s *FairTunnelEvictor) addStreamLocked(addr netip.AddrPort) {
 // non-idle tunnels as busiest. If the requester is itself the client busiest,
 // the tunnel counts of the two connections are compared instead. The caller
 // must hold s.mu.
-func (s *FairTunnelEvictor) isBelowFairShareLocked(requesterAddr netip.AddrPort, busiest *clientTunnelCounts, victim *connTunnelCounts) bool {
+func (s *FairTunnelEvictor) isBelowFairShareLocked(
+	requesterAddr netip.AddrPort, busiest *clientTunnelCounts, victim *connTunnelCounts,
+) bool {
 	mine, theirs := 0, victim.busyStreams
 	if l := s.loadByConn[requesterAddr]; l != nil { // otherwise it has just connected
 		if mine = l.busyStreams; l.client != busiest {

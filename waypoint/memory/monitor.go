@@ -144,7 +144,8 @@ func (m *Monitor) SetLimit(limit int64) {
 // number currently in flight, which the caller maintains.
 func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *AdmissionLimiter {
 	k := &AdmissionLimiter{
-		memoryMonitor: m, inFlightCount: inFlight, maxBytesPerRequestOrSession: cost, inFlightCountForNextMemoryCheck: math.MaxInt64,
+		memoryMonitor: m, inFlightCount: inFlight, maxBytesPerRequestOrSession: cost,
+		inFlightCountForNextMemoryCheck: math.MaxInt64,
 	}
 	k.maxInFlightThatFitsInMemory.Store(math.MaxInt64)
 	m.mu.Lock()
@@ -190,7 +191,8 @@ func (m *Monitor) measureMemoryLocked() {
 			rampingUp += k.estimateNewlyStartedRequests(inFlight) * k.maxBytesPerRequestOrSession
 		}
 		for _, k := range m.admissionLimiters {
-			inFlight, more := k.inFlightCount.Load(), max(m.liveMemoryLimitBytes-live-rampingUp, 0)/k.maxBytesPerRequestOrSession
+			inFlight, more := k.inFlightCount.Load(),
+				max(m.liveMemoryLimitBytes-live-rampingUp, 0)/k.maxBytesPerRequestOrSession
 			k.maxInFlightThatFitsInMemory.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
 			if k.inFlightCountForNextMemoryCheck = math.MaxInt64; more >= minHeadroomForExtraMemoryCheck {
 				k.inFlightCountForNextMemoryCheck = inFlight + more/2
@@ -334,7 +336,8 @@ func (k *AdmissionLimiter) admitAfterCheckingMemory(client netip.AddrPort) bool 
 		}
 		return true
 	}
-	return m.tryForceGC() && k.inFlightCountFitsInMemory() || m.opts.TunnelEvictor != nil && m.opts.TunnelEvictor.EvictTunnelFor(client)
+	return m.tryForceGC() && k.inFlightCountFitsInMemory() ||
+		m.opts.TunnelEvictor != nil && m.opts.TunnelEvictor.EvictTunnelFor(client)
 }
 
 // inFlightCountFitsInMemory reports whether the number of in-flight requests or

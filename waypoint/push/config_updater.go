@@ -208,7 +208,8 @@ func (u *ConfigUpdater) Run(ctx context.Context) error {
 		}
 		p := u.compilePendingXDSChanges()
 		waitOver = u.nextWarmingDeadlineChan()
-		if wait := u.emptyConfigGuard.timeUntilConfigMayApply(u.ActiveConfig.Load(), p, u.XDS.Status().Streams); wait > 0 {
+		if wait := u.emptyConfigGuard.timeUntilConfigMayApply(u.ActiveConfig.Load(), p,
+			u.XDS.Status().Streams); wait > 0 {
 			emptyDelayOver = time.After(wait)
 			continue
 		}

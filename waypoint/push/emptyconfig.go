@@ -40,7 +40,8 @@ type emptyConfigGuard struct {
 func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
 		return config.UnappliedResource{
-			Resource: "every " + removed, Reason: "istiod removed every " + removed, ServesLastGoodVersion: true, TypeURL: url,
+			Resource: "every " + removed, Reason: "istiod removed every " + removed,
+			ServesLastGoodVersion: true, TypeURL: url,
 		}, true
 	}
 	switch {
@@ -57,7 +58,9 @@ func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (c
 // removes all listeners or all clusters. The first call with such a
 // configuration starts the delay. The argument stream is the sequence number of
 // the current xDS stream, for detecting reconnects.
-func (w *emptyConfigGuard) timeUntilConfigMayApply(activeConfig, nextConfig *compiled.Config, stream uint64) time.Duration {
+func (w *emptyConfigGuard) timeUntilConfigMayApply(
+	activeConfig, nextConfig *compiled.Config, stream uint64,
+) time.Duration {
 	removed, empty := removesAllListenersOrClusters(activeConfig, nextConfig)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -90,7 +93,8 @@ func (w *emptyConfigGuard) confirmEmptyConfig(
 ) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayedConfigDescription.TypeURL != typeURL || w.delayedConfigDescription.Resource == "" || w.repeatedOnNewXDSStream ||
+	if w.delayedConfigDescription.TypeURL != typeURL || w.delayedConfigDescription.Resource == "" ||
+		w.repeatedOnNewXDSStream ||
 		stream == w.xdsStreamNumber {
 		return false
 	}

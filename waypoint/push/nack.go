@@ -94,7 +94,8 @@ func (u *ConfigUpdater) Problems() (all []problems.Problem) {
 	report := u.activeConfigReport()
 	inexact := func(reason, part string) {
 		all = append(all, problems.Problem{
-			Kind: problems.ConfigPartlySupported, Reason: reason, AffectedScope: part, TrafficImpact: problems.ServesAll,
+			Kind: problems.ConfigPartlySupported, Reason: reason, AffectedScope: part,
+			TrafficImpact: problems.ServesAll,
 		})
 	}
 	noted := map[string]bool{} // one note can apply to every Service

@@ -75,9 +75,10 @@ func (p *AccessControlFilters) emptyIfNil() *AccessControlFilters {
 // after a configuration push. It compares the network filters that originally
 // allowed the connection with the current ones.
 func CheckConnection(old, current *AccessControlFilters, c *filter.Conn) Decision {
-	return recheckAgainstNewFilters(old, current, func(p filter.ReevaluablePolicy, _ int, stale bool) (*filter.Denial, bool) {
-		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
-	})
+	return recheckAgainstNewFilters(old, current,
+		func(p filter.ReevaluablePolicy, _ int, stale bool) (*filter.Denial, bool) {
+			return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
+		})
 }
 
 // A reevaluateRBACFunc evaluates the RBAC filter p for a request that is

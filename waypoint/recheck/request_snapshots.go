@@ -85,7 +85,9 @@ type ConnectAttributesCache struct {
 // CONNECT request. If the previous tunnel on the same connection had equal
 // attributes and its copy is still cached, Clone returns that copy instead of
 // allocating a new one.
-func (c *ConnectAttributesCache) CloneOrReuseEqual(connectionID uint64, s *SavedRequestAttributes) *SavedRequestAttributes {
+func (c *ConnectAttributesCache) CloneOrReuseEqual(
+	connectionID uint64, s *SavedRequestAttributes,
+) *SavedRequestAttributes {
 	slot := &c.latestAttributesByConnID[connectionID%uint64(len(c.latestAttributesByConnID))]
 	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, sameSnapshot) {
 		return old
@@ -134,20 +136,23 @@ type AttributesUnchangedByFilters struct {
 // argument s holds the copies of the request that were saved as it passed the
 // old filters. The argument fixed holds the attributes that no filter can
 // change, such as the connection.
-func CheckRequest(old, current *AccessControlFilters, s *SavedRequestAttributes, fixed AttributesUnchangedByFilters) Decision {
-	return recheckAgainstNewFilters(old, current, func(p filter.ReevaluablePolicy, stages int, stale bool) (*filter.Denial, bool) {
-		if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {
-			// An old filter rewrote the target, and the new filters might do so
-			// too.
-			return nil, false
-		}
-		at := &s.snapshots[stages]
-		return p.Reevaluate(&filter.Exchange{
-			Conn: fixed.Conn, Request: at.head, Metadata: at.dynamicMetadata, State: at.filterState,
-			UntrustedClientAddr: fixed.UntrustedClientAddr, IgnorePathParameters: fixed.IgnorePathParameters,
-			Record: &telemetry.Record{
-				Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
-			},
-		}, stale)
-	})
+func CheckRequest(
+	old, current *AccessControlFilters, s *SavedRequestAttributes, fixed AttributesUnchangedByFilters,
+) Decision {
+	return recheckAgainstNewFilters(old, current,
+		func(p filter.ReevaluablePolicy, stages int, stale bool) (*filter.Denial, bool) {
+			if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {
+				// An old filter rewrote the target, and the new filters might do so
+				// too.
+				return nil, false
+			}
+			at := &s.snapshots[stages]
+			return p.Reevaluate(&filter.Exchange{
+				Conn: fixed.Conn, Request: at.head, Metadata: at.dynamicMetadata, State: at.filterState,
+				UntrustedClientAddr: fixed.UntrustedClientAddr, IgnorePathParameters: fixed.IgnorePathParameters,
+				Record: &telemetry.Record{
+					Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
+				},
+			}, stale)
+		})
 }

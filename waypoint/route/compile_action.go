@@ -246,7 +246,8 @@ func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Ma
 	r := &Redirect{
 		Status: 301, HTTPS: a.GetHttpsRedirect(), Scheme: a.GetSchemeRedirect(), Host: a.GetHostRedirect(),
 		Port: a.GetPortRedirect(),
-		Path: a.GetPathRedirect(), PrefixRewrite: a.GetPrefixRewrite(), StripQuery: a.GetStripQuery(), matchForPrefixRewrite: m,
+		Path: a.GetPathRedirect(), PrefixRewrite: a.GetPrefixRewrite(), StripQuery: a.GetStripQuery(),
+		matchForPrefixRewrite: m,
 	}
 	switch a.GetResponseCode() {
 	case routev3.RedirectAction_FOUND:

@@ -112,7 +112,8 @@ func (x *candidateRouteIndex) getOrCreateAttributeIndex(k requiredRequestValue) 
 	}
 	x.attributeIndexes = append(x.attributeIndexes,
 		routesByRequestAttribute{
-			kind: k.kind, headerOrQueryName: k.headerOrQueryName, headerValueGetter: newHeaderMatch(k.headerOrQueryName),
+			kind: k.kind, headerOrQueryName: k.headerOrQueryName,
+			headerValueGetter: newHeaderMatch(k.headerOrQueryName),
 		})
 	return &x.attributeIndexes[len(x.attributeIndexes)-1]
 }

@@ -63,7 +63,9 @@ func (t *virtualHostTable) add(domain string, v *VirtualHost) error {
 }
 
 func addWildcardDomain(list []wildcardDomainGroup, fixed string, v *VirtualHost) ([]wildcardDomainGroup, bool) {
-	longestFirst := func(w wildcardDomainGroup, length int) int { return cmp.Compare(length, w.domainLenWithoutWildcard) }
+	longestFirst := func(w wildcardDomainGroup, length int) int {
+		return cmp.Compare(length, w.domainLenWithoutWildcard)
+	}
 	i, ok := slices.BinarySearchFunc(list, len(fixed), longestFirst)
 	if !ok {
 		list = slices.Insert(list, i, wildcardDomainGroup{len(fixed), map[string]*VirtualHost{}})

@@ -81,7 +81,8 @@ func (s *GRPCService) WithInitialMetadata(metadata []string) *GRPCService {
 			replaced = replaced || metadata[k] == s.InitialMetadataPairs[i]
 		}
 		if !replaced {
-			out.InitialMetadataPairs = append(out.InitialMetadataPairs, s.InitialMetadataPairs[i], s.InitialMetadataPairs[i+1])
+			out.InitialMetadataPairs = append(out.InitialMetadataPairs, s.InitialMetadataPairs[i],
+				s.InitialMetadataPairs[i+1])
 		}
 	}
 	out.InitialMetadataPairs = append(out.InitialMetadataPairs, metadata...)
@@ -183,7 +184,9 @@ type pooledUpstreamStream struct {
 
 // leaseStream picks an endpoint of the cluster c and borrows a stream from its
 // connection pool for the request req.
-func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*pooledUpstreamStream, error) {
+func leaseStream(
+	ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head,
+) (*pooledUpstreamStream, error) {
 	lease, err := c.AcquireUpstreamStream(ctx, &cluster.PickContext{DynamicDNSHost: req.Authority}, v,
 		c.SNIAndClientPoolKeyForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
 	if err != nil {

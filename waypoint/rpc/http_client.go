@@ -92,7 +92,8 @@ func DoHTTP(
 // DoHTTPWithLimit is like [DoHTTP], but applies the caller's size limit to the
 // response body.
 func DoHTTPWithLimit(
-	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte, limit ResponseBodyLimit,
+	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte,
+	limit ResponseBodyLimit,
 ) (resp *message.Head, respBody []byte, err error) {
 	resp = &message.Head{}
 	c, err := findCluster(clusters, name)
@@ -113,7 +114,9 @@ func DoHTTPWithLimit(
 
 // roundTrip sends a request on the upstream stream, reads the response headers
 // into resp, and returns the response body.
-func roundTrip(up message.Stream, req *message.Head, body []byte, resp *message.Head, limit ResponseBodyLimit) ([]byte, error) {
+func roundTrip(
+	up message.Stream, req *message.Head, body []byte, resp *message.Head, limit ResponseBodyLimit,
+) ([]byte, error) {
 	req.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
 	err := up.WriteHead(req, len(body) == 0)
 	if err == nil && len(body) > 0 {

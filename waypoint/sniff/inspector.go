@@ -74,7 +74,8 @@ func (o *Inspector) readMore() error {
 		copy(grown, o.buf)
 		o.buf = grown
 	}
-	if p, ok := o.conn.(timeoutWaitingConn); ok && !o.deadline.IsZero() && !p.WaitReadableWithTimeout(time.Until(o.deadline)) {
+	if p, ok := o.conn.(timeoutWaitingConn); ok && !o.deadline.IsZero() &&
+		!p.WaitReadableWithTimeout(time.Until(o.deadline)) {
 		return ErrTimeout
 	}
 	n, err := o.conn.Read(o.buf[len(o.buf):cap(o.buf)])

@@ -125,7 +125,8 @@ func (f *Buffer) CountBytesAndMaybeResize(n int) {
 // lets it grow again when the budget allows.
 func (f *Buffer) resizeToFitMemoryBudget() {
 	size := f.kernel.size()
-	allowed, scarce := f.budget.accountBufferSize(f, size, max(minBufferSize, minSegmentsPerBuffer*f.kernel.segmentSize()))
+	allowed, scarce := f.budget.accountBufferSize(f, size,
+		max(minBufferSize, minSegmentsPerBuffer*f.kernel.segmentSize()))
 	switch {
 	case scarce && (!f.autotuneOff || allowed != size):
 		f.kernel.setSize(allowed)
@@ -136,7 +137,8 @@ func (f *Buffer) resizeToFitMemoryBudget() {
 		}
 	}
 	// A small buffer is checked often, so that it recovers when memory is free.
-	f.bytesUntilNextResizeCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstSizeCheck), maxBytesBetweenSizeChecks))
+	f.bytesUntilNextResizeCheck = int(min(max(min(size, allowed)/4, bytesBeforeFirstSizeCheck),
+		maxBytesBetweenSizeChecks))
 }
 
 // accountBufferSize records that the kernel socket buffer f now has the given

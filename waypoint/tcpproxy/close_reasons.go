@@ -85,7 +85,8 @@ func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 		}
 	}
 	if d == &reasonDrainTimeExpired {
-		c.ExpiredTimeout, c.LimitSettingName = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime), recheck.DrainSettingName
+		c.ExpiredTimeout, c.LimitSettingName = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime),
+			recheck.DrainSettingName
 	}
 	s.env.FailureLog.Diagnose(&c)
 }

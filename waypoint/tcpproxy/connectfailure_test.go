@@ -37,7 +37,9 @@ func TestFailedConnectReleasesConnSlot(t *testing.T) {
 			},
 		},
 	}}})
-	env := &SharedSessionState{Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
+	env := &SharedSessionState{
+		Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
+	}
 	c := m.Get("c")
 	for range 3 {
 		local, remote := net.Pipe()

@@ -24,7 +24,8 @@ func (r *resetRecorder) Reset(c message.ResetCode) { r.codes = append(r.codes, c
 func TestChainRemovedBeforeServe(t *testing.T) {
 	env := &SharedSessionState{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	down := &resetRecorder{}
-	env.NewSession(down, &filter.Conn{}, filterChainResolverFunc(func() *compiled.Chain { return nil })).ProxyUntilClosed(nil)
+	env.NewSession(down, &filter.Conn{},
+		filterChainResolverFunc(func() *compiled.Chain { return nil })).ProxyUntilClosed(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.ActiveSessions.Load() != 0 {
 		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(),
 			env.Stats.ActiveSessions.Load())

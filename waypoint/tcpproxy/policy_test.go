@@ -32,7 +32,8 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 			m.startSession()
 			m.setFilters(newFixedDecisionPolicy("new", false))
 			m.session.Recheck()
-			m.checkTranscriptsAndAccessLog(resetTranscriptText, map[bool]string{false: noConnTranscriptText, true: resetTranscriptText}[later],
+			m.checkTranscriptsAndAccessLog(resetTranscriptText,
+				map[bool]string{false: noConnTranscriptText, true: resetTranscriptText}[later],
 				"after 0s - denied")
 			want := map[bool]string{false: "old", true: "new"}[later]
 			if r := m.accessLogRecords[0]; r.Authz.Policy != want || r.ResponseCodeDetails != want ||
@@ -89,7 +90,8 @@ func TestConfigUpdateDuringDeferredAuthzCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
 			c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.DeferredExtAuthzCheck{
-				ServiceAndPolicyKey: "service", CallService: func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
+				ServiceAndPolicyKey: "service",
+				CallService:         func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
 			})
 			return nil
 		}))

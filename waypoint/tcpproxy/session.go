@@ -116,7 +116,9 @@ type Session struct {
 
 // NewSession returns a session for the given downstream tunnel. Call
 // [Session.ProxyUntilClosed] to run it.
-func (env *SharedSessionState) NewSession(down message.TransportConn, info *filter.Conn, chains FilterChainResolver) *Session {
+func (env *SharedSessionState) NewSession(
+	down message.TransportConn, info *filter.Conn, chains FilterChainResolver,
+) *Session {
 	return &Session{env: env, downstream: down, connInfo: info, chainResolver: chains}
 }
 
@@ -464,7 +466,9 @@ func upstreamErrorFlag(err error) telemetry.Flag {
 // prefix to dst, copies from src to dst until src ends, and then half-closes
 // dst. It adds the number of bytes to the given counter, and calls onError if
 // reading from src fails.
-func (s *Session) copyDirection(src, dst message.TransportConn, prefix []byte, count *atomic.Uint64, onError func(error)) {
+func (s *Session) copyDirection(
+	src, dst message.TransportConn, prefix []byte, count *atomic.Uint64, onError func(error),
+) {
 	// A BlockReader can be waited on without holding a buffer.
 	blocks, _ := src.(message.ZeroCopyReader)
 	p, err := message.Chunk{Bytes: prefix}, error(nil)

@@ -470,7 +470,8 @@ func (c *closeRecorder) Close() error { c.closed = true; return c.TransportConn.
 func TestBothConnectionsAreClosed(t *testing.T) {
 	local, client := newPipePair()
 	remote, server := newPipePair()
-	down, up := &closeRecorder{TransportConn: hbone.FromNetConn(local)}, &closeRecorder{TransportConn: hbone.FromNetConn(remote)}
+	down, up := &closeRecorder{TransportConn: hbone.FromNetConn(local)},
+		&closeRecorder{TransportConn: hbone.FromNetConn(remote)}
 	_, _ = client.CloseWrite(), server.CloseWrite()
 	s := &Session{downstream: down}
 	if s.copyBidirectional(&compiled.TCPProxy{}, up, nil, nil); !down.closed || !up.closed {

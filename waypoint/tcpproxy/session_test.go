@@ -114,7 +114,9 @@ func (w *echoServerFixture) newEnv() *SharedSessionState {
 			"full": newTestCluster("full", "10.0.0.1:80"),
 		},
 	})
-	return &SharedSessionState{Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
+	return &SharedSessionState{
+		Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
+	}
 }
 
 // TestSessionEndAndLog verifies each way in which a session can end, and the
@@ -317,10 +319,11 @@ func (a *deferredCheckFilter) Name() string { return a.name }
 func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
 	if !slices.Contains(c.PassedExtAuthzCheckKeys, a.name) {
 		c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks,
-			filter.DeferredExtAuthzCheck{ServiceAndPolicyKey: a.name, CallService: func(context.Context) *filter.Denial {
-				a.callCount++
-				return a.denial
-			}})
+			filter.DeferredExtAuthzCheck{ServiceAndPolicyKey: a.name,
+				CallService: func(context.Context) *filter.Denial {
+					a.callCount++
+					return a.denial
+				}})
 	}
 	return nil
 }

@@ -131,13 +131,15 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 			ID: 7, LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"),
 			RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
 		}
-		m.env = &SharedSessionState{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}),
+		m.env = &SharedSessionState{
+			Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}),
 			LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 				if info != nil {
 					return &telemetry.Peer{Name: info.Baggage}
 				}
 				return &telemetry.Peer{Name: e.DisplayName}
-			}}
+			},
+		}
 		defer func() {
 			close(m.done)
 			m.mu.Lock()
@@ -160,7 +162,9 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 // newTunnelServer starts an HTTP/2 server that accepts CONNECT requests, and
 // returns a connection to it. delay returns how long to wait before accepting a
 // tunnel, or a negative value to reject it.
-func (m *testMesh) newTunnelServer(delay func(authority string) time.Duration, handle func(message.TransportConn)) net.Conn {
+func (m *testMesh) newTunnelServer(
+	delay func(authority string) time.Duration, handle func(message.TransportConn),
+) net.Conn {
 	local, remote := net.Pipe()
 	m.mu.Lock()
 	defer m.mu.Unlock()

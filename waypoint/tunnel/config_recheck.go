@@ -115,7 +115,8 @@ func (c *tunneledConn) decideDrainOrCloseLocked(v *resolvedTunnelConfig) {
 		v.inFlightTrafficDecision, v.closedToNewRequests = recheck.Decision{Action: recheck.Drain}, true
 		return
 	}
-	network := recheck.CheckConnection(c.connectRequestAuthzState.PassedNetworkFilters, v.connectChain.NetworkPlan, c.connectRequestAuthzState.Conn)
+	network := recheck.CheckConnection(c.connectRequestAuthzState.PassedNetworkFilters, v.connectChain.NetworkPlan,
+		c.connectRequestAuthzState.Conn)
 	if c.checksNetworkFiltersAfterPush(v) {
 		network = network.StricterOf(recheck.CheckConnection(c.networkFiltersThatAllowedConn,
 			v.destinationChain.NetworkPlan, &c.connInfo))
@@ -125,7 +126,8 @@ func (c *tunneledConn) decideDrainOrCloseLocked(v *resolvedTunnelConfig) {
 	v.closedToNewRequests = v.inFlightTrafficDecision.Action == recheck.Deny
 	v.mustRerunNetworkFilters = !v.closedToNewRequests && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
-		v.stopAcceptingRequestsAt = new(c.connectRequestAuthzState.ConnectChainResolver.(*listeningSocket).drainDeadline(v.connectChain))
+		v.stopAcceptingRequestsAt = new(
+			c.connectRequestAuthzState.ConnectChainResolver.(*listeningSocket).drainDeadline(v.connectChain))
 	}
 }
 
@@ -155,15 +157,20 @@ func (c *tunneledConn) rerunNetworkFilters() *resolvedTunnelConfig {
 		if !v.mustRerunNetworkFilters {
 			return v
 		}
-		outer, allowed := runNetworkFiltersOnConnCopy(c.connectRequestAuthzState.Conn, c.connectRequestAuthzState.PassedNetworkFilters, v.connectChain)
+		outer, allowed := runNetworkFiltersOnConnCopy(c.connectRequestAuthzState.Conn,
+			c.connectRequestAuthzState.PassedNetworkFilters, v.connectChain)
 		inside := &c.connInfo
 		if allowed && c.checksNetworkFiltersAfterPush(v) {
-			inside, allowed = runNetworkFiltersOnConnCopy(&c.connInfo, c.networkFiltersThatAllowedConn, v.destinationChain)
+			inside, allowed = runNetworkFiltersOnConnCopy(&c.connInfo, c.networkFiltersThatAllowedConn,
+				v.destinationChain)
 		}
-		next := &resolvedTunnelConfig{config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain}
+		next := &resolvedTunnelConfig{
+			config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain,
+		}
 		c.mu.Lock()
 		if allowed {
-			c.connectRequestAuthzState.Conn, c.connectRequestAuthzState.PassedNetworkFilters = outer, v.connectChain.NetworkPlan
+			c.connectRequestAuthzState.Conn, c.connectRequestAuthzState.PassedNetworkFilters = outer,
+				v.connectChain.NetworkPlan
 			if c.checksNetworkFiltersAfterPush(v) {
 				c.connInfo.PassedExtAuthzCheckKeys, c.networkFiltersThatAllowedConn = inside.PassedExtAuthzCheckKeys,
 					v.destinationChain.NetworkPlan
@@ -172,7 +179,8 @@ func (c *tunneledConn) rerunNetworkFilters() *resolvedTunnelConfig {
 			if !inside.FilterState.Equal(&c.connInfo.FilterState) {
 				// The client must reconnect before HTTP filters see the new
 				// state.
-				next.inFlightTrafficDecision = next.inFlightTrafficDecision.StricterOf(recheck.Decision{Action: recheck.Drain})
+				next.inFlightTrafficDecision = next.inFlightTrafficDecision.StricterOf(
+					recheck.Decision{Action: recheck.Drain})
 			}
 		} else {
 			next.inFlightTrafficDecision, next.closedToNewRequests = v.inFlightTrafficDecision, true
@@ -211,7 +219,8 @@ func runNetworkFiltersOnConnCopy(
 func (p *listeningSocket) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if chain.ConfigErr == nil && !recheck.FiltersEqualIgnoringRBAC(p.connectRequestAuthzFilters, chain.HTTP.RecheckPlan) {
+	if chain.ConfigErr == nil &&
+		!recheck.FiltersEqualIgnoringRBAC(p.connectRequestAuthzFilters, chain.HTTP.RecheckPlan) {
 		p.connectRequestAuthzFilters, p.nonRBACFiltersChangedAt = chain.HTTP.RecheckPlan, time.Now()
 	}
 	return p.nonRBACFiltersChangedAt.Add(p.server.DrainTime)

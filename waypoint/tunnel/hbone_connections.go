@@ -27,10 +27,11 @@ import (
 func (p *listeningSocket) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
 		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
-		ShouldRejectStream: p.shouldRejectTunnel,
-		OnHandshakeError:   p.server.OnHandshakeError, OnTunnelsIdleOrClosed: p.server.MemoryReclaimer.NotifyTunnelsIdleOrClosed,
-		ConnLimit:    &p.server.ConnLimit,
-		PendingConns: &p.server.PendingConns, Logger: p.server.Log,
+		ShouldRejectStream:    p.shouldRejectTunnel,
+		OnHandshakeError:      p.server.OnHandshakeError,
+		OnTunnelsIdleOrClosed: p.server.MemoryReclaimer.NotifyTunnelsIdleOrClosed,
+		ConnLimit:             &p.server.ConnLimit,
+		PendingConns:          &p.server.PendingConns, Logger: p.server.Log,
 	}
 }
 

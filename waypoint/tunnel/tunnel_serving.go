@@ -326,7 +326,8 @@ func (s *Server) serveHTTP(t message.TransportConn, c *tunneledConn, chain *comp
 	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
 		if d.Cause != failures.Unknown {
 			s.FailureLog.Diagnose(&diagnosis.FailedRequestInfo{
-				TelemetryRecord: newConnTelemetryRecord(&c.connInfo, time.Now()), Cause: d.Cause, DetailMessage: d.Reason,
+				TelemetryRecord: newConnTelemetryRecord(&c.connInfo, time.Now()), Cause: d.Cause,
+				DetailMessage: d.Reason,
 			})
 		}
 		d.WaitCloseDelay(t)

@@ -97,7 +97,9 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			activate(open)
 			c := &tunneledConn{
 				server: s.Server, listenerName: "main", carriesHTTP: true,
-				connectRequestAuthzState: &exchange.TunnelAuthzState{ConnectChainResolver: s.boundPorts()[0], Conn: &filter.Conn{}},
+				connectRequestAuthzState: &exchange.TunnelAuthzState{
+					ConnectChainResolver: s.boundPorts()[0], Conn: &filter.Conn{},
+				},
 			}
 			if c.ChainForNewRequest() != open {
 				t.Fatal("the tunnel does not use its chain before the push")
@@ -105,7 +107,8 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 
 			guard := &externalAuthzFilter{denial: denial}
 			guarded := &compiled.Chain{
-				HTTP: open.HTTP, NetworkFilters: []filter.NetworkFilter{guard}, NetworkPlan: &recheck.AccessControlFilters{},
+				HTTP: open.HTTP, NetworkFilters: []filter.NetworkFilter{guard},
+				NetworkPlan: &recheck.AccessControlFilters{},
 			}
 			guarded.NetworkPlan.AddRejectingFilter(recheck.FilterConfigHash{1})
 			activate(guarded)

@@ -121,7 +121,10 @@ func (t *FieldSupportTable) RuleForField(fd protoreflect.FieldDescriptor) *Field
 //
 // See [FieldSupportRule.Path] for how the rules are keyed.
 func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
-	t := &FieldSupportTable{Rules: map[string]*FieldSupportRule{}, ExtensionTypeRules: map[string]*FieldSupportRule{}, ListedProtoMessageNames: map[string]bool{}}
+	t := &FieldSupportTable{
+		Rules: map[string]*FieldSupportRule{}, ExtensionTypeRules: map[string]*FieldSupportRule{},
+		ListedProtoMessageNames: map[string]bool{},
+	}
 	message := ""
 	for i, line := range strings.Split(text, "\n") {
 		var err error
@@ -133,7 +136,8 @@ func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
 			}
 			t.ListedProtoMessageNames[message] = true
 		case strings.HasPrefix(line, "secure |"):
-			t.failClosedMessageNamePrefixes = append(t.failClosedMessageNamePrefixes, strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
+			t.failClosedMessageNamePrefixes = append(t.failClosedMessageNamePrefixes,
+				strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
 		case strings.HasPrefix(line, "whole |"):
 			err = t.addTypeRule(strings.TrimPrefix(line, "whole |"))
 		default:
@@ -159,7 +163,9 @@ func parseRule(line string) (FieldSupportRule, error) {
 	if class < 0 {
 		return FieldSupportRule{}, fmt.Errorf("unknown class %q", name)
 	}
-	return FieldSupportRule{Path: strings.TrimSpace(cols[0]), Class: SupportLevel(class), Reason: strings.TrimSpace(cols[2])}, nil
+	return FieldSupportRule{
+		Path: strings.TrimSpace(cols[0]), Class: SupportLevel(class), Reason: strings.TrimSpace(cols[2]),
+	}, nil
 }
 
 // addTypeRule adds a line of fields.txt that starts with the keyword "whole".

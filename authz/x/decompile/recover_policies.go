@@ -65,7 +65,9 @@ func decompileRuleSet(f RBACFilterRules, rbac *rbacv3.RBAC, shadow bool) []Recov
 		key := source.Namespace + "/" + source.Name
 		p := byName[key]
 		if p == nil {
-			p = &RecoveredPolicy{FromNetworkFilter: f.IsNetworkFilter, OriginalRBACPolicies: map[string]*rbacv3.Policy{}}
+			p = &RecoveredPolicy{
+				FromNetworkFilter: f.IsNetworkFilter, OriginalRBACPolicies: map[string]*rbacv3.Policy{},
+			}
 			p.Namespace, p.Name, p.Spec = source.Namespace, source.Name,
 				&securityv1beta1.AuthorizationPolicy{Action: policyAction(rbac.GetAction())}
 			if !ok {

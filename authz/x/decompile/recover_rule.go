@@ -28,7 +28,8 @@ type recoveredRuleCondition struct {
 }
 
 func (i *recoveredRuleCondition) equal(j *recoveredRuleCondition) bool {
-	return i.negated == j.negated && maps.EqualFunc(i.valuesByPossibleAttribute, j.valuesByPossibleAttribute, slices.Equal)
+	return i.negated == j.negated &&
+		maps.EqualFunc(i.valuesByPossibleAttribute, j.valuesByPossibleAttribute, slices.Equal)
 }
 
 // operationFieldKeys and sourceFieldKeys list the fields of an operation and of
@@ -185,7 +186,9 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (recoveredRuleCondi
 // AuthorizationPolicy attributes that could have produced the operand, with
 // their values. The result keeps the attributes that all operands have in
 // common. It is an error if there are none.
-func mergeValuesIntoConstraint(matcherValues []policyValuesByAttribute, not bool) (recoveredRuleCondition, bool, error) {
+func mergeValuesIntoConstraint(
+	matcherValues []policyValuesByAttribute, not bool,
+) (recoveredRuleCondition, bool, error) {
 	out := recoveredRuleCondition{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
 		for key := range matcherValues[0] {
@@ -257,7 +260,9 @@ func splitFieldsAndConditions(
 //
 // The result is keyed by the elements of fieldKeys. The key of a negated field,
 // such as notPaths, has the prefix "not ".
-func assignConstraintsToFields(items []recoveredRuleCondition, fieldKeys []string) (map[string]recoveredRuleCondition, bool) {
+func assignConstraintsToFields(
+	items []recoveredRuleCondition, fieldKeys []string,
+) (map[string]recoveredRuleCondition, bool) {
 	out, at := map[string]recoveredRuleCondition{}, 0
 	for _, it := range items {
 		found := false

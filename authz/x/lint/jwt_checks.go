@@ -99,7 +99,8 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
 			if l.manifests.Mesh.Partial || l.manifests.HasObjectWithoutNamespace("Workload", "") ||
 				len(labels) > 0 &&
-					(l.manifests.IsGateway(ra.Namespace, labels) || l.manifests.SelectorMatchesGatewayPods(ra.Namespace, labels)) {
+					(l.manifests.IsGateway(ra.Namespace, labels) ||
+						l.manifests.SelectorMatchesGatewayPods(ra.Namespace, labels)) {
 				// The missing resource may be defined elsewhere.
 				continue
 			}
@@ -116,7 +117,8 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 // checkAuthenticationValidity reports ra if istiod would reject it. It returns
 // true if it found this problem.
 func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication) bool {
-	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.dummyProxyForCompilingRules())
+	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication},
+		l.dummyProxyForCompilingRules())
 	if err == nil {
 		return false
 	}

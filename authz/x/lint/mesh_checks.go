@@ -124,7 +124,8 @@ func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) 
 		slices.Contains(p.disabledLintRules, "not-at-waypoint") {
 		return false
 	}
-	if p.Namespace != l.manifests.RootNamespace() && l.manifests.NamespaceDataplaneMode(p.Namespace) == istio.HasSidecar {
+	if p.Namespace != l.manifests.RootNamespace() &&
+		l.manifests.NamespaceDataplaneMode(p.Namespace) == istio.HasSidecar {
 		return false // sidecars enforce it on any pod
 	}
 	for _, label := range []string{"istio", gatewayGroup + "/gateway-name"} {
@@ -628,7 +629,8 @@ func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 	}
 	labels := p.Spec.GetSelector().GetMatchLabels()
 	return len(manifest.TargetRefs(p)) == 0 && p.Namespace != l.manifests.RootNamespace() &&
-		len(l.manifests.Workloads(p.Namespace)) == 0 && l.manifests.NamespaceDataplaneMode(p.Namespace) == istio.Ambient &&
+		len(l.manifests.Workloads(p.Namespace)) == 0 &&
+		l.manifests.NamespaceDataplaneMode(p.Namespace) == istio.Ambient &&
 		!l.manifests.IsGateway(p.Namespace, labels) && !l.manifests.SelectorMatchesGatewayPods(p.Namespace, labels)
 }
 

@@ -301,7 +301,9 @@ func (pr policyRuleComparer) expandPrincipalOrServiceAccount(t *dnf.AttributeCon
 //
 // The arguments t and o are the fields that contain x and y. The fields must
 // use the same value format, as checked by fieldValuesAreComparableAsText.
-func (pr policyRuleComparer) valueSubsumes(t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string) bool {
+func (pr policyRuleComparer) valueSubsumes(
+	t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string,
+) bool {
 	return allMatch(pr.expandPrincipalOrServiceAccount(o, y, namespace), func(w string) bool {
 		return anyMatch(pr.expandPrincipalOrServiceAccount(t, x, namespace), func(v string) bool {
 			return patternSubsumes(t.Attribute, v, w)
@@ -314,7 +316,9 @@ func (pr policyRuleComparer) valueSubsumes(t *dnf.AttributeConstraint, x string,
 //
 // The arguments t and o are the fields that contain x and y. The fields must
 // use the same value format, as checked by fieldValuesAreComparableAsText.
-func (pr policyRuleComparer) valuesDisjoint(t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string) bool {
+func (pr policyRuleComparer) valuesDisjoint(
+	t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string,
+) bool {
 	return allMatch(pr.expandPrincipalOrServiceAccount(o, y, namespace), func(w string) bool {
 		return allMatch(pr.expandPrincipalOrServiceAccount(t, x, namespace), func(v string) bool {
 			return patternsDisjoint(t.Attribute, v, w)

@@ -43,7 +43,8 @@ func (l *linter) checkAction(p *lintedPolicy) {
 			"AUDIT does not allow or deny requests; it only flags matching "+
 				"requests for auditing, which has no effect unless an access log filter selects flagged requests",
 			"to try out a policy, use the istio.io/dry-run annotation")
-	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.policyNameSuggestsDeny() && !p.SourceContainsField("spec.action"):
+	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.policyNameSuggestsDeny() &&
+		!p.SourceContainsField("spec.action"):
 		l.reportFinding(p, "name-says-deny", "spec",
 			"the name suggests a DENY policy, but action is not set and defaults "+
 				"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
@@ -260,7 +261,8 @@ func (pr policyRuleComparer) findContradiction(a *dnf.ExpandedRule) (reason, fie
 			}
 			excluded := allMatch(t.Values, func(v string) bool {
 				return anyMatch(o.NotValues, func(n string) bool {
-					return fieldValuesAreComparableAsText(t, o, a, a) && pr.valueSubsumes(o, n, t, v, a.Policy().Namespace) ||
+					return fieldValuesAreComparableAsText(t, o, a, a) &&
+						pr.valueSubsumes(o, n, t, v, a.Policy().Namespace) ||
 						pr.isValueExcluded(t, o, a, n, v)
 				})
 			})

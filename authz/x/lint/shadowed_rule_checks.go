@@ -304,7 +304,8 @@ func (pr policyRuleComparer) ruleIsProvablyNeeded(
 		for _, o := range members {
 			for i := range o.expandedRules {
 				b := &o.expandedRules[i]
-				if (o != p || b.RuleIndex != rule) && !isRedundant(o, b.RuleIndex) && !pr.noRequestMatchesBothRules(a, b) {
+				if (o != p || b.RuleIndex != rule) && !isRedundant(o, b.RuleIndex) &&
+					!pr.noRequestMatchesBothRules(a, b) {
 					return false
 				}
 			}
@@ -332,7 +333,8 @@ func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) b
 							return true
 						}
 					}
-					return fieldValuesAreComparableAsText(t, o, a, b) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+					return fieldValuesAreComparableAsText(t, o, a, b) &&
+						pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 				})
 			})
 		}) {
@@ -398,7 +400,10 @@ func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *sampleReque
 	// elsewhere.
 	l.requestSampleCache[key] = nil
 	found, err := witness.Generate(same,
-		witness.Options{PolicyCompileSettings: l.dummyProxyForCompilingRules(), PathOptions: l.pathNormalization, MaxRequests: limit})
+		witness.Options{
+			PolicyCompileSettings: l.dummyProxyForCompilingRules(), PathOptions: l.pathNormalization,
+			MaxRequests: limit,
+		})
 	if err != nil {
 		return nil
 	}

@@ -71,7 +71,8 @@ const maxSuggestedFixesToVerify = 2000
 // If it is false, proposeEdit does nothing.
 func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
 	if reported && !l.isVerifyingSuggestedFix {
-		l.proposedEdits = append(l.proposedEdits, unverifiedPolicyFix{len(l.findings) - 1, p, PolicyEdit{field, values}})
+		l.proposedEdits = append(l.proposedEdits,
+			unverifiedPolicyFix{len(l.findings) - 1, p, PolicyEdit{field, values}})
 	}
 }
 
@@ -102,7 +103,8 @@ func (l *linter) verifyFixesAndAddToFindings() {
 			}
 			lone := PolicyEdit{strings.Replace(o.FieldPath, strconv.Itoa(rule), "0", 1), o.ReplacementValues}
 			after := lone.apply(before)
-			ok = after != nil && editFixesFindingAndAddsNone(f.RuleID, was[at], l.lintSinglePolicyAndCountFindings(o.policy, after)) &&
+			ok = after != nil &&
+				editFixesFindingAndAddsNone(f.RuleID, was[at], l.lintSinglePolicyAndCountFindings(o.policy, after)) &&
 				l.fixChangesOnlyIntendedDecisions(o, before, after)
 		}
 		if ok {
@@ -159,7 +161,9 @@ func (l *linter) lintSinglePolicyAndCountFindings(
 // requests against the policy specs from before and after the edit. Every
 // request whose decision changes must involve the corrected value. If the edit
 // removes a value or a rule, no decision may change.
-func (l *linter) fixChangesOnlyIntendedDecisions(o *unverifiedPolicyFix, before, after *securityv1beta1.AuthorizationPolicy) bool {
+func (l *linter) fixChangesOnlyIntendedDecisions(
+	o *unverifiedPolicyFix, before, after *securityv1beta1.AuthorizationPolicy,
+) bool {
 	// Ignore errors in the values next to the edited one.
 	if len(o.ReplacementValues) > 0 && strings.HasSuffix(o.FieldPath, "]") {
 		lone := PolicyEdit{o.FieldPath, o.ReplacementValues}
@@ -270,7 +274,8 @@ func (l *linter) oldAndNewValueMatchers(o *unverifiedPolicyFix) (old, corrected 
 			return old, old, true // no decision may change
 		}
 		t.Values = with
-		corrected, err = dnf.CompileConstraints([]dnf.AttributeConstraint{t}, o.policy.Namespace, l.dummyProxyForCompilingRules())
+		corrected, err = dnf.CompileConstraints([]dnf.AttributeConstraint{t}, o.policy.Namespace,
+			l.dummyProxyForCompilingRules())
 		return old, corrected, err == nil
 	}
 	return old, corrected, false

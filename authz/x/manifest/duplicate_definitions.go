@@ -110,10 +110,11 @@ func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 	}
 	if !r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces[name] {
 		r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces[name] = true
-		r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts, DuplicateObjectConflict{
-			istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
-			"its labels are treated as unknown",
-		})
+		r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts,
+			DuplicateObjectConflict{
+				istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
+				"its labels are treated as unknown",
+			})
 	}
 	return false
 }
@@ -138,9 +139,10 @@ func (r *manifestReader) resolveServices() {
 				other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
 			if !isIdentical && !reported[s.Object] {
 				reported[s.Object] = true
-				r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts, DuplicateObjectConflict{
-					s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
-				})
+				r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts,
+					DuplicateObjectConflict{
+						s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
+					})
 			}
 			continue
 		}

@@ -119,7 +119,8 @@ const unnamedProvider = "(not named)"
 func isEnvoyConfig(n *documentNode) bool {
 	if n.kind == kindList {
 		return len(n.listItems) > 0 &&
-			(isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) || isStandaloneEnvoyFilterConfig(n.listItems[0]))
+			(isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) ||
+				isStandaloneEnvoyFilterConfig(n.listItems[0]))
 	}
 	return n.memberValue("configs") != nil || n.memberValue("resources") != nil && n.memberValue("kind") == nil ||
 		isListener(n) ||
@@ -189,7 +190,9 @@ func (n *documentNode) containsProtobufType(name string) bool {
 		return true
 	}
 	return slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return i.containsProtobufType(name) }) ||
-		slices.ContainsFunc(n.objectMembers, func(m yamlMappingEntry) bool { return m.value.containsProtobufType(name) })
+		slices.ContainsFunc(n.objectMembers, func(m yamlMappingEntry) bool {
+			return m.value.containsProtobufType(name)
+		})
 }
 
 // An envoyConfigReader collects the filter chains of one document.

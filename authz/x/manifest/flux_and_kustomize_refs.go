@@ -118,7 +118,8 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 			continue
 		}
 		app := fluxDirAndTargetNamespace{w.absPath(target), namespace}
-		if w.dirsAppliedByFlux[app] || w.isExcludedOrInExcludedDir(target) || w.isExcluded(target+kustomizeOutputSuffix) {
+		if w.dirsAppliedByFlux[app] || w.isExcludedOrInExcludedDir(target) ||
+			w.isExcluded(target+kustomizeOutputSuffix) {
 			continue
 		}
 		w.dirsAppliedByFlux[app] = true
@@ -305,7 +306,8 @@ func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *docume
 			continue
 		}
 		skip := SkippedManifest{
-			File: file, Line: e.line, skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
+			File: file, Line: e.line,
+			skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
 				dir + "` instead",
 		}

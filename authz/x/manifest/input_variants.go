@@ -59,7 +59,8 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 			done[overlay] = true
 			// Otherwise the overlay stays in UnbuiltKustomizations, about which
 			// users are warned.
-			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.overlaysWithUnappliedPolicyPatches) == 0 {
+			if set, err := loadOverlay(paths, o, overlay); err == nil &&
+				len(set.overlaysWithUnappliedPolicyPatches) == 0 {
 				all = append(all, OverlayManifests{overlay, true, set})
 			}
 		}
@@ -226,7 +227,9 @@ func truncateWherePathsDiverge(a, b string) (string, string) {
 // skips directories that define the same objects differently, such as staging/.
 // The second result lists variantDir and the other directories with known
 // conflicts that were included.
-func (v *multiEnvironmentLoader) loadEnvironmentManifests(paths []string, o Options, variantDir string) (*Set, []string, error) {
+func (v *multiEnvironmentLoader) loadEnvironmentManifests(
+	paths []string, o Options, variantDir string,
+) (*Set, []string, error) {
 	for {
 		taken, left := []string{variantDir}, map[string]bool{}
 		for _, f := range v.conflictingDirs {

@@ -141,7 +141,9 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 		if first, ok := r.firstDefinitionByObject[key]; ok {
 			o.firstDefinition = &first
 		} else {
-			r.firstDefinitionByObject[key] = firstDefinitionLocation{o.location, r.manifestsReadSoFar.nextSliceIndexForKubeKind(o.Kind)}
+			r.firstDefinitionByObject[key] = firstDefinitionLocation{
+				o.location, r.manifestsReadSoFar.nextSliceIndexForKubeKind(o.Kind),
+			}
 		}
 	}
 	if isPolicyKind(o.Kind) {
@@ -236,7 +238,8 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 		SuggestName(group, []string{"security.istio.io"}) == ""
 	switch {
 	case len(r.options.OnlyKinds) > 0 && !slices.Contains(r.options.OnlyKinds, o.Kind):
-		r.recordUnusedFileOrObject(o.location, o.readMetadataAndReturnDisplayName(o.rootNode), "is not needed by this command")
+		r.recordUnusedFileOrObject(o.location, o.readMetadataAndReturnDisplayName(o.rootNode),
+			"is not needed by this command")
 		return h, false
 	case known && h.apiGroup == group && slices.Contains(h.supportedVersions, version):
 		return h, true
@@ -263,7 +266,8 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 	if read := routingKindReaders[group+"/"+o.Kind]; read != nil {
 		read(r, o.location, o.rootNode)
 	}
-	r.recordUnusedFileOrObject(o.location, o.readMetadataAndReturnDisplayName(o.rootNode), "does not affect authorization")
+	r.recordUnusedFileOrObject(o.location, o.readMetadataAndReturnDisplayName(o.rootNode),
+		"does not affect authorization")
 	return h, false
 }
 
@@ -284,8 +288,11 @@ func (r *manifestReader) readPolicy(o *kubeObject) {
 	p := istio.Policy{
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec,
 	}
-	if !r.checkDuplicate(o, func(first int) bool { return samePolicy(&r.manifestsReadSoFar.Policies[first].Policy, &p) }) {
-		r.manifestsReadSoFar.Policies = append(r.manifestsReadSoFar.Policies, Policy{Policy: p, objectSourceFileInfo: r.objectOriginOf(o)})
+	if !r.checkDuplicate(o, func(first int) bool {
+		return samePolicy(&r.manifestsReadSoFar.Policies[first].Policy, &p)
+	}) {
+		r.manifestsReadSoFar.Policies = append(r.manifestsReadSoFar.Policies,
+			Policy{Policy: p, objectSourceFileInfo: r.objectOriginOf(o)})
 	}
 }
 

@@ -69,9 +69,10 @@ type SourceFile struct {
 // problems.
 func Load(paths []string, o Options) (*Set, error) {
 	w := inputFileWalker{
-		orderedFileParseQueue: orderedFileParseQueue{parsedFileConsumer: newManifestReader(o)}, visitedRealDirs: map[string]bool{},
-		patchFiles:      map[string]bool{},
-		excludePatterns: o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
+		orderedFileParseQueue: orderedFileParseQueue{parsedFileConsumer: newManifestReader(o)},
+		visitedRealDirs:       map[string]bool{},
+		patchFiles:            map[string]bool{},
+		excludePatterns:       o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
 	}
 	w.walkedDirs, w.seenFilesByAbsPath, w.dirsAppliedByFlux = map[string]bool{}, map[string]bool{},
 		map[fluxDirAndTargetNamespace]bool{}
@@ -373,8 +374,9 @@ func newManifestReader(o Options) *manifestReader {
 		namespaceLabels: map[string]labels{}, conflictingNamespaces: map[string]bool{},
 		targetPortMappings:       map[workloadOrServicePort]string{},
 		ingressUseWaypointLabels: map[istio.Object]string{}, serviceAddresses: map[istio.Object]netip.Addr{},
-		rewriteRoutesByService: map[istio.Object][]*URLRewriteRoute{}, httpRouteMatchesByParentAndHost: map[string]*[]routeMatch{},
-		podLabelsByGateway: map[istio.Object]labels{}, errorsOfInvalidObjects: map[istio.Object]*Error{},
+		rewriteRoutesByService:          map[istio.Object][]*URLRewriteRoute{},
+		httpRouteMatchesByParentAndHost: map[string]*[]routeMatch{},
+		podLabelsByGateway:              map[istio.Object]labels{}, errorsOfInvalidObjects: map[istio.Object]*Error{},
 	}
 	return r
 }
@@ -384,7 +386,8 @@ func (r *manifestReader) addFileError(file, problem string) {
 }
 
 func (r *manifestReader) recordUnusedFileOrObject(at SourceLocation, subject, reason string) {
-	r.manifestsReadSoFar.IgnoredInputs = append(r.manifestsReadSoFar.IgnoredInputs, UnusedFileOrObject{at, subject, reason})
+	r.manifestsReadSoFar.IgnoredInputs = append(r.manifestsReadSoFar.IgnoredInputs,
+		UnusedFileOrObject{at, subject, reason})
 }
 
 // recordNonManifestInput records a file or document that was found in a
@@ -488,7 +491,8 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	case r.fileFoundByDirectoryWalk && isNonIstiodChartValues(at.File, n):
 		r.recordNonManifestInput(at, "document", "has the values of a chart that does not install istiod")
 	case r.fileFoundByDirectoryWalk && r.isOtherToolConfig(n, kind):
-		if text := n.toJSON(); r.canSkipCurrentFileIfInvalid() && embeddedPolicyPattern.Match(text) && hasPolicies(text) {
+		if text := n.toJSON(); r.canSkipCurrentFileIfInvalid() && embeddedPolicyPattern.Match(text) &&
+			hasPolicies(text) {
 			r.recordSkippedManifest(SkippedManifest{
 				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: skipReasonEmbeddedPolicies,
 			}, text)

@@ -226,7 +226,8 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 		set.NonManifestInputCount != 6 ||
 		strings.Join(set.ExcludePatternsThatMatchedFiles, " ") != "old" {
 		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies),
-			len(set.Mesh.Workloads), set.DefinitionConflicts, set.NonManifestInputCount, set.ExcludePatternsThatMatchedFiles)
+			len(set.Mesh.Workloads), set.DefinitionConflicts, set.NonManifestInputCount,
+			set.ExcludePatternsThatMatchedFiles)
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "conflicts with the definition at") {

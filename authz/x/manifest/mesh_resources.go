@@ -135,7 +135,8 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 	r.manifestsReadSoFar.parsedMeshResources.trafficPeers.addServiceEntryHosts(s.Object, spec.GetHosts())
 	for _, a := range spec.GetAddresses() {
 		// Otherwise it is a CIDR range.
-		if ip, err := netip.ParseAddr(a); err == nil && !r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object].IsValid() {
+		if ip, err := netip.ParseAddr(a); err == nil &&
+			!r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object].IsValid() {
 			r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object] = ip
 		}
 	}
@@ -181,7 +182,9 @@ func (r *manifestReader) readGateway(o *kubeObject) {
 		if own := o.Spec.memberValue("infrastructure").memberValue("labels"); own != nil {
 			given = stringMap(own)
 		}
-		r.manifestsReadSoFar.parsedMeshResources.podLabelsByGateway[istio.Object{Namespace: g.Namespace, Name: g.Name}] = given
+		r.manifestsReadSoFar.parsedMeshResources.podLabelsByGateway[istio.Object{
+			Namespace: g.Namespace, Name: g.Name,
+		}] = given
 	}
 }
 
@@ -211,7 +214,8 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			spec.Template.Spec
 	}
 	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
-		r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors = append(r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors,
+		r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors = append(
+			r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors,
 			meta.Labels)
 	}
 	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
@@ -219,19 +223,21 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
 				at, to := workloadOrServicePort{workloadObject(meta.Namespace, meta.Name), name},
 					p.memberValue("containerPort").scalarText
-				if other, again := r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[at]; again && other != to {
+				if other, again := r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[at]; again &&
+					other != to {
 					to = "" // ambiguous
 				}
 				r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[at] = to
 			}
 		}
 	}
-	r.manifestsReadSoFar.parsedMeshResources.workloads = append(r.manifestsReadSoFar.parsedMeshResources.workloads, parsedWorkload{
-		istio.Workload{
-			Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
-			ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
-		}, o.location, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
-	})
+	r.manifestsReadSoFar.parsedMeshResources.workloads = append(r.manifestsReadSoFar.parsedMeshResources.workloads,
+		parsedWorkload{
+			istio.Workload{
+				Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
+				ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
+			}, o.location, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
+		})
 	r.manifestsReadSoFar.parsedMeshResources.trafficPeers.recordPodIPsOrCronSchedule(o,
 		r.manifestsReadSoFar.parsedMeshResources.workloads[len(r.manifestsReadSoFar.parsedMeshResources.workloads)-1])
 }
@@ -257,7 +263,8 @@ func (r *manifestReader) resolveWaypoints() {
 	m.RootNamespace = r.manifestsReadSoFar.RootNamespace()
 	// An input with Namespaces, Services and Gateways is assumed to describe
 	// the whole mesh. Any other input is partial.
-	m.Partial = len(r.manifestsReadSoFar.parsedMeshResources.namespaceLabels) == 0 || len(r.manifestsReadSoFar.parsedMeshResources.services) == 0 ||
+	m.Partial = len(r.manifestsReadSoFar.parsedMeshResources.namespaceLabels) == 0 ||
+		len(r.manifestsReadSoFar.parsedMeshResources.services) == 0 ||
 		len(m.Gateways) == 0 ||
 		len(r.manifestsReadSoFar.InvalidObjects) > 0
 	for name := range r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces {
@@ -279,7 +286,8 @@ func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint
 	if !ok {
 		return port // targetPort defaults to port
 	}
-	if name, ok := s.parsedMeshResources.targetPortMappings[workloadOrServicePort{workloadObject(w.Namespace, w.Name), to}]; ok {
+	if name, ok := s.parsedMeshResources.targetPortMappings[workloadOrServicePort{workloadObject(w.Namespace, w.Name),
+		to}]; ok {
 		to = name
 	}
 	n, err := strconv.ParseUint(to, 10, 16)

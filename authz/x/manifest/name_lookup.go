@@ -44,7 +44,8 @@ func (s *Set) HasWorkloadPolicies() bool {
 // workload, policy or target in it.
 func (s *Set) HasNamespace(name string) bool {
 	return s.parsedMeshResources.hasNamespace(name) ||
-		len(s.lazyLookupTables().workloadsByNamespace[name])+len(s.lazyLookupTables().selectorPoliciesByNamespace[name]) > 0 ||
+		len(s.lazyLookupTables().workloadsByNamespace[name])+
+			len(s.lazyLookupTables().selectorPoliciesByNamespace[name]) > 0 ||
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 

@@ -22,7 +22,8 @@ var routingKindReaders = map[string]func(r *manifestReader, at SourceLocation, n
 // label.
 func (r *manifestReader) readIstioGateway(_ SourceLocation, n *documentNode) {
 	if selector := stringMap(n.memberValue("spec").memberValue("selector")); len(selector) > 0 {
-		r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors = append(r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors,
+		r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors = append(
+			r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors,
 			selector)
 	}
 }
@@ -156,7 +157,8 @@ func (r *manifestReader) addRoute(one URLRewriteRoute, mesh bool) {
 		if slices.Contains(one.Destinations[:i], to) {
 			continue
 		}
-		r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to] = append(r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to],
+		r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to] = append(
+			r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to],
 			&one)
 		if mesh && len(one.Gateways) > 0 {
 			r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to] = append(

@@ -114,10 +114,11 @@ func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Ob
 			namespaces = append(namespaces, w.Namespace)
 		}
 	}
-	return len(k.skippedPolicies) == 0 || slices.ContainsFunc(k.skippedPolicies, func(scope templatedPolicySummary) bool {
-		return scope.action != "AUDIT" && slices.Contains(namespaces, scope.namespace) &&
-			(scope.targetServiceNames == nil || slices.Contains(scope.targetServiceNames, target.Name))
-	})
+	return len(k.skippedPolicies) == 0 ||
+		slices.ContainsFunc(k.skippedPolicies, func(scope templatedPolicySummary) bool {
+			return scope.action != "AUDIT" && slices.Contains(namespaces, scope.namespace) &&
+				(scope.targetServiceNames == nil || slices.Contains(scope.targetServiceNames, target.Name))
+		})
 }
 
 // emptyIfHasTemplateVariable returns text, or "" if text contains an unexpanded

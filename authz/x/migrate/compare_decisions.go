@@ -93,7 +93,8 @@ type DecisionDifference struct {
 // difference: after the migration, the waypoint itself may connect to the pods.
 func (p *SidecarToWaypointPlan) CompareDecisions() ([]DecisionDifference, error) {
 	after, err := p.manifestsAfterCompletedSteps(sidecarMigrationProgress{
-		appliedManifestFileCount: len(p.Files), servicesSwitchedToWaypoint: true, podsRestarted: true, oldResourcesDeleted: true,
+		appliedManifestFileCount: len(p.Files), servicesSwitchedToWaypoint: true, podsRestarted: true,
+		oldResourcesDeleted: true,
 	})
 	if err != nil {
 		return nil, err

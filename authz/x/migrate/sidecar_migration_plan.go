@@ -114,7 +114,10 @@ type migrationPlanner struct {
 
 // New plans the migration of a namespace to the waypoint with the given name.
 func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan, error) {
-	p := &migrationPlanner{SidecarToWaypointPlan: &SidecarToWaypointPlan{Namespace: namespace, Waypoint: waypoint}, usedNames: map[string]bool{}}
+	p := &migrationPlanner{
+		SidecarToWaypointPlan: &SidecarToWaypointPlan{Namespace: namespace, Waypoint: waypoint},
+		usedNames:             map[string]bool{},
+	}
 	var err error
 	if p.originalMesh, err = assumeSidecarsInNamespace(set, namespace); err != nil {
 		return nil, err
@@ -209,7 +212,8 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 		s.selector = spec.GetSelector()
 		labels := s.selector.GetMatchLabels()
 		if len(labels) > 0 &&
-			(p.originalMesh.IsGateway(s.Namespace, labels) || p.originalMesh.SelectorMatchesGatewayPods(s.Namespace, labels)) {
+			(p.originalMesh.IsGateway(s.Namespace, labels) ||
+				p.originalMesh.SelectorMatchesGatewayPods(s.Namespace, labels)) {
 			return
 		}
 		sources = append(sources, s)
@@ -223,7 +227,9 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 	}
 	for _, a := range p.originalMesh.Authentications {
 		add(sidecarPolicyResource{
-			Object:                    istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name},
+			Object: istio.Object{
+				Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name,
+			},
 			requestAuthenticationSpec: a.Spec,
 		}, a.Spec)
 	}
@@ -309,7 +315,8 @@ func (p *migrationPlanner) waypointIneligibleReason(s *serviceWithWorkloads, sou
 			return fmt.Sprintf("the input does not show whether %s selects its pods; add the workload's manifest", x)
 		case covered == selectsSomePods:
 			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
-		case covered == selectsAllPods && x.policy != nil && usesPorts(x.policy.Spec) && p.mapPodPortsToServicePorts(s) == nil:
+		case covered == selectsAllPods && x.policy != nil && usesPorts(x.policy.Spec) &&
+			p.mapPodPortsToServicePorts(s) == nil:
 			return fmt.Sprintf(
 				"%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
 		}

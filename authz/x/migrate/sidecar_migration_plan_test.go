@@ -146,7 +146,8 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 			states = append(states, sidecarMigrationProgress{appliedManifestFileCount: files})
 		}
 		all := len(plan.Files)
-		states = append(states, sidecarMigrationProgress{all, true, false, false}, sidecarMigrationProgress{all, true, true, false},
+		states = append(states, sidecarMigrationProgress{all, true, false, false},
+			sidecarMigrationProgress{all, true, true, false},
 			sidecarMigrationProgress{all, true, true, true})
 		var judges []*proxypath.Evaluator
 		for _, s := range states {

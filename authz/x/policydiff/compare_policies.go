@@ -151,9 +151,10 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	}
 	issuers := slices.Concat(was.jwtIssuers, is.jwtIssuers)
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		PolicyCompileSettings: is.settingsForGeneratingRequests(), PathOptions: after.PathOptions, DefaultRequestAttributes: o.DefaultRequest,
-		JWTIssuers: issuers,
-		Ports:      o.Ports, MaxRequests: o.MaxRequests,
+		PolicyCompileSettings: is.settingsForGeneratingRequests(), PathOptions: after.PathOptions,
+		DefaultRequestAttributes: o.DefaultRequest,
+		JWTIssuers:               issuers,
+		Ports:                    o.Ports, MaxRequests: o.MaxRequests,
 	})
 	if err != nil {
 		return nil, err
@@ -279,7 +280,8 @@ func (r *Report) flagEditIfItCausesDecisionChange(e *PolicyEdit, was, is *oldOrN
 		swapped := side[0].withOnePolicyReplaced(e, side[1].Manifests)
 		for _, c := range r.Changes {
 			for i := range c.sampleRequests {
-				a, b := swapped.authorizeRequest(&c.sampleRequests[i]).Result, side[0].authorizeRequest(&c.sampleRequests[i]).Result
+				a, b := swapped.authorizeRequest(&c.sampleRequests[i]).Result,
+					side[0].authorizeRequest(&c.sampleRequests[i]).Result
 				if err := cmp.Or(swapped.err, side[0].err); err != nil {
 					return err
 				}

@@ -206,7 +206,9 @@ func (r *policyTestRunner) explainFailure(x authz.ChainExplanation, want Expecta
 		}
 	}
 	if len(out) == 0 && want.DecidedBy != "" && want.DecidedBy != "none" &&
-		!slices.ContainsFunc(x.Stages, func(s authz.StageExplanation) bool { return explanationListsPolicy(s, policy) }) {
+		!slices.ContainsFunc(x.Stages, func(s authz.StageExplanation) bool {
+			return explanationListsPolicy(s, policy)
+		}) {
 		out = append(out, want.DecidedBy+" does not apply to this target")
 	}
 	return out

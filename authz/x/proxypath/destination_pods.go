@@ -34,7 +34,8 @@ func (f *pathFinder) findWorkloadPaths() {
 		cases = []possibleDestinationPods{
 			{
 				Workload: istio.Workload{
-					Namespace: o.Namespace, Labels: parseLabels(o.Name), Mode: f.manifests.NamespaceDataplaneMode(o.Namespace),
+					Namespace: o.Namespace, Labels: parseLabels(o.Name),
+					Mode:     f.manifests.NamespaceDataplaneMode(o.Namespace),
 					Waypoint: waypoint,
 				}, kubeObjectRef: o,
 			},
@@ -144,7 +145,8 @@ func (f *pathFinder) guessPodsByName() []possibleDestinationPods {
 		}
 	}
 	base := possibleDestinationPods{
-		Workload: istio.Workload{Namespace: o.Namespace, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace)}, kubeObjectRef: o,
+		Workload:      istio.Workload{Namespace: o.Namespace, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace)},
+		kubeObjectRef: o,
 	}
 	return f.guessPodLabelsFromSelectors(base, func(labels map[string]string) bool {
 		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
@@ -223,7 +225,9 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 			uncertain = uncertain || len(transports) > 1
 			for _, t := range transports {
 				p.NoClientIdentity, p.RejectionReason = t.plaintext, t.reasonProxyClosesConnection
-				w := ProxySequence{ConditionDescription: c.noteIfPodsAreHypothetical, Proxies: slices.Clone(precedingProxies)}
+				w := ProxySequence{
+					ConditionDescription: c.noteIfPodsAreHypothetical, Proxies: slices.Clone(precedingProxies),
+				}
 				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.reasonProxyClosesConnection != "")
 				if decides {
 					w.Proxies, key = append(w.Proxies, p),
@@ -235,9 +239,10 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 				}
 				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
 					p.Enforcer != istio.ByGateway {
-					w.ConditionDescription = joinConditionDescriptions(c.noteIfPodsAreHypothetical, map[istio.Mode]string{
-						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
-					}[mode])
+					w.ConditionDescription = joinConditionDescriptions(c.noteIfPodsAreHypothetical,
+						map[istio.Mode]string{
+							istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
+						}[mode])
 				}
 				if w.ConditionDescription == "" && len(cases) > 1 {
 					w.ConditionDescription = "the request goes to " + describePods(c.kubeObjectRef)
@@ -249,9 +254,10 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 			}
 		}
 	}
-	f.foundPaths.DependsOnlyOnReceivingPod = !uncertain && !slices.ContainsFunc(cases, func(c possibleDestinationPods) bool {
-		return c.noteIfPodsAreHypothetical != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
-	})
+	f.foundPaths.DependsOnlyOnReceivingPod = !uncertain &&
+		!slices.ContainsFunc(cases, func(c possibleDestinationPods) bool {
+			return c.noteIfPodsAreHypothetical != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
+		})
 	if len(groups) == 0 {
 		groups = []group{{path: ProxySequence{Proxies: precedingProxies}}}
 	}

@@ -178,7 +178,9 @@ func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*Possible
 	return j.findPathsWithCache(possiblePathsCacheKey{target: o.TargetName, client: kind}, o)
 }
 
-func (j *Evaluator) findPathsWithCache(key possiblePathsCacheKey, o ClientAndDestinationOptions) (*PossiblePaths, error) {
+func (j *Evaluator) findPathsWithCache(
+	key possiblePathsCacheKey, o ClientAndDestinationOptions,
+) (*PossiblePaths, error) {
 	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
 		o.SkipTargetNameCheck,
 		o.DefaultPodMode

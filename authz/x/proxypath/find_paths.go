@@ -26,7 +26,9 @@ type pathFinder struct {
 // to the destination that o describes. If the destination is ambiguous or
 // unknown, the error lists the options or suggests a similar name.
 func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*PossiblePaths, error) {
-	f := &pathFinder{ClientAndDestinationOptions: o, manifests: set, foundPaths: &PossiblePaths{DestinationPort: o.Port}}
+	f := &pathFinder{
+		ClientAndDestinationOptions: o, manifests: set, foundPaths: &PossiblePaths{DestinationPort: o.Port},
+	}
 	var err error
 	if f.foundPaths.Destination, err = f.resolveTarget(); err != nil {
 		return nil, err
@@ -53,11 +55,13 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 		return nil, err
 	}
 	if f.foundPaths.DestinationPort != o.Port {
-		f.addNote("using port %d, the only port of %s", f.foundPaths.DestinationPort, manifest.ObjectName(f.foundPaths.Destination))
+		f.addNote("using port %d, the only port of %s", f.foundPaths.DestinationPort,
+			manifest.ObjectName(f.foundPaths.Destination))
 	}
 	if asTCP {
 		f.addNote("port %d of %s is not declared as HTTP, so a %s cannot see the method, path, host or headers",
-			f.foundPaths.DestinationPort, manifest.ObjectName(f.foundPaths.Destination), f.foundPaths.firstProxyTypeName())
+			f.foundPaths.DestinationPort, manifest.ObjectName(f.foundPaths.Destination),
+			f.foundPaths.firstProxyTypeName())
 	}
 	return f.foundPaths, nil
 }
@@ -113,20 +117,27 @@ func (f *pathFinder) addProxySequenceToResult(w ProxySequence) {
 // through a waypoint.
 func (f *pathFinder) findGatewayPaths() {
 	o := f.foundPaths.Destination
-	p := Proxy{Enforcer: istio.ByWaypoint, GatewayOrWorkload: o, Port: f.foundPaths.DestinationPort, Target: f.gatewayTarget(o, false)}
+	p := Proxy{
+		Enforcer: istio.ByWaypoint, GatewayOrWorkload: o, Port: f.foundPaths.DestinationPort,
+		Target: f.gatewayTarget(o, false),
+	}
 	if g := f.manifests.GatewayByName(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
 		p.Enforcer, p.Target = istio.ByGateway, f.gatewayTarget(o, true)
-	} else if g == nil && o.Name != anyNamespaceOrGatewayName && !strings.Contains(o.Name, "waypoint") && !f.isGatewayNamedByUseWaypointLabel(o) {
+	} else if g == nil && o.Name != anyNamespaceOrGatewayName && !strings.Contains(o.Name, "waypoint") &&
+		!f.isGatewayNamedByUseWaypointLabel(o) {
 		// Policies without targetRefs apply to an ingress gateway but not to a
 		// waypoint. If there are such policies, the Gateway's unknown class
 		// matters.
 		ingress := Proxy{
-			Enforcer: istio.ByGateway, GatewayOrWorkload: o, Port: f.foundPaths.DestinationPort, Target: f.gatewayTarget(o, true),
+			Enforcer: istio.ByGateway, GatewayOrWorkload: o, Port: f.foundPaths.DestinationPort,
+			Target: f.gatewayTarget(o, true),
 		}
 		if slices.ContainsFunc(f.manifests.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
 		}) {
-			f.addProxySequenceToResult(ProxySequence{ConditionDescription: "the Gateway is a waypoint", Proxies: []Proxy{p}})
+			f.addProxySequenceToResult(ProxySequence{
+				ConditionDescription: "the Gateway is a waypoint", Proxies: []Proxy{p},
+			})
 			f.addProxySequenceToResult(ProxySequence{
 				ConditionDescription: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress},
 			})
@@ -160,7 +171,8 @@ func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest
 // findServicePaths adds the paths to a Service or ServiceEntry: through its
 // waypoint, if it has one, and then to its pods.
 func (f *pathFinder) findServicePaths() error {
-	if s := f.manifests.Service(f.foundPaths.Destination); s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
+	if s := f.manifests.Service(f.foundPaths.Destination); s != nil && s.Headless && len(s.Selector) > 0 &&
+		f.Waypoint == "" {
 		cases := f.servicePods()
 		if cases[0].kubeObjectRef.Kind != "Workload" {
 			cases[0].Waypoint, _ = f.manifests.NamespaceWaypoint(s.Namespace)

@@ -33,7 +33,8 @@ func GuaranteedDestinationsOfPolicy(
 		switch o.Kind {
 		case "GatewayClass":
 			out = append(out, f.gatewayTarget(istio.Object{
-				Group: gatewayGroup, Kind: "Gateway", Namespace: anyNamespaceOrGatewayName, Name: anyNamespaceOrGatewayName,
+				Group: gatewayGroup, Kind: "Gateway", Namespace: anyNamespaceOrGatewayName,
+				Name: anyNamespaceOrGatewayName,
 			}, false))
 		case "Gateway":
 			g := set.GatewayByName(o.Namespace, o.Name)
@@ -63,7 +64,9 @@ func GuaranteedDestinationsOfPolicy(
 // The pod is in ambient mode if ztunnel would enforce the policy, and has a
 // sidecar otherwise. One pod is enough, because sidecars enforce every policy
 // that ztunnel does.
-func (f *pathFinder) guaranteedDestinationsOfSelector(namespace string, spec manifest.PolicyAttachmentSpec) []manifest.Target {
+func (f *pathFinder) guaranteedDestinationsOfSelector(
+	namespace string, spec manifest.PolicyAttachmentSpec,
+) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
 	if namespace == f.manifests.RootNamespace() {
 		w.Namespace = anyNamespaceOrGatewayName // the policy is mesh-wide
@@ -86,7 +89,8 @@ func PoliciesMayOverlap(
 ) bool {
 	names := func(by []manifest.Target, namespace string, spec manifest.PolicyAttachmentSpec) bool {
 		return slices.ContainsFunc(by, func(t manifest.Target) bool {
-			return t.IsTargetedBy(namespace, spec) || serviceMayUseReferencedWaypoint(set, &t, manifest.TargetRefsInNamespace(namespace, spec))
+			return t.IsTargetedBy(namespace, spec) ||
+				serviceMayUseReferencedWaypoint(set, &t, manifest.TargetRefsInNamespace(namespace, spec))
 		})
 	}
 	if names(GuaranteedDestinationsOfPolicy(set, namespace, spec), otherNamespace, other) ||
@@ -94,7 +98,8 @@ func PoliciesMayOverlap(
 		return true
 	}
 	root := set.RootNamespace()
-	return len(manifest.TargetRefsInNamespace(namespace, spec))+len(manifest.TargetRefsInNamespace(otherNamespace, other)) == 0 &&
+	return len(manifest.TargetRefsInNamespace(namespace, spec))+
+		len(manifest.TargetRefsInNamespace(otherNamespace, other)) == 0 &&
 		(namespace == otherNamespace || namespace == root || otherNamespace == root) &&
 		!labelsConflict(spec.GetSelector().GetMatchLabels(), other.GetSelector().GetMatchLabels())
 }

@@ -54,7 +54,8 @@ func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (generat
 }
 
 func (s *PolicyGenerator) usesZtunnel(to generatedPolicyTarget) bool {
-	return to.targetsPodsNotWaypoint && s.findServiceInManifests(to.Object) != nil && s.Mesh.NamespaceDataplaneMode(to.Namespace) == istio.Ambient
+	return to.targetsPodsNotWaypoint && s.findServiceInManifests(to.Object) != nil &&
+		s.Mesh.NamespaceDataplaneMode(to.Namespace) == istio.Ambient
 }
 
 // hasSeveralPorts reports whether the destination has more than one port,
@@ -101,7 +102,8 @@ func (s *PolicyGenerator) policiesFor(
 	if all[atWaypoint] != nil {
 		p := s.buildPolicy(atWaypoint, all[atWaypoint])
 		p.Name = name + "-as-seen"
-		p.LacksPolicyForDirectPodAccess = all[atPods] == nil && (svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
+		p.LacksPolicyForDirectPodAccess = all[atPods] == nil &&
+			(svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
 		out, name = append(out, p), name+"-pods"
 	}
 	var waypoint string
@@ -117,7 +119,8 @@ func (s *PolicyGenerator) policiesFor(
 		p.Selector = svc.Selector
 	}
 	if waypoint != "" {
-		p.Rules = slices.Insert(p.Rules, 0, GeneratedRule{Principals: []string{waypoint}, Operations: []PolicyRuleOperation{}})
+		p.Rules = slices.Insert(p.Rules, 0,
+			GeneratedRule{Principals: []string{waypoint}, Operations: []PolicyRuleOperation{}})
 	}
 	return append(out, p)
 }

@@ -139,7 +139,8 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 		return false, n.longestStringInLastJSONObject // the line can be under any key
 	}
 	if host := all[fieldHost]; host.rankAmongSynonymKeys > 0 &&
-		normalizeKey(strings.TrimPrefix(host.name, host.enclosingJSONKeyPath)) == "host" && host.enclosingJSONKeyPath != method.enclosingJSONKeyPath {
+		normalizeKey(strings.TrimPrefix(host.name, host.enclosingJSONKeyPath)) == "host" &&
+		host.enclosingJSONKeyPath != method.enclosingJSONKeyPath {
 		// It is the host on which the collector ran.
 		delete(all, fieldHost)
 	}
@@ -196,14 +197,16 @@ func (n *jsonFieldMapper) addFieldCandidate(key, within, name, value string, int
 		!strings.Contains(value, "/ns/") {
 		return // another tool's principal
 	}
-	if _, err := strconv.ParseUint(value, 10, 16); p.rankAmongSynonymKeys > 0 && p.accessLogField == fieldStatus && err != nil {
+	if _, err := strconv.ParseUint(value, 10, 16); p.rankAmongSynonymKeys > 0 &&
+		p.accessLogField == fieldStatus && err != nil {
 		return // a severity, not an HTTP status
 	}
 	if p.rankAmongSynonymKeys > 0 && p.accessLogField == fieldCluster && strings.Count(value, "|") != 3 {
 		return // a Kubernetes cluster or route name
 	}
 	if p.rankAmongSynonymKeys > 0 &&
-		(p.accessLogField == fieldRemoteAddr || p.accessLogField == fieldLocalAddr || p.accessLogField == fieldDirectRemoteAddr) {
+		(p.accessLogField == fieldRemoteAddr || p.accessLogField == fieldLocalAddr ||
+			p.accessLogField == fieldDirectRemoteAddr) {
 		if _, ok := new(LogEntry).parseAddress(value); !ok {
 			return
 		}

@@ -106,7 +106,8 @@ func (r *LogReader) readNestedObject(v map[string]any, depth int, onEntry func(*
 			continue
 		}
 		var e LogEntry
-		if ok, _ := r.jsonFieldMapper.parseObject(inner, &e); ok && e.AttributesPresentInLog&(Method|Path) == Method|Path {
+		if ok, _ := r.jsonFieldMapper.parseObject(inner, &e); ok &&
+			e.AttributesPresentInLog&(Method|Path) == Method|Path {
 			return r.emitEntry(&e, onEntry)
 		}
 		if n := r.readNestedObject(inner, depth+1, onEntry); n > 0 {

@@ -80,11 +80,13 @@ type ObservedCall struct {
 // ToLogEntry returns c as an access log entry.
 func (c *ObservedCall) ToLogEntry() *LogEntry {
 	e := &LogEntry{
-		AttributesPresentInLog: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied, RequestCount: c.Count,
+		AttributesPresentInLog: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied,
+		RequestCount:         c.Count,
 		destinationNamespace: c.Namespace,
 	}
 	e.ClientIdentity, e.IsTCPConnection = c.ClientIdentity, c.Protocol == "tcp"
-	if e.isFromDestinationSidecarOrZtunnel = c.IstioReporterLabel == ReporterDestination; e.isFromDestinationSidecarOrZtunnel && c.Workload != "" {
+	if e.isFromDestinationSidecarOrZtunnel = c.IstioReporterLabel ==
+		ReporterDestination; e.isFromDestinationSidecarOrZtunnel && c.Workload != "" {
 		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
 	}
 	e.protocolUnknown = e.isFromDestinationSidecarOrZtunnel && e.IsTCPConnection

@@ -142,7 +142,8 @@ func skipReason(e *LogEntry, service istio.Object) string {
 	case client == "nobody":
 		return skipReasonNoIdentity
 	case client != "" && !isLiteralPolicyPath(client),
-		!e.IsTCPConnection && e.RequestCount == 0 && (!valid || !isLiteralPolicyPath(path) || !isLiteralPolicyPath(e.Method)):
+		!e.IsTCPConnection && e.RequestCount == 0 &&
+			(!valid || !isLiteralPolicyPath(path) || !isLiteralPolicyPath(e.Method)):
 		return skipReasonNotExpressibleInPolicy
 	}
 	return ""
@@ -330,7 +331,9 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 const maxRareRequestsPerClient = 20
 
 func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observedRequestKey]int) GeneratedPolicy {
-	p := GeneratedPolicy{Service: to.Object, TargetName: manifest.ObjectName(to.Object), UsesWorkloadSelector: to.targetsPodsNotWaypoint}
+	p := GeneratedPolicy{
+		Service: to.Object, TargetName: manifest.ObjectName(to.Object), UsesWorkloadSelector: to.targetsPodsNotWaypoint,
+	}
 	for _, n := range all {
 		p.RequestCount += n
 	}

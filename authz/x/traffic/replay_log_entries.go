@@ -136,7 +136,8 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	var out ReplayResult
 	for i := range permissiveResult.ResultsByPathAndProxy {
 		from := 0
-		if results := permissiveResult.ResultsByPathAndProxy[i]; e.isFromDestinationSidecarOrZtunnel && len(results) > 0 &&
+		if results := permissiveResult.ResultsByPathAndProxy[i]; e.isFromDestinationSidecarOrZtunnel &&
+			len(results) > 0 &&
 			results[0].Enforcer == istio.ByWaypoint &&
 			e.clientName() == proxypath.WaypointIdentity(p.Manifests, results[0].Proxy) {
 			// The connection is from the waypoint, which evaluated a client
@@ -145,7 +146,8 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 			p.addNote("connections from a waypoint to the pods are evaluated only against the pods' policies; replay " +
 				"the waypoint's own log to check its policies")
 		}
-		a := j.mergeIntoSingleDecision(strictResult.ResultsByPathAndProxy[i][from:], permissiveResult.ResultsByPathAndProxy[i][from:])
+		a := j.mergeIntoSingleDecision(strictResult.ResultsByPathAndProxy[i][from:],
+			permissiveResult.ResultsByPathAndProxy[i][from:])
 		if i > 0 && a.Decision != out.Decision {
 			return ReplayResult{
 				Decision: Unknown, Explain: constantStringFunc(
@@ -193,7 +195,8 @@ func (p *Replayer) evaluatorsForLogFields(loggedFields RequestAttributeMask) *wo
 		return j
 	}
 	with := func(unknownMatches func(policyAction) bool) *proxypath.Evaluator {
-		return &proxypath.Evaluator{Manifests: p.Manifests, URLPathNormalization: p.PathOptions, SkipAuthentication: true,
+		return &proxypath.Evaluator{Manifests: p.Manifests, URLPathNormalization: p.PathOptions,
+			SkipAuthentication: true,
 			TransformPolicies: func(proxy *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 				out, _ := rewritePoliciesForUnloggedAttributes(policies,
 					attributesLoggedOrInvisibleToProxy(proxy, loggedFields), unknownMatches)
@@ -201,7 +204,8 @@ func (p *Replayer) evaluatorsForLogFields(loggedFields RequestAttributeMask) *wo
 			}}
 	}
 	known := map[*proxypath.Proxy]RequestAttributeMask{}
-	j := &worstAndBestCaseEvaluators{strict: with(worstCaseAssumesConditionMatches), permissive: with(bestCaseAssumesConditionMatches),
+	j := &worstAndBestCaseEvaluators{strict: with(worstCaseAssumesConditionMatches),
+		permissive: with(bestCaseAssumesConditionMatches),
 		neededAttributesMissingFromLog: func(proxy *proxypath.Proxy) RequestAttributeMask {
 			missing, ok := known[proxy]
 			if !ok {
@@ -275,7 +279,8 @@ func (j *worstAndBestCaseEvaluators) mergeIntoSingleDecision(
 				out.ExtAuthzProvider = v.Custom.Source.Provider
 			}
 		case !b.Verdict.Allowed:
-			return ReplayResult{Decision: Denied, DecidedBy: reasontext.PolicyRuleDisplayName(b.Verdict.Policy, b.Verdict.Source),
+			return ReplayResult{Decision: Denied,
+				DecidedBy: reasontext.PolicyRuleDisplayName(b.Verdict.Policy, b.Verdict.Source),
 				Explain: func() string {
 					return proxyNamePrefixUnlessWaypoint(b.Proxy) +
 						reasontext.Explain(b.Rules.AuthzFilterChain[b.Verdict.Stage].Enforced.Why(b.Request, 1000))

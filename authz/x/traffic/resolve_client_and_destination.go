@@ -16,7 +16,8 @@ func (e *LogEntry) ResolveIdentity(set *manifest.Set) bool {
 	}
 	principal := set.PrincipalOfPodWithIP(e.SourceIP)
 	if principal != "" {
-		e.AttributesPresentInLog, e.ClientIdentity, e.identityNotLogged = e.AttributesPresentInLog|Identity, principal, false
+		e.AttributesPresentInLog, e.ClientIdentity, e.identityNotLogged = e.AttributesPresentInLog|Identity,
+			principal, false
 	}
 	return principal != ""
 }
@@ -72,5 +73,6 @@ func (e *LogEntry) effectiveRequestCount() int { return max(e.RequestCount, 1) }
 
 // ClientIdentifiedByIPWarning is the warning to show if
 // [LogEntry.ResolveIdentity] supplied an identity.
-const ClientIdentifiedByIPWarning = "clients were identified by the IP addresses of Pods in the input; a reused address " +
+const ClientIdentifiedByIPWarning = "clients were identified by the IP addresses of Pods in the input; a " +
+	"reused address " +
 	"can result in the wrong identity"

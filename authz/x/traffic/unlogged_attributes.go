@@ -27,7 +27,8 @@ func rewritePoliciesForUnloggedAttributes(
 		a := missingLogFieldRuleSimplifier{
 			loggedAttributes: knownFields, treatMissingFieldsAsMatching: unknownMatches(p.Spec.GetAction()),
 		}
-		a.resolvesUnknownsTowardDeny = a.treatMissingFieldsAsMatching != bestCaseAssumesConditionMatches(p.Spec.GetAction())
+		a.resolvesUnknownsTowardDeny = a.treatMissingFieldsAsMatching !=
+			bestCaseAssumesConditionMatches(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
 		// Keep the original selector, because a copy may select different pods.
 		// See istio.SelectsNobody.

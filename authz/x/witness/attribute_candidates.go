@@ -84,7 +84,9 @@ func collectValuesAndNotValues(constraints []dnf.AttributeConstraint) []string {
 // differ from them only slightly, to test the patterns' boundaries. The
 // optional callback extraVariants returns more variants of a value, such as
 // other spellings of a path.
-func matchingAndNearMissValues(constraints []dnf.AttributeConstraint, extraVariants func(string) []string) []attributeTestValue {
+func matchingAndNearMissValues(
+	constraints []dnf.AttributeConstraint, extraVariants func(string) []string,
+) []attributeTestValue {
 	all := collectValuesAndNotValues(constraints)
 	var plain, edges []string
 	for _, c := range all {

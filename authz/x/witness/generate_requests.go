@@ -35,7 +35,8 @@ func (s *requestGenerator) generateQueries() {
 	for i, p := range s.expandedPolicyRules {
 		base, ok := s.requestMatchingAllRules(p)
 		if !ok || !s.queryMatches(p.wholeRuleMatcher, &base) {
-			s.result.Coverage.RulesWithoutMatchingRequest = append(s.result.Coverage.RulesWithoutMatchingRequest, p.Location())
+			s.result.Coverage.RulesWithoutMatchingRequest = append(s.result.Coverage.RulesWithoutMatchingRequest,
+				p.Location())
 			continue
 		}
 		baseQueries[i] = s.baseRequestsForRule(p, base)
@@ -166,7 +167,8 @@ func (s *requestGenerator) mutateToAvoidRules(
 		clear := true
 		r, err := q.ToAuthzRequest(s.options.PathOptions)
 		for _, o := range s.expandedPolicyRules {
-			if err != nil || containsRuleAlternative(o, mustMatch) || !shouldAvoid(o) || !s.consumeRuleEvaluationBudget() ||
+			if err != nil || containsRuleAlternative(o, mustMatch) || !shouldAvoid(o) ||
+				!s.consumeRuleEvaluationBudget() ||
 				!o.wholeRuleMatcher.Match(r) {
 				continue
 			}
@@ -256,7 +258,9 @@ func (s *requestGenerator) addNearMissRequests(p *compiledPolicyRule, baseQuerie
 	}
 }
 
-func (s *requestGenerator) valueMatchesAllClausesExcept(x *ruleAttributeMatcher, clause int, v attributeTestValue) bool {
+func (s *requestGenerator) valueMatchesAllClausesExcept(
+	x *ruleAttributeMatcher, clause int, v attributeTestValue,
+) bool {
 	for i, m := range x.valuesAndNotValuesMatchers {
 		if s.valueMatches(m, x.attribute, v) != (i != clause) {
 			return false
@@ -269,7 +273,9 @@ func (s *requestGenerator) valueMatchesAllClausesExcept(x *ruleAttributeMatcher,
 // generated test requests. In each copy, the request attribute d, such as the
 // path, is set to one of values. Every combination of a query and a value is
 // added.
-func (s *requestGenerator) addRequestsVaryingOneAttribute(queries []query.Query, d dnf.RequestAttribute, values []attributeTestValue) {
+func (s *requestGenerator) addRequestsVaryingOneAttribute(
+	queries []query.Query, d dnf.RequestAttribute, values []attributeTestValue,
+) {
 	for _, q := range queries {
 		for _, v := range values {
 			next := q

@@ -87,7 +87,8 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 	p := parsePolicies(t, specWithAllFields)
 	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})
 	c := found.Coverage
-	if c.RuleAlternativeCount != 8 || c.MatchedAlternativeCount != 8 || c.IndividuallyTestedClauseCount != c.ClauseCount ||
+	if c.RuleAlternativeCount != 8 || c.MatchedAlternativeCount != 8 ||
+		c.IndividuallyTestedClauseCount != c.ClauseCount ||
 		c.SearchLimitReached || len(c.RulesWithoutMatchingRequest) > 0 {
 		t.Errorf("%+v", c)
 	}
@@ -116,7 +117,8 @@ func TestUnmatchableRulesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
 	if got := mustGenerate(t, p,
-		witness.Options{}).Coverage.RulesWithoutMatchingRequest; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
+		witness.Options{}).Coverage.RulesWithoutMatchingRequest; !slices.Equal(got,
+		[]string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
 	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)

@@ -101,7 +101,8 @@ type PolicyRuleCoverage struct {
 func (c PolicyRuleCoverage) String() string {
 	s := fmt.Sprintf("%d requests generated; %d of %d rule alternatives were matched, and %d of %d conditions were "+
 		"tested in isolation",
-		c.RequestCount, c.MatchedAlternativeCount, c.RuleAlternativeCount, c.IndividuallyTestedClauseCount, c.ClauseCount)
+		c.RequestCount, c.MatchedAlternativeCount, c.RuleAlternativeCount,
+		c.IndividuallyTestedClauseCount, c.ClauseCount)
 	if c.SearchLimitReached {
 		s += "; the search stopped at the request limit"
 	}

@@ -59,7 +59,8 @@ type ruleAttributeMatcher struct {
 
 func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGenerator, error) {
 	s := &requestGenerator{
-		options: o, seenQueries: map[string]bool{}, ruleConstraintsByAttribute: map[dnf.RequestAttribute][]dnf.AttributeConstraint{},
+		options: o, seenQueries: map[string]bool{},
+		ruleConstraintsByAttribute: map[dnf.RequestAttribute][]dnf.AttributeConstraint{},
 	}
 	known := map[string]bool{}
 	for _, a := range alternatives {
@@ -71,7 +72,8 @@ func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGe
 		s.result.Coverage.RuleAlternativeCount++
 		usable, ok := s.applicableConstraints(&a)
 		if !ok {
-			s.result.Coverage.RulesWithoutMatchingRequest = append(s.result.Coverage.RulesWithoutMatchingRequest, a.Location())
+			s.result.Coverage.RulesWithoutMatchingRequest = append(s.result.Coverage.RulesWithoutMatchingRequest,
+				a.Location())
 			continue
 		}
 		a.Constraints = usable
@@ -136,7 +138,9 @@ func (s *requestGenerator) setDefaults() {
 	for _, d := range s.attributesTestedByRules {
 		switch {
 		case d.Kind == dnf.Source && q.ClientIdentity == "":
-			q.ClientIdentity = spiffeIdentity{s.primaryTrustDomain(), nonMatchingName, nonMatchingServiceAccount}.String()
+			q.ClientIdentity = spiffeIdentity{
+				s.primaryTrustDomain(), nonMatchingName, nonMatchingServiceAccount,
+			}.String()
 		case d.Kind == dnf.Host && q.Host == "":
 			q.Host = nonMatchingName + ".example"
 		case d.Kind == dnf.Port && q.Port == 0:

@@ -124,7 +124,9 @@ type Query struct {
 // with each reply. It reconnects if Envoy closes the connection. Requests are
 // not pipelined, because Envoy 1.40 may then stall after the second request or
 // close the connection.
-func (e *Envoy) RunQueries(ctx context.Context, c *pair.ClientConnSettings, queries []Query, onReply func(Query, *Reply)) error {
+func (e *Envoy) RunQueries(
+	ctx context.Context, c *pair.ClientConnSettings, queries []Query, onReply func(Query, *Reply),
+) error {
 	var conn *Conn
 	defer func() {
 		if conn != nil {

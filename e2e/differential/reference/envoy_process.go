@@ -147,7 +147,8 @@ func (e *Envoy) awaitRouteConfigVersion(ctx context.Context, l *pair.EnvoyListen
 	}
 	defer c.Close()
 	for {
-		r, err := c.sendRawRequestAndReadReply(probe.AppendHTTP1(nil, fmt.Sprint(configVersionRoutePrefix, e.routeConfigVersion)), false)
+		r, err := c.sendRawRequestAndReadReply(probe.AppendHTTP1(nil,
+			fmt.Sprint(configVersionRoutePrefix, e.routeConfigVersion)), false)
 		if err != nil {
 			return err
 		}

@@ -106,7 +106,9 @@ type Workload struct {
 // NewControlPlane starts an xDS control plane that serves r, the workloads and
 // extraResources. It listens in plaintext on a free port of 127.0.0.1 until it
 // is closed.
-func NewControlPlane(r *XDSResources, workloads []Workload, extraResources ...*discoveryv3.Resource) (*ControlPlane, error) {
+func NewControlPlane(
+	r *XDSResources, workloads []Workload, extraResources ...*discoveryv3.Resource,
+) (*ControlPlane, error) {
 	all, err := r.ToXDS()
 	if err != nil {
 		return nil, err
@@ -135,7 +137,8 @@ func (r *XDSResources) ToXDS() (all []*discoveryv3.Resource, err error) {
 // startControlPlane starts a control plane that serves the given xDS resources.
 func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 	p := &ControlPlane{
-		resourcesByType: map[string]*xdsResourcesOfOneType{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16),
+		resourcesByType: map[string]*xdsResourcesOfOneType{}, streams: map[*adsStream]bool{},
+		NACKs: make(chan string, 16),
 	}
 	for _, r := range all {
 		p.storeResource(r)

@@ -167,8 +167,10 @@ func (m *ServiceXDSGenerator) Listener(count int) (*discoveryv3.Resource, error)
 // Cluster returns the cluster of service i.
 func (m *ServiceXDSGenerator) Cluster(i int) *discoveryv3.Resource {
 	return &discoveryv3.Resource{
-		Name:     strings.ReplaceAll(m.cluster.GetName(), templateServiceName, ServiceName(i)),
-		Resource: &anypb.Any{TypeUrl: typeCluster, Value: substituteNthServiceName(m.cluster.GetResource().GetValue(), i)},
+		Name: strings.ReplaceAll(m.cluster.GetName(), templateServiceName, ServiceName(i)),
+		Resource: &anypb.Any{
+			TypeUrl: typeCluster, Value: substituteNthServiceName(m.cluster.GetResource().GetValue(), i),
+		},
 	}
 }
 

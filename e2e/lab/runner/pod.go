@@ -143,7 +143,8 @@ func (p *pod) runContainers(ctx context.Context) {
 		err := p.setUp(working, source)
 		if err == nil && p.runner.AttachPodNetwork != nil {
 			var undo func()
-			if undo, err = p.runner.AttachPodNetwork(working, p.currentDownwardAPIValues().pod, p.sandbox); err == nil &&
+			if undo, err = p.runner.AttachPodNetwork(working, p.currentDownwardAPIValues().pod,
+				p.sandbox); err == nil &&
 				undo != nil {
 				detach = undo
 			}

@@ -57,7 +57,9 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeF
 	return nil, errors.New("this kind of volume is not known to the pod runner")
 }
 
-func (s *volumeSource) readProjection(ctx context.Context, p corev1.VolumeProjection) (volumeFileContentsByPath, error) {
+func (s *volumeSource) readProjection(
+	ctx context.Context, p corev1.VolumeProjection,
+) (volumeFileContentsByPath, error) {
 	switch {
 	case p.ServiceAccountToken != nil:
 		token, err := s.serviceAccountToken(ctx, p.ServiceAccountToken)

@@ -199,7 +199,9 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 // routeViaWaypoint returns the route for a connection that is tunneled through
 // the given waypoint. The CONNECT authority is the connection's destination
 // address.
-func (d *MeshConfigStore) routeViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (OutboundRoute, error) {
+func (d *MeshConfigStore) routeViaWaypoint(
+	waypoint *workloadapi.GatewayAddress, to netip.AddrPort,
+) (OutboundRoute, error) {
 	for _, s := range d.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
 		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace ||
@@ -251,7 +253,9 @@ func (d *MeshConfigStore) routeToWorkload(w *workloadapi.Workload, port uint32) 
 	if w.TunnelProtocol != workloadapi.TunnelProtocol_HBONE {
 		return OutboundRoute{Address: to, PeerIdentity: workloadIdentity(w)}, nil
 	}
-	return OutboundRoute{Address: netip.AddrPortFrom(ip, HBONEPort).String(), Authority: to, PeerIdentity: workloadIdentity(w)},
+	return OutboundRoute{
+			Address: netip.AddrPortFrom(ip, HBONEPort).String(), Authority: to, PeerIdentity: workloadIdentity(w),
+		},
 		nil
 }
 

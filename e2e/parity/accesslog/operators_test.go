@@ -138,7 +138,8 @@ func startTLSServer(s *sidebyside.ProxyUnderTest) string {
 // compareFormatOperatorValues compares the logged values with the fixtures.
 // With -record, it rewrites the fixtures instead.
 func compareFormatOperatorValues(
-	t *testing.T, all []*formatOperatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int,
+	t *testing.T, all []*formatOperatorFixture, lab *sidebyside.Lab,
+	ports map[*sidebyside.ProxyUnderTest]map[string]int,
 ) {
 	envoyLogs, waypointLogs := readOperatorLogs(t, lab.Envoy, all), readOperatorLogs(t, lab.Waypoint, all)
 	for _, f := range all {

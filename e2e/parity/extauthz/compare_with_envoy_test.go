@@ -70,7 +70,9 @@ var shadowRBACFilter = jsonObject{"name": "envoy.filters.http.rbac", "typed_conf
 
 // addXDSResourcesForTestCases adds the clusters of the authorization services
 // to r, and a filter and a virtual host for each case.
-func addXDSResourcesForTestCases(t *testing.T, r *testmesh.XDSResources, overGRPC, overHTTP string, cases []filterCase) {
+func addXDSResourcesForTestCases(
+	t *testing.T, r *testmesh.XDSResources, overGRPC, overHTTP string, cases []filterCase,
+) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true),
 		sidebyside.StaticCluster("authz-http", overHTTP, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))

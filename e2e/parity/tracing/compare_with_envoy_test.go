@@ -65,7 +65,9 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	configs, requests := readConfigs(t), readRequests(t)
 	lab, all := startLab(t, configs)
 	responses := map[*sidebyside.ProxyUnderTest]map[string]http.Header{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) { sendAllRequests(t, s, configs, requests, responses[s]) })
+	lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
+		sendAllRequests(t, s, configs, requests, responses[s])
+	})
 	var known *sidebyside.ExpectedDifferences
 	var found [][4]string
 	// A delayed proxy may send its last spans late.

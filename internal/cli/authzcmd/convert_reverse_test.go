@@ -28,7 +28,8 @@ func TestEmptyAllowFilterIsReported(t *testing.T) {
 	} {
 		chain := &manifest.FilterChain{}
 		for _, rules := range c.filters {
-			chain.Filters = append(chain.Filters, manifest.EnvoyFilterConfig{NetworkRBAC: &networkv3.RBAC{Rules: rules}})
+			chain.Filters = append(chain.Filters,
+				manifest.EnvoyFilterConfig{NetworkRBAC: &networkv3.RBAC{Rules: rules}})
 		}
 		var out strings.Builder
 		writeFilterChainYAMLComments(&out, []*manifest.FilterChain{chain})

@@ -67,7 +67,8 @@ func recoverPolicies(chains []*manifest.FilterChain) []*policyRecoveredFromRBAC 
 				return r.Namespace == p.Namespace && r.Name == p.Name && r.Spec.GetAction() == p.Spec.GetAction()
 			})
 			if i < 0 {
-				out = append(out, &policyRecoveredFromRBAC{RecoveredPolicy: p, sourceFilterChains: []*manifest.FilterChain{c}})
+				out = append(out,
+					&policyRecoveredFromRBAC{RecoveredPolicy: p, sourceFilterChains: []*manifest.FilterChain{c}})
 				continue
 			}
 			r := out[i]
@@ -129,7 +130,8 @@ func writeFilterChainYAMLComments(w io.Writer, chains []*manifest.FilterChain) {
 		fmt.Fprintf(w, "#   %s\n", c)
 		for _, f := range c.Filters {
 			switch {
-			case isAllowRBACWithoutPolicies(f.HTTPRBAC.GetRules()), isAllowRBACWithoutPolicies(f.NetworkRBAC.GetRules()):
+			case isAllowRBACWithoutPolicies(f.HTTPRBAC.GetRules()),
+				isAllowRBACWithoutPolicies(f.NetworkRBAC.GetRules()):
 				fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
 					"can match TCP")
 			case strings.HasSuffix(f.TypeName, ".ext_authz.v3.ExtAuthz"):

@@ -193,7 +193,9 @@ type kustomizeOverlayBeforeAndAfter struct {
 // old input with the one of the new input that has the same relative directory.
 // If one input has only a single set of manifests, that set is matched with
 // every overlay of the other input.
-func (r *diffCmdState) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.OverlayManifests) []kustomizeOverlayBeforeAndAfter {
+func (r *diffCmdState) matchOldAndNewOverlays(
+	cmd *cobra.Command, sides [2][]manifest.OverlayManifests,
+) []kustomizeOverlayBeforeAndAfter {
 	relativeDir := func(i int, v manifest.OverlayManifests) string {
 		if rest, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
 			return rest
@@ -357,7 +359,8 @@ func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) unevaluatedMani
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
-				k.DiffersBetweenOldAndNew, k.CouldChangeCommandResult = true, k.CouldChangeCommandResult || k.Impact == manifest.ImpactEnforcingProxies
+				k.DiffersBetweenOldAndNew, k.CouldChangeCommandResult = true,
+					k.CouldChangeCommandResult || k.Impact == manifest.ImpactEnforcingProxies
 			case i == 1 &&
 				slices.ContainsFunc(edited, func(o istio.Object) bool {
 					return set.SkippedManifestMayAffectTarget(&k.SkippedManifest, o)
@@ -387,7 +390,8 @@ func (r *diffCmdState) targetNames() ([]string, error) {
 	if r.TargetName != "" {
 		var errs []error
 		for i := range r.oldAndNewManifests { // the target may exist in only one input
-			if _, err := proxypath.FindPossiblePaths(r.oldAndNewManifests[i], r.proxyPathOptions(r.TargetName, r.TCP)); err != nil {
+			if _, err := proxypath.FindPossiblePaths(r.oldAndNewManifests[i],
+				r.proxyPathOptions(r.TargetName, r.TCP)); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", r.oldAndNewInputNames[i], err))
 			}
 		}

@@ -78,7 +78,9 @@ func (f *proxyConfigSelectionFlags) podDataplaneMode() (istio.Mode, error) {
 //
 // If several filter chains have the selected name, there is one result for
 // each. For example, a sidecar has one chain for TLS and one for plaintext.
-func (f *proxyConfigSelectionFlags) authzConfigsFromEnvoyConfigDump(set *manifest.Set, port uint16) ([]*proxyAuthzConfig, error) {
+func (f *proxyConfigSelectionFlags) authzConfigsFromEnvoyConfigDump(
+	set *manifest.Set, port uint16,
+) ([]*proxyAuthzConfig, error) {
 	if len(set.FilterChains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
 			"listener -o json\" as input")
@@ -204,7 +206,9 @@ func chainNameWithLocation(c *manifest.FilterChain) string {
 // selectFilterChains returns the filter chain that the flags and port select,
 // or several chains if they share a name. It returns an error if no chain
 // matches or if the matching chains have different names.
-func (f *proxyConfigSelectionFlags) selectFilterChains(set *manifest.Set, port uint16) ([]*manifest.FilterChain, error) {
+func (f *proxyConfigSelectionFlags) selectFilterChains(
+	set *manifest.Set, port uint16,
+) ([]*manifest.FilterChain, error) {
 	var exact, fit []*manifest.FilterChain
 	for i := range set.FilterChains {
 		c := &set.FilterChains[i]

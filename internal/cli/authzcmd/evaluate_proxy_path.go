@@ -79,7 +79,10 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []de
 	}
 	var all []decisionAlongProxyPath
 	for i, evaluated := range evaluation.ResultsByPathAndProxy {
-		o := decisionAlongProxyPath{whenThisPathApplies: plan.Paths[i].ConditionDescription, appliesToOnlySomePods: plan.DependsOnlyOnReceivingPod}
+		o := decisionAlongProxyPath{
+			whenThisPathApplies:   plan.Paths[i].ConditionDescription,
+			appliesToOnlySomePods: plan.DependsOnlyOnReceivingPod,
+		}
 		decider := proxypath.ResultOfDecidingProxy(evaluated)
 		for j := range evaluated {
 			a := proxies[evaluated[j].Proxy]
@@ -138,7 +141,9 @@ func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.
 // Pass true as the last argument for the first proxy only. That call compiles
 // every policy in the manifests, not just those for p, so that all invalid
 // policies are reported.
-func (q *checkCmdState) newProxyDecision(plan *proxypath.PossiblePaths, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
+func (q *checkCmdState) newProxyDecision(
+	plan *proxypath.PossiblePaths, p *proxypath.Proxy, first bool,
+) (*proxyDecision, error) {
 	a := &proxyDecision{checkStateAtThisProxy: *q, proxy: p}
 	s := &proxyAuthzConfig{
 		manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
@@ -179,7 +184,8 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 // denies or rejects it.
 func (a *proxyDecision) fillFromEvaluationResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
-	request, err := a.checkStateAtThisProxy.ToAuthzRequest(a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
+	request, err := a.checkStateAtThisProxy.ToAuthzRequest(
+		a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
 	if err == nil {
 		a.Request = a.checkStateAtThisProxy.describeRequest(request)
 	}
@@ -236,7 +242,8 @@ func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossiblePat
 		},
 	}
 	s := &proxyAuthzConfig{
-		manifests: q.manifests, target: &t, destinationPort: plan.DestinationPort, requestedServicePort: plan.DestinationPort, isTCP: q.IsTCPConnection,
+		manifests: q.manifests, target: &t, destinationPort: plan.DestinationPort,
+		requestedServicePort: plan.DestinationPort, isTCP: q.IsTCPConnection,
 		notes: plan.AssumptionNotes,
 	}
 	if err := q.compilePolicies(s, q.manifests.IstioPolicies()); err != nil {
@@ -293,7 +300,8 @@ func mergeDecisions(all []decisionAlongProxyPath, pathsDisagree bool) *checkResu
 		if len(all) > 1 {
 			d := o.decidingProxy()
 			out.PossibleDecisions = append(out.PossibleDecisions, authzDecisionWithCondition{
-				Condition: o.whenThisPathApplies, Decision: d.Decision, Reason: d.Reason, DecidingPolicy: d.DecidingPolicy,
+				Condition: o.whenThisPathApplies, Decision: d.Decision, Reason: d.Reason,
+				DecidingPolicy:   d.DecidingPolicy,
 				ClosestAllowRule: d.ClosestAllowRule, DecidingProxy: d.DecidingProxy,
 			})
 		}

@@ -101,11 +101,13 @@ func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
 	}
-	request, err := a.checkStateAtThisProxy.ToAuthzRequest(a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
+	request, err := a.checkStateAtThisProxy.ToAuthzRequest(
+		a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
 	if err != nil {
 		return err
 	}
-	x := a.checkStateAtThisProxy.authzContext.authzChain.ExplainTop(request, a.checkStateAtThisProxy.maxRulesShownPerAction())
+	x := a.checkStateAtThisProxy.authzContext.authzChain.ExplainTop(request,
+		a.checkStateAtThisProxy.maxRulesShownPerAction())
 	for i := range x.Stages {
 		a.ResultsPerAction = append(a.ResultsPerAction,
 			a.checkStateAtThisProxy.authzContext.ruleResultsForRBACFilter(&x, i)...)
@@ -145,7 +147,8 @@ func (s *proxyAuthzConfig) ruleResultsForRBACFilter(x *authz.ChainExplanation, i
 			return
 		}
 		r := resultOfPoliciesWithAction{
-			Action: actionName(set.Action()), ExtensionProvider: in.Provider, DryRun: dry, RequestReachesThesePolicies: in.Reached,
+			Action: actionName(set.Action()), ExtensionProvider: in.Provider, DryRun: dry,
+			RequestReachesThesePolicies: in.Reached,
 		}
 		if dry && in.Provider != "" {
 			r.Action, r.DryRun = "CUSTOM", false

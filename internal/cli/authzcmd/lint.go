@@ -123,9 +123,10 @@ func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, erro
 	}
 	// Warn only about skipped files that are unrelated to policies. The other
 	// skipped files become findings.
-	r.warnSkippedFiles(cmd, slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedManifest) bool {
-		return k.Impact != manifest.ImpactNone
-	}))
+	r.warnSkippedFiles(cmd,
+		slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedManifest) bool {
+			return k.Impact != manifest.ImpactNone
+		}))
 	var out []lint.Finding
 	known := map[string]bool{}
 	policies := 0

@@ -99,8 +99,9 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 	for i := range findings {
 		f := &findings[i]
 		result := sarifResult{
-			RuleID: f.RuleID, RuleIndex: slices.IndexFunc(rules, func(r lint.RuleDefinition) bool { return r.ID == f.RuleID }),
-			Level: severityNames[f.Severity].sarif,
+			RuleID:    f.RuleID,
+			RuleIndex: slices.IndexFunc(rules, func(r lint.RuleDefinition) bool { return r.ID == f.RuleID }),
+			Level:     severityNames[f.Severity].sarif,
 			Message: sarifText{
 				escapeSARIF(f.Object+": "+f.Message) + ".\n" + escapeSARIF(suggestedFixSentence(f)) + ".",
 			},

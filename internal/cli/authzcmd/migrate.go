@@ -214,7 +214,9 @@ func migrationSteps(plan *migrate.SidecarToWaypointPlan, directory string) (step
 	return steps
 }
 
-func writeMigration(w io.Writer, plan *migrate.SidecarToWaypointPlan, differences []migrate.DecisionDifference, steps []migrationStep) {
+func writeMigration(
+	w io.Writer, plan *migrate.SidecarToWaypointPlan, differences []migrate.DecisionDifference, steps []migrationStep,
+) {
 	if len(differences) == 0 {
 		fmt.Fprintln(w, "No decision changes.")
 	} else {

@@ -38,7 +38,8 @@ warns that its result may be incomplete.`,
 			if err != nil {
 				return err
 			}
-			if err := traffic.WriteObservedCallsAsJSONLines(cmd.OutOrStdout(), history.ObservationWindow, history.ObservedServiceCalls); err != nil {
+			if err := traffic.WriteObservedCallsAsJSONLines(cmd.OutOrStdout(), history.ObservationWindow,
+				history.ObservedServiceCalls); err != nil {
 				return err
 			}
 			writeIncompleteMetricsWarnings(cmd.ErrOrStderr(), history.ObservationWindow)

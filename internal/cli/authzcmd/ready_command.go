@@ -84,7 +84,8 @@ func (r *enforcementReadinessFlags) run(cmd *cobra.Command, args []string) error
 	if err != nil {
 		return err
 	}
-	history, err := r.prometheus.readCallHistory(cmd, observe.NamespacesWhoseMetricsAreNeeded(policies.Manifests), r.lookbackPeriod)
+	history, err := r.prometheus.readCallHistory(cmd, observe.NamespacesWhoseMetricsAreNeeded(policies.Manifests),
+		r.lookbackPeriod)
 	if err != nil {
 		return err
 	}

@@ -178,7 +178,8 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 	if before != nil {
 		out.SkippedInput = append(out.SkippedInput, skippedInputFor(before.Manifests, targets...)...)
 	}
-	out.LogLineCount, out.UnparsedLineCount, out.Notes = stats.LineCount, stats.UnparsedLines, after.EvaluationAssumptions
+	out.LogLineCount, out.UnparsedLineCount, out.Notes = stats.LineCount, stats.UnparsedLines,
+		after.EvaluationAssumptions
 	if others > 0 {
 		out.Notes = append(out.Notes,
 			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.TargetName, others))

@@ -138,7 +138,8 @@ func (r *checkResult) markUncertainIfFilesWereSkipped(set *manifest.Set, target 
 		k := &set.SkippedInputs[i]
 		isFinal := denied && k.CannotAllowMoreRequests() || explicit && k.HasOnlyWholePoliciesNotPatches()
 		r.SkippedInput = append(r.SkippedInput, unevaluatedManifestFile{
-			SkippedManifest: *k, CouldChangeCommandResult: !isFinal && set.SkippedManifestMayAffectTarget(k, target.Object, target.Gateway),
+			SkippedManifest: *k, CouldChangeCommandResult: !isFinal &&
+				set.SkippedManifestMayAffectTarget(k, target.Object, target.Gateway),
 		})
 	}
 	if !r.SkippedInput.couldChangeCommandResult() || r.Decision == decisionWhenManifestsInsufficient {

@@ -148,7 +148,8 @@ func (r *testCmdState) caseTargets(cases []policytest.Case) []istio.Object {
 			continue
 		}
 		seen[choice.TargetName] = true
-		plan, err := proxypath.FindPossiblePaths(r.manifests, proxypath.ClientAndDestinationOptions{TargetOptions: choice})
+		plan, err := proxypath.FindPossiblePaths(r.manifests,
+			proxypath.ClientAndDestinationOptions{TargetOptions: choice})
 		if err != nil {
 			return nil
 		}

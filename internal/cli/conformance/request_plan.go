@@ -150,7 +150,9 @@ func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
 // If the manifests do not show which waypoint the Service uses, gateway is
 // assumed.
 func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
-	o := proxypath.ClientAndDestinationOptions{TargetOptions: manifest.TargetOptions{TargetName: name}, SkipTargetNameCheck: true}
+	o := proxypath.ClientAndDestinationOptions{
+		TargetOptions: manifest.TargetOptions{TargetName: name}, SkipTargetNameCheck: true,
+	}
 	plan, err := proxypath.FindPossiblePaths(set, o)
 	if err != nil {
 		o.Waypoint = gateway
@@ -268,7 +270,8 @@ func (p *TestRequestPlan) generateRequests(
 		return nil, err
 	}
 	found, err := witness.Generate(j.policies, witness.Options{
-		PolicyCompileSettings: policyTarget, PathOptions: j.pathNormalizationOptions, Ports: ports, MaxRequests: maxGeneratedRequests,
+		PolicyCompileSettings: policyTarget, PathOptions: j.pathNormalizationOptions, Ports: ports,
+		MaxRequests: maxGeneratedRequests,
 		DefaultRequestAttributes: query.Query{
 			ClientIdentity: j.trustDomains[0] + "/ns/" + j.service.Namespace + "/sa/default", Method: "GET",
 			Path: j.defaultPath(),

@@ -184,7 +184,9 @@ const (
 // queryPrometheusForIntervals runs the Prometheus range queries for the time
 // steps with indexes in [from, to), and adds the results to h. It records
 // nothing unless every query succeeds, so it can be retried.
-func (h *CallHistory) queryPrometheusForIntervals(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
+func (h *CallHistory) queryPrometheusForIntervals(
+	ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int,
+) error {
 	results := make([]model.Matrix, len(queries))
 	var warnings []string
 	for i, q := range queries {

@@ -233,14 +233,17 @@ func (c *SafeToEnforceCheck) checkScrapeGaps(
 		case len(gaps) == 1:
 			s.addReasonUnsafeToEnforce("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
 		case len(gaps) > 1:
-			s.addReasonUnsafeToEnforce("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name,
+			s.addReasonUnsafeToEnforce("gap",
+				"Prometheus has no metrics from %s for %d periods, most recently from %s", name,
 				len(gaps), gaps[len(gaps)-1])
 		}
 	}
 	return firstScraped
 }
 
-func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(s *destinationWithObservedCalls, h *CallHistory, firstScraped int) {
+func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(
+	s *destinationWithObservedCalls, h *CallHistory, firstScraped int,
+) {
 	set := c.PolicyReplayer.Manifests
 	firstSeen := map[string]time.Time{}
 	received := false
@@ -269,7 +272,8 @@ func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(s *destinationWithObserv
 				"the decision for calls from %s depends on the %s, which metrics do not record; replay an access "+
 					"log instead", from, decision.Explain())
 		case decision.ExtAuthzProvider != "":
-			s.addReasonUnsafeToEnforce("undecided", "the decision for calls from %s depends on extension provider %q", from,
+			s.addReasonUnsafeToEnforce("undecided",
+				"the decision for calls from %s depends on extension provider %q", from,
 				decision.ExtAuthzProvider)
 		default:
 			if svc := set.Service(s.serviceOrWorkload); svc != nil && svc.Waypoint != nil &&
@@ -290,7 +294,8 @@ func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(s *destinationWithObserv
 		// calling for much longer.
 		if first := firstSeen[client]; first.After(h.End.Add(-c.MinTimeWithoutGapsOrNewCallers)) &&
 			first.After(h.stepEnd(firstScraped)) {
-			s.addReasonUnsafeToEnforce("new-caller", "%s first called within the last %s, so more callers may appear", client,
+			s.addReasonUnsafeToEnforce("new-caller",
+				"%s first called within the last %s, so more callers may appear", client,
 				model.Duration(c.MinTimeWithoutGapsOrNewCallers))
 		}
 	}

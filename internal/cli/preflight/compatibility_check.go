@@ -100,7 +100,8 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 		// Not already reported for one of its fields.
 		if p := (resourceOrChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
 			add(cmp.Or(chain, r.Name), Finding{
-				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, SourceKubeObjects: d.kubeObjectsByXDSResource[p],
+				FailsClosed: true, Setting: r.Resource, Effect: r.Reason,
+				SourceKubeObjects: d.kubeObjectsByXDSResource[p],
 			})
 		}
 	}
@@ -111,7 +112,8 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 			r.HarmlessDifferencesFromEnvoy[i].AffectedConfigCount++
 			continue
 		}
-		r.HarmlessDifferencesFromEnvoy = append(r.HarmlessDifferencesFromEnvoy, HarmlessDifferenceFromEnvoy{n.Text, 1, n.ResourceKindAndName})
+		r.HarmlessDifferencesFromEnvoy = append(r.HarmlessDifferencesFromEnvoy,
+			HarmlessDifferenceFromEnvoy{n.Text, 1, n.ResourceKindAndName})
 	}
 	for _, text := range d.unknownFieldErrors {
 		add("", Finding{Setting: "Envoy is newer than this gowaypoint version", Effect: text})

@@ -285,7 +285,8 @@ func (s *Set) summarizeWhichPodsResponded(results map[*replica]error) *admin.Inc
 			continue
 		default:
 			reason := cmp.Or(r.disconnectErr, err, errors.New("connecting"))
-			c.MissingPods = append(c.MissingPods, admin.ReplicaMissingFromResponse{Pod: r.podName, Reason: reason.Error()})
+			c.MissingPods = append(c.MissingPods,
+				admin.ReplicaMissingFromResponse{Pod: r.podName, Reason: reason.Error()})
 		}
 		c.TotalPodCount++
 	}

@@ -168,7 +168,9 @@ func (f *NamespaceSnapshot) trafficShiftSteps(
 		for _, step := range first {
 			if step.effectOnKubeObject != nil {
 				changes = append(changes, step)
-			} else if !slices.ContainsFunc(checks, func(c KubectlStep) bool { return slices.Equal(c.Args, step.Args) }) {
+			} else if !slices.ContainsFunc(checks, func(c KubectlStep) bool {
+				return slices.Equal(c.Args, step.Args)
+			}) {
 				checks = append(checks, step)
 			}
 		}
@@ -180,7 +182,9 @@ func (f *NamespaceSnapshot) trafficShiftSteps(
 // servicesBackedByServiceAccount returns the Services that select pods of the
 // service account. The notes name the Services that also select pods of other
 // accounts.
-func (f *NamespaceSnapshot) servicesBackedByServiceAccount(account string) (services []*kubeObject, notes []string, err error) {
+func (f *NamespaceSnapshot) servicesBackedByServiceAccount(
+	account string,
+) (services []*kubeObject, notes []string, err error) {
 	if !slices.Contains(f.serviceAccounts(), account) {
 		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s",
 			f.namespaceName(), account, strings.Join(f.serviceAccounts(), ", "))
@@ -263,7 +267,9 @@ func (f *NamespaceSnapshot) istiodRevision(o *ApplyAndCanaryOptions, services []
 // the waypoint gets no traffic, and with 100 it becomes the Services' only
 // waypoint. Percentages in between require Istio 1.32; earlier versions ignore
 // them.
-func PlanCanaryTrafficShift(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, notes []string, err error) {
+func PlanCanaryTrafficShift(
+	f *NamespaceSnapshot, o ApplyAndCanaryOptions,
+) (steps []KubectlStep, notes []string, err error) {
 	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err

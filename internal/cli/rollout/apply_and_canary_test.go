@@ -215,7 +215,8 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	if got := loses(f, steps); err != nil || got != "[]" {
 		t.Errorf("%v %s", err, got)
 	}
-	steps, _, err = Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+	steps, _, err = Apply(f,
+		ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := loses(f, steps); err != nil || !strings.Contains(got, "shop/read") {
 		t.Errorf("the waypoint no longer takes what is sent to Services, which loses %s, %v", got, err)
 	}
@@ -299,7 +300,8 @@ func TestGatewayGetsRevisionLabel(t *testing.T) {
 	} {
 		o.ServiceAccount, o.TrafficType = "cart", "service"
 		steps, _, err := Apply(f, o)
-		if err != nil || !slices.ContainsFunc(steps, func(s KubectlStep) bool { return strings.Contains(s.StdinManifest, want) }) {
+		if err != nil ||
+			!slices.ContainsFunc(steps, func(s KubectlStep) bool { return strings.Contains(s.StdinManifest, want) }) {
 			t.Errorf("no %s: %v %+v", want, err, steps)
 		}
 	}
@@ -364,7 +366,8 @@ func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 		f := parseState(t,
 			`{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
 		f.getObject = fakeObjectGetter(all)
-		steps, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+		steps, _, err := Apply(f,
+			ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s\nwant %s", owner, got, want)
 		}

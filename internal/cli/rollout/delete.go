@@ -34,7 +34,8 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 		// If the remaining waypoint does not exist, PoliciesUnenforcedAfter
 		// reports the consequences.
 		rest := f.fallbackWaypoint(s, deleted)
-		if reducesTrafficToNewWaypoint(s, deleted, 0) && rest.namespace == f.namespaceName() && f.findGateway(rest.name) != nil &&
+		if reducesTrafficToNewWaypoint(s, deleted, 0) && rest.namespace == f.namespaceName() &&
+			f.findGateway(rest.name) != nil &&
 			!slices.ContainsFunc(checks, func(c KubectlStep) bool { return c.awaitedReadiness.waypoint == rest }) {
 			checks = append(checks, f.awaitFallbackWaypointStep(rest))
 		}
@@ -91,7 +92,9 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 			g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
 	default:
 		steps = append(steps, KubectlStep{
-			Args:               []string{"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName()},
+			Args: []string{
+				"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName(),
+			},
 			effectOnKubeObject: &kubeObjectMergePatch{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
 		})
 	}
@@ -112,7 +115,9 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 // annotations on o that refer to the waypoint being deleted. If o was moved
 // from another waypoint, the steps also switch o back to that waypoint, which
 // is returned as the second result.
-func (f *NamespaceSnapshot) detachFromWaypointSteps(o *kubeObject, deleted waypointRef) (steps []KubectlStep, rest waypointRef) {
+func (f *NamespaceSnapshot) detachFromWaypointSteps(
+	o *kubeObject, deleted waypointRef,
+) (steps []KubectlStep, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {
 		labels[useWaypointLabel] = waypointLabelBeforeRollout(o)

@@ -22,7 +22,9 @@ var podTemplatePaths = [][]string{
 // use waypoint. The steps set the istio.io/use-waypoint label in the pod
 // template of each pod's owner, such as a Deployment. If waypoint is empty,
 // they remove the label or restore its previous value.
-func (f *NamespaceSnapshot) stepsToSetPodWaypointLabel(pods []*kubeObject, waypoint string) (steps []KubectlStep, notes []string, err error) {
+func (f *NamespaceSnapshot) stepsToSetPodWaypointLabel(
+	pods []*kubeObject, waypoint string,
+) (steps []KubectlStep, notes []string, err error) {
 	done := map[string]bool{}
 	for _, p := range pods {
 		labels := jsonObject{useWaypointLabel: waypoint}

@@ -76,7 +76,9 @@ func (f *NamespaceSnapshot) serviceTrafficSteps(
 
 // awaitTrafficShiftSteps returns the steps that wait until istiod reports that
 // Service s is bound to the intended waypoints.
-func (f *NamespaceSnapshot) awaitTrafficShiftSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []KubectlStep {
+func (f *NamespaceSnapshot) awaitTrafficShiftSteps(
+	s *kubeObject, newWaypoint, rest waypointRef, percent int,
+) []KubectlStep {
 	switch {
 	case percent == 100:
 		return []KubectlStep{awaitWaypointBindingStep(s, newWaypoint, false)}

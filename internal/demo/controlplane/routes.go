@@ -246,7 +246,9 @@ func exactMatcher(v string) *matcherv3.StringMatcher {
 
 // setRouteAction sets the action of route from rule: a redirect, a direct
 // response or a set of backends, along with any header changes and rewrites.
-func (b *xdsBuilder) setRouteAction(route *routev3.Route, rule *manifests.RouteRule, m *manifests.RouteMatch, port uint16) {
+func (b *xdsBuilder) setRouteAction(
+	route *routev3.Route, rule *manifests.RouteRule, m *manifests.RouteMatch, port uint16,
+) {
 	var redirect *manifests.Redirect
 	var rewrite *manifests.Rewrite
 	for _, f := range rule.Filters {

@@ -169,7 +169,8 @@ func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 		}
 	case "AuthorizationPolicy":
 		if len(spec.Selector.MatchLabels) > 0 {
-			o.podLabelsSelectedByPolicies = append(o.podLabelsSelectedByPolicies, namespacedPodLabels{r.Namespace, spec.Selector.MatchLabels})
+			o.podLabelsSelectedByPolicies = append(o.podLabelsSelectedByPolicies,
+				namespacedPodLabels{r.Namespace, spec.Selector.MatchLabels})
 		}
 	case "RequestAuthentication", "WasmPlugin", "TrafficExtension":
 	default:

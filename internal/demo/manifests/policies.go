@@ -26,7 +26,8 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	if err != nil {
 		return err
 	}
-	r.policyManifests, r.mesh.Policies, r.mesh.RequestAuthentications = set, set.IstioPolicies(), set.IstioAuthentications()
+	r.policyManifests, r.mesh.Policies, r.mesh.RequestAuthentications = set, set.IstioPolicies(),
+		set.IstioAuthentications()
 
 	config := set.MeshConfig
 	var setting string
@@ -98,7 +99,8 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
 		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides "+
 			"whether requests are allowed",
-			r.policyManifests.Policy(p.Namespace, p.Name).FieldLocation("spec.action"), name, p.Spec.GetProvider().GetName())
+			r.policyManifests.Policy(p.Namespace, p.Name).FieldLocation("spec.action"), name,
+			p.Spec.GetProvider().GetName())
 	}
 	for _, s := range rules.Skipped {
 		if s.Why == "targets other resources" {
@@ -160,7 +162,8 @@ func (r *meshReader) compileZtunnelPolicies() error {
 // pod from a peer with the given SPIFFE ID and address.
 func (p *Pod) AllowsConnection(principal string, source netip.Addr, port uint16) bool {
 	q := query.Query{
-		IsTCPConnection: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port,
+		IsTCPConnection: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source,
+		DestinationIP: p.IP, Port: port,
 	}
 	request, err := q.ToAuthzRequest(pathnorm.Base)
 	return err == nil && !slices.ContainsFunc(p.ztunnelAuthzChain, func(s authz.Stage) bool {

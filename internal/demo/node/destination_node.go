@@ -157,7 +157,8 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 		return nil, err
 	}
 	conf := &tls.Config{
-		Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: d.ca.RootCertPool(),
+		Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAndVerifyClientCert,
+		ClientCAs:  d.ca.RootCertPool(),
 		NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
 	}
 	r.hboneAcceptor = &hbone.Acceptor{

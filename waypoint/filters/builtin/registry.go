@@ -121,7 +121,8 @@ func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 		DenialLogger: d.DenialLogger,
 	}
 	deps := deps.FilterDependencies{
-		Stats: d.Stats, RouteOptions: route.Options{Format: d.FormatOptions, NodeCluster: d.NodeClusterName}, Clusters: d.Clusters,
+		Stats: d.Stats, RouteOptions: route.Options{Format: d.FormatOptions, NodeCluster: d.NodeClusterName},
+		Clusters:               d.Clusters,
 		ExternalServiceOutages: d.OutageTracker,
 		AuthzDecisionMetrics:   d.AuthzDecisionMetrics, DenialLogger: d.DenialLogger,
 		MemoryBudget: d.MemoryBudget, Log: d.Log,
@@ -143,21 +144,29 @@ func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 				compressor.Options{Stats: d.Stats, Libraries: d.CompressionLibraries}),
 			"envoy.extensions.filters.http.decompressor.v3.Decompressor": decompressor.NewHTTPFilterCompiler(
 				decompression),
-			"envoy.extensions.filters.http.fault.v3.HTTPFault":                    fault.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.cors.v3.Cors":                          cors.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":     headermutation.NewHTTPFilterCompiler(d.FormatOptions),
-			"envoy.extensions.filters.http.header_to_metadata.v3.Config":          headertometadata.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.buffer.v3.Buffer":                      buffer.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit":      bodysizelimit.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth":               basicauth.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth":            apikeyauth.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy":                    csrf.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.set_metadata.v3.Config":                setmetadata.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata":    jsontometadata.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging":               iptagging.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.lua.v3.Lua":                            lua.NewHTTPFilterCompiler(deps),
-			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit":     localratelimit.NewHTTPFilterCompiler(deps),
-			"envoy.extensions.filters.http.ratelimit.v3.RateLimit":                ratelimit.NewHTTPFilterCompiler(deps),
+			"envoy.extensions.filters.http.fault.v3.HTTPFault": fault.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.cors.v3.Cors":       cors.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation": headermutation.NewHTTPFilterCompiler(
+				d.FormatOptions),
+			"envoy.extensions.filters.http.header_to_metadata.v3.Config":     headertometadata.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.buffer.v3.Buffer":                 buffer.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit": bodysizelimit.NewHTTPFilterCompiler(),
+			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth": basicauth.NewHTTPFilterCompiler(
+				d.Stats),
+			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth": apikeyauth.NewHTTPFilterCompiler(
+				d.Stats),
+			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy": csrf.NewHTTPFilterCompiler(d.Stats),
+			"envoy.extensions.filters.http.set_metadata.v3.Config": setmetadata.NewHTTPFilterCompiler(
+				d.Stats),
+			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata": jsontometadata.NewHTTPFilterCompiler(
+				d.Stats),
+			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging": iptagging.NewHTTPFilterCompiler(
+				d.Stats),
+			"envoy.extensions.filters.http.lua.v3.Lua": lua.NewHTTPFilterCompiler(deps),
+			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit": localratelimit.NewHTTPFilterCompiler(
+				deps),
+			"envoy.extensions.filters.http.ratelimit.v3.RateLimit": ratelimit.NewHTTPFilterCompiler(
+				deps),
 			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                 extauthz.NewHTTPFilterCompiler(deps),
 			"envoy.extensions.filters.http.admission_control.v3.AdmissionControl": admissioncontrol.NewHTTPFilterCompiler(d.Stats),
 			"envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency": adaptiveconcurrency.NewHTTPFilterCompiler(
@@ -168,8 +177,10 @@ func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 			"stats.PluginConfig": stats.NewHTTPFilterCompiler(d.MeshMetrics),
 		},
 		Network: map[string]filter.ConfigCompiler[filter.NetworkFilter]{
-			"envoy.extensions.filters.network.rbac.v3.RBAC":                        rbac.NewNetworkFilterCompiler(policy),
-			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.NewNetworkFilterCompiler(deps),
+			"envoy.extensions.filters.network.rbac.v3.RBAC": rbac.NewNetworkFilterCompiler(
+				policy),
+			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz": extauthz.NewNetworkFilterCompiler(
+				deps),
 			"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit":   localratelimit.NewNetworkFilterCompiler(d.Stats),
 			"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit": connectionlimit.NewNetworkFilterCompiler(d.Stats),
 			"envoy.extensions.filters.network.set_filter_state.v3.Config": setfilterstate.NewNetworkFilterCompiler(

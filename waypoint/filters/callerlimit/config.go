@@ -117,9 +117,12 @@ func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 	case interval > float64(maxBucketRefillTime):
 		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", spec.RequestsPerPeriod)
 	case burst*interval > float64(maxBucketRefillTime):
-		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst, spec.RequestsPerPeriod)
+		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst,
+			spec.RequestsPerPeriod)
 	}
-	l := &compiledLimit{rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.RequestsPerPeriod)}
+	l := &compiledLimit{
+		rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.RequestsPerPeriod),
+	}
 	if l.groupBy, err = parseGrouping(spec.GroupRequestsBy); err != nil {
 		return nil, fmt.Errorf("per: %w", err)
 	}

@@ -78,12 +78,15 @@ func (r *RateLimiterStore) NewRateLimitExtension(plugin string) extend.Extension
 	return extend.Filter(Name, func(c Config) extend.Hooks {
 		namespace, _, _ := strings.Cut(plugin, ".")
 		limits, _ := c.compile(namespace) // Validate has succeeded.
-		l := &pluginRateLimiter{registry: r, pluginName: plugin, limits: limits, mu: getOrCreateCachedValue(&r.locksByPluginName, plugin)}
+		l := &pluginRateLimiter{
+			registry: r, pluginName: plugin, limits: limits, mu: getOrCreateCachedValue(&r.locksByPluginName, plugin),
+		}
 		seen := map[string]int{}
 		for _, limit := range limits {
 			limit.tokenBuckets = getOrCreateCachedValue(&r.bucketTables,
 				rateLimitIdentity{plugin, limit.keyForReusingBuckets, seen[limit.keyForReusingBuckets]})
-			limit.exceededCount = getOrCreateCachedValue(&r.overLimitRequestCounters, OverLimitCounterKey{plugin, limit.name, limit.dryRun})
+			limit.exceededCount = getOrCreateCachedValue(&r.overLimitRequestCounters,
+				OverLimitCounterKey{plugin, limit.name, limit.dryRun})
 			seen[limit.keyForReusingBuckets]++
 		}
 		return extend.Hooks{Request: l.onRequest}
@@ -203,7 +206,9 @@ func (l *pluginRateLimiter) describeRejection(limit *compiledLimit, r *extend.Re
 }
 
 func (l *pluginRateLimiter) logDryRun(limit *compiledLimit, r *extend.Request, service string) {
-	kind := eventlog.EventGroupKey{Cause: "rate limit dry run", ClusterChainOrClient: service, Route: l.pluginName + " " + limit.name}
+	kind := eventlog.EventGroupKey{
+		Cause: "rate limit dry run", ClusterChainOrClient: service, Route: l.pluginName + " " + limit.name,
+	}
 	if example := l.registry.eventLog.CountEvent(kind); example != nil {
 		example.SetExampleAndQueueLogLine(dryRunEvent{strings.Clone(service), l.describeRejection(limit, r)})
 	}

@@ -62,7 +62,9 @@ var overflowBucketKey = bucketKey{}
 // findBucketAndWaitTime selects the token bucket for a request with the given
 // key. It returns that bucket's key and the time until the bucket has a token.
 // It neither blocks nor removes a token.
-func (t *tokenBucketTable) findBucketAndWaitTime(key bucketKey, r bucketRate, now time.Duration) (bucketKey, time.Duration) {
+func (t *tokenBucketTable) findBucketAndWaitTime(
+	key bucketKey, r bucketRate, now time.Duration,
+) (bucketKey, time.Duration) {
 	b, ok := t.buckets[key.tokenBucketID]
 	if !ok {
 		key = t.assignBucket(key, now)

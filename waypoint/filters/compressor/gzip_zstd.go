@@ -43,7 +43,9 @@ func compileGzip(config proto.Message) (CompiledLibraryConfig, error) {
 		}
 		return z
 	}}
-	return CompiledLibraryConfig{NewWriter: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} }}, nil
+	return CompiledLibraryConfig{
+		NewWriter: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} },
+	}, nil
 }
 
 // A gzipWriter writes the gzip format (RFC 1952) without holding memory between

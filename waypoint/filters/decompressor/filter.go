@@ -60,7 +60,9 @@ type directionConfig struct {
 	decompressedCount, notDecompressedCount, compressedBytes, uncompressedBytes *metrics.Counter
 }
 
-func (o Options) compile(stats string, name filter.InstanceName, c *decompressorv3.Decompressor) (filter.HTTPFilter, error) {
+func (o Options) compile(
+	stats string, name filter.InstanceName, c *decompressorv3.Decompressor,
+) (filter.HTTPFilter, error) {
 	lib, err := o.compileLibrary(c.GetDecompressorLibrary().GetTypedConfig())
 	if err != nil {
 		return nil, fmt.Errorf("decompressor_library: %w", err)

@@ -266,7 +266,8 @@ func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 		if delete(got, "ext_authz_duration"); fmt.Sprint(got) != "map[x-a:1 x-b:1]" {
 			t.Errorf("%d: metadata %v", status, got)
 		}
-		if headers := formatHeaders(x.TakePendingLocalReply().Headers); strings.Contains(headers, headersToRemoveHeader) {
+		if headers := formatHeaders(x.TakePendingLocalReply().Headers); strings.Contains(headers,
+			headersToRemoveHeader) {
 			t.Errorf("%d: the client gets%s", status, headers)
 		}
 	}

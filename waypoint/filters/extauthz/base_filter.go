@@ -48,7 +48,9 @@ type commonExtAuthzConfig interface {
 	GetBootstrapMetadataLabelsKey() string
 }
 
-func newBaseFilter(name filter.InstanceName, c commonExtAuthzConfig, o *deps.FilterDependencies) (f *commonFilterState, err error) {
+func newBaseFilter(
+	name filter.InstanceName, c commonExtAuthzConfig, o *deps.FilterDependencies,
+) (f *commonFilterState, err error) {
 	if c.GetBootstrapMetadataLabelsKey() != "" {
 		return nil, errors.New(
 			"bootstrap_metadata_labels_key: not supported; the authorization service would not receive the labels")

@@ -68,7 +68,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"check_settings":{"grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}}}`:     "check_settings.",
 		`{"check_settings":{"http_service":{"path_prefix":"/a"}}}`:                                               "check_settings.http_service",
 	} {
-		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, config)); err == nil ||
+		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+			config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", config, err, want)
 		}
@@ -82,7 +83,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"stat_prefix":"tcp","transport_api_version":"V3"}`:                       "grpc_service",
 		`{"stat_prefix":"tcp","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}}`: "V3",
 	} {
-		if _, err := NewNetworkFilterCompiler(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{}, config)); err == nil ||
+		if _, err := NewNetworkFilterCompiler(o).New("authz",
+			ParseJSON(t, &networkv3.ExtAuthz{}, config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", config, err, want)
 		}

@@ -112,7 +112,9 @@ type httpFilter struct {
 	counters filterCounters
 }
 
-func compile(base string, name filter.InstanceName, c *authzv3.ExtAuthz, o *deps.FilterDependencies) (*httpFilter, error) {
+func compile(
+	base string, name filter.InstanceName, c *authzv3.ExtAuthz, o *deps.FilterDependencies,
+) (*httpFilter, error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 && c.GetGrpcService() != nil {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}

@@ -37,7 +37,9 @@ type networkFilter struct {
 	statPrefix string
 }
 
-func newNetworkFilter(name filter.InstanceName, c *networkv3.ExtAuthz, o *deps.FilterDependencies) (_ filter.NetworkFilter, err error) {
+func newNetworkFilter(
+	name filter.InstanceName, c *networkv3.ExtAuthz, o *deps.FilterDependencies,
+) (_ filter.NetworkFilter, err error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
@@ -77,7 +79,8 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		FilterState: c.FilterState.Clone(),
 	} // a copy for the log
 	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.DeferredExtAuthzCheck{
-		ServiceAndPolicyKey: key, CallService: func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
+		ServiceAndPolicyKey: key,
+		CallService:         func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
 	})
 	return nil
 }

@@ -24,7 +24,9 @@ type shadowHeader struct {
 // recordShadowResult handles a denial or a failure of the authorization service
 // in shadow_mode. It records the result and lets the request continue. A
 // failure is recorded as such even if failure_mode_allow is set.
-func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, routeCluster string) filter.FilterChainAction {
+func (f *httpFilter) recordShadowResult(
+	x *filter.Exchange, a *checkResult, routeCluster string,
+) filter.FilterChainAction {
 	if a.outcome == outcomeError {
 		f.counters.inc("error", routeCluster)
 		f.counters.inc("shadow_error", "")

@@ -49,8 +49,12 @@ func (p *commonFilterState) protectFromGC(owner any) { p.keepAliveReference = ow
 // New creates a filter from an extension and its JSON configuration.
 // displayName is the extension's name in logs. New returns an error if the
 // extension rejects the configuration or panics.
-func New(name, displayName string, e extend.Extension, config []byte, log *slog.Logger) (_ filter.HTTPFilter, err error) {
-	base := commonFilterState{InstanceName: filter.InstanceName(name), displayName: displayName, log: log.With("extension", displayName)}
+func New(
+	name, displayName string, e extend.Extension, config []byte, log *slog.Logger,
+) (_ filter.HTTPFilter, err error) {
+	base := commonFilterState{
+		InstanceName: filter.InstanceName(name), displayName: displayName, log: log.With("extension", displayName),
+	}
 	defer func() {
 		if v := recover(); v != nil {
 			base.log.Error("extension panicked on its configuration", "panic", v, "stack", string(debug.Stack()))
@@ -151,7 +155,8 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChain
 	}
 	defer h.recoverPanicWithReply(x, &a)
 	view := extendRequestPool.Get().(*pooledExtensionRequest)
-	view.Request.Exchange, view.requestAccessor = &view.requestAccessor, requestAccessor{headerView{x.Request}, x, &h.commonFilterState}
+	view.Request.Exchange, view.requestAccessor = &view.requestAccessor,
+		requestAccessor{headerView{x.Request}, x, &h.commonFilterState}
 	r := h.Hooks.Request(&view.Request)
 	view.requestAccessor = requestAccessor{}
 	extendRequestPool.Put(view)
@@ -244,7 +249,9 @@ func (e *requestAccessor) Route() string {
 }
 
 func (e *requestAccessor) Client() extend.Workload {
-	w := extend.Workload{Identity: e.exchange.Record.PeerPrincipal, Address: e.exchange.Record.DownstreamRemote.Addr().String()}
+	w := extend.Workload{
+		Identity: e.exchange.Record.PeerPrincipal, Address: e.exchange.Record.DownstreamRemote.Addr().String(),
+	}
 	if p := e.exchange.Conn.ClientWorkload; p != nil {
 		w.Namespace, w.Name, w.Pod, w.App, w.Version = p.Namespace, p.Workload, p.Name, p.App, p.Version
 	}

@@ -92,7 +92,9 @@ type call struct {
 
 // Request implements [filter.HTTPFilter].
 func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
-	c := &call{middleware: m, exchange: x, requestAccessor: requestAccessor{headerView{x.Request}, x, &m.commonFilterState}}
+	c := &call{
+		middleware: m, exchange: x, requestAccessor: requestAccessor{headerView{x.Request}, x, &m.commonFilterState},
+	}
 	c.extendRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
 	if err := c.buildRequest(); err != nil {
 		return x.SendLocalReply(filter.Reply{

@@ -130,7 +130,9 @@ func (c *call) applyRequestChanges() (reply *filter.Reply) {
 			return c.setBody(b)
 		}
 		c.body.requestSentUpstream.Store(true)
-		c.exchange.SetBodySource(&forwardedBody{ReadCloser: b, middlewareCall: c, clientBody: c.body.takeFromProxiedRequest()})
+		c.exchange.SetBodySource(&forwardedBody{
+			ReadCloser: b, middlewareCall: c, clientBody: c.body.takeFromProxiedRequest(),
+		})
 	}
 	return nil
 }

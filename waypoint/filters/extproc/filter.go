@@ -116,7 +116,9 @@ type httpFilter struct {
 	incCounter func(counter string)
 }
 
-func compile(base string, name filter.InstanceName, c *extprocv3.ExternalProcessor, o *deps.FilterDependencies) (*httpFilter, error) {
+func compile(
+	base string, name filter.InstanceName, c *extprocv3.ExternalProcessor, o *deps.FilterDependencies,
+) (*httpFilter, error) {
 	f := &httpFilter{
 		FilterDependencies: o, InstanceName: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus:              http.StatusInternalServerError,
@@ -200,7 +202,8 @@ func (f *httpFilter) initHeaderRulesAndCounters(base string, c *extprocv3.Extern
 	if f.disallowedHeaders, err = route.CompileNameMatcher(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.requestAndResponseAttributes, f.ConfigWarningList, err = compileAttributes(f.RouteOptions.Format.CEL, c.GetRequestAttributes(),
+	if f.requestAndResponseAttributes, f.ConfigWarningList, err = compileAttributes(f.RouteOptions.Format.CEL,
+		c.GetRequestAttributes(),
 		c.GetResponseAttributes()); err != nil {
 		return err
 	}

@@ -104,7 +104,8 @@ func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTPFilt
 			},
 		},
 	}}})
-	return MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), Clusters: m}), "processor",
+	return MustCompile(t,
+		NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), Clusters: m}), "processor",
 		ParseJSON(t, &extprocv3.ExternalProcessor{},
 			`{"grpc_service":{"envoy_grpc":{"cluster_name":"processor"}},"message_timeout":"20s"`+config+`}`))
 }
@@ -259,7 +260,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 	p := &fakeProcessor{}
 	clusters := p.startFilter(t, "").(*httpFilter).Clusters
-	f := MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), Clusters: clusters}), "processor",
+	f := MustCompile(t,
+		NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), Clusters: clusters}), "processor",
 		ParseJSON(t, &extprocv3.ExternalProcessor{},
 			`{"grpc_service":{"google_grpc":{"target_uri":"`+p.address+
 				`","stat_prefix":"a"}},"observability_mode":true}`))
@@ -280,7 +282,8 @@ func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 // reject a stream with upper-case header names.
 func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	f := (&fakeProcessor{responseScript: []string{`{"request_headers":{}}`}}).startFilter(t, "")
-	config, err := NewHTTPFilterCompiler(deps.FilterDependencies{}).NewPerRouteConfig(ParseJSON(t, &extprocv3.ExtProcPerRoute{},
+	config, err := NewHTTPFilterCompiler(deps.FilterDependencies{}).NewPerRouteConfig(ParseJSON(t,
+		&extprocv3.ExtProcPerRoute{},
 		`{"overrides":{"grpc_initial_metadata":[{"key":"X-Tenant","value":"a"}]}}`))
 	if err != nil {
 		t.Fatal(err)

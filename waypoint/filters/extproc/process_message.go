@@ -42,7 +42,8 @@ func (c *processorSession) processMessage(s requestOrResponse, h *message.Head) 
 		if err == nil {
 			replaced, err = c.applyHeadersResponse(s, h, a, early)
 		}
-		if action := c.actionForError(err, early != nil && early.sentDataWithoutKeepingCopy()); action != filter.Continue ||
+		if action := c.actionForError(err,
+			early != nil && early.sentDataWithoutKeepingCopy()); action != filter.Continue ||
 			replaced {
 			return action
 		}
@@ -96,7 +97,8 @@ func (c *processorSession) captureMetadataAndAttributes(s requestOrResponse) {
 		}
 		return c.exchange.Conn.Metadata.NamespaceAsStruct(name)
 	})
-	c.unsentCELAttributes[s] = c.requestAndResponseAttributes[s].evaluateForRequest(c.exchange.Record, c.exchange.Response)
+	c.unsentCELAttributes[s] = c.requestAndResponseAttributes[s].evaluateForRequest(c.exchange.Record,
+		c.exchange.Response)
 }
 
 // newRequest returns a ProcessingRequest with the common fields set. The caller
@@ -322,7 +324,8 @@ func (c *processorSession) processBufferedBody(s requestOrResponse, h *message.H
 	case err != nil:
 		return callout.HandleReadError(c.exchange, err)
 	case len(body) > bufferLimit:
-		return c.exchange.SendLocalReply(callout.BodyTooLargeReply(s == dirResponse, bufferLimit, "the external processor"))
+		return c.exchange.SendLocalReply(callout.BodyTooLargeReply(s == dirResponse, bufferLimit,
+			"the external processor"))
 	}
 	trailers := c.exchange.Trailer()
 	a, err := c.roundTrip(s, c.newBodyProcessingRequest(s, body, complete && trailers == nil), nil)
@@ -340,7 +343,9 @@ func (c *processorSession) processBufferedBody(s requestOrResponse, h *message.H
 // applyBodyResponse applies the processor's response to a buffered body.
 // sentBytes is the number of bytes that were sent to the processor. If partial
 // is true, they may be only a prefix of the body.
-func (c *processorSession) applyBodyResponse(s requestOrResponse, h *message.Head, a *procResponse, sentBytes int, partial bool) error {
+func (c *processorSession) applyBodyResponse(
+	s requestOrResponse, h *message.Head, a *procResponse, sentBytes int, partial bool,
+) error {
 	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
 	if err != nil {
 		return err

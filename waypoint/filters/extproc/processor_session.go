@@ -116,7 +116,8 @@ const defaultMaxMessageBytes = 4 << 20
 func newProcessorSession(f *httpFilter, s *processorSettings, x *filter.Exchange) *processorSession {
 	c := &processorSession{parentFilter: f, processorSettings: s, exchange: x, mode: s.processingMode,
 		protocolConfig: &servicev3.ProtocolConfiguration{
-			RequestBodyMode: s.processingMode[dirRequest].bodyMode, ResponseBodyMode: s.processingMode[dirResponse].bodyMode,
+			RequestBodyMode:                         s.processingMode[dirRequest].bodyMode,
+			ResponseBodyMode:                        s.processingMode[dirResponse].bodyMode,
 			SendBodyWithoutWaitingForHeaderResponse: f.sendBodyWithoutWaiting,
 		}}
 	c.responseMemory, c.maxMessageBytes = x.NewReservation(),
@@ -400,7 +401,9 @@ func (c *processorSession) sendWithTimeout(s requestOrResponse, q *procRequest) 
 // startResponseWait starts the timer that limits how long the external
 // processor may take to respond. A limit of 0 means no timeout. The caller must
 // pass the result to awaitResponse, which does the actual waiting.
-func (c *processorSession) startResponseWait(s requestOrResponse, limit time.Duration, sending bool) *processorReplyWaiter {
+func (c *processorSession) startResponseWait(
+	s requestOrResponse, limit time.Duration, sending bool,
+) *processorReplyWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := &processorReplyWaiter{sendInProgress: sending}

@@ -39,7 +39,9 @@ func newFixture(t *testing.T) *faultFixture {
 	return r
 }
 
-func (r *faultFixture) sendRequest(t *testing.T, config string, headers ...string) (*filter.Exchange, filter.FilterChainAction) {
+func (r *faultFixture) sendRequest(
+	t *testing.T, config string, headers ...string,
+) (*filter.Exchange, filter.FilterChainAction) {
 	t.Helper()
 	route, err := r.compiler.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config))
 	if err != nil {
@@ -103,7 +105,8 @@ func TestGRPCAbort(t *testing.T) {
 
 func TestDelayThenAbort(t *testing.T) {
 	r := newFixture(t)
-	config := `{"delay":{"fixed_delay":"2s",` + hundredPercentJSON + `},"abort":{"http_status":503,` + hundredPercentJSON + `}}`
+	config := `{"delay":{"fixed_delay":"2s",` + hundredPercentJSON + `},"abort":{"http_status":503,` +
+		hundredPercentJSON + `}}`
 	x, a := r.sendRequest(t, config)
 	if a != filter.Stop || r.totalDelay != 2*time.Second || x.Record.Flags.String() != "DI,FI" {
 		t.Errorf("%v after %v, flags %v", a, r.totalDelay, x.Record.Flags)
@@ -163,7 +166,8 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	r.randomValues = []uint64{10}
 	x, a := r.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
-	if got := x.TakePendingLocalReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond || got.Status != 429 {
+	if got := x.TakePendingLocalReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond ||
+		got.Status != 429 {
 		t.Errorf("%v after %v: %+v", a, r.totalDelay, got)
 	}
 	r.randomValues = []uint64{10}

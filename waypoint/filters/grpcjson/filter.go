@@ -55,10 +55,11 @@ const defaultMaxMessageBytes = 4 << 20
 // NewHTTPFilterCompiler returns the compiler for the gRPC-JSON transcoder
 // filter.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.InstanceName, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTPFilter, error) {
-		t, err := compile(c)
-		return &httpFilter{InstanceName: name, transcoder: t}, err
-	})
+	out := filter.NewCompiler(
+		func(name filter.InstanceName, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTPFilter, error) {
+			t, err := compile(c)
+			return &httpFilter{InstanceName: name, transcoder: t}, err
+		})
 	return filter.WithPerRouteConfig(out, compile)
 }
 

@@ -109,7 +109,9 @@ func (e *jsonToProtoConverter) encodeAtFieldPath(d protoreflect.MessageDescripto
 	case 1:
 		return e.encodeField(p[0], text)
 	}
-	return e.encodeLengthDelimitedField(p[0].Number(), func() error { return e.encodeAtFieldPath(p[0].Message(), p[1:], text) })
+	return e.encodeLengthDelimitedField(p[0].Number(), func() error {
+		return e.encodeAtFieldPath(p[0].Message(), p[1:], text)
+	})
 }
 
 // convertMessage converts the JSON in text to a protobuf message of type d

@@ -143,7 +143,9 @@ func frameLength(b []byte) int {
 
 // decodeFrame converts the gRPC message in the first frame of b, and returns
 // the bytes and the content type for the client.
-func (c *transcodedCall) decodeFrame(b []byte, memory *filter.MemoryReservation) (text []byte, contentType string, _ error) {
+func (c *transcodedCall) decodeFrame(
+	b []byte, memory *filter.MemoryReservation,
+) (text []byte, contentType string, _ error) {
 	switch {
 	case len(b) < frameLength(b):
 		return nil, "", errMessageTruncated
@@ -165,7 +167,8 @@ func (c *transcodedCall) decodeFrame(b []byte, memory *filter.MemoryReservation)
 	m := c.responseBodyField.getOrCreateNestedMessage(whole)
 	if c.responseIsHTTPBody {
 		fields := m.Descriptor().Fields()
-		return m.Get(fields.ByName(httpBodyDataField)).Bytes(), m.Get(fields.ByName(httpBodyContentTypeField)).String(), nil
+		return m.Get(fields.ByName(httpBodyDataField)).Bytes(),
+			m.Get(fields.ByName(httpBodyContentTypeField)).String(), nil
 	}
 	text, err := c.formatMessage(m.Interface())
 	return text, jsonContentType, err

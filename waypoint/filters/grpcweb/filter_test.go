@@ -40,7 +40,9 @@ func runResponseFilter(f filter.HTTPFilter, x *filter.Exchange, status int, cont
 func TestTranslatesRequestAndResponse(t *testing.T) {
 	trailer := "\x80\x00\x00\x00\x22grpc-status:0\r\ngrpc-message:fine\r\n"
 	for contentType, body := range map[string]struct{ sent, want string }{
-		"application/grpc-web+proto": {grpcFrameContainingOne + emptyFrame, grpcFrameContainingOne + emptyFrame + trailer},
+		"application/grpc-web+proto": {
+			grpcFrameContainingOne + emptyFrame, grpcFrameContainingOne + emptyFrame + trailer,
+		},
 		"application/grpc-web-text": {
 			encodeBase64(grpcFrameContainingOne) + encodeBase64(emptyFrame),
 			encodeBase64(grpcFrameContainingOne) + encodeBase64(emptyFrame) + encodeBase64(trailer),
@@ -52,7 +54,8 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 	} {
 		for _, n := range []int{1, 3, 7, 100} {
 			f, x := startCall(t, contentType)
-			if got, _ := RunBodyFilters(x, nil, splitChunks(body.sent, n)...); got != grpcFrameContainingOne+emptyFrame {
+			if got, _ := RunBodyFilters(x, nil, splitChunks(body.sent, n)...); got != grpcFrameContainingOne+
+				emptyFrame {
 				t.Errorf("%s in pieces of %d: the endpoint gets %q", contentType, n, got)
 			}
 			for name, want := range map[string]string{

@@ -57,7 +57,8 @@ func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFi
 	out := filter.NewCompiler(func(name filter.InstanceName, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
 		compiled, err := compileMutations(c.GetMutations(), o)
 		return &httpFilter{
-			InstanceName: name, filterLevelMutations: compiled, mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
+			InstanceName: name, filterLevelMutations: compiled,
+			mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
 		}, err
 	})
 	return filter.WithPerRouteConfig(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) {
@@ -84,11 +85,13 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutationLists
 		}
 	}
 	compileEntry := func(c *rulesv3.HeaderMutation) (mutation, error) { return compileMutation(c, o) }
-	request, err := xdsvalue.ConvertRepeatedField("mutations.request_mutations[%d].%w", m.GetRequestMutations(), compileEntry)
+	request, err := xdsvalue.ConvertRepeatedField("mutations.request_mutations[%d].%w",
+		m.GetRequestMutations(), compileEntry)
 	if err != nil {
 		return nil, err
 	}
-	response, err := xdsvalue.ConvertRepeatedField("mutations.response_mutations[%d].%w", m.GetResponseMutations(), compileEntry)
+	response, err := xdsvalue.ConvertRepeatedField("mutations.response_mutations[%d].%w",
+		m.GetResponseMutations(), compileEntry)
 	return &mutationLists{request, response}, err
 }
 

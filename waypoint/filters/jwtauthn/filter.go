@@ -110,10 +110,12 @@ type requirementRule struct {
 type routeRequirementName string
 
 func compileFilter(
-	base string, name filter.InstanceName, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *sharedJWKSAndTokenCaches,
+	base string, name filter.InstanceName, c *jwtv3.JwtAuthentication, stats *metrics.Stats,
+	m *sharedJWKSAndTokenCaches,
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		InstanceName: name, keyAndTokenCaches: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
+		InstanceName: name, keyAndTokenCaches: m,
+		counters:           newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
 		providers:          map[string]*provider{},
 		requirementsByName: map[string]*jwtRequirement{}, requirementsByFilterState: map[string]*jwtRequirement{},
 		filterStateKey:                 c.GetFilterStateRules().GetName(),

@@ -105,7 +105,9 @@ type jwtFilterFixture struct {
 
 func newJWTFilterFixture(clusters *cluster.Manager) *jwtFilterFixture {
 	s := metrics.NewStats()
-	return &jwtFilterFixture{NewHTTPFilterCompiler(deps.FilterDependencies{Stats: s, Clusters: clusters}), sharedTestIssuer(), s}
+	return &jwtFilterFixture{
+		NewHTTPFilterCompiler(deps.FilterDependencies{Stats: s, Clusters: clusters}), sharedTestIssuer(), s,
+	}
 }
 
 // providerJSON returns the JSON of a provider for the issuer "me", with an

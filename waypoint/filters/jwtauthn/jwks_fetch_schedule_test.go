@@ -53,7 +53,9 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation
 		}
 		s.clusters = cluster.NewManager(cluster.Options{Dialer: s})
 		defer s.clusters.Close()
-		s.ConfigCompiler = NewHTTPFilterCompiler(deps.FilterDependencies{Stats: s.stats, Clusters: s.clusters, ExternalServiceOutages: &s.outages})
+		s.ConfigCompiler = NewHTTPFilterCompiler(deps.FilterDependencies{
+			Stats: s.stats, Clusters: s.clusters, ExternalServiceOutages: &s.outages,
+		})
 		s.authHeader = bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`))
 		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))
 		s.configureJWKSCluster("keys")

@@ -71,12 +71,15 @@ type filterFactory struct {
 	randN            func(n uint64) uint64
 }
 
-func newCompiler(o deps.FilterDependencies, now func() time.Duration, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
+func newCompiler(
+	o deps.FilterDependencies, now func() time.Duration, randN func(n uint64) uint64,
+) filter.ConfigCompiler[filter.HTTPFilter] {
 	s := &filterFactory{FilterDependencies: o, limitersByConfig: &limiterCache{}, now: now, randN: randN}
-	out := filter.NewCompiler(func(name filter.InstanceName, config *localv3.LocalRateLimit) (filter.HTTPFilter, error) {
-		c, err := s.compileSettings(string(name), config)
-		return &httpFilter{InstanceName: name, filterFactory: s, rateLimitSettings: c}, err
-	})
+	out := filter.NewCompiler(
+		func(name filter.InstanceName, config *localv3.LocalRateLimit) (filter.HTTPFilter, error) {
+			c, err := s.compileSettings(string(name), config)
+			return &httpFilter{InstanceName: name, filterFactory: s, rateLimitSettings: c}, err
+		})
 	out.NewPerRouteConfigAtLocation = func(location string, config proto.Message) (any, error) {
 		c, err := filter.CastAndValidateConfig[*localv3.LocalRateLimit](config)
 		if err != nil {
@@ -208,7 +211,9 @@ func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 // getOrCreateLimitersForConfig returns the limiters for the configuration c at
 // the given location. Only the bucket-related fields of c are part of the cache
 // key, so other fields can change without resetting the buckets.
-func (s *filterFactory) getOrCreateLimitersForConfig(location string, c *localv3.LocalRateLimit) (*limitersByFilterChain, error) {
+func (s *filterFactory) getOrCreateLimitersForConfig(
+	location string, c *localv3.LocalRateLimit,
+) (*limitersByFilterChain, error) {
 	bucketFields := &localv3.LocalRateLimit{
 		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(),
 		MaxDynamicDescriptors:           c.GetMaxDynamicDescriptors(),

@@ -43,11 +43,12 @@ type rateLimitFixture struct {
 
 func newFixture(t testing.TB) *rateLimitFixture {
 	w := &rateLimitFixture{t: t, stats: metrics.NewStats()}
-	w.compiler = newCompiler(deps.FilterDependencies{Stats: w.stats}, func() time.Duration { return w.now }, func(uint64) uint64 {
-		d := w.randomValues[0]
-		w.randomValues = w.randomValues[1:]
-		return d
-	})
+	w.compiler = newCompiler(deps.FilterDependencies{Stats: w.stats}, func() time.Duration { return w.now },
+		func(uint64) uint64 {
+			d := w.randomValues[0]
+			w.randomValues = w.randomValues[1:]
+			return d
+		})
 	return w
 }
 
@@ -354,7 +355,8 @@ func TestWildcardBucketsAreEvictedLRU(t *testing.T) {
 	got := ""
 	for _, user := range strings.Fields("joe joe jim joe ann jim joe") {
 		x := newRequest("a", "x-user: "+user)
-		got += user + map[filter.FilterChainAction]string{filter.Continue: " passes, ", filter.Stop: " does not, "}[f.Request(x)]
+		got += user +
+			map[filter.FilterChainAction]string{filter.Continue: " passes, ", filter.Stop: " does not, "}[f.Request(x)]
 	}
 	w.expectEqual(got, "joe passes, joe does not, jim passes, joe does not, ann passes, jim passes, joe passes, ")
 }
@@ -402,9 +404,10 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 }
 
 func TestRateLimitCheckDoesNotAllocate(t *testing.T) {
-	f := MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}), filterName, ParseJSON(t, &localv3.LocalRateLimit{},
-		`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforcedJSON+`,`+
-			descriptorsConfig+`}`))
+	f := MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}), filterName,
+		ParseJSON(t, &localv3.LocalRateLimit{},
+			`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforcedJSON+`,`+
+				descriptorsConfig+`}`))
 	x := defaultRequest()
 	if n := testing.AllocsPerRun(100, func() {
 		f.Request(x)

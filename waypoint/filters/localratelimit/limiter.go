@@ -254,13 +254,17 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	slices.SortStableFunc(matches, func(a, b matchedBucket) int {
 		return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond)
 	})
-	priorDecision := rateLimitDecision{bucketToReportInHeaders: matches[0].bucket, xRateLimitHeaderMode: matches[0].xRateLimitHeaderMode}
+	priorDecision := rateLimitDecision{
+		bucketToReportInHeaders: matches[0].bucket, xRateLimitHeaderMode: matches[0].xRateLimitHeaderMode,
+	}
 	for _, m := range matches {
 		if m.tryTakeTokens(m.tokensToConsume, now) {
 			continue
 		}
 		if !m.shadowMode {
-			return rateLimitDecision{limited: true, bucketToReportInHeaders: m.bucket, xRateLimitHeaderMode: m.xRateLimitHeaderMode}
+			return rateLimitDecision{
+				limited: true, bucketToReportInHeaders: m.bucket, xRateLimitHeaderMode: m.xRateLimitHeaderMode,
+			}
 		}
 		priorDecision.limitedInShadowMode = true
 	}

@@ -23,17 +23,18 @@ import (
 // local_rate_limit.<stat_prefix>.rate_limited.
 func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.NetworkFilter] {
 	shared := &filter.WeakValueCache[string, bucket]{} // by share_key and token_bucket
-	return filter.NewCompiler(func(name filter.InstanceName, c *networkv3.LocalRateLimit) (filter.NetworkFilter, error) {
-		s, err := newBucketConfig(c.GetTokenBucket())
-		if err != nil {
-			return nil, err
-		}
-		return &networkFilter{
-			InstanceName: name, bucket: getOrCreateSharedTokenBucket(shared, c.GetShareKey(), s),
-			disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
-			limitedConns: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
-		}, nil
-	})
+	return filter.NewCompiler(
+		func(name filter.InstanceName, c *networkv3.LocalRateLimit) (filter.NetworkFilter, error) {
+			s, err := newBucketConfig(c.GetTokenBucket())
+			if err != nil {
+				return nil, err
+			}
+			return &networkFilter{
+				InstanceName: name, bucket: getOrCreateSharedTokenBucket(shared, c.GetShareKey(), s),
+				disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
+				limitedConns: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
+			}, nil
+		})
 }
 
 // getOrCreateSharedTokenBucket returns the bucket shared by all filters with

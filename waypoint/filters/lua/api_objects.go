@@ -154,7 +154,8 @@ func streamHandleMethods() vm.NativeFuncsByName {
 			if c.headersObject.Metatable == nil {
 				c.headerView.call = c
 				c.headersObject = vm.Userdata{
-					Data: &c.headerView, Metatable: c.luaState.metatableFor(headersClass), DataBytes: scriptInvocationSizeBytes,
+					Data: &c.headerView, Metatable: c.luaState.metatableFor(headersClass),
+					DataBytes: scriptInvocationSizeBytes,
 				}
 			}
 			return t.Return(c.headersObject.AsLuaValue())

@@ -54,7 +54,9 @@ func (c *scriptInvocation) detachFromRequest() {
 
 	c.deferredMetadataWrites, _ = x.FilterPrivateData(c.luaFilter).(*deferredMetadataWrites)
 	if c.deferredMetadataWrites == nil {
-		c.deferredMetadataWrites = &deferredMetadataWrites{changes: map[metadataOrFilterStateKey]func(*filter.Exchange){}}
+		c.deferredMetadataWrites = &deferredMetadataWrites{
+			changes: map[metadataOrFilterStateKey]func(*filter.Exchange){},
+		}
 		x.SetFilterPrivateData(c.luaFilter, c.deferredMetadataWrites)
 	}
 	c.exchange, c.head = clone, head

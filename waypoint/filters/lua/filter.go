@@ -180,7 +180,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.applyPendingMetadata(x)
 	if code, context := f.scriptForRequest(x); code != nil && code.hasOnResponse {
-		(&scriptInvocation{luaFilter: f, exchange: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
+		(&scriptInvocation{
+			luaFilter: f, exchange: x, filterContext: context, head: x.Response, isResponse: true,
+		}).run(code)
 	}
 }
 

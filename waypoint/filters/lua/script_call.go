@@ -97,7 +97,8 @@ func (c *scriptInvocation) run(p *loadedScript) filter.FilterChainAction {
 func (c *scriptInvocation) closeLuaThread(err error) {
 	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
 		c.luaFilter.errors.Inc()
-		c.luaFilter.deps.Log.Warn("resetting the global variables of a Lua script", "filter", c.luaFilter.Name(), "err", err)
+		c.luaFilter.deps.Log.Warn("resetting the global variables of a Lua script", "filter",
+			c.luaFilter.Name(), "err", err)
 	}
 }
 
@@ -141,7 +142,8 @@ func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.Fil
 		}
 	}
 	// While the script waits, its task accounts for this memory.
-	if c.bytesAddedToRequest > unmeteredScriptBytesPerRequest && !waiting && !c.exchange.TryReserveMemory(c.bytesAddedToRequest) {
+	if c.bytesAddedToRequest > unmeteredScriptBytesPerRequest && !waiting &&
+		!c.exchange.TryReserveMemory(c.bytesAddedToRequest) {
 		return c.exchange.SendLocalReply(c.luaFilter.failureReply(vm.ErrMemoryLimit))
 	}
 	if ended {

@@ -21,7 +21,9 @@ type luaStateWithScript struct {
 }
 
 // newState creates a Lua state and runs the script's top-level code in it.
-func (p *loadedScript) newState(memory *scriptMemoryBudget, observe func(vm.UndeclaredReference)) (*luaStateWithScript, error) {
+func (p *loadedScript) newState(
+	memory *scriptMemoryBudget, observe func(vm.UndeclaredReference),
+) (*luaStateWithScript, error) {
 	s := &luaStateWithScript{State: vm.New(memory), script: p}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
 	resolutions := s.NewTable(0, 2)
@@ -35,7 +37,8 @@ func (p *loadedScript) newState(memory *scriptMemoryBudget, observe func(vm.Unde
 		err = errUnexpectedYield
 	}
 	// As in Envoy, assigning to these globals later has no effect.
-	s.onRequest, s.onResponse = s.lookUpAndRetainGlobalFunc("envoy_on_request"), s.lookUpAndRetainGlobalFunc("envoy_on_response")
+	s.onRequest, s.onResponse = s.lookUpAndRetainGlobalFunc("envoy_on_request"),
+		s.lookUpAndRetainGlobalFunc("envoy_on_response")
 	if retained := s.closeLuaThread(task, err); err == nil {
 		err = retained
 	}

@@ -36,7 +36,8 @@ func pushStructIterator(t *vm.Thread, s *structpb.Struct) int {
 func dynamicMetadataMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
-			return t.Return(structToLua(t, invocationFromLuaReceiver(t).exchange.Metadata.NamespaceAsStruct(t.CheckString(2))))
+			return t.Return(structToLua(t,
+				invocationFromLuaReceiver(t).exchange.Metadata.NamespaceAsStruct(t.CheckString(2))))
 		},
 		"set": func(t *vm.Thread) int {
 			c, namespace, key := invocationFromLuaReceiver(t), t.CheckString(2), t.CheckString(3)
@@ -117,7 +118,9 @@ func filterStateMethods() vm.NativeFuncsByName {
 }
 
 func connectionMethods() vm.NativeFuncsByName {
-	return vm.NativeFuncsByName{"ssl": newLuaGetterForClass(sslClass), "streamInfo": newLuaGetterForClass(streamInfoClass)}
+	return vm.NativeFuncsByName{
+		"ssl": newLuaGetterForClass(sslClass), "streamInfo": newLuaGetterForClass(streamInfoClass),
+	}
 }
 
 func connectionInfoMethods() vm.NativeFuncsByName {

@@ -67,7 +67,8 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(func(name filter.InstanceName, c *structpb.Struct) (filter.HTTPFilter, error) {
 		f := &httpFilter{InstanceName: name, options: o, baggageCache: cache}
 		r := configReader{fields: c.GetFields()}
-		f.discoveryMethods = r.readPeerExchangeMethods("downstream_discovery", peerMethodWorkloadDiscovery, peerMethodBaggage)
+		f.discoveryMethods = r.readPeerExchangeMethods("downstream_discovery", peerMethodWorkloadDiscovery,
+			peerMethodBaggage)
 		r.readPeerExchangeMethods("upstream_discovery", peerMethodWorkloadDiscovery, "upstream_filter_state")
 		f.propagateDownstream = len(r.readPeerExchangeMethods("downstream_propagation", peerMethodBaggage)) > 0 &&
 			o.LocalBaggageHeader != ""
@@ -89,7 +90,9 @@ func NewMetadataExchangeCompiler(o Options) filter.ConfigCompiler[filter.Network
 		r := configReader{fields: c.GetFields()}
 		r.getFieldAndMarkUsed("protocol")
 		enabled := r.getFieldAndMarkUsed("enable_discovery").GetBoolValue()
-		return &networkFilter{InstanceName: name, options: o, discoveryEnabled: enabled, ConfigWarningList: r.collectWarnings()}, nil
+		return &networkFilter{
+			InstanceName: name, options: o, discoveryEnabled: enabled, ConfigWarningList: r.collectWarnings(),
+		}, nil
 	})
 }
 
@@ -124,7 +127,9 @@ func (r *configReader) getFieldAndMarkUsed(name string) *structpb.Value {
 func (r *configReader) readPeerExchangeMethods(name string, supportedMethods ...string) (list []string) {
 	for i, method := range r.getFieldAndMarkUsed(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
-			if j := slices.IndexFunc(supportedMethods, func(k string) bool { return kind == k || kind == camelCase(k) }); j >= 0 {
+			if j := slices.IndexFunc(supportedMethods, func(k string) bool {
+				return kind == k || kind == camelCase(k)
+			}); j >= 0 {
 				list = append(list, supportedMethods[j])
 			} else {
 				r.warnings = append(r.warnings, fmt.Sprintf("%s[%d].%s: not supported", name, i, kind))

@@ -66,9 +66,12 @@ func NewHTTPFilterCompiler(deps deps.FilterDependencies) filter.ConfigCompiler[f
 // service.
 const defaultTimeout = 20 * time.Millisecond
 
-func compileFilter(name filter.InstanceName, c *limitv3.RateLimit, o *deps.FilterDependencies) (filter.HTTPFilter, error) {
+func compileFilter(
+	name filter.InstanceName, c *limitv3.RateLimit, o *deps.FilterDependencies,
+) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		FilterDependencies: o, InstanceName: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(), requestType: c.GetRequestType(),
+		FilterDependencies: o, InstanceName: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(),
+		requestType:                c.GetRequestType(),
 		timeout:                    xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
 		enabledFraction:            callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
 		enforcedFraction:           callout.RuntimeFraction(c.GetFilterEnforced(), callout.HundredPercent),

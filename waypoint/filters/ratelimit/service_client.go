@@ -62,7 +62,9 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q rateLimitServi
 	return q
 }
 
-func (q *rateLimitServiceRequest) addDescriptors(limits []route.RateLimit, stage uint32, x *filter.Exchange, done bool) {
+func (q *rateLimitServiceRequest) addDescriptors(
+	limits []route.RateLimit, stage uint32, x *filter.Exchange, done bool,
+) {
 	for i := range limits {
 		l := &limits[i]
 		if l.Stage != stage {
@@ -154,7 +156,8 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 }
 
 func (f *httpFilter) recordCallResult(err error) {
-	f.ExternalServiceOutages.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
+	f.ExternalServiceOutages.RecordCall("the rate limit service", f.service.Cluster,
+		f.failureModeDeny.Numerator > 0, err)
 }
 
 // headersToAdd returns the headers that the rate limit service's response adds

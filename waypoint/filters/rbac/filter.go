@@ -112,9 +112,10 @@ func (o Options) withDefaults() Options {
 // NewHTTPFilterCompiler returns the compiler for the HTTP RBAC filter.
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	o = o.withDefaults()
-	out := filter.NewCompilerWithStatPrefix(func(base string, name filter.InstanceName, c *httpv3.RBAC) (filter.HTTPFilter, error) {
-		return newHTTPFilter(base, name, c, o)
-	})
+	out := filter.NewCompilerWithStatPrefix(
+		func(base string, name filter.InstanceName, c *httpv3.RBAC) (filter.HTTPFilter, error) {
+			return newHTTPFilter(base, name, c, o)
+		})
 	return filter.WithPerRouteConfig(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRouteConfig(c, o) })
 }
 
@@ -182,7 +183,9 @@ var decisionMetadataValues = [2]*structpb.Value{
 // under the given namespace and keys. It writes the result (allowed or denied)
 // and the name of the matching policy. If no policy matched, it does not
 // overwrite a policy name from an earlier RBAC filter, as in Envoy.
-func setDecisionMetadata(m *filter.DynamicMetadata, namespace string, keys rules.Keys, d *authz.Decision, v *ReportableDecision) {
+func setDecisionMetadata(
+	m *filter.DynamicMetadata, namespace string, keys rules.Keys, d *authz.Decision, v *ReportableDecision,
+) {
 	if d.Policy != "" {
 		m.Set(namespace, keys.Policy, v.policyNameValue)
 	}

@@ -99,7 +99,8 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("POST was allowed")
 	}
-	if r := x.TakePendingLocalReply(); r.ResponseCodeDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
+	if r := x.TakePendingLocalReply(); r.ResponseCodeDetails !=
+		"rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
 		t.Errorf("%+v", r)
 	}
 	if x.Record.Policy != "ns[a]-policy[no post]-rule[0]" {
@@ -372,7 +373,8 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 			t.Errorf("%s compiled to %v", config, f)
 		}
 	}
-	if _, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n", &networkv3.RBAC{}); err == nil {
+	if _, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
+		&networkv3.RBAC{}); err == nil {
 		t.Error("another message compiled")
 	}
 }
@@ -439,7 +441,8 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 	} {
 		x := New("GET", "/", "x: "+c.value)
 		passed := f.Request(x) == filter.Continue
-		if details := x.TakePendingLocalReply().ResponseCodeDetails; passed != (c.details == "") || details != c.details {
+		if details := x.TakePendingLocalReply().ResponseCodeDetails; passed != (c.details == "") ||
+			details != c.details {
 			t.Errorf("%s: passed %v, details %q", c.value, passed, details)
 		}
 		result := map[bool]string{true: "allowed", false: "denied"}[passed]
@@ -482,7 +485,8 @@ func TestPerPolicyCountersUseEnvoyNames(t *testing.T) {
 	}
 	// A route can turn per-policy counters on or off.
 	x := New("GET", "/")
-	r, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
+	r, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}).NewPerRouteConfig(ParseJSON(t,
+		&httpv3.RBACPerRoute{},
 		`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -571,13 +575,15 @@ func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 		switch m := m.(type) {
 		case *httpv3.RBAC:
 			seen["http"]++
-			f := MustCompile(t, rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.http.rbac", m)
+			f := MustCompile(t, rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}),
+				"envoy.filters.http.rbac", m)
 			if f.Request(New("GET", "/hello")) != filter.Continue || f.Request(New("POST", "/hello")) != filter.Stop {
 				t.Errorf("%s: GET must pass, POST not", e.Chain)
 			}
 		case *networkv3.RBAC:
 			seen["tcp"]++
-			f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.network.rbac", m)
+			f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}),
+				"envoy.filters.network.rbac", m)
 			if d := f.Connect(New("GET", "/").Conn); d == nil ||
 				d.TerminationDetails != "rbac_access_denied_matched_policy[none]" {
 				t.Errorf("%s: an ALLOW policy about HTTP must deny TCP: %+v", e.Chain, d)

@@ -32,7 +32,8 @@ func NewNetworkFilterCompiler(o Options) filter.ConfigCompiler[filter.NetworkFil
 				return nil, err
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
-			return &networkFilter{newRBACFilterCore(base, filter.InstanceName(name), compiled, o), readsServerName(c)}, nil
+			return &networkFilter{newRBACFilterCore(base, filter.InstanceName(name), compiled, o), readsServerName(c)},
+				nil
 		},
 	}
 }

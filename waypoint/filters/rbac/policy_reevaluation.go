@@ -49,6 +49,8 @@ func (j *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 	v := j.enforcedOutcomes.lookup(&d)
 	reason := j.denialLogger.explainDecision(j.Enforced, q, q.startTime())
 	j.denialLogger.logDenial(q, v, cmp.Or(reason, v.Reason()), nil)
-	return &filter.Denial{TerminationDetails: d.Details, AuthzDecision: telemetry.Authz{Verdict: &v.Verdict, Detail: reason}},
+	return &filter.Denial{
+			TerminationDetails: d.Details, AuthzDecision: telemetry.Authz{Verdict: &v.Verdict, Detail: reason},
+		},
 		true
 }

@@ -82,7 +82,8 @@ func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.Net
 				return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()),
 					"REQUESTED_SERVER_NAME")
 			})
-		return &networkFilter{InstanceName: name, entries: append(entries, handshake...), readsServerName: serverName}, nil
+		return &networkFilter{InstanceName: name, entries: append(entries, handshake...), readsServerName: serverName},
+			nil
 	})
 }
 

@@ -28,23 +28,26 @@ import (
 // NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
 // counter in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompilerWithStatPrefix(func(base string, name filter.InstanceName, c *setv3.Config) (filter.HTTPFilter, error) {
-		f := &httpFilter{InstanceName: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
-		if c.GetValue() != nil { //nolint:staticcheck // deprecated but still in use
-			f.entries = append(f.entries, &setv3.Metadata{
-				MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true,
-			}) //nolint:staticcheck // deprecated but still in use
-		}
-		for i, m := range c.GetMetadata() {
-			if m.GetTypedValue() != nil {
-				f.ConfigWarningList = append(f.ConfigWarningList,
-					fmt.Sprintf("metadata[%d].typed_value: typed metadata is not supported and is ignored", i))
-				continue
+	return filter.NewCompilerWithStatPrefix(
+		func(base string, name filter.InstanceName, c *setv3.Config) (filter.HTTPFilter, error) {
+			f := &httpFilter{
+				InstanceName: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied"),
 			}
-			f.entries = append(f.entries, m)
-		}
-		return f, nil
-	})
+			if c.GetValue() != nil { //nolint:staticcheck // deprecated but still in use
+				f.entries = append(f.entries, &setv3.Metadata{
+					MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true,
+				}) //nolint:staticcheck // deprecated but still in use
+			}
+			for i, m := range c.GetMetadata() {
+				if m.GetTypedValue() != nil {
+					f.ConfigWarningList = append(f.ConfigWarningList,
+						fmt.Sprintf("metadata[%d].typed_value: typed metadata is not supported and is ignored", i))
+					continue
+				}
+				f.entries = append(f.entries, m)
+			}
+			return f, nil
+		})
 }
 
 type httpFilter struct {

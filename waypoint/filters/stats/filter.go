@@ -27,7 +27,8 @@ func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTP
 	return filter.NewCompiler(func(name filter.InstanceName, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
 		chain, notes := mesh.Chain(c)
 		return &httpFilter{
-			InstanceName: name, chainMetrics: chain, ConfigWarningList: notes, grpcStreamTracker: streamTracker{chainMetrics: chain},
+			InstanceName: name, chainMetrics: chain, ConfigWarningList: notes,
+			grpcStreamTracker: streamTracker{chainMetrics: chain},
 		}, nil
 	})
 }
@@ -39,7 +40,8 @@ func NewNetworkFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.N
 	return filter.NewCompiler(func(name filter.InstanceName, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
 		chain, notes := mesh.Chain(c)
 		return &networkFilter{
-			InstanceName: name, chainMetrics: chain, ConfigWarningList: notes, sessions: map[tcpSessionKey]*tcpSessionMetrics{},
+			InstanceName: name, chainMetrics: chain, ConfigWarningList: notes,
+			sessions: map[tcpSessionKey]*tcpSessionMetrics{},
 		}, nil
 	})
 }

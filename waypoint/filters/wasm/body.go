@@ -96,7 +96,8 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 			return a, true
 		case <-b.resumeSignal:
 			held := b.headersHeldUntilBodyResumes
-			if b.applyPluginActions(); len(b.bytesReadyToForward) > 0 || b.err != nil || held != b.headersHeldUntilBodyResumes {
+			if b.applyPluginActions(); len(b.bytesReadyToForward) > 0 || b.err != nil ||
+				held != b.headersHeldUntilBodyResumes {
 				return a, false
 			}
 		}
@@ -190,7 +191,8 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		b.releasePausedBytes()
 		d.resumedByPlugin = false
 	}
-	if b.pausedBytes = append(b.pausedBytes, chunk...); !b.bufferMemoryReservation.Resize(cap(b.pausedBytes) + len(b.bytesReadyToForward)) {
+	if b.pausedBytes = append(b.pausedBytes,
+		chunk...); !b.bufferMemoryReservation.Resize(cap(b.pausedBytes) + len(b.bytesReadyToForward)) {
 		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " +
 			s.filter.plugin.name))
 	}
@@ -201,11 +203,13 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	if last {
 		d.trailers = b.trailers // the plugin may add trailers
 	}
-	paused, err := s.invokePluginHTTPCallback(b.requestOrResponse, requestAndResponseCallbacks[b.requestOrResponse].body, uint64(len(b.pausedBytes)),
+	paused, err := s.invokePluginHTTPCallback(b.requestOrResponse,
+		requestAndResponseCallbacks[b.requestOrResponse].body, uint64(len(b.pausedBytes)),
 		last && !hasTrailers)
 	if err == nil && hasTrailers &&
 		(!paused || s.filter.plugin.module.hasCallback[requestAndResponseCallbacks[b.requestOrResponse].trailers]) {
-		paused, err = s.invokePluginHTTPCallback(b.requestOrResponse, requestAndResponseCallbacks[b.requestOrResponse].trailers,
+		paused, err = s.invokePluginHTTPCallback(b.requestOrResponse,
+			requestAndResponseCallbacks[b.requestOrResponse].trailers,
 			uint64(b.trailers.Len()), false)
 	}
 	if err == nil && paused && last {

@@ -57,7 +57,8 @@ func (h *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFi
 			if !failsOpen(c.GetConfig()) {
 				return nil, err
 			}
-			a := newNoopPluginPlaceholder(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
+			a := newNoopPluginPlaceholder(name,
+				err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
 			var waitErr *pluginNotReadyError
 			if errors.As(err, &waitErr) {
 				a.awaitedModule = waitErr.awaitedResource
@@ -110,7 +111,8 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 				return nil, err
 			}
 			f := &httpFilter{
-				InstanceName: filter.InstanceName(name), plugin: p, failOpen: failsOpen(c), pluginStartup: s, moduleLoad: l,
+				InstanceName: filter.InstanceName(name), plugin: p, failOpen: failsOpen(c),
+				pluginStartup: s, moduleLoad: l,
 			}
 			runtime.AddCleanup(f, (*configuredPlugin).shutDown, p)
 			return f, nil
@@ -172,7 +174,9 @@ func compiledInExtensionName(plugin *wasmv3.PluginConfig) (name string, ok bool)
 // compileExtension returns the filter for a Go extension that is built into the
 // binary and selected by a WasmPlugin's image URL. The first argument is the
 // filter's name, and the second is the extension's name.
-func (h *pluginManager) compileExtension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTPFilter, error) {
+func (h *pluginManager) compileExtension(
+	name, extension string, plugin *wasmv3.PluginConfig,
+) (filter.HTTPFilter, error) {
 	config := &wrapperspb.StringValue{}
 	if c := plugin.GetConfiguration(); c != nil {
 		if err := c.UnmarshalTo(config); err != nil {
@@ -187,13 +191,14 @@ func (h *pluginManager) compileExtension(name, extension string, plugin *wasmv3.
 			key := pluginConfigAndModuleKey{
 				config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
 			}
-			return h.startFilter(key, pluginDisplayName(name, plugin), func(s *pluginStartupState) (filter.HTTPFilter, error) {
-				f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
-				if err == nil {
-					fromprogram.PreventGCWhileFilterInUse(f, s)
-				}
-				return f, err
-			})
+			return h.startFilter(key, pluginDisplayName(name, plugin),
+				func(s *pluginStartupState) (filter.HTTPFilter, error) {
+					f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
+					if err == nil {
+						fromprogram.PreventGCWhileFilterInUse(f, s)
+					}
+					return f, err
+				})
 		}
 		names = append(names, e.Name())
 	}

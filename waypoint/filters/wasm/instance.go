@@ -316,7 +316,8 @@ func (in *moduleInstance) invokePluginCallback(s *streamContext, e pluginCallbac
 	case in.isStartingUp:
 		in.setCallLimits(meter.InitialCPUBudgetSlices, maxCopyBytesDuringStartup)
 	case s != nil:
-		in.setCallLimits(maxCPUTimeSlicesPerCallback+min(s.bodyBytesShownToPlugin/bodyBytesPerExtraCPUSlice, maxExtraCPUSlicesForBody),
+		in.setCallLimits(maxCPUTimeSlicesPerCallback+
+			min(s.bodyBytesShownToPlugin/bodyBytesPerExtraCPUSlice, maxExtraCPUSlicesForBody),
 			maxCopyBytesPerCallback+4*s.bodyBytesShownToPlugin)
 	default:
 		in.setCallLimits(maxCPUTimeSlicesPerCallback, maxCopyBytesPerCallback)

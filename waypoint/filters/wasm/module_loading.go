@@ -207,7 +207,9 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 // a module, and starts that work in the background if necessary. A module is
 // fetched only once, unless its pull policy is Always and the WasmPlugin has
 // changed. name identifies the plugin in the log.
-func (h *pluginManager) loadModule(name string, s fetch.ModuleSource, inline []byte, c *wasmv3.VmConfig) *moduleFetchAndCompileState {
+func (h *pluginManager) loadModule(
+	name string, s fetch.ModuleSource, inline []byte, c *wasmv3.VmConfig,
+) *moduleFetchAndCompileState {
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	sum := sha256.Sum256(inline)
 	// The registry may respond differently to another secret.
@@ -230,7 +232,9 @@ func (h *pluginManager) loadModule(name string, s fetch.ModuleSource, inline []b
 // fetchWithRetry fetches and compiles a module and stores the result in the
 // given moduleLoad. After a failure it retries with backoff, until the
 // moduleLoad is no longer referenced.
-func (h *pluginManager) fetchWithRetry(name string, s fetch.ModuleSource, inline []byte, to weak.Pointer[moduleFetchAndCompileState]) {
+func (h *pluginManager) fetchWithRetry(
+	name string, s fetch.ModuleSource, inline []byte, to weak.Pointer[moduleFetchAndCompileState],
+) {
 	for pause := h.fetchRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
 		began := time.Now()
 		bytes, err := inline, error(nil)

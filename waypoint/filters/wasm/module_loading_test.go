@@ -93,7 +93,8 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	if !errors.As(err, &waits) || waits.awaitedResource.DelaysConfigActivation {
 		t.Fatal(err)
 	}
-	if _, err := c.New("private", with("new")); !errors.As(err, &waits) || !waits.awaitedResource.DelaysConfigActivation {
+	if _, err := c.New("private", with("new")); !errors.As(err, &waits) ||
+		!waits.awaitedResource.DelaysConfigActivation {
 		t.Errorf("with another secret it is not fetched: %v", err)
 	}
 }
@@ -122,7 +123,9 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	defer server.Close()
 	log := &logBuffer{}
 	var changes atomic.Int32
-	h := newPluginManager(Options{OnRecompileNeeded: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil))})
+	h := newPluginManager(Options{
+		OnRecompileNeeded: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil)),
+	})
 	h.fetchRetryDelay = 10 * time.Millisecond
 	c := h.httpFilterCompiler()
 

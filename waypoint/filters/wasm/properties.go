@@ -72,7 +72,8 @@ func (in *moduleInstance) lookUpProxyWasmProperty(path []string) ([]byte, bool) 
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":
-		if s.runningOnRequestGoroutine && !s.inLogPhase && s.stateByDirection[directionResponse].headersBeingProcessed == nil {
+		if s.runningOnRequestGoroutine && !s.inLogPhase &&
+			s.stateByDirection[directionResponse].headersBeingProcessed == nil {
 			// Routing fills in the record, except for the cluster.
 			if _, cluster := s.exchange.Route(); cluster != "" && wantsCluster {
 				return []byte(cluster), true

@@ -88,7 +88,9 @@ func (h *pluginManager) startFilter(
 // startWithRetry starts a Wasm plugin by running the given constructor. If
 // there is not enough memory, it retries for as long as the plugin is
 // configured, because a previous version of the plugin may still hold memory.
-func (h *pluginManager) startWithRetry(s *pluginStartupState, create func(*pluginStartupState) (filter.HTTPFilter, error)) {
+func (h *pluginManager) startWithRetry(
+	s *pluginStartupState, create func(*pluginStartupState) (filter.HTTPFilter, error),
+) {
 	target := weak.Make(s)
 	for pause := h.fetchRetryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
 		time.Sleep(pause)
@@ -100,7 +102,9 @@ func (h *pluginManager) startWithRetry(s *pluginStartupState, create func(*plugi
 // attemptStart makes one attempt to start a Wasm plugin by running the given
 // constructor. It stores the result in s and reports whether the attempt should
 // be repeated.
-func (h *pluginManager) attemptStart(s *pluginStartupState, create func(*pluginStartupState) (filter.HTTPFilter, error)) (retry bool) {
+func (h *pluginManager) attemptStart(
+	s *pluginStartupState, create func(*pluginStartupState) (filter.HTTPFilter, error),
+) (retry bool) {
 	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
 		if v := recover(); v != nil {

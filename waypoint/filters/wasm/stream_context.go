@@ -164,7 +164,8 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 		!s.exchange.HasBody())
 	switch {
 	case !paused:
-	case d.lastCallbackStatus == headersStatusStopIteration && s.filter.plugin.allowStopIteration && s.exchange.HasBody() &&
+	case d.lastCallbackStatus == headersStatusStopIteration && s.filter.plugin.allowStopIteration &&
+		s.exchange.HasBody() &&
 		s.exchange.Request.Upgrade == "":
 		err = s.feedBodyToPluginUntilResumed(direction)
 	default:

@@ -364,7 +364,8 @@ func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 	t.incGoStackDepth()
 	t.nestedNativeCallCount++
 	start := func() {
-		t.enterCall(slot, t.stackTop-slot-1, returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: 1})
+		t.enterCall(slot, t.stackTop-slot-1,
+			returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: 1})
 	}
 	if err := t.runUntilReturnOrYield(len(t.frames), start); err != nil {
 		return Value{}, err

@@ -126,7 +126,8 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 	} else {
 		object := c.loadOperand(c.evalOperand(e.left), e.line)
 		c.firstFreeRegister = slot
-		c.emit(opLoadMethod, c.reserveRegisters(2, e.line), object, c.stringConstant(e.right.literalOrName), e.right.line, name)
+		c.emit(opLoadMethod, c.reserveRegisters(2, e.line), object, c.stringConstant(e.right.literalOrName),
+			e.right.line, name)
 		name = "method '" + e.right.literalOrName + "'"
 	}
 	args := c.pushAllExprs(e.subexprs)

@@ -166,7 +166,8 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opGenericForCall:
 			r[a+3], r[a+4], r[a+5] = r[a], r[a+1], r[a+2]
-			t.enterCall(base+a+3, 2, returnValueDestination{firstStackSlot: int32(base + a + 3), expectedResultCount: in.b})
+			t.enterCall(base+a+3, 2,
+				returnValueDestination{firstStackSlot: int32(base + a + 3), expectedResultCount: in.b})
 			return
 		case opGenericForLoop:
 			if !r[a+3].IsNil() {

@@ -107,8 +107,9 @@ func (s *State) GlobalsExceedBytes(limit int) bool {
 func (s *State) measureReachableMemory() {
 	s.gcMarkEpoch++
 	w := heapWalker{
-		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)), weakTableModeKey: s.metamethodNames[eventMode],
-		grayObjects: s.reusableHeapWalkStack,
+		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)),
+		weakTableModeKey: s.metamethodNames[eventMode],
+		grayObjects:      s.reusableHeapWalkStack,
 	}
 	w.markValue(s.globals.Value())
 	w.markValue(s.Registry.Value())

@@ -90,7 +90,9 @@ type State struct {
 // interpreter's memory counts against budget, but only from the time that it
 // first runs Lua code on a thread.
 func New(budget Budget) *State {
-	s := &State{memoryUsageTracker: memoryUsageTracker{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64())}
+	s := &State{
+		memoryUsageTracker: memoryUsageTracker{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64()),
+	}
 	s.globals, s.Registry = s.NewTable(0, 48), s.NewTable(0, 0)
 	for e := range metaEventCount {
 		s.metamethodNames[e] = s.String(e.String())

@@ -228,7 +228,8 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 	case sectionExport:
 		for i, name := range []string{CPUBudgetGlobalName, StackSizeGlobalName} {
 			entry := append(binary.AppendUvarint(nil, uint64(len(name))), name...)
-			body = appendToVector(body, binary.AppendUvarint(append(entry, 3), uint64(m.cpuCounterGlobalIndex())+1+uint64(i)))
+			body = appendToVector(body,
+				binary.AppendUvarint(append(entry, 3), uint64(m.cpuCounterGlobalIndex())+1+uint64(i)))
 		}
 		return body, nil
 	case sectionCode:

@@ -151,7 +151,8 @@ func (s *codeGenerator) randomExpr() []byte {
 		return slices.Concat([]byte{0x41, 0}, s.randomExpr(), s.randomExpr(),
 			[]byte{0x41, 63, 0x71, 0xfc, 11, 0}, s.randomExpr())
 	case 6: // a short loop with a private counter
-		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty}, s.randomExprWithoutLoops(),
+		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty},
+			s.randomExprWithoutLoops(),
 			[]byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, s.randomExpr())
 	case 7:
 		return slices.Concat([]byte{0x02, typeI32}, s.randomExpr(), []byte{0x0c, 0, opEnd})
