@@ -40,8 +40,8 @@ func newCIDRTable(entries map[string]policyOrGroupRef) *cidrTable {
 }
 
 // smallestContainingRange returns the index of the smallest range that contains
-// addr, or -1 if there is none. Following t.enclosingRangeIndexes from that
-// index yields the other ranges that contain addr.
+// addr, or -1 if there is none. Following t.parentCIDRIndexes from that index
+// yields the other ranges that contain addr.
 func (t *cidrTable) smallestContainingRange(addr netip.Addr) int32 {
 	from, to := 0, len(t.prefixes)
 	for from < to {

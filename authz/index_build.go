@@ -103,7 +103,7 @@ func (b *policyIndexBuilder) queueIndexForPopulation(
 
 // chooseIndexedAttributes returns the request attributes that the policies test
 // most frequently, up to maxIndexedAttributes. It records the position of each
-// chosen attribute in b.indexedAttributePositions.
+// chosen attribute in b.attributeCacheSlots.
 func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute {
 	order := make([]int, len(b.lookupKeyExtractor.attributes))
 	for i := range order {
@@ -275,7 +275,7 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyBeingIndexed) *pol
 
 // countKeyFrequencies counts how many of the given policies require each
 // attribute value, such as the path /api. It stores the counts in
-// w.keyFrequencyCounters. Conditions that a higher level of the index tree
+// w.keyFrequencySketch. Conditions that a higher level of the index tree
 // already looks up are not counted.
 func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyBeingIndexed) {
 	w.keyHashMask = uint32(countMinSketchWidth(w.countLookupKeysOfPolicies(candidates))) - 1
@@ -295,7 +295,7 @@ func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyBeingInd
 }
 
 // countMinSketchSlots maps the hash of an index key to two positions in
-// w.keyFrequencyCounters. Both counters are incremented for each occurrence of
+// w.keyFrequencySketch. Both counters are incremented for each occurrence of
 // the key, and the smaller one estimates the key's frequency (a count-min
 // sketch). Collisions inflate the estimate only if they affect both counters,
 // which is unlikely.

@@ -110,9 +110,9 @@ func newRequiredAttributeValues(keys []policyLookupKey) requiredAttributeValues 
 // yields none, because a table cannot look up "is not /a".
 //
 // The conditions also apply to attributes with several values, such as a
-// repeated header, in either matchMode. That is because the index looks up
-// every value that could satisfy a clause; see
-// attributeCache.valuesOfAttribute.
+// repeated header, with either matchCertainty. That is because the index looks
+// up every value that could satisfy a clause; see
+// requestAttributeCache.valuesOfAttribute.
 func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAttributeValues {
 	switch c := c.(type) {
 	case And:
@@ -176,8 +176,9 @@ func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAt
 
 // valuesRequiredByAndClause returns necessary conditions, such as "the path is
 // /a", for an [And] clause with the operands parts to match. The result is the
-// concatenation of the conditions of all operands. The policy index uses the
-// conditions as lookup keys.
+// concatenation of the conditions of all operands, truncated to
+// maxIndexedRequirementsPerClause. The policy index uses the conditions as
+// lookup keys.
 func (x *policyLookupKeyExtractor) valuesRequiredByAndClause(parts []Clause) []requiredAttributeValues {
 	var all []requiredAttributeValues
 	for _, part := range parts {

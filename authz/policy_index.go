@@ -128,7 +128,7 @@ func (x *policyLookupIndex) findFirstMatchAtPositions(
 
 // nthPolicyMatchesRequest reports whether the request matches
 // x.policies[position]. If x indexes an [Or] clause, it tests
-// x.orOperands[position] instead.
+// x.orClauseOperands[position] instead.
 //
 // The argument r specifies how an operand treats ambiguous attributes, such as
 // a repeated header. A policy has its own setting and ignores r.

@@ -72,7 +72,7 @@ func (p *prefixOrSuffixTable) valueMatchesKey(s, with string) bool {
 // longestMatch returns the index in p.keys of the longest key that is a prefix
 // of v, or -1 if there is none. If p.matchSuffixes is set, it looks for a
 // suffix instead. To find the shorter matching keys, follow the links in
-// p.longestPrefixKeyIndexes from the result.
+// p.parentKeyIndexes from the result.
 //
 // The binary search avoids comparing bytes again. If the keys at both ends of
 // the search range start with the same n bytes as v, so does every key between

@@ -23,8 +23,8 @@ import (
 // CompiledConfig returns the active configuration.
 func (s *Server) CompiledConfig() *compiled.Config { return s.activeConfig.Load() }
 
-// SupportReport returns the report that lists the unsupported settings in the
-// active configuration.
+// UnsupportedConfigReport returns the report that lists the unsupported
+// settings in the active configuration.
 func (s *Server) UnsupportedConfigReport() *config.UnsupportedConfigReport {
 	return s.configUpdater.UnsupportedConfigReport()
 }

@@ -32,7 +32,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	for range n {
 		clients = append(clients, c.http1Client(httpServiceAddr))
 	}
-	// In a slow round, the first tunnels are parked before the last one gets
+	// In a slow round, the first tunnels are suspended before the last one gets
 	// its request.
 	testutil.Eventually(t, "a goroutine in each tunnel", func() error {
 		for _, h := range clients {
@@ -59,7 +59,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	}
 }
 
-// TestIdleTunnelsKeepConnectionState verifies that an idle (parked) tunnel
+// TestIdleTunnelsKeepConnectionState verifies that an idle (suspended) tunnel
 // keeps its state although it releases its goroutine and its HTTP/1.1 codec.
 // The connection's limits, its request count and partially received headers
 // must survive.

@@ -3,12 +3,12 @@ package xdsclient
 import "golang.org/x/sys/unix"
 
 // allocOffHeapMemory returns n bytes of memory outside the Go heap. The memory
-// is valid until it is passed to [unmapMemory].
+// is valid until it is passed to [freeOffHeapMemory].
 func allocOffHeapMemory(n int) []byte {
 	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		// Mapping fails near an address space limit. Fall back to the heap;
-		// unmapMemory leaves such memory to the garbage collector.
+		// freeOffHeapMemory leaves such memory to the garbage collector.
 		return make([]byte, n)
 	}
 	// Huge pages of 2 MiB cause 500 times fewer page faults. The call fails if
@@ -18,5 +18,5 @@ func allocOffHeapMemory(n int) []byte {
 }
 
 func freeOffHeapMemory(b []byte) {
-	_ = unix.Munmap(b) // fails for mapMemory's heap fallback
+	_ = unix.Munmap(b) // fails for allocOffHeapMemory's heap fallback
 }

@@ -32,7 +32,8 @@ const maxMatcherDepth = 100
 // The rules fail closed for ambiguous attributes, such as a repeated header
 // (see package authz). A rule that allows or logs must match every possible
 // value. A rule that denies needs to match only one. A request is therefore
-// allowed only if every reading of it would be allowed.
+// allowed only if every reading of it would be allowed: under any one reading,
+// the allowing rule still matches and no earlier denying rule does.
 type matcherTreeFlattener struct {
 	layer          httpOrNetworkFilterKind
 	flattenedRules *translatedRules

@@ -44,7 +44,7 @@ func (l *LossLogger) Waits(err error) {
 }
 
 // Add counts n spans or log entries as lost because of err. It does not log the
-// loss; the next call to [LossLogger.Tell] or [LossLogger.End] does.
+// loss; a later call to [LossLogger.Tell] or [LossLogger.End] does.
 //
 // As a special case, n may be 0 with a non-nil err. This means that the
 // collector accepted every item but returned a warning; see [Rejected]. Add

@@ -151,8 +151,8 @@ var defaultStatsConfig = func() *statsConfig {
 
 // findMetricsWithIdenticalLabels finds the metrics that always have identical
 // labels because they have the same override rules. For each metric, it stores
-// the first such metric in p.firstMetricWithSameLabels. Labels then need to be
-// formatted only once per group.
+// the first such metric in p.metricIndexToCopyLabelsFrom. Labels then need to
+// be formatted only once per group.
 func (p *statsConfig) findMetricsWithIdenticalLabels() {
 	for _, metrics := range metricIndexesBySeriesKind {
 		for _, metric := range metrics {

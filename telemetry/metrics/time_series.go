@@ -86,9 +86,9 @@ type metricAndLabelsKey struct {
 // A labeledMetricValue is one Prometheus time series: the counter or histogram
 // of one metric for one set of labels.
 //
-// It is reference-counted, because several [series] structs can share it. For
-// example, if response_code is removed from only this metric, requests with
-// status 200 and 404 have different series structs but the same
+// It is reference-counted, because several [timeSeriesGroup] values can share
+// it. For example, if response_code is removed from only this metric, requests
+// with status 200 and 404 have different groups but the same
 // labeledMetricValue. It is kept until the last of them expires, so its value
 // never decreases.
 type labeledMetricValue struct {

@@ -101,8 +101,8 @@ func randomNonZeroID() uint64 {
 }
 
 // parseIDsFromTraceparent sets the numeric trace ID and span ID of a root span.
-// It parses them from c.rootTraceparent, the traceparent header value that was
-// generated for the span.
+// It parses them from c.pregeneratedTraceparent, the traceparent header value
+// that was generated for the span.
 func (c *spanContext) parseIDsFromTraceparent() {
 	c.traceIDHigh, _ = parseHex64(c.pregeneratedTraceparent[traceparentTraceIDOffset:traceparentTraceIDLowOffset])
 	c.traceIDLow, _ = parseHex64(c.pregeneratedTraceparent[traceparentTraceIDLowOffset : traceparentSpanIDOffset-1])

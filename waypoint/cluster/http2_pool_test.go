@@ -141,7 +141,7 @@ func (f *fakeKubernetesNode) newSlowDialFunc(
 }
 
 // TestCallersShareAPendingDial verifies that concurrent callers wait for an
-// HTTP/2 dial in progress instead of dialing again. A second dial starts only
+// HTTP/2 dial in progress instead of dialing again. Dials run concurrently only
 // if the callers need more streams than one connection allows. If a dial fails,
 // only the caller that started it gets the error.
 func TestCallersShareAPendingDial(t *testing.T) {

@@ -142,8 +142,8 @@ func (g *configCompilation) dependenciesUnchanged(inputs *resourceDependencies) 
 }
 
 // referencedListenersUnchanged reports whether the internal listeners that a
-// compiled filter chain or cluster depends on still have the same compiled
-// form.
+// compiled filter chain or cluster depends on still resolve to the same
+// compiled listener or tunnel forwarder.
 func (g *configCompilation) referencedListenersUnchanged(inputs *resourceDependencies) bool {
 	return !slices.ContainsFunc(inputs.internalListenersUsed, func(prev internalListenerDependency) bool {
 		return g.internalListenersByName[prev.listenerName] != prev.resolvedInternalListener

@@ -152,7 +152,7 @@ func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error 
 
 // resolveInternalListeners determines for each internal listener whether it
 // selects a filter chain or sends connections into a CONNECT tunnel. It stores
-// the results in g.resolvedInternalListeners.
+// the results in g.internalListenersByName.
 func (g *configCompilation) resolveInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {

@@ -50,7 +50,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 			continue
 		}
 		if path == "envoy.config.listener.v3.Listener.filter_chains" {
-			continue // splitListener reads the wire format
+			continue // splitRawListener reads the wire format
 		}
 		dirs, err := l.packagesToSearchForXDSField(where)
 		if err != nil {

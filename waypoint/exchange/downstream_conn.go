@@ -114,7 +114,7 @@ type http1Loop struct {
 	env             *HTTPProxy
 	c               *DownstreamConn
 	codec           h1.ServerConn
-	suspendableConn goroutineReleasingConn // nil if parking is unsupported
+	suspendableConn goroutineReleasingConn // nil if suspension is unsupported
 	connLifetimeUsage
 }
 

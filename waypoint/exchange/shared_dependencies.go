@@ -70,7 +70,7 @@ type HTTPProxy struct {
 // A ConnectTunnelHandler serves the traffic inside a CONNECT tunnel.
 type ConnectTunnelHandler interface {
 	// Serve takes over the tunnel after the response to CONNECT has been sent.
-	// It returns when the tunnel is closed or has been parked.
+	// It returns when the tunnel is closed or has been suspended.
 	Serve(t message.TransportConn)
 }
 

@@ -24,8 +24,8 @@ type NetworkFilter interface {
 	//
 	// Connect is called a second time only if the client's TLS server name
 	// arrives late, or if an HTTP tunnel gets a new request after a push has
-	// added a network guard. c.Admitted is then true. Calls for one connection
-	// never overlap.
+	// added a network guard. c.AllowedByNetworkFilters is then true. Calls for
+	// one connection never overlap.
 	Connect(c *Conn) *Denial
 }
 

@@ -27,7 +27,7 @@ type frameReader struct {
 	streamsToWake            []*Stream // woken at the end of the batch
 	bytesQueuedInReadBatch   int64     // queued during the current batch
 	bytesQueuedSinceGosched  int64     // queued since the reader last yielded
-	startedHandlerGoroutines int       // for new and parked streams
+	startedHandlerGoroutines int       // for new and suspended streams
 	bytesReadWithoutCopy     int64     // read directly; see enqueueZeroCopyBuffer
 	settingsAcked            bool      // the peer acknowledged local SETTINGS
 	// streamsRefusedBeforeSettingsAck counts streams that were rejected before

@@ -16,7 +16,8 @@ import (
 
 // TestCompleteFramesAreHandledBeforeBlocking verifies that a connection
 // processes every complete frame before it blocks on the next read. A peer may
-// go silent after any frame, so a frame must take effect without further input.
+// go silent after any frame, whatever its TLS record size, so a frame must take
+// effect without further input.
 //
 // The test sends the same frames over many connections. The peer pauses every
 // 499 bytes, with a different first pause for each connection, so that every

@@ -155,8 +155,8 @@ func (o *frameWriter) wakeWriter() {
 // buffer is full or the connection's send window is empty. It returns when
 // there may be space again, or when the stream's state changes.
 //
-// Not all waiting streams are woken when space becomes free. A woken stream
-// that leaves space unused must call wakeNextWaiter.
+// When space becomes free, only as many streams are woken as can proceed. A
+// woken stream that leaves space unused must therefore call wakeNextWaiter.
 func (o *frameWriter) waitForSendCapacity() {
 	o.blockedDataWriters++
 	o.dataWritableCond.Wait()

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// idleHandlerState tracks whether a stream's handler is parked, which means
+// idleHandlerState tracks whether a stream's handler is suspended, which means
 // that it has released its goroutine while the stream is idle.
 //
 // A handler that waits for an idle peer holds a goroutine whose stack has grown
 // to 8 KiB. With ten thousand idle tunnels, these stacks are most of the
 // proxy's memory. [Conn.SuspendIdleHandlers], which is called about once a
-// second while handlers are waiting, therefore parks handlers that have been
+// second while handlers are waiting, therefore suspends handlers that have been
 // waiting since its previous call. When the peer sends data, a new goroutine
 // resumes the handler. Busy streams are not affected.
 type idleHandlerState struct {
@@ -20,7 +20,7 @@ type idleHandlerState struct {
 	wasIdleAtPreviousCheck bool          // already waiting at the last SuspendIdleHandlers
 	suspendRequested       bool          // set by SuspendIdleHandlers
 	resumeHandler          func()        // non-nil while suspended
-	idleTimeout            time.Duration // set by CloseIdle; 0 means none
+	idleTimeout            time.Duration // set by SetIdleTimeout; 0 means none
 	// idleSinceUnixNanos is the time, in Unix nanoseconds, at which
 	// SuspendIdleHandlers first found the handler waiting.
 	idleSinceUnixNanos int64
@@ -80,8 +80,8 @@ func (t tunnel) WaitReadableOrReleaseGoroutine(handler GoroutineReleasingHandler
 	return true
 }
 
-// CloseIdle sets the tunnel's idle timeout, and does not close anything itself.
-// If WaitReadableOrReleaseGoroutine waits for longer than the timeout, the wait
+// SetIdleTimeout sets the tunnel's idle timeout. If
+// WaitReadableOrReleaseGoroutine waits for longer than the timeout, the wait
 // ends as if the peer had closed the tunnel. Zero means no timeout. The timeout
 // may fire late, because it is checked only by the periodic calls of
 // [Conn.SuspendIdleHandlers].
@@ -101,8 +101,8 @@ func (c *Conn) requestIdleScan() {
 
 // SuspendIdleHandlers releases the goroutines of streams that have been waiting
 // in WaitReadableOrReleaseGoroutine since the previous call, and returns their
-// number. It also enforces the idle timeouts set by CloseIdle, and returns the
-// time until the next one expires, or 0 if there is none.
+// number. It also enforces the idle timeouts set by SetIdleTimeout, and returns
+// the time until the next one expires, or 0 if there is none.
 func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 	c.idleScanRequested.Store(false)
 	c.mu.Lock()

@@ -73,7 +73,7 @@ type streamReceiveState struct {
 	reservedHeaderBytes int64 // budget for large headers or trailers
 
 	idleHandlerState         idleHandlerState
-	handlerReleasedGoroutine atomic.Bool // park.resume is set
+	handlerReleasedGoroutine atomic.Bool // resumeHandler is set
 
 	headersHaveEndStream bool // no body follows head
 	responseStarted      bool // client only; headers have arrived
@@ -119,12 +119,12 @@ type streamSendState struct {
 	headersSent           bool // excludes 1xx responses
 	sentData              bool // at least one byte of the body was written
 	endStreamSent         bool
-	waitingForBufferSpace bool // on output.dataCond or headersWritableCond
+	waitingForBufferSpace bool // on dataWritableCond or headersWritableCond
 	writeBlockedOnPeer    bool // a write waits for the peer to read
 	hasQueuedAnyFrame     bool
 	// lastFrameOffsetInOutput is the offset of the stream's last frame in
-	// output.buf. It is valid only if bufferSwapCountAtLastFrame equals
-	// output.bufGeneration.
+	// conn.writer.buf. It is valid only if bufferSwapCountAtLastFrame equals
+	// conn.writer.bufferSwapCount.
 	lastFrameOffsetInOutput    int32
 	bufferSwapCountAtLastFrame uint64
 	lastFrameSeenByStallCheck  outputFrameLocation // last frame seen by CountBusyAndStalledStreams

@@ -6,7 +6,7 @@ import (
 )
 
 // idleTunnelScanInterval is how often idle tunnels are checked. A tunnel
-// releases its goroutine after one to two idle intervals. Parking is not
+// releases its goroutine after one to two idle intervals. Suspension is not
 // worthwhile for a client that sends a request every second, and costs a
 // quieter client a few microseconds.
 //

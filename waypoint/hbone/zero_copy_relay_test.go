@@ -181,8 +181,8 @@ func writeRandomChunks(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
 	_ = s.CloseWrite(nil)
 }
 
-// TestNonBlockingReadLosesNoData verifies that ReadReady does not block, and
-// loses no data for the next Read.
+// TestNonBlockingReadLosesNoData verifies that ReadNonBlocking does not block,
+// and loses no data for the next Read.
 func TestNonBlockingReadLosesNoData(t *testing.T) {
 	server, client := newTLSPair(t)
 	buf := make([]byte, 100)

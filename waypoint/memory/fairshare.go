@@ -33,8 +33,9 @@ type HBONEConnection struct {
 	ClientIdentity string // the client's identity
 	RemoteAddr     netip.AddrPort
 	TunnelShedder  interface {
-		// BusyStreams returns the number of tunnels with work in flight, and
-		// how many of them are stalled because the client is not reading.
+		// CountBusyAndStalledStreams returns the number of tunnels with work in
+		// flight, and how many of them are stalled because the client is not
+		// reading.
 		CountBusyAndStalledStreams() (all, stalled int)
 		// ShedStream resets one busy tunnel, preferring a stalled one. It
 		// returns false if no tunnel is busy.
@@ -55,8 +56,8 @@ type clientTunnelCounts struct {
 	conns           []*connTunnelCounts
 }
 
-// NewFairShare returns a FairShare that calls connections to list the currently
-// open connections.
+// NewFairShare returns a FairTunnelEvictor that calls connections to list the
+// currently open connections.
 func NewFairShare(connections func() []HBONEConnection) *FairTunnelEvictor {
 	return &FairTunnelEvictor{listConnections: connections}
 }
@@ -68,9 +69,9 @@ func NewFairShare(connections func() []HBONEConnection) *FairTunnelEvictor {
 const busyTunnelCountInterval = 250 * time.Millisecond
 
 // recountTunnelsLocked counts the non-idle tunnels of each connection and each
-// client identity. It also updates s.connsOverFairShare, the set of connections
-// that already have too many tunnels to be given memory at another connection's
-// expense. The caller must hold s.mu.
+// client identity. It also updates s.connsBarredFromEvicting, the set of
+// connections that already have too many tunnels to be given memory at another
+// connection's expense. The caller must hold s.mu.
 func (s *FairTunnelEvictor) recountTunnelsLocked() {
 	s.loadByConn, s.loadByClient = map[netip.AddrPort]*connTunnelCounts{}, map[string]*clientTunnelCounts{}
 	for _, c := range s.listConnections() {

@@ -12,13 +12,14 @@ import (
 // operating system after a lot of it has become free: when a large
 // configuration has been compiled, or when many tunnels have gone idle or been
 // closed. An idle Go process would otherwise collect only every two minutes,
-// and keep decoded protobufs and goroutine stacks until then. The Reclaimer
-// also releases the executable's pages; see releaseBinaryPages.
+// and keep decoded protobufs and goroutine stacks until then. The
+// FreeMemoryReleaser also releases the executable's pages; see
+// dropResidentExecutablePages.
 type FreeMemoryReleaser struct {
 	Log *slog.Logger
 
 	mu                      sync.Mutex
-	idleOrClosedTunnelCount int // parked or closed since the last release
+	idleOrClosedTunnelCount int // suspended or closed since the last release
 	lastReleaseAt           time.Time
 	lastReleaseDuration     time.Duration
 	releaseScheduled        bool
@@ -29,7 +30,7 @@ type FreeMemoryReleaser struct {
 }
 
 const (
-	// idleTunnelsBeforeMemoryRelease is the number of parked tunnels that
+	// idleTunnelsBeforeMemoryRelease is the number of suspended tunnels that
 	// triggers a release. Their stacks add up to several megabytes, which
 	// justifies a collection of a few milliseconds on one core.
 	idleTunnelsBeforeMemoryRelease = 500
@@ -40,7 +41,7 @@ const (
 	releaseDelayToDurationRatio = 20
 	maxReleaseDelay             = 10 * time.Second
 	// minReleaseDelay leaves time for related events to follow the first one,
-	// such as more tunnels parking or the next part of a configuration.
+	// such as more tunnels being suspended or the next part of a configuration.
 	minReleaseDelay = time.Second
 	// slowCompileThreshold is the compile time from which a configuration
 	// update leaves enough garbage, tens of megabytes, to justify a collection.

@@ -12,9 +12,9 @@
 // been used. Admitting work therefore usually costs a single comparison.
 //
 // When no headroom is left, the Monitor first forces a garbage collection. If
-// that does not help, [FairShare] resets a tunnel of the busiest client, or the
-// new work is rejected. A [FreeMemoryReleaser] returns memory to the operating
-// system after startup and when many tunnels have gone idle.
+// that does not help, [FairTunnelEvictor] resets a tunnel of the busiest
+// client, or the new work is rejected. A [FreeMemoryReleaser] returns memory to
+// the operating system after startup and when many tunnels have gone idle.
 package memory
 
 import (
@@ -252,7 +252,7 @@ func (m *Monitor) updateGCLimit(live int64) {
 // maximum by excessBytes. The second argument is the total number of requests
 // and sessions in flight. The caller must hold m.mu.
 func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
-	if work == 0 { // m.workKinds may still be empty
+	if work == 0 { // m.admissionLimiters may still be empty
 		return
 	}
 	// Shed only a fraction at a time, because freed memory shows up only in a

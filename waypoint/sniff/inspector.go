@@ -62,7 +62,8 @@ const firstReadSize = 64
 // A timeoutWaitingConn is a connection that can wait for data with a timeout,
 // and stays usable if the timeout expires.
 type timeoutWaitingConn interface {
-	// AwaitFor waits until Read would not block, and returns false after d.
+	// WaitReadableWithTimeout waits until Read would not block, and returns
+	// false after d.
 	WaitReadableWithTimeout(d time.Duration) bool
 }
 

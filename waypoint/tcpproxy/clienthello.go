@@ -12,8 +12,8 @@ import (
 // and 0 means no limit. A ClientHello that is incomplete when the timeout
 // expires counts as unreadable.
 //
-// It must be called before Serve, which then requires a non-nil
-// [sniff.Inspector].
+// EnableHelloInspection must be called before Serve, which then requires a
+// non-nil [sniff.Inspector].
 func (s *Session) EnableHelloInspection(timeout time.Duration) {
 	if timeout <= 0 {
 		timeout = clientHelloTimeoutIfDisabled

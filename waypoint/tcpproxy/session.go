@@ -469,7 +469,7 @@ func upstreamErrorFlag(err error) telemetry.Flag {
 func (s *Session) copyDirection(
 	src, dst message.TransportConn, prefix []byte, count *atomic.Uint64, onError func(error),
 ) {
-	// A BlockReader can be waited on without holding a buffer.
+	// A ZeroCopyReader can be waited on without holding a buffer.
 	blocks, _ := src.(message.ZeroCopyReader)
 	p, err := message.Chunk{Bytes: prefix}, error(nil)
 	for {

@@ -59,7 +59,7 @@ func (c *tunneledConn) ChainAndRecheckResult() (*compiled.Chain, recheck.Decisio
 	return v.destinationChain, v.inFlightTrafficDecision
 }
 
-// ForNewRequest implements [exchange.FilterChainResolver].
+// ChainForNewRequest implements [exchange.FilterChainResolver].
 func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 	v := c.resolveActiveConfig()
 	if v.mustRerunNetworkFilters {

@@ -134,7 +134,7 @@ func (p *listeningSocket) serveConnect(st *h2.Stream, c *hbone.Conn) {
 	p.server.HTTPEnv.ServeStream(st, info, chain, p)
 }
 
-// ForNewRequest implements [exchange.FilterChainResolver]. It returns the
+// ChainForNewRequest implements [exchange.FilterChainResolver]. It returns the
 // filter chain for CONNECT requests on the port, or nil if there is none.
 func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
 	l := p.currentListener()

@@ -20,7 +20,8 @@ import (
 // The detector acts if a client has sent nothing for a while and the Service
 // has never responded to a request. It then connects to an endpoint itself, to
 // see whether the server sends a greeting. That test is needed because most
-// silent clients have just opened a connection for later use.
+// silent clients have just opened a connection for later use, and their servers
+// send nothing.
 type serverFirstProtocolDetector struct {
 	mu sync.Mutex
 	// lastProbeTimeByFilterChain maps a filter chain name to the time of its

@@ -8,7 +8,7 @@
 //	tunnel_serving.go       selects the service, protocol and filter chain of a tunnel,
 //	                and passes it to package exchange or package tcpproxy
 //	config_recheck.go      applies a configuration push to open tunnels and connections
-//	idle_tunnel_suspension.go       parks a tunnel whose client has not sent data yet
+//	idle_tunnel_suspension.go       suspends a tunnel whose client has not sent data yet
 //	server_first_protocol.go  detects that such a client is waiting for the server
 package tunnel
 

@@ -50,7 +50,8 @@ func (t *Table) ByUID(uid string) *Workload {
 //
 // Among several pods, the most recently added or updated one wins, because a
 // deleted pod's address can be reused before the proxy learns of the deletion.
-// If all of the workloads use the host network, the address is ambiguous.
+// The address is ambiguous if more than one workload is considered and all of
+// them use the host network.
 func (t *Table) ByAddr(addr netip.Addr) *Workload {
 	all, _ := t.byAddr.get(addr.Unmap())
 	if len(all) == 1 {

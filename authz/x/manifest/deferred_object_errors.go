@@ -80,7 +80,8 @@ func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 // reportOrOmitInvalidObjects reports or discards the saved errors of Kubernetes
 // objects that failed to decode. It must be called after all policies have been
 // read. The errors are reported if the object is a waypoint or if a policy
-// depends on it. Other invalid objects are ignored.
+// depends on it. Other invalid objects are omitted and recorded as skipped
+// input.
 func (r *manifestReader) reportOrOmitInvalidObjects() {
 	if len(r.invalidObjects) == 0 {
 		return

@@ -208,8 +208,9 @@ func labelsConflict(labels, selector map[string]string) bool {
 
 // addPathsToPods adds to f.plan the routes that a request can follow to the
 // possible destination pods in cases. A route is a list of proxies: first
-// precedingProxies, such as a waypoint, and then the pod's sidecar or ztunnel.
-// Pods with the same policies share one route.
+// precedingProxies, such as a waypoint, and then the pod's own proxy, such as
+// its sidecar or ztunnel, if that proxy can affect the decision. Pods with the
+// same policies share one route.
 func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDestinationPods) {
 	type group struct {
 		path ProxySequence

@@ -169,7 +169,7 @@ func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query
 	q := e.Query
 	q.IsTCPConnection = q.IsTCPConnection && !e.protocolUnknown
 	if e.RequestCount > 0 && !q.IsTCPConnection {
-		// Placeholders: e.Has says that both are unknown.
+		// Placeholders: e.AttributesPresentInLog says that both are unknown.
 		q.Method, q.Path = "GET", "/"
 	}
 	if e.isFromDestinationSidecarOrZtunnel && e.dialedPort != 0 {

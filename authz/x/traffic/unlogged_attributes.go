@@ -105,7 +105,7 @@ func (a *missingLogFieldRuleSimplifier) shouldDropConditionOnAttribute(f Request
 
 // dropConditionsOnMissingFields modifies the policy rule r so that it tests
 // only attributes that the log contains. Conditions on other attributes are
-// removed. If a.assumeUnloggedConditionsMatch is false, those conditions count
+// removed. If a.treatMissingFieldsAsMatching is false, those conditions count
 // as failed. dropConditionsOnMissingFields returns false if, as a result, the
 // rule can no longer match.
 func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securityv1beta1.Rule) bool {
@@ -151,7 +151,7 @@ func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securit
 // "to" entry of a rule, such as hosts and paths.
 //
 // It returns false if the entry can no longer match. That happens if a list was
-// cleared and a.assumeUnloggedConditionsMatch is false.
+// cleared and a.treatMissingFieldsAsMatching is false.
 func (a *missingLogFieldRuleSimplifier) clearRuleFieldsMissingFromLog(all []policyRuleFieldRef) bool {
 	ok := true
 	for _, l := range all {

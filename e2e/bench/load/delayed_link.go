@@ -90,8 +90,8 @@ type delayedChunk struct {
 const chunkSize = 64 << 10
 
 // relay copies one direction of a connection, with the link's delay. It reads
-// no faster than l.Rate, so that no more data is in flight than a real link of
-// that length would hold.
+// no faster than l.BytesPerSecond, so that no more data is in flight than a
+// real link of that length would hold.
 func (l *DelayedLink) relay(to, from net.Conn) {
 	chunksInFlight := int(l.BytesPerSecond*l.OneWayDelay.Seconds())/chunkSize*2 + 16
 	inFlight, free := make(chan delayedChunk, chunksInFlight*8),

@@ -27,7 +27,7 @@ type proxyAuthzConfig struct {
 	// or else the Service's only port, or else 0.
 	destinationPort          uint16
 	pathNormalizationOptions pathnorm.Options
-	pathNormalization        string                // the mode name of pathOptions
+	pathNormalization        string                // the name of that mode
 	target                   *manifest.Target      // nil for a config_dump chain
 	compiledRules            *istio.Rules          // nil for a config_dump chain
 	configDumpFilterChain    *manifest.FilterChain // nil when evaluating policies

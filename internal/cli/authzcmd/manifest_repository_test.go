@@ -13,7 +13,7 @@ func mergeFiles(files, more map[string]string) map[string]string {
 
 // TestInvalidUnrelatedResourcesAreSkipped verifies that the authz commands
 // ignore an invalid Kubernetes resource in a manifest directory, such as a
-// Deployment with a misspelled field. The resource must cause an error only if
+// StatefulSet with a misspelled field. The resource must cause an error only if
 // a policy or a command-line argument refers to it.
 func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
 	good := filesFromManifests(policyYAML("d", cartTargetRef+denyAllSpec))

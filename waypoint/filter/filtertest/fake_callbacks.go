@@ -35,8 +35,9 @@ type FakeCallbacks struct {
 	// argument of SetBody.
 	BodySource   filter.BodySource
 	ReplacedBody []byte
-	// If MemoryBudgetExhausted is true, HoldMemory fails. ReservedMemoryBytes
-	// is the total that filters have reserved with HoldMemory.
+	// If MemoryBudgetExhausted is true, TryReserveMemory fails.
+	// ReservedMemoryBytes is the total that filters have reserved with
+	// TryReserveMemory.
 	MemoryBudgetExhausted bool
 	ReservedMemoryBytes   int
 
@@ -119,7 +120,7 @@ func (l *FakeCallbacks) EndRequest() {
 	l.endCallbacks = nil
 }
 
-// HoldMemory adds n to l.ReservedMemoryBytes. It returns false instead if
+// TryReserveMemory adds n to l.ReservedMemoryBytes. It returns false instead if
 // l.MemoryBudgetExhausted is set.
 func (l *FakeCallbacks) TryReserveMemory(n int) bool {
 	if l.MemoryBudgetExhausted {

@@ -144,11 +144,11 @@ type httpFilter struct {
 // Notes lists the unimplemented host functions that the plugin has called.
 func (f *httpFilter) ConfigWarnings() []string { return f.plugin.module.unimplementedFuncWarnings() }
 
-// AwaitedResource returns a value whose IsDone function becomes true when the
-// Wasm plugin calls an unimplemented host function that it has not called
-// before. The proxy then recompiles the configuration, which adds the function
-// to the report of unsupported configuration. No resource is actually being
-// loaded.
+// AwaitedResource returns a value whose IsLoadedOrFailed function becomes true
+// when the Wasm plugin calls an unimplemented host function that it has not
+// called before. The proxy then recompiles the configuration, which adds the
+// function to the report of unsupported configuration. No resource is actually
+// being loaded.
 func (f *httpFilter) AwaitedResource() *filter.AwaitedResource {
 	m := f.plugin.module
 	known := m.unimplementedHostFuncsCalled.Load()

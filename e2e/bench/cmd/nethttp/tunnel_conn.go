@@ -56,8 +56,8 @@ type downstreamConn struct {
 	deadlineExpired       bool
 }
 
-// readLoop sends the data it reads from body to c.chunks. It alternates between
-// two buffers, filling one while Read consumes the other.
+// readLoop sends the data it reads from body to c.receivedChunks. It alternates
+// between two buffers, filling one while Read consumes the other.
 func (c *downstreamConn) readLoop(body io.Reader) {
 	defer close(c.receivedChunks)
 	for bufs := [2][]byte{make([]byte, 4096), make([]byte, 4096)}; ; bufs[0], bufs[1] = bufs[1], bufs[0] {

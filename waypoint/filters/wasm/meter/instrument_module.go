@@ -33,10 +33,10 @@ const CPUBudgetGlobalName = "gowaypoint.slices"
 // into the module.
 const StackSizeGlobalName = "gowaypoint.stack"
 
-// InitialCPUBudgetSlices is the CPU budget that a Wasm module starts with, and
-// equals about a minute of CPU time. The unit is [LoopsAndCallsPerTimeSlice]
-// loop iterations or function calls. The budget is enough for plugins that
-// compile thousands of rules when they start.
+// InitialCPUBudgetSlices is the CPU budget that a Wasm module starts with, in
+// the global [CPUBudgetGlobalName]. It equals about a minute of CPU time. The
+// unit is [LoopsAndCallsPerTimeSlice] loop iterations or function calls. The
+// budget is enough for plugins that compile thousands of rules when they start.
 const InitialCPUBudgetSlices = 120_000
 
 // These are the values of [CPUBudgetGlobalName] after a module has trapped on a
