@@ -79,9 +79,9 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 
 // readDynamicDNSAddressRules reads the environment variables that limit which
 // IP addresses a dynamic DNS cluster may dial. Such a cluster resolves host
-// names that clients choose. GOWAYPOINT_DYNAMIC_DNS_ALLOW lists the allowed
-// ranges. HOST_IP is the node's address, which istiod adds to the pod's
-// environment.
+// names that clients choose. GOWAYPOINT_DYNAMIC_DNS_ALLOW lists ranges that may
+// be dialed although they are forbidden by default, such as loopback addresses.
+// HOST_IP is the node's address, which istiod adds to the pod's environment.
 func (b *Bootstrap) readDynamicDNSAddressRules(env envReader) {
 	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
 		b.NodeIP = a.Unmap()

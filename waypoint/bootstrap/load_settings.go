@@ -251,7 +251,8 @@ func (b *Bootstrap) readPodInfo(env envReader) error {
 }
 
 // buildProxyConfig sets b.ProxyConfig by merging all sources of Istio's
-// ProxyConfig. The package comment lists these sources in order of precedence.
+// ProxyConfig. The package comment lists these sources from lowest to highest
+// precedence.
 func (b *Bootstrap) buildProxyConfig(env envReader) error {
 	pc := defaultProxyConfig()
 	b.ProxyConfig = pc

@@ -21,7 +21,7 @@ const (
 	// OutcomeSucceeded is a response with a status below 500.
 	OutcomeSucceeded OutlierDetectionResult = iota
 	// OutcomeServerError is a response with a status of 500 or above that is
-	// not a OutcomeGatewayError.
+	// not an OutcomeGatewayError.
 	OutcomeServerError
 	// OutcomeGatewayError is a response with the status 502, 503 or 504.
 	OutcomeGatewayError

@@ -86,9 +86,9 @@ type internalListenerDependency struct {
 
 // A resolvedInternalListener is the result of looking up an Envoy internal
 // listener by name. The field chainSelectingListener is set if the listener
-// serves connections with its own filter chains. The field forwarder is set if
-// the listener sends them into a CONNECT tunnel, as connect_originate does.
-// Both are nil if the listener does not exist.
+// serves connections with its own filter chains. The field tunnelingListener is
+// set if the listener sends them into a CONNECT tunnel, as connect_originate
+// does. Both are nil if the listener does not exist.
 type resolvedInternalListener struct {
 	chainSelectingListener *compiled.InternalListener
 	tunnelingListener      *tunnelingListener

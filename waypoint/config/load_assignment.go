@@ -196,7 +196,7 @@ type compiledEndpoint struct {
 // endpoints are reused from the previous push, unless the cluster or an
 // internal listener that they refer to has changed. The result counts the xDS
 // fields that a sets, for the report of unsupported configuration.
-// [clusterSettings.compileEndpoints] handles small resources.
+// [compiledClusterSettings.compileEndpoints] handles small resources.
 func (g *configCompilation) compileLargeAssignment(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
 ) (*xdsFieldSupportStats, error) {

@@ -64,8 +64,8 @@ type UnappliedResource struct {
 }
 
 // An IgnoredSettingWarning is an informational message in the compiler's
-// [Report]. It states that the proxy ignores a setting of an xDS resource, or
-// uses a similar setting instead, and that this is harmless.
+// [UnsupportedConfigReport]. It states that the proxy ignores a setting of an
+// xDS resource, or uses a similar setting instead, and that this is harmless.
 type IgnoredSettingWarning struct {
 	ResourceKindAndName string `json:"resource"`
 	Text                string `json:"text"`

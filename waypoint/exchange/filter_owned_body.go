@@ -145,8 +145,9 @@ func (t *filterBodyReader) Close() {
 
 // closeFilterReaders closes all body readers that filters obtained from
 // TakeBody. It returns the number of body bytes read from the client or
-// upstream. Filters may still be reading on other goroutines, so close must be
-// called before the request's state is reused. d may be nil.
+// upstream. Filters may still be reading on other goroutines, so
+// closeFilterReaders must be called before the request's state is reused. d may
+// be nil.
 func (d *bodyTakenByFilters) closeFilterReaders() (read uint64) {
 	if d == nil {
 		return 0

@@ -185,6 +185,8 @@ func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 // "envoy://LISTENER/", as in Envoy.
 const internalHostPrefix = "envoy://"
 
+// internalUpstreamConnTelemetry is the upstream connection that is logged for a
+// CONNECT request routed to an internal listener. It matches what Envoy logs.
 var internalUpstreamConnTelemetry = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
 
 // A tunnelCapableStream is a stream that can be converted to a tunnel.

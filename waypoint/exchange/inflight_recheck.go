@@ -44,7 +44,7 @@ type recheckState struct {
 // are already in flight. It resets or drains each request that the
 // configuration no longer allows. It covers only requests that have an upstream
 // stream. Other requests run the same check before their next upstream attempt.
-// Recheck does not block on the network.
+// The method does not block on the network.
 func (env *HTTPProxy) RecheckInFlightRequests() {
 	for _, e := range env.exchangePool.liveExchanges() {
 		if generation, chains := e.reuseCountAndChainResolver(); chains != nil {
@@ -207,8 +207,8 @@ func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 
 // CheckAgainstNewConfig decides whether an open tunnel is kept, drained or
 // reset after a configuration push. The argument h is the new HTTP connection
-// manager. Recheck compares the filters of h with the filters that originally
-// allowed the tunnel's CONNECT request.
+// manager. The method compares the filters of h with the filters that
+// originally allowed the tunnel's CONNECT request.
 func (a *TunnelAuthzState) CheckAgainstNewConfig(h *compiled.HTTPManager) recheck.Decision {
 	return recheck.CheckRequest(a.passedHTTPFilters, h.RecheckPlan, a.requestSnapshots,
 		recheck.AttributesUnchangedByFilters{Conn: a.Conn})

@@ -30,8 +30,8 @@ const delayedCloseTimeout = time.Second
 // If the whole body has already arrived, the request's goroutine sends it.
 // Otherwise a background goroutine runs [requestBody.copyToUpstream] until the
 // body ends. In field names, "pump" means that background goroutine. The
-// goroutine may outlive the upstream attempt that started it, but never writes
-// to the stream of a retry.
+// goroutine may outlive the upstream attempt that started it, but writes only
+// to that attempt's stream. A retry starts a new goroutine if it needs one.
 type requestBody struct {
 	e *exchange
 

@@ -54,10 +54,10 @@ const (
 // without a response (Envoy: wouldRetryFromReset).
 const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryReset
 
-// These variables list all the reasons for which a request can end without a
-// complete upstream response. Their status, response flag and response code
-// details match Envoy's, except for config_refused and filter_error, which
-// Envoy does not have.
+// These variables are all the values of [requestEndReason]. Each describes one
+// way in which a request can fail, such as a timeout. Their status, response
+// flag and response code details match Envoy's, except for config_refused and
+// filter_error, which Envoy does not have.
 //
 // Some arguments are placeholders. Details of "{}" are built from the reset
 // reason in the following argument; see

@@ -9,7 +9,7 @@
 // request body. A filter may therefore block, for example on an external
 // service, without delaying other requests.
 //
-//	Request   request headers, before routing      [HTTP] (required)
+//	Request   request headers, before routing      [HTTPFilter] (required)
 //	Response  response headers                     [ResponseHeaderFilter] (optional)
 //	Finish    request done, Record complete        [RequestEndObserver] (optional)
 //
@@ -32,15 +32,15 @@
 // A filter ends a request with [Exchange.SendLocalReply]. Like an upstream
 // response, the local reply passes the filters that have seen the request.
 // Before that, it passes the later filters that implement [LocalReplyObserver].
-// If Reply is called in Response, the local reply replaces the current response
-// and no other filter sees it, as in Envoy.
+// If SendLocalReply is called in Response, the local reply replaces the current
+// response and no other filter sees it, as in Envoy.
 //
 // # Network filters
 //
-// A [Network] filter sees a connection (a tunnel) before the upstream is
-// dialed, so a denied connection never reaches a backend. Envoy runs its
-// network RBAC filter on the client's first byte. By then, a server-first
-// backend has been dialed and has sent data.
+// A [NetworkFilter] sees a connection (a tunnel) before the upstream is dialed,
+// so a denied connection never reaches a backend. Envoy runs its network RBAC
+// filter on the client's first byte. By then, a server-first backend has been
+// dialed and has sent data.
 //
 // # Instances
 //

@@ -88,7 +88,7 @@ type Denial struct {
 	Reason string
 	// AuthzDecision identifies the policy that denied the connection, and its
 	// reason. A [DeferredExtAuthzCheck] returns it here, while
-	// [Network.Connect] stores it in Conn.LastAuthzDecision.
+	// [NetworkFilter.Connect] stores it in Conn.LastAuthzDecision.
 	AuthzDecision telemetry.Authz
 	// CloseDelay is how long the connection stays open, unread, before it is
 	// closed. It slows down clients that reconnect immediately. It applies only

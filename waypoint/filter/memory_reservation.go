@@ -20,7 +20,7 @@ const unmeteredBytesPerReservation = 32 << 10
 
 // A MemoryReservation tracks the size of one buffer that a filter uses during a
 // request. The size counts against the [MemoryBudget], which is the memory
-// limit shared by all requests. A Reservation is safe for concurrent use,
+// limit shared by all requests. A MemoryReservation is safe for concurrent use,
 // including by the goroutines that forward bodies.
 type MemoryReservation struct {
 	budget MemoryBudget

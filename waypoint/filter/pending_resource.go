@@ -4,9 +4,9 @@ package filter
 // a Wasm plugin that is being fetched. When the wait ends, the configuration
 // that contains the filter is compiled again.
 //
-// To signal that it is waiting, a filter implements the method Pending()
-// *AwaitedResource. If the filter cannot be created yet, the error from its
-// compiler implements that method instead.
+// To signal that it is waiting, a filter implements the method
+// AwaitedResource() *AwaitedResource. If the filter cannot be created yet, the
+// error from its compiler implements that method instead.
 type AwaitedResource struct {
 	// DisplayName names the resource, in words that complete the phrase "waits
 	// for".

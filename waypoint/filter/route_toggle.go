@@ -16,7 +16,7 @@ func (b *PerRouteFilterEnabler) Name() string { return "" }
 
 // WrapFilter returns a wrapper for the filter f that runs f only if the
 // request's route enables it. The argument on is the default for routes without
-// a configuration for f. A route can override the default with a
+// a configuration for f. A route can override the default with an
 // [EnabledOnRoute] value. Any other per-route configuration for f enables the
 // filter.
 func (b *PerRouteFilterEnabler) WrapFilter(f HTTPFilter, on bool) HTTPFilter {

@@ -251,7 +251,7 @@ func (s *ServerStream) HalfCloseAfterResponse() {
 
 // CloseForOverload makes the connection close after the current response. Call
 // it when you reject a request because the proxy is out of memory. It differs
-// from [ServerStream.CloseAfterNextResponse] in that [ServerConn.FinishRequest]
+// from [ServerStream.CloseAfterResponse] in that [ServerConn.FinishRequest]
 // does not wait to read the rest of the request.
 func (s *ServerStream) CloseForOverload() { s.closeAfterResponse, s.closingForOverload = true, true }
 

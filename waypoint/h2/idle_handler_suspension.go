@@ -82,9 +82,9 @@ func (t tunnel) WaitReadableOrReleaseGoroutine(handler GoroutineReleasingHandler
 
 // SetIdleTimeout sets the tunnel's idle timeout. If
 // WaitReadableOrReleaseGoroutine waits for longer than the timeout, the wait
-// ends as if the peer had closed the tunnel. Zero means no timeout. The timeout
-// may fire late, because it is checked only by the periodic calls of
-// [Conn.SuspendIdleHandlers].
+// ends as if the peer had closed the tunnel. Zero means no timeout. Only the
+// periodic calls of [Conn.SuspendIdleHandlers] check the timeout, so it may
+// fire late by up to the interval between those calls.
 func (t tunnel) SetIdleTimeout(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()

@@ -154,7 +154,7 @@ func TestResetBeforeResponseIsDelayed(t *testing.T) {
 // TestResponseRacingResetReleasesBudget tests a race in which the whole
 // response arrives just after Reset has decided to send RST_STREAM later. The
 // unread response bytes must be subtracted from the shared memory limit
-// ([Budget]), and not leak.
+// ([MemoryBudget]), and not leak.
 func TestResponseRacingResetReleasesBudget(t *testing.T) {
 	budget := NewBudget(1 << 20)
 	client := dialClient(t, startServer(t, echoHandler), Options{Budget: budget})

@@ -10,7 +10,7 @@ import (
 // of a process. It stops peers from exhausting memory by sending data faster
 // than the proxy reads it. It is safe for concurrent use.
 //
-// A Budget tracks three amounts separately:
+// A MemoryBudget tracks three amounts separately:
 //
 //   - Window growth is the number of bytes by which HTTP/2 receive windows
 //     exceed their initial size. Windows grow only while the total is below
@@ -89,8 +89,8 @@ func (b *MemoryBudget) FitInitialWindowToRequestCount(requests int64) (upTo int6
 }
 
 // normalInitialWindow is the initial HTTP/2 stream window, in bytes, that a
-// [Budget] starts from. The Budget halves the window when many streams are in
-// flight, to save memory. Until the first halving, connections use
+// [MemoryBudget] starts from. The budget halves the window when many streams
+// are in flight, to save memory. Until the first halving, connections use
 // [Options.InitialWindow] instead.
 const normalInitialWindow = 64 << 10
 
@@ -167,10 +167,11 @@ func (b *MemoryBudget) addUnreadReceivedBytes(n int64) {
 	}
 }
 
-// Hold reserves n bytes for received data that the caller keeps in memory, such
-// as a buffered body. If the total reserved would exceed
-// [Budget.MaxReservableBytes], it reserves nothing and returns false. After a
-// successful call, the caller must return the bytes with [Budget.Release].
+// TryReserve reserves n bytes for received data that the caller keeps in
+// memory, such as a buffered body. If the total reserved would exceed
+// [MemoryBudget.MaxReservableBytes], it reserves nothing and returns false.
+// After a successful call, the caller must return the bytes with
+// [MemoryBudget.Release].
 func (b *MemoryBudget) TryReserve(n int64) bool {
 	if b == nil {
 		return true
@@ -182,9 +183,9 @@ func (b *MemoryBudget) TryReserve(n int64) bool {
 	return true
 }
 
-// MaxReservableBytes returns the limit on the total size of all [Budget.Hold]
-// reservations, which is half of the Budget's memory limit. Unlike Hold, it
-// must not be called on a nil Budget.
+// MaxReservableBytes returns the limit on the total size of all
+// [MemoryBudget.TryReserve] reservations, which is half of the budget's memory
+// limit. Unlike TryReserve, it must not be called on a nil MemoryBudget.
 func (b *MemoryBudget) MaxReservableBytes() int64 { return b.limit.Load() / 2 }
 
 // Release frees n bytes that were reserved by [Budget.Hold].
@@ -198,12 +199,12 @@ func (b *MemoryBudget) Release(n int64) {
 func (b *MemoryBudget) HeldBytes() int64 { return b.bytesReservedByCallers.Load() }
 
 // shouldShrinkWindows reports whether received but unread data, across all
-// connections, takes up more than half of the Budget's memory limit. HTTP/2
+// connections, takes up more than half of the budget's memory limit. HTTP/2
 // receive windows must then shrink.
 func (b *MemoryBudget) shouldShrinkWindows() bool {
 	return b != nil && b.queuedBytes.Load() > b.limit.Load()/2
 }
 
 // isExhausted reports whether received but unread data, across all connections,
-// exceeds the Budget's memory limit. New streams must then be rejected.
+// exceeds the budget's memory limit. New streams must then be rejected.
 func (b *MemoryBudget) isExhausted() bool { return b != nil && b.queuedBytes.Load() > b.limit.Load() }

@@ -159,7 +159,7 @@ func (w *recvWindow) desiredSizeOnHighLatencyPath(now, rtt int64) (want int64) {
 
 // releaseReservedMemory shrinks the receive window back to its initial size
 // when the stream ends. It returns the bytes by which the window had grown to
-// the shared memory limit ([Budget]).
+// the shared memory limit ([MemoryBudget]).
 func (w *recvWindow) releaseReservedMemory(c *Conn) {
 	c.opts.Budget.releaseWindowGrowth(bytesAboveInitialWindow(w.size, w.initialSize))
 	w.size, w.noMoreDataExpected = min(w.size, w.initialSize), true

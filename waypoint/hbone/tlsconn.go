@@ -125,8 +125,9 @@ func (c *TLSConn) Reset(message.ResetCode) { resetConn(c.NetConn()) }
 // OnReset implements [message.TransportConn].
 func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 
-// Readable reports whether unread bytes are waiting in the socket or in the
-// buffers of crypto/tls. Any TLS record counts, not only application data.
+// CanReadWithoutBlocking reports whether unread bytes are waiting in the socket
+// or in the buffers of crypto/tls. Any TLS record counts, not only application
+// data.
 //
 // For TLS inside a tunnel, it always returns true. The real check needs a read
 // with an expired deadline, and that would reset the tunnel.

@@ -198,8 +198,8 @@ func writeCertificates(dir string, chain, key, root []byte) error {
 }
 
 // watchCRL loads the certificate revocation lists from the file in which istiod
-// distributes them, if that file exists, and saves them in the given [Store].
-// It reloads them when the file changes.
+// distributes them, if that file exists, and saves them in the given
+// [SecretStore]. It reloads them when the file changes.
 func watchCRL(root string, log *slog.Logger, store *SecretStore) {
 	path := filepath.Join(root, istiodCRLFile)
 	load := func() {

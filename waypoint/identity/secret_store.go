@@ -185,10 +185,10 @@ func (s *SecretStore) setSecret(name, version string, in *tlsv3.Secret) error {
 }
 
 // MarkXDSSecretRemoved records that xDS has removed the named secret. As in
-// Envoy, the last version stays active until [Store.RetainXDSSecrets] shows
-// that the configuration no longer refers to it. A removal may be temporary,
-// because istiod also removes a secret when the authorization check for it
-// fails.
+// Envoy, the last version stays active until [SecretStore.RetainXDSSecrets]
+// shows that the configuration no longer refers to it. A removal may be
+// temporary, because istiod also removes a secret when the authorization check
+// for it fails.
 func (s *SecretStore) MarkXDSSecretRemoved(name string) {
 	if isLocalSecret(name) {
 		return

@@ -91,8 +91,8 @@ type Problem struct {
 // certificate expiry, by setting [Problem.ReportAfter].
 //
 // The [Tracker] does not poll a healthy component. If a problem starts that the
-// Source has not returned as a future problem, the component must wake the List
-// through its [Notifier].
+// CheckFunc has not returned as a future problem, the component must wake the
+// Tracker through its [Notifier].
 type CheckFunc func() []Problem
 
 // A Tracker tracks the waypoint's ongoing problems, such as an unreachable
@@ -129,9 +129,9 @@ func (l *Tracker) Current() []Problem {
 }
 
 // pollSources calls every [CheckFunc] and returns the current problems, oldest
-// first. A Source can also return a future problem, whose ReportAfter has not
-// been reached. The result due is the earliest such time, or the zero time if
-// there are no future problems.
+// first. A CheckFunc can also return a future problem, whose ReportAfter has
+// not been reached. The result due is the earliest such time, or the zero time
+// if there are no future problems.
 func (l *Tracker) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
 	for _, source := range l.sources {

@@ -163,7 +163,7 @@ func TestRecreatedClusterWaitsForNewEndpoints(t *testing.T) {
 }
 
 // TestEmptyConfigIsAppliedAfterDelay tests a push that removes the last
-// listener. The Updater must keep the old configuration for
+// listener. The ConfigUpdater must keep the old configuration for
 // delayBeforeApplyingEmptyConfig, and report the push to istiod in a NACK
 // during that time. After the delay, it must apply the removal without another
 // push.

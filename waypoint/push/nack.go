@@ -138,8 +138,9 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 //
 // The compiler can report only on the configuration that it compiled last. If
 // that configuration is not active yet, this method returns its previous
-// result. The method is polled every second, so that result was computed at
-// most a second before the newer configuration.
+// result. The problem tracker is woken after each configuration update and then
+// calls this method, so that result normally describes the active
+// configuration.
 func (u *ConfigUpdater) activeConfigReport() *config.UnsupportedConfigReport {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -83,8 +83,8 @@ type ConnectAttributesCache struct {
 
 // CloneOrReuseEqual returns a read-only copy of s, the saved attributes of a
 // CONNECT request. If the previous tunnel on the same connection had equal
-// attributes and its copy is still cached, Clone returns that copy instead of
-// allocating a new one.
+// attributes and its copy is still cached, the method returns that copy instead
+// of allocating a new one.
 func (c *ConnectAttributesCache) CloneOrReuseEqual(
 	connectionID uint64, s *SavedRequestAttributes,
 ) *SavedRequestAttributes {

@@ -10,9 +10,9 @@ import (
 // configuration selects for a proxied TCP connection. The connection uses it to
 // check whether it may stay open after a configuration push.
 type FilterChainResolver interface {
-	// Current returns the session's chain in the active configuration, or nil
-	// if there is none, and the recheck result for the session's tunnel. It
-	// does not block.
+	// ChainAndRecheckResult returns the session's chain in the active
+	// configuration, or nil if there is none, and the recheck result for the
+	// session's tunnel. It does not block.
 	ChainAndRecheckResult() (*compiled.Chain, recheck.Decision)
 }
 

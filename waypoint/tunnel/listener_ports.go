@@ -40,10 +40,10 @@ type listeningSocket struct {
 // listeners in the given configuration. It returns an error if an address could
 // not be bound.
 //
-// A listener whose certificate has not arrived is not bound yet; Bind is called
-// again when it arrives. Keeping the port closed is safer, because a client
-// tries another endpoint after a refused connection, but loses a request after
-// a failed handshake.
+// A listener whose certificate has not arrived is not bound yet; the method is
+// called again when it arrives. Keeping the port closed is safer, because a
+// client tries another endpoint after a refused connection, but loses a request
+// after a failed handshake.
 func (s *Server) SyncListeningSockets(prog *compiled.Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

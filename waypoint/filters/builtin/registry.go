@@ -65,8 +65,8 @@ import (
 // Dependencies holds the parts of the proxy that the built-in filters use.
 // Stats, MeshMetrics and LookupPeer are required.
 type Dependencies struct {
-	// Stats holds the Envoy-style counters, and Mesh holds Istio's standard
-	// metrics.
+	// Stats holds the Envoy-style counters, and MeshMetrics holds Istio's
+	// standard metrics.
 	Stats       *metrics.Stats
 	MeshMetrics *metrics.Mesh
 	// LookupPeer returns the workload with the given address, or nil if the

@@ -56,8 +56,8 @@ type OverLimitCounterKey struct {
 	DryRun        bool
 }
 
-// NewRegistry returns an empty Registry. Requests that exceed a limit in
-// dry-run mode are logged to the given event log.
+// NewRegistry returns an empty [RateLimiterStore]. Requests that exceed a limit
+// in dry-run mode are logged to the given event log.
 func NewRegistry(events *eventlog.RateLimitedLog) *RateLimiterStore {
 	return &RateLimiterStore{eventLog: events, startTime: time.Now(), hashSeed: maphash.MakeSeed()}
 }

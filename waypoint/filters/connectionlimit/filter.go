@@ -74,8 +74,8 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		Reason: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.maxConnections, f.Name())}
 }
 
-// Report is called with telemetry for a TCP connection. When the connection
-// closes, Report removes it from the count of open connections.
+// ReportTCPSession is called with telemetry for a TCP connection. When the
+// connection closes, the method removes it from the count of open connections.
 func (f *networkFilter) ReportTCPSession(r *telemetry.Record, phase filter.TCPSessionPhase) {
 	if phase == filter.SessionClosed {
 		f.mu.Lock()

@@ -84,8 +84,8 @@ func (c *call) resume() (more bool) {
 // proxy take turns in this way. The argument chunk holds response body bytes
 // for the proxy to forward, or is nil.
 //
-// Any of the middleware's goroutines may call pause, but only one can be paused
-// at a time, and the others wait. The caller must hold c.mu.
+// Any of the middleware's goroutines may call yieldToProxy, but only one can be
+// paused at a time, and the others wait. The caller must hold c.mu.
 func (c *call) yieldToProxy(chunk []byte) {
 	for !c.middlewareRunning && !c.middlewareReturned {
 		c.stateChanged.Wait()

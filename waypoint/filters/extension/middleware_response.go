@@ -132,9 +132,10 @@ type responseState struct {
 	upstreamBodyTruncated bool   // the upstream response was cut short
 }
 
-// maxMiddlewareReplyBodyBytes limits the body size of a response that a
-// middleware generates without calling the next handler. The proxy buffers such
-// a body. If the configured buffer limit is higher, that limit applies instead.
+// maxMiddlewareReplyBodyBytes limits the size of a body that a middleware
+// generates itself, either for its own response or for a request or response
+// that had no body. The proxy buffers such a body. If the configured buffer
+// limit is higher, that limit applies instead.
 const maxMiddlewareReplyBodyBytes = 1 << 20
 
 var errBodyTooLarge = errors.New("an extension's response body must not exceed 1 MiB or the configured buffer limit")
@@ -185,7 +186,8 @@ func flattenHeaders(h http.Header) (out []string) {
 // applyResponseChanges copies the status and headers that the middleware wrote
 // into h, the response to the client. It also makes the proxy read the response
 // body from the middleware's subsequent writes. It returns false if the
-// upstream body was truncated or memory ran out.
+// middleware has not produced a usable response, for example because the
+// upstream body was truncated, a generated body is too large or memory ran out.
 func (c *call) applyResponseChanges(h *message.Head) bool {
 	if c.isUpstreamBodyTruncated() || c.outOfMemory.Load() {
 		return false

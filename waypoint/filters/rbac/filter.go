@@ -226,9 +226,10 @@ func newRBACFilterCore(base string, name filter.InstanceName, f *rules.Filter, o
 // not enforced. It writes the result to the dynamic metadata m and to Envoy's
 // shadow counters.
 //
-// It also reports the result in the denial log and the decision metric, with
-// one exception. A shadow denial is omitted there if an enforced ALLOW policy
-// would still allow the request.
+// It also counts the result in the decision metric, and logs a denial. A shadow
+// denial is neither counted there nor logged if an enforced ALLOW policy would
+// still allow the request. Denials by the shadow rules that select requests for
+// ext_authz are not logged either.
 func (j *commonRBACFilter) evaluateAndRecordShadowRules(
 	q *requestAttributes, p *policySets, m *filter.DynamicMetadata, namespace string, keys rules.Keys,
 ) {

@@ -232,7 +232,8 @@ func (s *streamContext) feedBodyToPluginUntilResumed(direction int) error {
 //
 // It blocks by calling the function wait, with the Wasm instance unlocked. That
 // function must return when its channel receives a value. waitForResume returns
-// an error if wait fails or the instance is terminated.
+// an error if wait fails or the instance is terminated. The caller must hold
+// the instance's lock, and holds it again on return.
 func (s *streamContext) waitForResume(direction int, wait func(woken <-chan struct{}) error) error {
 	d := &s.stateByDirection[direction]
 	woken := s.wakeChannel(direction)
