@@ -20,8 +20,9 @@ import (
 )
 
 // supportedFeatures returns the Gateway API conformance features to test. These
-// are the features that Istio claims to support in ambient mode, which are all
-// except SupportGateway and consumer routes.
+// are the features that Istio claims to support in ambient mode, without
+// gateway support. That leaves all features except SupportGateway and consumer
+// routes.
 func supportedFeatures() []features.FeatureName {
 	return features.SetsToNamesSet(features.AllFeatures).Delete(features.SupportGateway,
 		features.SupportMeshConsumerRoute).UnsortedList()

@@ -10,8 +10,9 @@ import (
 )
 
 // buildDirPrefix is the name prefix of the temporary directories into which
-// [Main] builds programs. Apart from the build cache, these directories are all
-// that the test cluster creates outside its own Linux namespaces.
+// [Main] builds programs. Apart from its cache (GOWAYPOINT_LAB_CACHE), these
+// directories are all that the test cluster creates outside its own Linux
+// namespaces.
 const buildDirPrefix = "gowaypoint-lab-"
 
 // A buildDir is a temporary directory for built programs. It stays locked while

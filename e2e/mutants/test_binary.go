@@ -30,7 +30,7 @@ type mutantTestBinary struct {
 	lastTestToCatchMutationByFile sync.Map
 }
 
-// A unmutatedTestRun records one test function's run on the unmodified code,
+// An unmutatedTestRun records one test function's run on the unmodified code,
 // before mutation testing. It holds the test's duration and the mutations whose
 // code the test executes.
 type unmutatedTestRun struct {

@@ -97,7 +97,7 @@ func (s *runningDemo) warnAboutPlugins() {
 	}
 }
 
-// unackedXDSResource checks whether the demo's waypoint has received the latest
+// unackedXDSResource checks whether the demo's waypoint has accepted the latest
 // clusters, endpoints and listeners. If so, it returns "". Otherwise it returns
 // a description of one resource that is still outdated or missing. It returns
 // an error if the waypoint has rejected the latest xDS update.

@@ -53,8 +53,8 @@ const maxClausesToExplainDenial = 1000
 // AuthorizeRequest authorizes one client request against the policies in chain.
 // The argument requests holds every way in which a server might read that
 // request, for example with a differently decoded path. The policies must allow
-// all of them. Decide also denies the request if chain has no policies or if a
-// CUSTOM policy matches.
+// all of them. AuthorizeRequest also denies the request if chain has no
+// policies or if a CUSTOM policy matches.
 func AuthorizeRequest(chain authz.Chain, requests ...*authz.Request) Decision {
 	if !hasPolicies(chain) {
 		return Decision{Reason: "no policies are loaded for this server, so all requests are denied"}

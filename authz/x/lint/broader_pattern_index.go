@@ -32,7 +32,7 @@ type patternLookupKey struct {
 
 // addPolicyValue records the policy value v for the request attribute d, and
 // returns the key under which later searches will look for v. For a pattern
-// such as "/api/*", the key is the text without the wildcard. add returns false
+// such as "/api/*", the key is the text without the wildcard. It returns false
 // if v cannot be indexed because it is not a valid IP range.
 func (k *wildcardAndCIDRIndex) addPolicyValue(d dnf.RequestAttribute, v string) (own patternLookupKey, ok bool) {
 	if own, ok = indexKeyForPolicyValue(d, v); ok {

@@ -217,12 +217,13 @@ func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 }
 
 // requestsForExactValue returns example requests that match the value v of the
-// policy field t. For example, it returns a request for /api if t is paths and
-// v is "/api". A principal yields one request for each trust domain of the
-// mesh, because it matches all of them.
+// policy field t. For example, it returns a POST request if t is methods and v
+// is "POST". A principal yields one request for each trust domain of the mesh,
+// because it matches all of them.
 //
 // The result is nil if v contains a wildcard, or if the matching values cannot
-// be listed for another reason.
+// be listed for another reason. For example, a path matches with any query
+// string.
 func (pr policyRuleComparer) requestsForExactValue(t *dnf.AttributeConstraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
@@ -262,8 +263,9 @@ func (pr policyRuleComparer) requestsForExactValue(t *dnf.AttributeConstraint, v
 
 // expandPrincipalToAllTrustDomains returns one copy of the principal v for each
 // trust domain of the mesh, with the trust domain replaced. Like istiod, it
-// expands only principals of the form domain/ns/namespace/sa/account. Other
-// values are returned unchanged.
+// expands only principals of the form domain/ns/namespace/sa/account, where the
+// domain is cluster.local or one of the mesh's. Other values are returned
+// unchanged.
 func (pr policyRuleComparer) expandPrincipalToAllTrustDomains(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||

@@ -21,7 +21,7 @@ type OverlayManifests struct {
 	// empty if the input has no conflicting definitions.
 	OverlayPath string
 	// IsKustomizeBuildOutput is true if the variant is the output of the
-	// kustomization in Dir.
+	// kustomization in OverlayPath.
 	IsKustomizeBuildOutput bool
 	*Set
 }

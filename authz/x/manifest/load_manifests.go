@@ -127,7 +127,7 @@ type inputFileWalker struct {
 	dirsAppliedByFlux map[fluxDirAndTargetNamespace]bool
 }
 
-// A unreadInputFile is an input file that has been found but not read yet.
+// An unreadInputFile is an input file that has been found but not read yet.
 // Reading waits until all kustomizations are known, because one of them may
 // list the file as a patch rather than a complete manifest.
 type unreadInputFile struct {

@@ -91,8 +91,8 @@ func DestinationPolicyFingerprint(
 
 // fingerprintProxiesAndPolicies returns a string that identifies the proxies,
 // policy names and route rewrites that apply to requests for j's destination.
-// If two evaluators have the same key and none of those policies was edited,
-// they decide every request in the same way.
+// If two evaluators have the same fingerprint and none of those policies was
+// edited, they decide every request in the same way.
 func (j *oldOrNewPolicyEvaluator) fingerprintProxiesAndPolicies() string {
 	return j.fingerprintProxyPaths(j.proxyPathsToDestination) + j.fingerprintURLRewrites()
 }

@@ -78,8 +78,8 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 
 // A ruleCoverageRecorder measures test coverage for one part of a policy rule
 // at one proxy. The part is one combination of the rule's "from" and "to"
-// entries. When a test request matches that part, the probe sets the booleans
-// that isRuleCoveredByTest and isPolicyExercisedByTest point to. The
+// entries. When a test request matches that part, the recorder sets the
+// booleans that isRuleCoveredByTest and isPolicyExercisedByTest point to. The
 // coverageTracker owns those booleans.
 type ruleCoverageRecorder struct {
 	ruleMatcher             dnf.Matcher

@@ -206,8 +206,8 @@ func labelsConflict(labels, selector map[string]string) bool {
 	return false
 }
 
-// addPathsToPods adds to f.plan the routes that a request can follow to the
-// possible destination pods in cases. A route is a list of proxies: first
+// addPathsToPods adds to f.foundPaths the routes that a request can follow to
+// the possible destination pods in cases. A route is a list of proxies: first
 // precedingProxies, such as a waypoint, and then the pod's own proxy, such as
 // its sidecar or ztunnel, if that proxy can affect the decision. Pods with the
 // same policies share one route.

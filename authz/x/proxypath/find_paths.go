@@ -97,9 +97,9 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	return t
 }
 
-// addProxySequenceToResult appends w to f.plan.Paths, the possible routes of
-// the request through the mesh's proxies. It first configures each proxy in w
-// with the mesh's extension providers, which CUSTOM policies need.
+// addProxySequenceToResult appends w to f.foundPaths.Paths, the possible routes
+// of the request through the mesh's proxies. It first configures each proxy in
+// w with the mesh's extension providers, which CUSTOM policies need.
 func (f *pathFinder) addProxySequenceToResult(w ProxySequence) {
 	for i := range w.Proxies {
 		p := &w.Proxies[i]

@@ -10,7 +10,7 @@ import (
 
 // A NoLongerEnforcedPolicy reports that a change to the mesh, such as removing
 // a waypoint, would leave a policy unenforced. Before the change, some proxy
-// enforces Policy for requests to Target. After the change, no proxy does.
+// enforces PolicyRef for requests to Target. After the change, no proxy does.
 type NoLongerEnforcedPolicy struct {
 	// PolicyRef identifies the AuthorizationPolicy or RequestAuthentication.
 	PolicyRef istio.Object

@@ -93,7 +93,7 @@ type ProxySequence struct {
 	Proxies              []Proxy
 }
 
-// A Proxy is a waypoint, gateway, sidecar or ztunnel on a [Path].
+// A Proxy is a waypoint, gateway, sidecar or ztunnel in a [ProxySequence].
 type Proxy struct {
 	Enforcer istio.Enforcer
 	// GatewayOrWorkload is the Gateway, or the workload that the sidecar or

@@ -31,8 +31,8 @@ const (
 
 // PathDependsOnPerPortSetting reports whether condition mentions a setting that
 // can vary by port: the mutual TLS mode, or whether the sidecar intercepts the
-// port. Pass the ConditionDescription field of a [Path], which is the text that
-// explains when a request follows that path.
+// port. Pass the ConditionDescription field of a [ProxySequence], which is the
+// text that explains when a request follows that path.
 func PathDependsOnPerPortSetting(condition string) bool {
 	return strings.Contains(condition, sidecarBypassConditionText) ||
 		strings.Contains(condition, mtlsModeConditionPrefix)

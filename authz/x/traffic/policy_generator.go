@@ -325,7 +325,8 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 }
 
 // maxRareRequestsPerClient limits how many different, rarely logged requests
-// from one client a generated policy will allow. The limit separates legitimate
+// from one client a generated policy will allow. If a client exceeds the limit,
+// the policy allows none of its rare requests. The limit separates legitimate
 // rare calls from probing. A batch job sends a few different requests, whereas
 // a vulnerability scanner sends hundreds.
 const maxRareRequestsPerClient = 20

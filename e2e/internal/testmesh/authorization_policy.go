@@ -85,8 +85,8 @@ func (p AllowPolicyOptions) encodeRBACRules(permissions func(i int, last bool) [
 }
 
 // PathAlmostMatchingAllTemplates is a request path that partially matches each
-// path template that [Policy.UsePathTemplates] generates, but fully matches
-// none.
+// path template that [AllowPolicyOptions.UsePathTemplates] generates, but fully
+// matches none.
 const PathAlmostMatchingAllTemplates = "/shop/cart-items/7"
 
 // nonMatchingPathPermission returns an RBAC permission for a URL path that no

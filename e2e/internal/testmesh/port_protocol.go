@@ -23,7 +23,7 @@ const (
 	HTTP2
 	// TCP is a port without HTTP. Its filter chain has a network RBAC filter
 	// and a TCP proxy (testdata/tcp-chain.json). A policy can match only the
-	// client's identity, so [Policy.AllowedMethod] has no effect.
+	// client's identity, so [AllowPolicyOptions.AllowedMethod] has no effect.
 	TCP
 )
 

@@ -10,7 +10,8 @@ const spiffePrefix = "spiffe://"
 
 // flagForAttribute returns the command-line flag that sets the named request
 // attribute, such as --host, for use in a hint to the user. It returns "" for
-// attributes that always have a value, such as the method and the path.
+// attributes that need no such hint, such as the method and the path, which
+// always have a value.
 func flagForAttribute(name string) string {
 	switch plain := reasontext.AttributeName(name); plain {
 	case "source principal":

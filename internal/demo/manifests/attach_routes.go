@@ -97,7 +97,7 @@ func (r *meshReader) routePrecedence(route *Route) int {
 // tieBreakName returns the string by which istiod sorts routes that have the
 // same creation time. For a VirtualService, it is the name. For an HTTPRoute,
 // it is "namespace~name", because istiod converts the HTTPRoute to a
-// VirtualService whose name has that form.
+// VirtualService whose name is derived from the namespace.
 func (r *Route) tieBreakName() string {
 	if r.IsVirtualService {
 		return r.Name
