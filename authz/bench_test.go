@@ -13,20 +13,20 @@ import (
 
 // principalFilterState is an [authz.FilterState] that contains only the
 // client's identity.
-type principalFilterState string
+type fakeClientIdentityState string
 
-func (s principalFilterState) FilterState(key string) (string, bool) {
+func (s fakeClientIdentityState) FilterState(key string) (string, bool) {
 	return string(s), key == authz.PeerPrincipal
 }
 
 // headersWithOneName is an [authz.Headers] with one header, which may have
 // several values.
-type headersWithOneName struct {
+type fakeMultiValueHeader struct {
 	name   string
 	values []string
 }
 
-func (h *headersWithOneName) Header(name string, i int) (string, bool) {
+func (h *fakeMultiValueHeader) Header(name string, i int) (string, bool) {
 	if name != h.name || i >= len(h.values) {
 		return "", false
 	}
@@ -78,7 +78,7 @@ func policySetWithNPolicies(tb testing.TB, n int) *authz.PolicySet {
 
 var sampleRequest = &authz.Request{
 	HTTP: true, Method: "GET", Path: "/service0/item?id=1", PathNormalized: true, Authority: "shop:8080",
-	FilterState:    principalFilterState("spiffe://cluster.local/ns/shop/sa/client0"),
+	FilterState:    fakeClientIdentityState("spiffe://cluster.local/ns/shop/sa/client0"),
 	DirectRemoteIP: netip.MustParseAddr("10.1.2.3"), Destination: netip.MustParseAddrPort("10.96.0.7:8080"),
 }
 
@@ -123,7 +123,7 @@ func requestForEveryClauseType(tb testing.TB) *authz.Request {
 		tb.Fatal(err)
 	}
 	r := *sampleRequest
-	r.Headers = &headersWithOneName{"x-role", []string{"guest", "admin"}}
+	r.Headers = &fakeMultiValueHeader{"x-role", []string{"guest", "admin"}}
 	r.Metadata = claimsMetadata{s}
 	r.Peer = &authz.Peer{URISANs: []string{"spiffe://a"}}
 	return &r

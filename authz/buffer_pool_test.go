@@ -22,14 +22,14 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 	})
 	e.attributeCache = &requestAttributeCache{attributes: s.indexedRequestAttributes}
 	for i := range s.indexedRequestAttributes {
-		if v := e.attributeCache.valuesOfAttribute(&e, uint8(i), possibleMatch); v.cardinality == noValue {
+		if v := e.attributeCache.valuesOfAttribute(&e, uint8(i), possibleMatch); v.noneOneOrMany == noValue {
 			t.Fatalf("attribute %d is not there", i)
 		}
 	}
 	var pool sync.Pool
 	e.attributeCache.release(&pool)
-	e.headerLines.release(&pool)
-	for _, kept := range []any{e.attributeCache, e.headerLines} {
+	e.repeatedHeaders.release(&pool)
+	for _, kept := range []any{e.attributeCache, e.repeatedHeaders} {
 		v := reflect.ValueOf(kept).Elem()
 		for i := range v.NumField() {
 			name, f := v.Type().Field(i).Name, v.Field(i)

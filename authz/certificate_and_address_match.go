@@ -16,7 +16,7 @@ import (
 // certificate") matches. The clause matches in the mode for denying requests
 // (possibleMatch), and does not match in the mode for allowing them
 // (certainMatch).
-func (e *requestEvaluator) matchCertificate(c *Certificate, r matchCertainty) bool {
+func (e *requestEvaluator) matchCertificate(c *Certificate, r ambiguousInputMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
 		return false
@@ -27,7 +27,7 @@ func (e *requestEvaluator) matchCertificate(c *Certificate, r matchCertainty) bo
 	var scratch [1]string
 	names := peer.certificateNamesOfKind(c.Names, &scratch)
 	if c.Joined && len(names) > 1 {
-		return e.formatAndMatchPattern(func(b []byte) []byte {
+		return e.matchPatternInPooledBuffer(func(b []byte) []byte {
 			for i, name := range names {
 				if i > 0 {
 					b = append(b, ',')
@@ -95,31 +95,31 @@ func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equa
 // that mode, an unknown address always matches, and ::ffff:10.0.0.1 is also
 // tested as 10.0.0.1. Otherwise an IPv4-mapped address is tested only as
 // written.
-func (e *requestEvaluator) matchAddressText(c *AddressText, r matchCertainty) bool {
-	if also := e.additionalRemoteIPToMatch(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
+func (e *requestEvaluator) matchIPOrPortAsString(c *AddressText, r ambiguousInputMode) bool {
+	if also := e.secondClientIPForDenyRules(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true
 	}
 	return e.matchFormattedAddress(e.requestAddress(c.Of), c, r)
 }
 
-func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText, r matchCertainty) bool {
+func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText, r ambiguousInputMode) bool {
 	addr = addr.WithZone("")
 	if !addr.IsValid() {
 		return r == possibleMatch
 	}
 	if c.Port {
 		port := e.request.Destination.Port()
-		return e.formatAndMatchPattern(func(b []byte) []byte {
+		return e.matchPatternInPooledBuffer(func(b []byte) []byte {
 			return strconv.AppendUint(b, uint64(port), 10)
 		}, &c.Pattern, r)
 	}
-	return e.formatAndMatchPattern(addr.AppendTo, &c.Pattern, r) ||
-		r == possibleMatch && addr.Is4In6() && e.formatAndMatchPattern(addr.Unmap().AppendTo, &c.Pattern, r)
+	return e.matchPatternInPooledBuffer(addr.AppendTo, &c.Pattern, r) ||
+		r == possibleMatch && addr.Is4In6() && e.matchPatternInPooledBuffer(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
 // formatAndMatchPattern reports whether the bytes that appendText writes match
 // p. It uses a pooled buffer to avoid allocating a string.
-func (e *requestEvaluator) formatAndMatchPattern(appendText func([]byte) []byte, p *Pattern, r matchCertainty) bool {
+func (e *requestEvaluator) matchPatternInPooledBuffer(appendText func([]byte) []byte, p *Pattern, r ambiguousInputMode) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])

@@ -11,16 +11,16 @@ import (
 // range. For example, 10.1.0.0/16 links to 10.0.0.0/8. A prefixOrSuffixTable
 // does the same for string prefixes.
 type cidrTable struct {
-	prefixes          []netip.Prefix
-	parentCIDRIndexes []int32 // -1 if no other range contains this one
-	policiesPerCIDR   []policyOrGroupRef
+	prefixes            []netip.Prefix
+	parentCIDRIndexes   []int32 // -1 if no other range contains this one
+	policiesByCIDRIndex []policyOrGroupIndex
 }
 
-func newCIDRTable(entries map[string]policyOrGroupRef) *cidrTable {
+func newCIDRTable(entries map[string]policyOrGroupIndex) *cidrTable {
 	n := len(entries)
 	t := &cidrTable{
 		prefixes: make([]netip.Prefix, 0, n), parentCIDRIndexes: make([]int32, n),
-		policiesPerCIDR: make([]policyOrGroupRef, n),
+		policiesByCIDRIndex: make([]policyOrGroupIndex, n),
 	}
 	for text := range entries {
 		t.prefixes = append(t.prefixes, decodeCIDR(text))
@@ -33,7 +33,7 @@ func newCIDRTable(entries map[string]policyOrGroupRef) *cidrTable {
 		for open >= 0 && !t.prefixes[open].Contains(rng.Addr()) {
 			open = t.parentCIDRIndexes[open]
 		}
-		t.parentCIDRIndexes[i], t.policiesPerCIDR[i] = open, entries[encodeCIDR(rng)]
+		t.parentCIDRIndexes[i], t.policiesByCIDRIndex[i] = open, entries[encodeCIDR(rng)]
 		open = int32(i)
 	}
 	return t

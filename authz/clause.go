@@ -6,7 +6,7 @@ import "net/netip"
 // and [Not] combine tests of request attributes, such as [Header] and [Path].
 // Only this package defines clause types, so the evaluator and the indexes
 // support all of them.
-type Clause interface{ isClause() }
+type Clause interface{ implementsClause() }
 
 // And matches if all of its clauses match. An empty And matches every request.
 type And []Clause
@@ -176,19 +176,19 @@ type MetadataIs struct {
 	Invert bool
 }
 
-func (And) isClause()              {}
-func (Or) isClause()               {}
-func (*Not) isClause()             {}
-func (Always) isClause()           {}
-func (*Header) isClause()          {}
-func (*Path) isClause()            {}
-func (*URITemplate) isClause()     {}
-func (*IP) isClause()              {}
-func (*DestinationPort) isClause() {}
-func (*AddressText) isClause()     {}
-func (*ServerName) isClause()      {}
-func (*Authenticated) isClause()   {}
-func (*Certificate) isClause()     {}
-func (*FilterStateIs) isClause()   {}
-func (*FilterStateIP) isClause()   {}
-func (*MetadataIs) isClause()      {}
+func (And) implementsClause()              {}
+func (Or) implementsClause()               {}
+func (*Not) implementsClause()             {}
+func (Always) implementsClause()           {}
+func (*Header) implementsClause()          {}
+func (*Path) implementsClause()            {}
+func (*URITemplate) implementsClause()     {}
+func (*IP) implementsClause()              {}
+func (*DestinationPort) implementsClause() {}
+func (*AddressText) implementsClause()     {}
+func (*ServerName) implementsClause()      {}
+func (*Authenticated) implementsClause()   {}
+func (*Certificate) implementsClause()     {}
+func (*FilterStateIs) implementsClause()   {}
+func (*FilterStateIP) implementsClause()   {}
+func (*MetadataIs) implementsClause()      {}

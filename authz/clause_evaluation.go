@@ -10,18 +10,18 @@ import (
 // mode, the clause must match under every interpretation of the attribute. In
 // possibleMatch mode, one matching interpretation is enough. See "Ambiguous
 // attributes" in the package documentation.
-type matchCertainty uint8
+type ambiguousInputMode uint8
 
 const (
-	certainMatch  matchCertainty = iota // every value must satisfy the test
-	possibleMatch                       // at least one value must satisfy it
+	certainMatch  ambiguousInputMode = iota // every value must satisfy the test
+	possibleMatch                           // at least one value must satisfy it
 )
 
 // negated swaps the modes certainMatch and possibleMatch. The operand of a Not
 // clause is evaluated in the swapped mode. For example, "not header=a" is
 // certainly true of a repeated header only if "header=a" is not even possibly
 // true.
-func (r matchCertainty) negated() matchCertainty { return 1 - r }
+func (r ambiguousInputMode) opposite() ambiguousInputMode { return 1 - r }
 
 // A requestEvaluator holds the state for evaluating one request against a
 // policy set.
@@ -31,11 +31,11 @@ func (r matchCertainty) negated() matchCertainty { return 1 - r }
 // evaluated in order. Both methods must give the same result, and the in-order
 // evaluation is the reference.
 type requestEvaluator struct {
-	request        *Request
-	normalizedPath normalizedRequestPath // parsed lazily by requestPath
-	policySet      *PolicySet            // provides the buffer pools
-	headerLines    *repeatedHeaderCache  // nil until a repeated header is read
-	attributeCache *requestAttributeCache
+	request         *Request
+	normalizedPath  normalizedRequestPath // parsed lazily by requestPath
+	policySet       *PolicySet            // provides the buffer pools
+	repeatedHeaders *repeatedHeaderCache  // nil until a repeated header is read
+	attributeCache  *requestAttributeCache
 	// remainingIndexSearchSteps is the number of steps that the current index
 	// search may still take. See index.firstMatch.
 	remainingIndexSearchSteps int
@@ -47,8 +47,8 @@ type requestEvaluator struct {
 // matchPolicy reports whether the request matches p, that is, at least one of
 // its permissions and at least one of its principals.
 func (e *requestEvaluator) matchPolicy(p *compiledPolicy) bool {
-	return e.matchClause(p.permissions, p.requiredMatchCertainty) &&
-		e.matchClause(p.principals, p.requiredMatchCertainty)
+	return e.matchClause(p.permissions, p.ambiguityMode) &&
+		e.matchClause(p.principals, p.ambiguityMode)
 }
 
 // matchClause reports whether the request satisfies the policy condition c.
@@ -56,7 +56,7 @@ func (e *requestEvaluator) matchPolicy(p *compiledPolicy) bool {
 // The mode r applies to attributes with several possible values, such as a
 // repeated header. With certainMatch, every value must satisfy c. With
 // possibleMatch, one value is enough.
-func (e *requestEvaluator) matchClause(c Clause, r matchCertainty) bool {
+func (e *requestEvaluator) matchClause(c Clause, r ambiguousInputMode) bool {
 	switch c := c.(type) {
 	case Always:
 		return true
@@ -74,10 +74,10 @@ func (e *requestEvaluator) matchClause(c Clause, r matchCertainty) bool {
 			}
 		}
 		return false
-	case *indexedOrClause:
-		return c.anyOperandMatches(e, r)
+	case *orClauseWithLookupIndex:
+		return c.matchesRequest(e, r)
 	case *Not:
-		return !e.matchClause(c.Clause, r.negated())
+		return !e.matchClause(c.Clause, r.opposite())
 	case *Header:
 		return e.matchHeader(c, r)
 	case *Path:
@@ -85,14 +85,14 @@ func (e *requestEvaluator) matchClause(c Clause, r matchCertainty) bool {
 	case *URITemplate:
 		return e.matchPath(r, c.Template.Match)
 	case *IP:
-		if also := e.additionalRemoteIPToMatch(c.Of, r); also.IsValid() && addressInRange(also, c.Range, r) {
+		if also := e.secondClientIPForDenyRules(c.Of, r); also.IsValid() && addressInRange(also, c.Range, r) {
 			return true
 		}
 		return addressInRange(e.requestAddress(c.Of), c.Range, r)
 	case *DestinationPort:
 		return e.matchPort(c, r)
 	case *AddressText:
-		return e.matchAddressText(c, r)
+		return e.matchIPOrPortAsString(c, r)
 	case *ServerName:
 		return c.Pattern.match(e.request.ServerName, r)
 	case *Authenticated:
@@ -137,7 +137,7 @@ func (e *requestEvaluator) requestAddress(selector Address) netip.Addr {
 // (selector is RemoteIP) and a match would deny the request. A negated clause
 // also gets the zero address. For example, "deny all but the office's
 // addresses" refers to the client, not to the gateway.
-func (e *requestEvaluator) additionalRemoteIPToMatch(selector Address, r matchCertainty) netip.Addr {
+func (e *requestEvaluator) secondClientIPForDenyRules(selector Address, r ambiguousInputMode) netip.Addr {
 	if selector != RemoteIP || r != possibleMatch || e.policySet.action == Allow {
 		return netip.Addr{}
 	}
@@ -176,7 +176,7 @@ func parseFilterStateAddress(v string) (netip.Addr, bool) {
 //   - With certainMatch, an IPv4-mapped address such as ::ffff:10.0.0.1 matches
 //     only IPv6 ranges, as in Envoy. With possibleMatch it also matches IPv4
 //     ranges, because the sender of x-forwarded-for chooses the notation.
-func addressInRange(addr netip.Addr, rng netip.Prefix, r matchCertainty) bool {
+func addressInRange(addr netip.Addr, rng netip.Prefix, r ambiguousInputMode) bool {
 	if !addr.IsValid() {
 		return r == possibleMatch
 	}
@@ -184,7 +184,7 @@ func addressInRange(addr netip.Addr, rng netip.Prefix, r matchCertainty) bool {
 	return rng.Contains(addr) || r == possibleMatch && addr.Is4In6() && rng.Contains(addr.Unmap())
 }
 
-func (e *requestEvaluator) matchPort(c *DestinationPort, r matchCertainty) bool {
+func (e *requestEvaluator) matchPort(c *DestinationPort, r ambiguousInputMode) bool {
 	if !e.request.Destination.Addr().IsValid() {
 		return r == possibleMatch
 	}
@@ -196,7 +196,7 @@ func (e *requestEvaluator) matchPort(c *DestinationPort, r matchCertainty) bool 
 // as a URI SAN, satisfies c. One matching name is enough, even for a rule that
 // allows requests. That is safe because the certificate authority signed all of
 // the names, so the peer cannot add one.
-func (e *requestEvaluator) matchAuthenticated(c *Authenticated, r matchCertainty) bool {
+func (e *requestEvaluator) matchAuthenticated(c *Authenticated, r ambiguousInputMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
 		return false
@@ -236,10 +236,10 @@ func (e *requestEvaluator) filterState(key string) (string, bool) {
 // identity, and that identity is unknown. "Unknown" means that the client could
 // have any identity. It does not mean that the client has none.
 func (e *requestEvaluator) isUnknownIdentity(key string) bool {
-	return key == PeerPrincipal && e.policySet.isIdentityUnknown(e.request)
+	return key == PeerPrincipal && e.policySet.isClientIdentityUndetermined(e.request)
 }
 
-func (e *requestEvaluator) matchFilterStateIP(c *FilterStateIP, r matchCertainty) bool {
+func (e *requestEvaluator) matchFilterStateIP(c *FilterStateIP, r ambiguousInputMode) bool {
 	v, ok := e.filterState(c.Key)
 	if !ok {
 		return false
@@ -249,7 +249,7 @@ func (e *requestEvaluator) matchFilterStateIP(c *FilterStateIP, r matchCertainty
 		return r == possibleMatch // the key is present but not an address
 	}
 	if c.Invert {
-		r = r.negated()
+		r = r.opposite()
 	}
 	return c.Invert != slices.ContainsFunc(c.Ranges, func(rng netip.Prefix) bool {
 		return addressInRange(addr, rng, r)

@@ -6,7 +6,7 @@ package authz
 //
 // The caller must already have seen the unexpected result from matchClause(c,
 // r).
-func (e *requestEvaluator) mismatchReasons(c Clause, r matchCertainty, wantMatch bool) []Reason {
+func (e *requestEvaluator) mismatchReasons(c Clause, r ambiguousInputMode, wantMatch bool) []Reason {
 	switch c := c.(type) {
 	case And:
 		return e.explainAndOrMismatch(c, r, wantMatch, !wantMatch)
@@ -15,10 +15,10 @@ func (e *requestEvaluator) mismatchReasons(c Clause, r matchCertainty, wantMatch
 			return []Reason{{Attribute: "policy", Wanted: "at least one alternative", Got: "none"}}
 		}
 		return e.explainAndOrMismatch(c, r, wantMatch, wantMatch)
-	case *indexedOrClause:
+	case *orClauseWithLookupIndex:
 		return e.mismatchReasons(c.Or, r, wantMatch)
 	case *Not:
-		return e.mismatchReasons(c.Clause, r.negated(), !wantMatch)
+		return e.mismatchReasons(c.Clause, r.opposite(), !wantMatch)
 	}
 	return e.explainLeafClause(c, !wantMatch)
 }
@@ -31,7 +31,7 @@ func (e *requestEvaluator) mismatchReasons(c Clause, r matchCertainty, wantMatch
 // Set oneIsEnough if fixing any single operand would fix the whole clause, as
 // for an Or that did not match. The reasons are then grouped in Reason.AnyOf.
 func (e *requestEvaluator) explainAndOrMismatch(
-	operands []Clause, r matchCertainty, wantMatch, oneIsEnough bool,
+	operands []Clause, r ambiguousInputMode, wantMatch, oneIsEnough bool,
 ) []Reason {
 	var choice [][]Reason
 	for _, part := range operands {
@@ -42,7 +42,7 @@ func (e *requestEvaluator) explainAndOrMismatch(
 	if !oneIsEnough {
 		var all mismatchReasonDeduplicator
 		for _, reasons := range choice {
-			all.add(reasons...)
+			all.addOrMergeReasons(reasons...)
 		}
 		return all.mergedReasons(" and ", e.maxValuesListedPerMismatch)
 	}
@@ -52,7 +52,7 @@ func (e *requestEvaluator) explainAndOrMismatch(
 	var compound [][]Reason
 	for _, reasons := range choice {
 		if len(reasons) == 1 && reasons[0].AnyOf == nil {
-			single.add(reasons[0])
+			single.addOrMergeReasons(reasons[0])
 		} else {
 			compound = append(compound, reasons)
 		}
@@ -73,16 +73,16 @@ func (e *requestEvaluator) explainAndOrMismatch(
 // once, at the end.
 type mismatchReasonDeduplicator struct {
 	reasons                  []Reason
-	expectedValues           [][]string        // expected values of each reason
+	expectedValuesByReason   [][]string        // expected values of each reason
 	indexByAttributeAndValue map[[2]string]int // keyed by attribute and actual value
 }
 
-func (m *mismatchReasonDeduplicator) add(reasons ...Reason) {
+func (m *mismatchReasonDeduplicator) addOrMergeReasons(reasons ...Reason) {
 	for _, x := range reasons {
 		subject := [2]string{x.Attribute, x.Got}
 		if at, ok := m.indexByAttributeAndValue[subject]; ok && x.AnyOf == nil {
-			if w := m.expectedValues[at]; len(w) > 1 || w[0] != x.Wanted {
-				m.expectedValues[at] = append(w, x.Wanted)
+			if w := m.expectedValuesByReason[at]; len(w) > 1 || w[0] != x.Wanted {
+				m.expectedValuesByReason[at] = append(w, x.Wanted)
 			}
 			continue
 		}
@@ -92,7 +92,7 @@ func (m *mismatchReasonDeduplicator) add(reasons ...Reason) {
 			}
 			m.indexByAttributeAndValue[subject] = len(m.reasons)
 		}
-		m.reasons, m.expectedValues = append(m.reasons, x), append(m.expectedValues, []string{x.Wanted})
+		m.reasons, m.expectedValuesByReason = append(m.reasons, x), append(m.expectedValuesByReason, []string{x.Wanted})
 	}
 }
 
@@ -101,7 +101,7 @@ func (m *mismatchReasonDeduplicator) add(reasons ...Reason) {
 // Reason lists all expected values, separated by joiner. A nonzero limit
 // abbreviates long lists to limit entries.
 func (m *mismatchReasonDeduplicator) mergedReasons(joiner string, limit int) []Reason {
-	for i, wanted := range m.expectedValues {
+	for i, wanted := range m.expectedValuesByReason {
 		m.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
 	}
 	return m.reasons
@@ -111,7 +111,7 @@ func (m *mismatchReasonDeduplicator) mergedReasons(joiner string, limit int) []R
 // true) or did not (result is false). The mode r must be the one in which c was
 // evaluated. If a single operand decides an And or Or clause, only the first
 // such operand is reported.
-func (e *requestEvaluator) explainClauseResult(c Clause, r matchCertainty, result bool) []Reason {
+func (e *requestEvaluator) explainClauseResult(c Clause, r ambiguousInputMode, result bool) []Reason {
 	var operands []Clause
 	var oneIsEnough bool
 	switch c := c.(type) {
@@ -119,10 +119,10 @@ func (e *requestEvaluator) explainClauseResult(c Clause, r matchCertainty, resul
 		operands, oneIsEnough = c, !result
 	case Or:
 		operands, oneIsEnough = c, result
-	case *indexedOrClause:
+	case *orClauseWithLookupIndex:
 		operands, oneIsEnough = c.Or, result
 	case *Not:
-		return e.explainClauseResult(c.Clause, r.negated(), !result)
+		return e.explainClauseResult(c.Clause, r.opposite(), !result)
 	case Always:
 		return nil
 	default:
@@ -133,7 +133,7 @@ func (e *requestEvaluator) explainClauseResult(c Clause, r matchCertainty, resul
 		if e.matchClause(part, r) != result {
 			continue
 		}
-		all.add(e.explainClauseResult(part, r, result)...)
+		all.addOrMergeReasons(e.explainClauseResult(part, r, result)...)
 		if oneIsEnough {
 			break
 		}

@@ -61,7 +61,7 @@ func (d Decision) String() string {
 // policy. White space in the name is replaced with "_", so that log lines keep
 // their columns. An empty name, which means that no policy matched, becomes
 // "none".
-func denialDetails(policy string) string {
+func responseCodeDetailsForDenial(policy string) string {
 	if policy == "" {
 		policy = "none"
 	}

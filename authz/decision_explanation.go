@@ -91,24 +91,24 @@ func (r Reason) String() string {
 // policy that came closest to matching. The score is normally the number of
 // failed clauses (see distanceFromMatching), which is always less than this
 // penalty.
-const neverMatchingRuleDistance = 1 << 20
+const rankPenaltyForImpossibleRule = 1 << 20
 
 // distanceFromMatching measures how far a policy is from matching a request.
 // The argument reasons lists the policy's failed clauses. The result is the
 // smallest number of those clauses that would have to succeed for the policy to
 // match.
-func distanceFromMatching(reasons []Reason) int {
+func countClausesPreventingMatch(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
 		if r.AnyOf == nil {
 			if n++; r.Attribute == "any" { // no request can match, so rank it last
-				n += neverMatchingRuleDistance
+				n += rankPenaltyForImpossibleRule
 			}
 			continue
 		}
 		least := math.MaxInt32
 		for _, alternative := range r.AnyOf {
-			least = min(least, distanceFromMatching(alternative))
+			least = min(least, countClausesPreventingMatch(alternative))
 		}
 		n += least
 	}
@@ -167,8 +167,8 @@ func (e *requestEvaluator) pickPoliciesForExplanation(
 			ranked[i].distance = -1
 		case !e.matchPolicy(p):
 			ranked[i].distance = 1 +
-				distanceFromMatching(e.mismatchReasons(And{p.permissions, p.principals},
-					p.requiredMatchCertainty, true))
+				countClausesPreventingMatch(e.mismatchReasons(And{p.permissions, p.principals},
+					p.ambiguityMode, true))
 		}
 	}
 	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })
@@ -189,9 +189,9 @@ func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 		Matched: e.matchPolicy(p),
 	}
 	if whole := (And{p.permissions, p.principals}); x.Matched {
-		x.Reasons = e.explainClauseResult(whole, p.requiredMatchCertainty, true)
+		x.Reasons = e.explainClauseResult(whole, p.ambiguityMode, true)
 	} else {
-		x.Reasons = e.mismatchReasons(whole, p.requiredMatchCertainty, true)
+		x.Reasons = e.mismatchReasons(whole, p.ambiguityMode, true)
 	}
 	return x
 }
@@ -213,7 +213,7 @@ func (e *requestEvaluator) requestValuesUsedByPolicies(policies []compiledPolicy
 			for _, part := range c {
 				walk(part)
 			}
-		case *indexedOrClause:
+		case *orClauseWithLookupIndex:
 			walk(c.Or)
 		case *Not:
 			walk(c.Clause)

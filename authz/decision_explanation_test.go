@@ -9,14 +9,14 @@ import (
 
 // clauseRequiringHeaderValue1 returns a clause that requires the named header
 // to have the value "1".
-func clauseRequiringHeaderValue1(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
+func newHeaderEqualsOneClause(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
 // anyHeaderIsSetTo1 returns an Or of clauseRequiringHeaderValue1 clauses for
 // the headers named "0" to n-1.
-func anyHeaderIsSetTo1(n int) Or {
+func newOrOfHeaderClauses(n int) Or {
 	var all Or
 	for i := range n {
-		all = append(all, clauseRequiringHeaderValue1(fmt.Sprint(i)))
+		all = append(all, newHeaderEqualsOneClause(fmt.Sprint(i)))
 	}
 	return all
 }
@@ -37,8 +37,8 @@ func exactMethodClause(name string) Clause { return &Header{Name: ":method", Pat
 // the clauses that made it match, and that the reasons of any other policy are
 // the clauses that would have to change.
 func TestExplainPolicyReasons(t *testing.T) {
-	a, b, c, d := clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b"), clauseRequiringHeaderValue1("c"),
-		clauseRequiringHeaderValue1("d")
+	a, b, c, d := newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b"), newHeaderEqualsOneClause("c"),
+		newHeaderEqualsOneClause("d")
 	var methods Or
 	for i := range minIndexedOrOperands {
 		methods = append(methods, exactMethodClause(fmt.Sprint(i)))
@@ -55,7 +55,7 @@ header a: "1" matches "1"
 header b: "1" matches "1"`},
 		{"the first of an Or that holds", Or{a, b, c}, requestWithHeaders("b", "c"), `
 header b: "1" matches "1"`},
-		{"… of a long one too", anyHeaderIsSetTo1(minIndexedOrOperands), requestWithHeaders("3", "4"), `
+		{"… of a long one too", newOrOfHeaderClauses(minIndexedOrOperands), requestWithHeaders("3", "4"), `
 header 3: "1" matches "1"`},
 		{"the first of an And that fails, below Not", &Not{And{a, b, c}}, requestWithHeaders("a"), `
 header b: absent matches not "1"`},
@@ -125,8 +125,8 @@ one of the following:
 // failing clauses. For an Or, only the alternative with the fewest failing
 // clauses is counted.
 func TestExplainReportsClosestPolicy(t *testing.T) {
-	a, b, c, d := clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b"), clauseRequiringHeaderValue1("c"),
-		clauseRequiringHeaderValue1("d")
+	a, b, c, d := newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b"), newHeaderEqualsOneClause("c"),
+		newHeaderEqualsOneClause("d")
 	for _, row := range []struct {
 		name          string
 		first, second Clause
@@ -157,9 +157,9 @@ func TestExplainReportsClosestPolicy(t *testing.T) {
 // has priority, then other matching policies, then the policies with the fewest
 // failed clauses. The included policies must be listed in evaluation order.
 func TestExplainTopPicksMostRelevantPolicies(t *testing.T) {
-	s := mustCompileSet(Allow, policyWithClauses("p", clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")),
-		policyWithClauses("q", clauseRequiringHeaderValue1("c")),
-		policyWithClauses("r", clauseRequiringHeaderValue1("d")), policyWithClauses("s", clauseRequiringHeaderValue1("e")))
+	s := mustCompileSet(Allow, policyWithClauses("p", newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b")),
+		policyWithClauses("q", newHeaderEqualsOneClause("c")),
+		policyWithClauses("r", newHeaderEqualsOneClause("d")), policyWithClauses("s", newHeaderEqualsOneClause("e")))
 	for _, c := range []struct {
 		request *Request
 		n       int
@@ -197,8 +197,8 @@ func TestExplanationValues(t *testing.T) {
 	s := mustCompileSet(Allow,
 		Policy{
 			"p", []Clause{
-				And{clauseRequiringHeaderValue1("a"), &Not{clauseRequiringHeaderValue1("b")}}, clauseRequiringHeaderValue1("a"),
-			}, []Clause{clauseRequiringHeaderValue1("c")},
+				And{newHeaderEqualsOneClause("a"), &Not{newHeaderEqualsOneClause("b")}}, newHeaderEqualsOneClause("a"),
+			}, []Clause{newHeaderEqualsOneClause("c")},
 		},
 		policyWithClauses("q", paths),
 	)
@@ -209,7 +209,7 @@ func TestExplanationValues(t *testing.T) {
 }
 
 func TestExplanationString(t *testing.T) {
-	p, q := policyWithClauses("p", clauseRequiringHeaderValue1("a")), policyWithClauses("q", clauseRequiringHeaderValue1("b"))
+	p, q := policyWithClauses("p", newHeaderEqualsOneClause("a")), policyWithClauses("q", newHeaderEqualsOneClause("b"))
 	nameless, err := CompileOrdered([]Rule{{Deny, policyWithClauses("", Always{})}})
 	if err != nil {
 		t.Fatal(err)

@@ -90,7 +90,7 @@ func (e *requestEvaluator) describeAuthenticatedClause(c *Authenticated) Reason 
 
 func (e *requestEvaluator) describeAddress(of Address) string {
 	if addr := e.requestAddress(of); addr.IsValid() {
-		if also := e.additionalRemoteIPToMatch(of, possibleMatch); also.IsValid() && also != addr {
+		if also := e.secondClientIPForDenyRules(of, possibleMatch); also.IsValid() && also != addr {
 			return addr.String() + " or " + also.String()
 		}
 		return addr.String()

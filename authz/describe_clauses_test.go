@@ -47,13 +47,13 @@ func mustTemplate(t *testing.T, text string) *URITemplate {
 // request is evaluated against a DENY policy that contains the clause.
 // wantReason is the expected explanation of why the clause did or did not
 // match.
-type clauseDescriptionCase struct {
+type explanationTestCase struct {
 	clause     Clause
 	request    Request
 	wantReason string
 }
 
-func checkClauseDescriptions(t *testing.T, cases []clauseDescriptionCase) {
+func checkClauseDescriptions(t *testing.T, cases []explanationTestCase) {
 	t.Helper()
 	for _, c := range cases {
 		reasons := mustCompileSet(Deny, policyWithClauses("p", c.clause)).Explain(&c.request).Policies[0].Reasons
@@ -65,7 +65,7 @@ func checkClauseDescriptions(t *testing.T, cases []clauseDescriptionCase) {
 
 func TestDescribeHeaderClauses(t *testing.T) {
 	get := Request{HTTP: true, Method: "GET", Authority: "b"}
-	checkClauseDescriptions(t, []clauseDescriptionCase{
+	checkClauseDescriptions(t, []explanationTestCase{
 		{&Header{Name: "X-A", Pattern: Exact("a")}, requestWithHeaderLines("b"), `header x-a: expected "a", got "b"`},
 		{&Header{Name: "x-a", Pattern: Exact("a")}, requestWithHeaderLines(), `header x-a: expected "a", got absent`},
 		{
@@ -136,7 +136,7 @@ func TestDescribeHeaderClauses(t *testing.T) {
 
 func TestDescribePathClauses(t *testing.T) {
 	several := Request{HTTP: true, Path: "/a", OtherPaths: []string{"/b/1", "/c/1"}}
-	checkClauseDescriptions(t, []clauseDescriptionCase{
+	checkClauseDescriptions(t, []explanationTestCase{
 		{&Path{Exact("/a")}, Request{HTTP: true, Path: "/x/../b?q"}, `path: expected "/a", got "/b"`},
 		{&Path{Exact("/a")}, Request{}, `path: expected "/a", got absent`},
 		{&Path{Exact("/a")}, Request{HTTP: true, Path: "/%00"}, `path: expected "/a", got unknown (ambiguous)`},
@@ -155,7 +155,7 @@ func TestDescribeConnectionClauses(t *testing.T) {
 		Destination: netip.MustParseAddrPort("192.0.2.4:8080"), ServerName: "b.example",
 		FilterState: fakeFilterState{"k": "192.0.2.5"},
 	}
-	checkClauseDescriptions(t, []clauseDescriptionCase{
+	checkClauseDescriptions(t, []explanationTestCase{
 		{&IP{SourceIP, netip.MustParsePrefix("10.1.2.3/8")}, r, `source address: expected 10.0.0.0/8, got 192.0.2.1`},
 		{&IP{DirectRemoteIP, ten}, r, `direct remote address: expected 10.0.0.0/8, got 192.0.2.2`},
 		{&IP{RemoteIP, ten}, r, `remote address: expected 10.0.0.0/8, got 192.0.2.3`},
@@ -201,7 +201,7 @@ func TestDescribePeerClauses(t *testing.T) {
 		Peer: &Peer{URISANs: []string{"spiffe://b"}, DNSSANs: []string{"b.example", "c.example"}, Subject: "CN=b"},
 	}
 	const all = `["spiffe://b" "b.example" "c.example" "CN=b"]`
-	checkClauseDescriptions(t, []clauseDescriptionCase{
+	checkClauseDescriptions(t, []explanationTestCase{
 		{&Authenticated{}, Request{}, `TLS peer: expected any certificate, got none`},
 		{&Authenticated{&a}, named, `TLS peer: expected "a", got ` + all},
 		{&Certificate{}, Request{}, `TLS peer's certificate: expected verified, got no TLS`},
@@ -235,7 +235,7 @@ func TestDescribePeerClauses(t *testing.T) {
 
 func TestDescribeMetadataClauses(t *testing.T) {
 	a := &ValueString{Exact("a")}
-	checkClauseDescriptions(t, []clauseDescriptionCase{
+	checkClauseDescriptions(t, []explanationTestCase{
 		{claimClause(a), requestWithClaim("b"), `metadata f k: expected "a", got "b"`},
 		{claimClause(a), Request{}, `metadata f k: expected "a", got absent`},
 		{claimClause(a), requestWithClaim(nil), `metadata f k: expected "a", got null`},

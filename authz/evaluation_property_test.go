@@ -15,7 +15,7 @@ import (
 // properties apply to all policies and requests. The tests generate them from a
 // small vocabulary, so that matches are frequent.
 
-const propertyIterations = 20_000
+const iterationsPerPropertyTest = 20_000
 
 // propertyTestIterations returns the number of random cases that a property
 // test runs: n, or a tenth of n with -short. Short mode is meant for the race
@@ -31,13 +31,13 @@ func propertyTestIterations(n uint64) uint64 {
 // A policyGenerator generates random clauses, policies and requests.
 type policyGenerator struct {
 	*rand.Rand
-	repeatHeaders               bool // headers may be repeated
-	useUnknownIPsAndInvalidUTF8 bool // unknown addresses and invalid UTF-8
+	repeatHeaders          bool // headers may be repeated
+	generateMalformedInput bool // unknown addresses and invalid UTF-8
 }
 
 func checkWithRandomPolicies(t *testing.T, w policyGenerator, check func(w policyGenerator) string) {
 	t.Helper()
-	for seed := range propertyTestIterations(propertyIterations) {
+	for seed := range propertyTestIterations(iterationsPerPropertyTest) {
 		w.Rand = rand.New(rand.NewPCG(seed, 1))
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
@@ -47,7 +47,7 @@ func checkWithRandomPolicies(t *testing.T, w policyGenerator, check func(w polic
 
 func (w policyGenerator) randomWord() string {
 	words := []string{"a", "b", "ab", "a,b", "", "A"}
-	if w.useUnknownIPsAndInvalidUTF8 && w.IntN(4) == 0 {
+	if w.generateMalformedInput && w.IntN(4) == 0 {
 		return "a\xff"
 	}
 	return words[w.IntN(len(words))]
@@ -83,8 +83,8 @@ func (w policyGenerator) randomAddr() netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 0, 0, byte(w.IntN(3))})
 }
 
-func (w policyGenerator) randomPossiblyUnknownAddr() netip.Addr {
-	if w.useUnknownIPsAndInvalidUTF8 {
+func (w policyGenerator) randomIPOrZeroAddr() netip.Addr {
+	if w.generateMalformedInput {
 		switch w.IntN(6) {
 		case 0, 1:
 			return netip.Addr{}
@@ -99,7 +99,7 @@ func (w policyGenerator) randomPossiblyUnknownAddr() netip.Addr {
 // sometimes the non-address "unknown". Generated requests store the result
 // under the filter state key "b".
 func (w policyGenerator) randomFilterStateAddr() string {
-	if addr := w.randomPossiblyUnknownAddr(); addr.IsValid() {
+	if addr := w.randomIPOrZeroAddr(); addr.IsValid() {
 		return addr.String()
 	}
 	return "unknown"
@@ -201,10 +201,10 @@ func (w policyGenerator) randomRequest() *Request {
 		Metadata:    fixedMetadata{claims},
 		Peer:        []*Peer{nil, {URISANs: []string{w.randomWord()}, Subject: w.randomWord()}}[w.IntN(2)],
 		ServerName:  w.randomWord(),
-		SourceIP:    w.randomPossiblyUnknownAddr(), DirectRemoteIP: w.randomPossiblyUnknownAddr(),
-		RemoteIP:     w.randomPossiblyUnknownAddr(),
-		AlsoRemoteIP: w.randomPossiblyUnknownAddr(),
-		Destination:  netip.AddrPortFrom(w.randomPossiblyUnknownAddr(), uint16(80+w.IntN(3))),
+		SourceIP:    w.randomIPOrZeroAddr(), DirectRemoteIP: w.randomIPOrZeroAddr(),
+		RemoteIP:     w.randomIPOrZeroAddr(),
+		AlsoRemoteIP: w.randomIPOrZeroAddr(),
+		Destination:  netip.AddrPortFrom(w.randomIPOrZeroAddr(), uint16(80+w.IntN(3))),
 	}
 }
 
@@ -239,7 +239,7 @@ func newTestEvaluation(r *Request) *requestEvaluator {
 }
 
 func TestExplainAgreesWithDecide(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
 		func(w policyGenerator) string {
 			action := Action(w.IntN(3))
 			s, r := mustCompileSet(action, w.randomPolicies()...), w.randomRequest()
@@ -260,8 +260,8 @@ func TestExplainAgreesWithDecide(t *testing.T) {
 		})
 }
 
-func TestClauseMatchingForAllowAlsoMatchesForDeny(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
+func TestClauseThatMatchesInAllowPolicyAlsoMatchesInDenyPolicy(t *testing.T) {
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
 		func(w policyGenerator) string {
 			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
 			if e.matchClause(c, certainMatch) && !e.matchClause(c, possibleMatch) {
@@ -271,10 +271,10 @@ func TestClauseMatchingForAllowAlsoMatchesForDeny(t *testing.T) {
 		})
 }
 
-func TestAllowAndDenyMatchAlikeOnUnambiguousRequests(t *testing.T) {
+func TestAllowAndDenyRulesMatchTheSameWellFormedRequests(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
-		if w.matchesNonIPFilterStateAsIP(c) {
+		if w.clauseTestsUnparsableIP(c) {
 			return ""
 		}
 		if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
@@ -288,14 +288,14 @@ func TestAllowAndDenyMatchAlikeOnUnambiguousRequests(t *testing.T) {
 // matches an IP range against the filter state key "a". Generated requests
 // never store an IP address under "a". Such a clause therefore always sees an
 // unknown address and has no definite result.
-func (w policyGenerator) matchesNonIPFilterStateAsIP(c Clause) bool {
+func (w policyGenerator) clauseTestsUnparsableIP(c Clause) bool {
 	switch c := c.(type) {
 	case And:
-		return slices.ContainsFunc(c, w.matchesNonIPFilterStateAsIP)
+		return slices.ContainsFunc(c, w.clauseTestsUnparsableIP)
 	case Or:
-		return slices.ContainsFunc(c, w.matchesNonIPFilterStateAsIP)
+		return slices.ContainsFunc(c, w.clauseTestsUnparsableIP)
 	case *Not:
-		return w.matchesNonIPFilterStateAsIP(c.Clause)
+		return w.clauseTestsUnparsableIP(c.Clause)
 	case *FilterStateIP:
 		return c.Key == "a"
 	}
@@ -303,10 +303,10 @@ func (w policyGenerator) matchesNonIPFilterStateAsIP(c Clause) bool {
 }
 
 func TestDoubleNegationKeepsResult(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
 		func(w policyGenerator) string {
 			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
-			for _, r := range []matchCertainty{certainMatch, possibleMatch} {
+			for _, r := range []ambiguousInputMode{certainMatch, possibleMatch} {
 				if e.matchClause(c, r) != e.matchClause(&Not{&Not{c}}, r) {
 					return fmt.Sprintf("not(not %+v) is not the same", c)
 				}
@@ -316,14 +316,14 @@ func TestDoubleNegationKeepsResult(t *testing.T) {
 }
 
 func TestSimplifiedClauseMatchesSameRequests(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
 		func(w policyGenerator) string {
 			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
 			simple, err := simplifyClause(c)
 			if err != nil {
 				return err.Error()
 			}
-			for _, r := range []matchCertainty{certainMatch, possibleMatch} {
+			for _, r := range []ambiguousInputMode{certainMatch, possibleMatch} {
 				if e.matchClause(c, r) != e.matchClause(simple, r) {
 					return fmt.Sprintf("%+v simplified to %+v", c, simple)
 				}
@@ -332,8 +332,8 @@ func TestSimplifiedClauseMatchesSameRequests(t *testing.T) {
 		})
 }
 
-func TestAddingPoliciesIsMonotonic(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true},
+func TestExtraDenyNeverAllowsAndExtraAllowNeverDenies(t *testing.T) {
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
 		func(w policyGenerator) string {
 			policies, r := w.randomPolicies(), w.randomRequest()
 			more := append(slices.Clone(policies), Policy{"more", w.randomClauses(2, 1), w.randomClauses(2, 1)})

@@ -34,7 +34,7 @@ func Example() {
 	}
 	r := &authz.Request{
 		HTTP: true, Method: "GET", Path: "/products/7?full=1",
-		FilterState: principalFilterState("spiffe://cluster.local/ns/shop/sa/web"),
+		FilterState: fakeClientIdentityState("spiffe://cluster.local/ns/shop/sa/web"),
 	}
 	d := set.Decide(r)
 	fmt.Println(d.Allowed, d.Source.Namespace, d.Source.Name, d.Source.Rule)
@@ -132,7 +132,7 @@ func ExampleChain() {
 		},
 	}
 	r := &authz.Request{
-		HTTP: true, Method: "GET", FilterState: principalFilterState("spiffe://cluster.local/ns/shop/sa/web"),
+		HTTP: true, Method: "GET", FilterState: fakeClientIdentityState("spiffe://cluster.local/ns/shop/sa/web"),
 	}
 	for _, r.Path = range []string{"/admin/users", "/account/7"} {
 		v := chain.Decide(r)
@@ -198,7 +198,7 @@ func ExamplePolicySet_ExplainTop() {
 	set := compileSet(authz.Allow, policies...)
 	fmt.Print(set.ExplainTop(&authz.Request{
 		HTTP: true, Method: "POST", Path: "/team0042/x",
-		FilterState: principalFilterState("spiffe://cluster.local/ns/team0042/sa/web"),
+		FilterState: fakeClientIdentityState("spiffe://cluster.local/ns/team0042/sa/web"),
 	}, 1))
 	// Output:
 	// denied by ALLOW set: no policy matched

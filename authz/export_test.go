@@ -2,28 +2,28 @@ package authz
 
 // DisablePolicyIndexes removes all indexes from s, so that s is evaluated
 // linearly from then on.
-func DisablePolicyIndexes(s *PolicySet) {
+func ForceLinearPolicyEvaluation(s *PolicySet) {
 	s.index, s.indexedRequestAttributes = nil, nil
 	for i := range s.policies {
-		s.policies[i].permissions, s.policies[i].principals = replaceIndexedOrsWithPlainOrs(s.policies[i].permissions),
-			replaceIndexedOrsWithPlainOrs(s.policies[i].principals)
+		s.policies[i].permissions, s.policies[i].principals = removeIndexesFromOrClauses(s.policies[i].permissions),
+			removeIndexesFromOrClauses(s.policies[i].principals)
 	}
 }
 
-func replaceIndexedOrsWithPlainOrs(c Clause) Clause {
+func removeIndexesFromOrClauses(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
 		for i := range c {
-			c[i] = replaceIndexedOrsWithPlainOrs(c[i])
+			c[i] = removeIndexesFromOrClauses(c[i])
 		}
 	case Or:
 		for i := range c {
-			c[i] = replaceIndexedOrsWithPlainOrs(c[i])
+			c[i] = removeIndexesFromOrClauses(c[i])
 		}
-	case *indexedOrClause:
-		return replaceIndexedOrsWithPlainOrs(c.Or)
+	case *orClauseWithLookupIndex:
+		return removeIndexesFromOrClauses(c.Or)
 	case *Not:
-		c.Clause = replaceIndexedOrsWithPlainOrs(c.Clause)
+		c.Clause = removeIndexesFromOrClauses(c.Clause)
 	}
 	return c
 }

@@ -10,7 +10,7 @@ import (
 // [Headers] implementation may have to scan every request header to find one
 // line. Caches are pooled and reused across requests.
 type repeatedHeaderCache struct {
-	headers      []cachedHeaderLocation
+	headers      []headerOffsetsInCache
 	values       []string // lines of all cached headers
 	joinedValues []byte   // joined values of all cached headers
 }
@@ -19,7 +19,7 @@ type repeatedHeaderCache struct {
 // that occurs several times in a request. One range of offsets covers the
 // header's individual values. The other range covers the same values joined by
 // commas.
-type cachedHeaderLocation struct {
+type headerOffsetsInCache struct {
 	name                   string
 	valuesStart, valuesEnd int // range in repeatedHeaderCache.values
 	joinedStart, joinedEnd int // range in repeatedHeaderCache.joinedValues
@@ -29,16 +29,16 @@ type cachedHeaderLocation struct {
 // the comma-joined value that a backend sees if it reads them as one list. Both
 // results are valid until the evaluation is released.
 func (e *requestEvaluator) allValuesOfRepeatedHeader(name string) (values []string, joined string) {
-	if e.headerLines == nil {
-		e.headerLines = e.policySet.repeatedHeaderCachePool.Get().(*repeatedHeaderCache)
+	if e.repeatedHeaders == nil {
+		e.repeatedHeaders = e.policySet.repeatedHeaderCachePool.Get().(*repeatedHeaderCache)
 	}
-	l := e.headerLines
+	l := e.repeatedHeaders
 	for i := range l.headers {
 		if l.headers[i].name == name {
-			return l.linesAndJoinedValue(&l.headers[i])
+			return l.getSeparateAndJoinedValues(&l.headers[i])
 		}
 	}
-	h := cachedHeaderLocation{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
+	h := headerOffsetsInCache{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
 	coalesced := OneLine(name)
 	for i := 0; ; i++ {
 		line, ok := e.headerLine(name, i)
@@ -50,10 +50,10 @@ func (e *requestEvaluator) allValuesOfRepeatedHeader(name string) (values []stri
 	}
 	h.valuesEnd, h.joinedEnd = len(l.values), len(l.joinedValues)
 	l.headers = append(l.headers, h)
-	return l.linesAndJoinedValue(&h)
+	return l.getSeparateAndJoinedValues(&h)
 }
 
-func (l *repeatedHeaderCache) linesAndJoinedValue(h *cachedHeaderLocation) (values []string, joined string) {
+func (l *repeatedHeaderCache) getSeparateAndJoinedValues(h *headerOffsetsInCache) (values []string, joined string) {
 	b := l.joinedValues[h.joinedStart:h.joinedEnd]
 	// Skipping the copy is safe because the bytes are not modified before
 	// release, and the string is not used afterward.
@@ -80,8 +80,8 @@ func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) [
 // releaseHeaderBuffers ends the evaluation and returns its header buffers to
 // the pool, dropping their references to the request.
 func (e *requestEvaluator) releaseHeaderBuffers() {
-	if e.headerLines != nil {
-		e.headerLines.release(&e.policySet.repeatedHeaderCachePool)
+	if e.repeatedHeaders != nil {
+		e.repeatedHeaders.release(&e.policySet.repeatedHeaderCachePool)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 // headersEnvoyJoinsWithCommas lists the request headers whose repeated lines
 // Envoy 1.40 joins into one comma-separated line. Envoy keeps the lines of all
 // other headers, including cookie, separate.
-var headersEnvoyJoinsWithCommas = []string{
+var headersCoalescedByEnvoy = []string{
 	"accept", "accept-encoding", "access-control-request-headers", "access-control-request-method",
 	"access-control-request-private-network", "authentication", "authorization", "cache-control", "content-encoding",
 	"content-type", "expect", "grpc-accept-encoding", "grpc-timeout", "if-match", "if-modified-since", "if-none-match",
@@ -25,5 +25,5 @@ var headersEnvoyJoinsWithCommas = []string{
 // matches the policy. See "Differences from Envoy" in the package
 // documentation.
 func OneLine(name string) bool {
-	return slices.Contains(headersEnvoyJoinsWithCommas, strings.ToLower(name))
+	return slices.Contains(headersCoalescedByEnvoy, strings.ToLower(name))
 }

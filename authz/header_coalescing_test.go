@@ -6,7 +6,7 @@ import "testing"
 // headers that Envoy joins into one comma-separated line, so that its policies
 // never see the individual values. It verifies that a match on one individual
 // value is enough for a DENY policy, but not for an ALLOW policy.
-func TestOneOfCommaJoinedHeaderValuesCanDenyButNotAllow(t *testing.T) {
+func TestMatchingOneValueOfRepeatedHeaderDeniesButNeverAllows(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		pattern        Pattern

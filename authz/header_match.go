@@ -4,7 +4,7 @@ import "strings"
 
 // matchHeader reports whether the request satisfies h under match mode r. The
 // header may occur any number of times.
-func (e *requestEvaluator) matchHeader(h *Header, r matchCertainty) bool {
+func (e *requestEvaluator) matchHeader(h *Header, r ambiguousInputMode) bool {
 	first, ok := e.headerLine(h.Name, 0)
 	if h.Test == HeaderPresent {
 		present := ok || h.MissingIsEmpty
@@ -16,7 +16,7 @@ func (e *requestEvaluator) matchHeader(h *Header, r matchCertainty) bool {
 	}
 	if h.Name == ":path" {
 		if h.Invert {
-			r = r.negated()
+			r = r.opposite()
 		}
 		return e.matchPathWithQuery(r, func(target string) bool {
 			return h.matchesPatternOrRange(target, r)
@@ -48,14 +48,14 @@ func (e *requestEvaluator) matchHeader(h *Header, r matchCertainty) bool {
 
 // matchValue reports whether the single header value v satisfies h, taking
 // h.Invert into account.
-func (h *Header) matchValue(v string, r matchCertainty) bool {
+func (h *Header) matchValue(v string, r ambiguousInputMode) bool {
 	if h.Invert {
-		return !h.matchesPatternOrRange(v, r.negated())
+		return !h.matchesPatternOrRange(v, r.opposite())
 	}
 	return h.matchesPatternOrRange(v, r)
 }
 
-func (h *Header) matchesPatternOrRange(v string, r matchCertainty) bool {
+func (h *Header) matchesPatternOrRange(v string, r ambiguousInputMode) bool {
 	if h.Test == HeaderInRange {
 		n, ok := parseInt64(v)
 		return ok && h.From <= n && n < h.To

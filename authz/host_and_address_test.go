@@ -9,7 +9,7 @@ import (
 // TestDenyMatchesMoreHostsAndRemoteIPsThanAllow verifies that clauses on the
 // host and on the remote address match more broadly in a DENY policy than in an
 // ALLOW policy. See "Differences from Envoy" in the package documentation.
-func TestDenyMatchesMoreHostsAndRemoteIPsThanAllow(t *testing.T) {
+func TestDenyRulesMatchHostAndClientIPMoreBroadlyThanAllowRules(t *testing.T) {
 	host := func(p Pattern) Clause { return &Header{Name: ":authority", Pattern: p} }
 	regex, err := Regex(`(www|admin)\.example`)
 	if err != nil {
@@ -65,7 +65,7 @@ func TestDenyMatchesMoreHostsAndRemoteIPsThanAllow(t *testing.T) {
 // host names case-sensitively after a call to PolicySet.KeepHostCase. Envoy
 // does the same with configuration from an older istiod. The test covers a
 // small policy set and one that is large enough to be indexed.
-func TestKeepHostCaseMakesDenyCaseSensitive(t *testing.T) {
+func TestDenyPolicyCanMatchHostsCaseSensitively(t *testing.T) {
 	for _, n := range []int{1, 40} {
 		var policies []Policy
 		for i := range n {
@@ -95,7 +95,7 @@ func TestKeepHostCaseMakesDenyCaseSensitive(t *testing.T) {
 
 // TestCaseSensitiveHostsInNestedClauses verifies that KeepHostCase also applies
 // to host clauses nested in And, Or and Not.
-func TestCaseSensitiveHostsInNestedClauses(t *testing.T) {
+func TestCaseSensitiveHostOptionAppliesToNestedClauses(t *testing.T) {
 	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")},
 		&Header{Name: ":method", Pattern: Exact("GET")}
 	long := Or{admin}

@@ -23,14 +23,14 @@ type policyIndexBuilder struct {
 	minPoliciesToIndex, minOrOperandsToIndex int
 
 	lookupKeyExtractor *policyLookupKeyExtractor
-	indexesToPopulate  []*policyLookupIndex
+	pendingIndexes     []*policyLookupIndex
 	// requiredValuesPerIndex[i][j] lists the conditions that are necessary for
 	// member j of indexes[i] to match.
-	requiredValuesPerIndex [][][]requiredAttributeValues
+	conditionsByIndexAndPolicy [][][]indexableCondition
 	// attributeCacheSlots maps each of the extractor's attributes to its index
 	// in PolicySet.indexedRequestAttributes, or to -1 if the attribute is not
 	// indexed.
-	attributeCacheSlots []int8
+	cacheSlotByAttribute []int8
 }
 
 // buildIndex builds an index of the set's policies if there are at least
@@ -43,23 +43,23 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	}
 	for i := range s.policies {
 		p := &s.policies[i]
-		p.permissions, p.principals = b.addIndexesToLargeOrClauses(p.permissions),
-			b.addIndexesToLargeOrClauses(p.principals)
+		p.permissions, p.principals = b.buildIndexesForLargeOrClauses(p.permissions),
+			b.buildIndexesForLargeOrClauses(p.principals)
 	}
 	if len(s.policies) >= b.minPoliciesToIndex {
 		s.index = &policyLookupIndex{policies: s.policies}
 		whole := make(And, 2)
-		b.queueIndexForPopulation(s.index, len(s.policies), func(i int) []requiredAttributeValues {
+		b.addPendingIndex(s.index, len(s.policies), func(i int) []indexableCondition {
 			whole[0], whole[1] = s.policies[i].permissions, s.policies[i].principals
-			return b.lookupKeyExtractor.valuesRequiredByAndClause(whole)
+			return b.lookupKeyExtractor.extractFromAndClause(whole)
 		})
 	}
-	if b.indexesToPopulate == nil {
+	if b.pendingIndexes == nil {
 		return
 	}
 	s.indexedRequestAttributes = b.chooseIndexedAttributes()
-	for i, x := range b.indexesToPopulate {
-		b.buildLookupTree(x, b.requiredValuesPerIndex[i])
+	for i, x := range b.pendingIndexes {
+		b.buildLookupTree(x, b.conditionsByIndexAndPolicy[i])
 	}
 }
 
@@ -67,60 +67,60 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 // that has many operands, and replaces that clause with an indexedOrClause. It
 // returns the updated clause. The clause c is modified in place, which is safe
 // because the policy set owns its clauses.
-func (b *policyIndexBuilder) addIndexesToLargeOrClauses(c Clause) Clause {
+func (b *policyIndexBuilder) buildIndexesForLargeOrClauses(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
 		for i := range c {
-			c[i] = b.addIndexesToLargeOrClauses(c[i])
+			c[i] = b.buildIndexesForLargeOrClauses(c[i])
 		}
 	case Or:
 		for i := range c {
-			c[i] = b.addIndexesToLargeOrClauses(c[i])
+			c[i] = b.buildIndexesForLargeOrClauses(c[i])
 		}
 		if len(c) >= b.minOrOperandsToIndex {
-			x := &policyLookupIndex{orClauseOperands: c}
-			b.queueIndexForPopulation(x, len(c), func(i int) []requiredAttributeValues {
-				return b.lookupKeyExtractor.valuesRequiredByClause(c[i])
+			x := &policyLookupIndex{operandsOfIndexedOr: c}
+			b.addPendingIndex(x, len(c), func(i int) []indexableCondition {
+				return b.lookupKeyExtractor.extractFromClause(c[i])
 			})
-			return &indexedOrClause{c, x}
+			return &orClauseWithLookupIndex{c, x}
 		}
 	case *Not:
-		c.Clause = b.addIndexesToLargeOrClauses(c.Clause)
+		c.Clause = b.buildIndexesForLargeOrClauses(c.Clause)
 	}
 	return c
 }
 
-func (b *policyIndexBuilder) queueIndexForPopulation(
-	x *policyLookupIndex, n int, read func(i int) []requiredAttributeValues,
+func (b *policyIndexBuilder) addPendingIndex(
+	x *policyLookupIndex, n int, read func(i int) []indexableCondition,
 ) {
-	all := make([][]requiredAttributeValues, n)
+	all := make([][]indexableCondition, n)
 	for i := range all {
 		all[i] = read(i)
 	}
-	b.indexesToPopulate, b.requiredValuesPerIndex = append(b.indexesToPopulate, x),
-		append(b.requiredValuesPerIndex, all)
+	b.pendingIndexes, b.conditionsByIndexAndPolicy = append(b.pendingIndexes, x),
+		append(b.conditionsByIndexAndPolicy, all)
 }
 
 // chooseIndexedAttributes returns the request attributes that the policies test
 // most frequently, up to maxIndexedAttributes. It records the position of each
 // chosen attribute in b.attributeCacheSlots.
 func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute {
-	order := make([]int, len(b.lookupKeyExtractor.attributes))
+	order := make([]int, len(b.lookupKeyExtractor.attributesSeen))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int {
-		return cmp.Compare(b.lookupKeyExtractor.keyCountByRequestAttribute[j],
-			b.lookupKeyExtractor.keyCountByRequestAttribute[i])
+		return cmp.Compare(b.lookupKeyExtractor.keyCountPerAttribute[j],
+			b.lookupKeyExtractor.keyCountPerAttribute[i])
 	})
-	b.attributeCacheSlots = make([]int8, len(order))
-	for i := range b.attributeCacheSlots {
-		b.attributeCacheSlots[i] = -1
+	b.cacheSlotByAttribute = make([]int8, len(order))
+	for i := range b.cacheSlotByAttribute {
+		b.cacheSlotByAttribute[i] = -1
 	}
 	chosen := make([]indexedRequestAttribute, 0, maxIndexedAttributes)
 	for _, i := range order[:min(len(order), maxIndexedAttributes)] {
-		b.attributeCacheSlots[i] = int8(len(chosen))
-		chosen = append(chosen, b.lookupKeyExtractor.attributes[i])
+		b.cacheSlotByAttribute[i] = int8(len(chosen))
+		chosen = append(chosen, b.lookupKeyExtractor.attributesSeen[i])
 	}
 	return chosen
 }
@@ -129,9 +129,9 @@ func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute
 // index. It also records which of the policy's conditions the index has already
 // used. The operands of a large [Or] clause are indexed in the same way, and
 // each is treated as a policy.
-type policyBeingIndexed struct {
-	evaluationOrder          int32
-	alreadyIndexedValuesMask uint32 // bit mask of conditions already split on
+type policyToIndex struct {
+	positionInPolicyList  int32
+	usedConditionsBitmask uint32 // bit mask of conditions already split on
 }
 
 // A policyIndexTreeBuilder builds a tree of lookup tables that quickly finds
@@ -144,13 +144,13 @@ type policyBeingIndexed struct {
 // never has more than two entries per policy clause.
 type policyIndexTreeBuilder struct {
 	*policyLookupIndex
-	attributeCacheSlots      []int8
-	requiredValuesPerPolicy  [][]requiredAttributeValues
-	keyFrequencySketch       []uint32 // two hashed rows; see countMinSketchSlots
-	keyHashMask              uint32
-	remainingLookupKeyBudget int
-	oversizedPolicyGroups    []oversizedPolicyGroup // groups that still need splitting
-	policyListAllocator      sliceArena[int32]
+	cacheSlotByAttribute    []int8
+	conditionsByPolicy      [][]indexableCondition
+	approximateKeyCounts    []uint32 // two hashed rows; see countMinSketchSlots
+	hashToCounterSlotMask   uint32
+	keysLeftBeforeSizeLimit int
+	policyGroupsToSplit     []policyGroupToSplit // groups that still need splitting
+	arenaForPolicyLists     sliceArena[int32]
 }
 
 // An oversizedPolicyGroup is a pending work item of the index builder. It holds
@@ -159,35 +159,35 @@ type policyIndexTreeBuilder struct {
 // request attribute. Several values share one group if they lead to the same
 // policies. In the index of an [Or] clause, the group holds operands instead of
 // policies.
-type oversizedPolicyGroup struct {
-	refsToThisGroup []policyOrGroupRef
-	policies        []policyBeingIndexed
+type policyGroupToSplit struct {
+	referringTableEntries []policyOrGroupIndex
+	policies              []policyToIndex
 }
 
-func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]requiredAttributeValues) {
+func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]indexableCondition) {
 	w := &policyIndexTreeBuilder{
-		policyLookupIndex: x, attributeCacheSlots: b.attributeCacheSlots, requiredValuesPerPolicy: reads,
+		policyLookupIndex: x, cacheSlotByAttribute: b.cacheSlotByAttribute, conditionsByPolicy: reads,
 	}
-	all := make([]policyBeingIndexed, len(reads))
+	all := make([]policyToIndex, len(reads))
 	for i := range all {
-		all[i].evaluationOrder = int32(i)
+		all[i].positionInPolicyList = int32(i)
 	}
-	keys := w.countLookupKeysOfPolicies(all)
-	w.keyFrequencySketch = make([]uint32, 2*countMinSketchWidth(keys))
-	w.remainingLookupKeyBudget = keys + len(reads)
+	keys := w.countKeysInPolicies(all)
+	w.approximateKeyCounts = make([]uint32, 2*countMinSketchWidth(keys))
+	w.keysLeftBeforeSizeLimit = keys + len(reads)
 	x.root = w.buildNode(all)
-	for len(w.oversizedPolicyGroups) > 0 {
-		groups := w.oversizedPolicyGroups
-		w.oversizedPolicyGroups = nil
-		slices.SortStableFunc(groups, func(a, b oversizedPolicyGroup) int {
+	for len(w.policyGroupsToSplit) > 0 {
+		groups := w.policyGroupsToSplit
+		w.policyGroupsToSplit = nil
+		slices.SortStableFunc(groups, func(a, b policyGroupToSplit) int {
 			return cmp.Compare(len(b.policies), len(a.policies))
 		})
 		for _, g := range groups {
-			if w.remainingLookupKeyBudget <= 0 {
+			if w.keysLeftBeforeSizeLimit <= 0 {
 				continue
 			}
 			n := w.buildNode(g.policies)
-			for _, e := range g.refsToThisGroup {
+			for _, e := range g.referringTableEntries {
 				w.policyGroups[^e].childNode, w.policyGroups[^e].sortedPolicyIndexes = n, nil
 			}
 		}
@@ -195,11 +195,11 @@ func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]req
 	x.policyGroups = slices.Clone(x.policyGroups)
 }
 
-func (w *policyIndexTreeBuilder) countLookupKeysOfPolicies(candidates []policyBeingIndexed) int {
+func (w *policyIndexTreeBuilder) countKeysInPolicies(candidates []policyToIndex) int {
 	n := 0
 	for _, c := range candidates {
-		for _, condition := range w.requiredValuesPerPolicy[c.evaluationOrder] {
-			n += len(condition.acceptedValues)
+		for _, condition := range w.conditionsByPolicy[c.positionInPolicyList] {
+			n += len(condition.anyOfKeys)
 		}
 	}
 	return n
@@ -217,47 +217,47 @@ func countMinSketchWidth(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1
 // policies that all require the same principal but different paths are stored
 // by path. If a policy accepts several values of an attribute, the most widely
 // shared value determines how well that attribute distinguishes it.
-func (w *policyIndexTreeBuilder) buildNode(candidates []policyBeingIndexed) *policyLookupTreeNode {
+func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNode {
 	w.countKeyFrequencies(candidates)
 	n := &policyLookupTreeNode{}
 	chosen := make([]int8, len(candidates))
-	sizes := map[attributeAndMatchType]int{}
+	sizes := map[lookupTableID]int{}
 	for i, c := range candidates {
 		chosen[i] = w.mostSelectiveCondition(c)
 		if chosen[i] < 0 {
-			n.policiesToScanLinearly = append(n.policiesToScanLinearly, c.evaluationOrder)
+			n.policiesToScanLinearly = append(n.policiesToScanLinearly, c.positionInPolicyList)
 			continue
 		}
-		candidates[i].alreadyIndexedValuesMask |= 1 << chosen[i]
-		for _, k := range w.requiredValuesPerPolicy[c.evaluationOrder][chosen[i]].acceptedValues {
-			sizes[w.attributeAndMatchTypeOf(&k)]++
+		candidates[i].usedConditionsBitmask |= 1 << chosen[i]
+		for _, k := range w.conditionsByPolicy[c.positionInPolicyList][chosen[i]].anyOfKeys {
+			sizes[w.lookupTableIDForKey(&k)]++
 		}
 	}
 	n.policiesToScanLinearly = slices.Clone(n.policiesToScanLinearly)
 
-	tables := make(map[attributeAndMatchType]*policyLookupTable, len(sizes))
-	keys := make(map[attributeAndMatchType]map[string]policyOrGroupRef, len(sizes))
+	tables := make(map[lookupTableID]*policyLookupTable, len(sizes))
+	keys := make(map[lookupTableID]map[string]policyOrGroupIndex, len(sizes))
 	for id, size := range sizes {
 		tables[id], keys[id] = &policyLookupTable{
-			requestAttributeIndex: id.requestAttributeIndex, matchType: id.matchType, minPolicyIndex: -1,
+			requestAttributeIndex: id.requestAttributeIndex, matchType: id.matchType, earliestPolicyPosition: -1,
 		},
-			make(map[string]policyOrGroupRef, size)
+			make(map[string]policyOrGroupIndex, size)
 	}
 	firstGroup := len(w.policyGroups)
 	for i, c := range candidates {
 		if chosen[i] < 0 {
 			continue
 		}
-		for _, k := range w.requiredValuesPerPolicy[c.evaluationOrder][chosen[i]].acceptedValues {
-			id := w.attributeAndMatchTypeOf(&k)
-			if t := tables[id]; t.minPolicyIndex < 0 {
-				t.minPolicyIndex = c.evaluationOrder
+		for _, k := range w.conditionsByPolicy[c.positionInPolicyList][chosen[i]].anyOfKeys {
+			id := w.lookupTableIDForKey(&k)
+			if t := tables[id]; t.earliestPolicyPosition < 0 {
+				t.earliestPolicyPosition = c.positionInPolicyList
 			}
-			w.addPolicyToLookupTable(keys[id], k.attributeValue, c.evaluationOrder)
-			w.remainingLookupKeyBudget--
+			w.addPolicyToLookupTable(keys[id], k.attributeValue, c.positionInPolicyList)
+			w.keysLeftBeforeSizeLimit--
 		}
 	}
-	w.finalizeNewPolicyGroups(firstGroup, candidates)
+	w.compactGroupsAndQueueLargeOnes(firstGroup, candidates)
 	n.lookupTables = make([]policyLookupTable, 0, len(tables))
 	for id, t := range tables {
 		t.populateFromMap(keys[id])
@@ -266,7 +266,7 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyBeingIndexed) *pol
 	// Sort the tables by their first member, because an early match lets the
 	// search skip later tables.
 	slices.SortFunc(n.lookupTables, func(a, b policyLookupTable) int {
-		return cmp.Or(cmp.Compare(a.minPolicyIndex, b.minPolicyIndex),
+		return cmp.Or(cmp.Compare(a.earliestPolicyPosition, b.earliestPolicyPosition),
 			cmp.Compare(a.requestAttributeIndex, b.requestAttributeIndex),
 			cmp.Compare(a.matchType, b.matchType))
 	})
@@ -277,18 +277,18 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyBeingIndexed) *pol
 // attribute value, such as the path /api. It stores the counts in
 // w.keyFrequencySketch. Conditions that a higher level of the index tree
 // already looks up are not counted.
-func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyBeingIndexed) {
-	w.keyHashMask = uint32(countMinSketchWidth(w.countLookupKeysOfPolicies(candidates))) - 1
-	clear(w.keyFrequencySketch[:2*(w.keyHashMask+1)])
+func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex) {
+	w.hashToCounterSlotMask = uint32(countMinSketchWidth(w.countKeysInPolicies(candidates))) - 1
+	clear(w.approximateKeyCounts[:2*(w.hashToCounterSlotMask+1)])
 	for _, c := range candidates {
-		for i, condition := range w.requiredValuesPerPolicy[c.evaluationOrder] {
-			if c.alreadyIndexedValuesMask&(1<<i) != 0 {
+		for i, condition := range w.conditionsByPolicy[c.positionInPolicyList] {
+			if c.usedConditionsBitmask&(1<<i) != 0 {
 				continue
 			}
-			for j := range condition.acceptedValues {
-				one, two := w.countMinSketchSlots(condition.acceptedValues[j].hash)
-				w.keyFrequencySketch[one]++
-				w.keyFrequencySketch[two]++
+			for j := range condition.anyOfKeys {
+				one, two := w.counterSlotsForKeyHash(condition.anyOfKeys[j].hash)
+				w.approximateKeyCounts[one]++
+				w.approximateKeyCounts[two]++
 			}
 		}
 	}
@@ -299,9 +299,9 @@ func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyBeingInd
 // the key, and the smaller one estimates the key's frequency (a count-min
 // sketch). Collisions inflate the estimate only if they affect both counters,
 // which is unlikely.
-func (w *policyIndexTreeBuilder) countMinSketchSlots(hash uint32) (one, two uint32) {
+func (w *policyIndexTreeBuilder) counterSlotsForKeyHash(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
-	return hash & w.keyHashMask, w.keyHashMask + 1 + (hash*golden>>8)&w.keyHashMask
+	return hash & w.hashToCounterSlotMask, w.hashToCounterSlotMask + 1 + (hash*golden>>8)&w.hashToCounterSlotMask
 }
 
 // mostSelectiveCondition chooses the condition under which the policy c is
@@ -309,14 +309,14 @@ func (w *policyIndexTreeBuilder) countMinSketchSlots(hash uint32) (one, two uint
 // condition that the fewest other policies share. The result is an index into
 // the policy's list of conditions, or -1 if no usable condition is left. In the
 // index of an [Or] clause, c is an operand instead of a policy.
-func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyBeingIndexed) int8 {
+func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 	best, rarest := -1, uint32(0)
-	conditions := w.requiredValuesPerPolicy[c.evaluationOrder]
+	conditions := w.conditionsByPolicy[c.positionInPolicyList]
 	for i := range conditions {
-		if c.alreadyIndexedValuesMask&(1<<i) != 0 {
+		if c.usedConditionsBitmask&(1<<i) != 0 {
 			continue
 		}
-		most, ok := w.maxPoliciesSharingAKey(conditions[i].acceptedValues)
+		most, ok := w.estimateMaxPoliciesPerKey(conditions[i].anyOfKeys)
 		if !ok {
 			continue
 		}
@@ -324,10 +324,10 @@ func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyBeingIndexed) in
 			// While at most three members share a key, prefer a cheaper lookup
 			// to a rarer key.
 			const few = maxLinearScanGroupSize / 2
-			a, b := conditions[i].acceptedValues, conditions[best].acceptedValues
+			a, b := conditions[i].anyOfKeys, conditions[best].anyOfKeys
 			if cmp.Or(
 				cmp.Compare(max(most, few), max(rarest, few)),
-				cmp.Compare(matchTypeOfFirstLookupKey(a), matchTypeOfFirstLookupKey(b)),
+				cmp.Compare(firstKeyMatchType(a), firstKeyMatchType(b)),
 				cmp.Compare(most, rarest), cmp.Compare(len(a), len(b)),
 			) >= 0 {
 				continue
@@ -338,7 +338,7 @@ func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyBeingIndexed) in
 	return int8(best)
 }
 
-func matchTypeOfFirstLookupKey(keys []policyLookupKey) lookupMatchType {
+func firstKeyMatchType(keys []policyLookupKey) keyComparisonKind {
 	if len(keys) == 0 {
 		return keyExact
 	}
@@ -349,43 +349,43 @@ func matchTypeOfFirstLookupKey(keys []policyLookupKey) lookupMatchType {
 // attribute value such as the path /api, and its frequency is the estimated
 // number of policies that require the value. The result ok is false if any key
 // belongs to a request attribute that is not indexed.
-func (w *policyIndexTreeBuilder) maxPoliciesSharingAKey(keys []policyLookupKey) (most uint32, ok bool) {
+func (w *policyIndexTreeBuilder) estimateMaxPoliciesPerKey(keys []policyLookupKey) (most uint32, ok bool) {
 	for i := range keys {
-		if w.attributeCacheSlots[keys[i].attributeIndex] < 0 {
+		if w.cacheSlotByAttribute[keys[i].attributeIndex] < 0 {
 			return 0, false
 		}
-		one, two := w.countMinSketchSlots(keys[i].hash)
-		most = max(most, min(w.keyFrequencySketch[one], w.keyFrequencySketch[two]))
+		one, two := w.counterSlotsForKeyHash(keys[i].hash)
+		most = max(most, min(w.approximateKeyCounts[one], w.approximateKeyCounts[two]))
 	}
 	return most, true
 }
 
-type attributeAndMatchType struct {
+type lookupTableID struct {
 	requestAttributeIndex uint8
-	matchType             lookupMatchType
+	matchType             keyComparisonKind
 }
 
-func (w *policyIndexTreeBuilder) attributeAndMatchTypeOf(k *policyLookupKey) attributeAndMatchType {
-	return attributeAndMatchType{uint8(w.attributeCacheSlots[k.attributeIndex]), k.matchType}
+func (w *policyIndexTreeBuilder) lookupTableIDForKey(k *policyLookupKey) lookupTableID {
+	return lookupTableID{uint8(w.cacheSlotByAttribute[k.attributeIndex]), k.matchType}
 }
 
 // addPolicyToLookupTable adds a policy to keys[text], the index entry for the
 // attribute value text. The argument position is the policy's index in the list
 // of policies, or an operand's index in an [Or] clause. Policies must be added
 // in ascending order of position.
-func (w *policyIndexTreeBuilder) addPolicyToLookupTable(keys map[string]policyOrGroupRef, text string, position int32) {
+func (w *policyIndexTreeBuilder) addPolicyToLookupTable(keys map[string]policyOrGroupIndex, text string, position int32) {
 	to, ok := keys[text]
 	switch {
 	case !ok:
-		keys[text] = policyOrGroupRef(position)
+		keys[text] = policyOrGroupIndex(position)
 	case to < 0:
 		// A member may have the same key twice.
 		if g := &w.policyGroups[^to]; g.sortedPolicyIndexes[len(g.sortedPolicyIndexes)-1] != position {
 			g.sortedPolicyIndexes = append(g.sortedPolicyIndexes, position)
 		}
-	case to != policyOrGroupRef(position):
-		w.policyGroups = append(w.policyGroups, policiesSharingLookupKey{int32(to), []int32{int32(to), position}, nil})
-		keys[text] = ^policyOrGroupRef(len(w.policyGroups) - 1)
+	case to != policyOrGroupIndex(position):
+		w.policyGroups = append(w.policyGroups, policyGroupWithSameKey{int32(to), []int32{int32(to), position}, nil})
+		keys[text] = ^policyOrGroupIndex(len(w.policyGroups) - 1)
 	}
 }
 
@@ -396,11 +396,11 @@ func (w *policyIndexTreeBuilder) addPolicyToLookupTable(keys map[string]policyOr
 // Every list is copied to a slice without spare capacity. A list that is too
 // long to evaluate one by one is also queued, to be subdivided later by another
 // attribute. Identical lists share one queue entry.
-func (w *policyIndexTreeBuilder) finalizeNewPolicyGroups(from int, candidates []policyBeingIndexed) {
+func (w *policyIndexTreeBuilder) compactGroupsAndQueueLargeOnes(from int, candidates []policyToIndex) {
 	same := map[string]int{} // member list to index in oversizedPolicyGroups
 	for i := from; i < len(w.policyGroups); i++ {
 		g := &w.policyGroups[i]
-		packed := w.policyListAllocator.alloc(len(g.sortedPolicyIndexes))
+		packed := w.arenaForPolicyLists.alloc(len(g.sortedPolicyIndexes))
 		copy(packed, g.sortedPolicyIndexes)
 		g.sortedPolicyIndexes = packed
 		if len(packed) <= maxLinearScanGroupSize {
@@ -408,15 +408,15 @@ func (w *policyIndexTreeBuilder) finalizeNewPolicyGroups(from int, candidates []
 		}
 		name := string(unsafe.Slice((*byte)(unsafe.Pointer(&packed[0])), 4*len(packed)))
 		if position, ok := same[name]; ok {
-			p := &w.oversizedPolicyGroups[position]
-			p.refsToThisGroup = append(p.refsToThisGroup, ^policyOrGroupRef(i))
-			g.sortedPolicyIndexes = w.policyGroups[^p.refsToThisGroup[0]].sortedPolicyIndexes
+			p := &w.policyGroupsToSplit[position]
+			p.referringTableEntries = append(p.referringTableEntries, ^policyOrGroupIndex(i))
+			g.sortedPolicyIndexes = w.policyGroups[^p.referringTableEntries[0]].sortedPolicyIndexes
 			continue
 		}
-		same[name] = len(w.oversizedPolicyGroups)
-		w.oversizedPolicyGroups = append(w.oversizedPolicyGroups,
-			oversizedPolicyGroup{
-				[]policyOrGroupRef{^policyOrGroupRef(i)}, selectPoliciesByPosition(candidates, packed),
+		same[name] = len(w.policyGroupsToSplit)
+		w.policyGroupsToSplit = append(w.policyGroupsToSplit,
+			policyGroupToSplit{
+				[]policyOrGroupIndex{^policyOrGroupIndex(i)}, filterPoliciesByListIndex(candidates, packed),
 			})
 	}
 }
@@ -424,11 +424,11 @@ func (w *policyIndexTreeBuilder) finalizeNewPolicyGroups(from int, candidates []
 // selectPoliciesByPosition returns the subset of candidates whose
 // evaluationOrder field appears in positions. That field is the policy's index
 // in the full list of policies. Both slices must be sorted by that index.
-func selectPoliciesByPosition(candidates []policyBeingIndexed, positions []int32) []policyBeingIndexed {
-	some := make([]policyBeingIndexed, 0, len(positions))
+func filterPoliciesByListIndex(candidates []policyToIndex, positions []int32) []policyToIndex {
+	some := make([]policyToIndex, 0, len(positions))
 	for _, position := range positions {
-		i, _ := slices.BinarySearchFunc(candidates, position, func(c policyBeingIndexed, position int32) int {
-			return cmp.Compare(c.evaluationOrder, position)
+		i, _ := slices.BinarySearchFunc(candidates, position, func(c policyToIndex, position int32) int {
+			return cmp.Compare(c.positionInPolicyList, position)
 		})
 		some = append(some, candidates[i])
 	}
@@ -438,10 +438,10 @@ func selectPoliciesByPosition(candidates []policyBeingIndexed, positions []int32
 // populateFromMap fills the table from keys, which maps attribute values to the
 // policies that require them. It chooses the data structure by the table's kind
 // of comparison: exact, prefix, suffix, CIDR range or port.
-func (t *policyLookupTable) populateFromMap(keys map[string]policyOrGroupRef) {
+func (t *policyLookupTable) populateFromMap(keys map[string]policyOrGroupIndex) {
 	switch t.matchType {
 	case keyExact, keyExactIgnoreCase:
-		t.entriesByExactKey = keys
+		t.policiesByExactValue = keys
 		for text := range keys {
 			t.maxKeyLength = max(t.maxKeyLength, len(text))
 		}
@@ -452,7 +452,7 @@ func (t *policyLookupTable) populateFromMap(keys map[string]policyOrGroupRef) {
 	case keyCIDR:
 		t.cidrRanges = newCIDRTable(keys)
 	case keyPort:
-		t.entriesByPort = make(map[uint16]policyOrGroupRef, len(keys))
+		t.entriesByPort = make(map[uint16]policyOrGroupIndex, len(keys))
 		for text, to := range keys {
 			t.entriesByPort[uint16(text[0])<<8|uint16(text[1])] = to
 		}

@@ -28,7 +28,7 @@ func exactHeaderClause(name string, value int) Clause {
 // An expected string such as "b from 0" means that the index has a top-level
 // lookup table for header b, starting with policy 0. Values are counted by
 // hash, so a new hash function may require different test values.
-func TestPolicyIsIndexedByItsMostSelectiveHeader(t *testing.T) {
+func TestPolicyIsIndexedByItsRarestHeaderValue(t *testing.T) {
 	begins := func(name string, value int) Clause { return &Header{Name: name, Pattern: Prefix(fmt.Sprint(value))} }
 	for _, c := range []struct {
 		desc   string
@@ -80,7 +80,7 @@ func TestPolicyIsIndexedByItsMostSelectiveHeader(t *testing.T) {
 		var got []string
 		for _, table := range s.index.root.lookupTables {
 			got = append(got,
-				fmt.Sprint(s.indexedRequestAttributes[table.requestAttributeIndex].name, " from ", table.minPolicyIndex))
+				fmt.Sprint(s.indexedRequestAttributes[table.requestAttributeIndex].name, " from ", table.earliestPolicyPosition))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.desc, got, c.want)
@@ -136,7 +136,7 @@ func TestIndexSizeIsBounded(t *testing.T) {
 	for n := range nodes {
 		entries += len(n.policiesToScanLinearly)
 		for _, table := range n.lookupTables {
-			entries += len(table.entriesByExactKey)
+			entries += len(table.policiesByExactValue)
 		}
 	}
 	if clauses := policies * headers * values; entries > 2*clauses || len(nodes) == 1 {

@@ -13,13 +13,13 @@ type policyLookupKey struct {
 	attributeValue string
 	hash           uint32 // hash of the other fields
 	attributeIndex uint16
-	matchType      lookupMatchType
+	matchType      keyComparisonKind
 }
 
-type lookupMatchType uint8
+type keyComparisonKind uint8
 
 const (
-	keyExact lookupMatchType = iota
+	keyExact keyComparisonKind = iota
 	keyExactIgnoreCase
 	keyPrefix
 	keyPrefixIgnoreCase
@@ -33,12 +33,12 @@ const (
 // match, such as "the method is GET or HEAD". It lists attribute values that
 // the policy index can look up. A request meets the condition if it has at
 // least one of the values. No request meets a condition with an empty list.
-type requiredAttributeValues struct {
-	acceptedValues        []policyLookupKey
+type indexableCondition struct {
+	anyOfKeys             []policyLookupKey
 	requestAttributeIndex int32 // common to all keys, or mixedRequestAttributesIndex
 }
 
-const mixedRequestAttributesIndex = -1
+const multipleAttributesSentinel = -1
 
 // maxIndexedRequirementsPerClause is the maximum number of indexable
 // conditions, such as "the method is GET or HEAD", that are extracted from one
@@ -46,26 +46,26 @@ const mixedRequestAttributesIndex = -1
 // conditions. The value is the number of bits in
 // policyBeingIndexed.alreadyIndexedValuesMask. istiod generates at most one
 // condition per field of a rule.
-const maxIndexedRequirementsPerClause = 32
+const maxIndexedConditionsPerClause = 32
 
 // A policyLookupKeyExtractor finds the attribute values, such as paths or
 // principals, that a request must have to match a clause. The policy index uses
 // these values as lookup keys. The extractor allocates memory for its results
 // in bulk, and that memory is discarded once the index is built.
 type policyLookupKeyExtractor struct {
-	attributes                 []indexedRequestAttribute
-	attributeIndexes           map[requestAttributeID]uint16
-	keyCountByRequestAttribute []int // number of keys for each attribute
-	lookupKeyAllocator         sliceArena[policyLookupKey]
-	requiredValuesAllocator    sliceArena[requiredAttributeValues]
+	attributesSeen       []indexedRequestAttribute
+	attributeIndexes     map[requestAttributeID]uint16
+	keyCountPerAttribute []int // number of keys for each attribute
+	arenaForKeys         sliceArena[policyLookupKey]
+	arenaForConditions   sliceArena[indexableCondition]
 }
 
 // A requestAttributeID identifies a request attribute, such as the path or one
 // header, in a form that can be used as a map key.
 type requestAttributeID struct {
-	kind           requestAttributeKind
-	whichIPAddress Address
-	name           string
+	kind          requestAttributeKind
+	ipAddressKind Address
+	name          string
 }
 
 func newIndexKeyExtractor() *policyLookupKeyExtractor {
@@ -88,20 +88,20 @@ func (a *sliceArena[T]) alloc(n int) []T {
 	return s
 }
 
-func (x *policyLookupKeyExtractor) requireAnyOfKeys(keys []policyLookupKey) []requiredAttributeValues {
-	c := x.requiredValuesAllocator.alloc(1)
-	c[0] = newRequiredAttributeValues(keys)
+func (x *policyLookupKeyExtractor) newConditionFromKeys(keys []policyLookupKey) []indexableCondition {
+	c := x.arenaForConditions.alloc(1)
+	c[0] = newIndexableCondition(keys)
 	return c
 }
 
-func newRequiredAttributeValues(keys []policyLookupKey) requiredAttributeValues {
-	attr := int32(mixedRequestAttributesIndex)
+func newIndexableCondition(keys []policyLookupKey) indexableCondition {
+	attr := int32(multipleAttributesSentinel)
 	for i := range keys {
 		if attr = int32(keys[i].attributeIndex); attr != int32(keys[0].attributeIndex) {
-			return requiredAttributeValues{keys, mixedRequestAttributesIndex}
+			return indexableCondition{keys, multipleAttributesSentinel}
 		}
 	}
-	return requiredAttributeValues{keys, attr}
+	return indexableCondition{keys, attr}
 }
 
 // valuesRequiredByClause returns necessary conditions for the clause c to
@@ -113,16 +113,16 @@ func newRequiredAttributeValues(keys []policyLookupKey) requiredAttributeValues 
 // repeated header, with either matchCertainty. That is because the index looks
 // up every value that could satisfy a clause; see
 // requestAttributeCache.valuesOfAttribute.
-func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) extractFromClause(c Clause) []indexableCondition {
 	switch c := c.(type) {
 	case And:
-		return x.valuesRequiredByAndClause(c)
+		return x.extractFromAndClause(c)
 	case Or:
-		return x.valuesRequiredByOrClause(len(c), func(i int) []requiredAttributeValues {
-			return x.valuesRequiredByClause(c[i])
+		return x.extractFromOrClause(len(c), func(i int) []indexableCondition {
+			return x.extractFromClause(c[i])
 		})
-	case *indexedOrClause:
-		return x.valuesRequiredByClause(c.Or)
+	case *orClauseWithLookupIndex:
+		return x.extractFromClause(c.Or)
 	case *Header:
 		if c.Test != HeaderMatches || c.Invert || c.MissingIsEmpty && c.Pattern.Match("") {
 			// With MissingIsEmpty, an absent header can match but has no value
@@ -134,41 +134,41 @@ func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAt
 			name = ":authority"
 		}
 		if c.hostPatternIgnoringCase != nil { // its keys are necessary in both modes
-			return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrHeader, name: name},
+			return x.extractFromStringPattern(indexedRequestAttribute{kind: attrHeader, name: name},
 				c.hostPatternIgnoringCase)
 		}
-		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrHeader, name: name}, &c.Pattern)
+		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrHeader, name: name}, &c.Pattern)
 	case *Path:
-		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrPath}, &c.Pattern)
+		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrPath}, &c.Pattern)
 	case *URITemplate:
 		return x.valuesRequiredByURITemplate(&c.Template)
 	case *ServerName:
-		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrServerName}, &c.Pattern)
+		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrServerName}, &c.Pattern)
 	case *FilterStateIs:
-		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
+		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
 	case *Authenticated:
 		if c.Pattern == nil {
 			return nil
 		}
-		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrPeerCertificateName}, c.Pattern)
+		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrPeerCertificateName}, c.Pattern)
 	case *Certificate:
 		if c.Names == AnyName || c.Joined || c.Host != "" {
 			return nil
 		}
-		return x.valuesRequiredByPattern(indexedRequestAttribute{kind: attrPeerCertificateName}, &c.Pattern)
+		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrPeerCertificateName}, &c.Pattern)
 	case *MetadataIs:
 		if c.Invert {
 			return nil
 		}
-		return x.valuesRequiredByMetadataMatch(c, c.Value, true)
+		return x.extractFromMetadataMatcher(c, c.Value, true)
 	case *IP:
-		return x.requireAttributeValue(indexedRequestAttribute{kind: attrIPAddress, whichIPAddress: c.Of}, keyCIDR,
+		return x.newSingleValueCondition(indexedRequestAttribute{kind: attrIPAddress, ipAddressKind: c.Of}, keyCIDR,
 			encodeCIDR(c.Range))
 	case *DestinationPort:
 		if c.To != c.From+1 || c.From > 65535 {
 			return nil
 		}
-		return x.requireAttributeValue(indexedRequestAttribute{kind: attrPort}, keyPort,
+		return x.newSingleValueCondition(indexedRequestAttribute{kind: attrPort}, keyPort,
 			string([]byte{byte(c.From >> 8), byte(c.From)}))
 	}
 	return nil
@@ -179,17 +179,17 @@ func (x *policyLookupKeyExtractor) valuesRequiredByClause(c Clause) []requiredAt
 // concatenation of the conditions of all operands, truncated to
 // maxIndexedRequirementsPerClause. The policy index uses the conditions as
 // lookup keys.
-func (x *policyLookupKeyExtractor) valuesRequiredByAndClause(parts []Clause) []requiredAttributeValues {
-	var all []requiredAttributeValues
+func (x *policyLookupKeyExtractor) extractFromAndClause(parts []Clause) []indexableCondition {
+	var all []indexableCondition
 	for _, part := range parts {
-		some := x.valuesRequiredByClause(part)
+		some := x.extractFromClause(part)
 		if all == nil {
 			all = some
 		} else if len(some) > 0 {
 			all = append(all, some...) // copies, as arena slices are full
 		}
 	}
-	return all[:min(len(all), maxIndexedRequirementsPerClause)]
+	return all[:min(len(all), maxIndexedConditionsPerClause)]
 }
 
 // valuesRequiredByOrClause returns necessary conditions for an [Or] clause to
@@ -199,39 +199,39 @@ func (x *policyLookupKeyExtractor) valuesRequiredByAndClause(parts []Clause) []r
 //
 // The clause has n operands, and the callback part(i) returns the conditions of
 // operand i.
-func (x *policyLookupKeyExtractor) valuesRequiredByOrClause(
-	n int, part func(i int) []requiredAttributeValues,
-) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) extractFromOrClause(
+	n int, part func(i int) []indexableCondition,
+) []indexableCondition {
 	if n == 0 {
-		return x.requireAnyOfKeys(nil)
+		return x.newConditionFromKeys(nil)
 	}
 	if n == 1 {
 		return part(0)
 	}
-	parts := make([][]requiredAttributeValues, n)
+	parts := make([][]indexableCondition, n)
 	for i := range n {
 		if parts[i] = part(i); len(parts[i]) == 0 {
 			return nil
 		}
 	}
-	var all []requiredAttributeValues
+	var all []indexableCondition
 	for i := range parts[0] {
 		attr := parts[0][i].requestAttributeIndex
-		if attr == mixedRequestAttributesIndex || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
+		if attr == multipleAttributesSentinel || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
 			continue
 		}
-		if c, ok := x.unionOfOrOperandValues(parts, attr); ok {
+		if c, ok := x.mergeConditionsOfOrClause(parts, attr); ok {
 			all = append(all, c)
 		}
 	}
 	if all == nil {
-		c, _ := x.unionOfOrOperandValues(parts, mixedRequestAttributesIndex)
+		c, _ := x.mergeConditionsOfOrClause(parts, multipleAttributesSentinel)
 		all = append(all, c)
 	}
 	return all
 }
 
-func hasConditionOnAttribute(conditions []requiredAttributeValues, attr int32) bool {
+func hasConditionOnAttribute(conditions []indexableCondition, attr int32) bool {
 	for i := range conditions {
 		if conditions[i].requestAttributeIndex == attr {
 			return true
@@ -249,15 +249,15 @@ func hasConditionOnAttribute(conditions []requiredAttributeValues, attr int32) b
 // mixedRequestAttributesIndex. The function returns false if some operand has
 // no eligible condition. An operand that never matches adds nothing to the
 // result.
-func (x *policyLookupKeyExtractor) unionOfOrOperandValues(
-	parts [][]requiredAttributeValues, attr int32,
-) (requiredAttributeValues, bool) {
-	chosen := make([]*requiredAttributeValues, len(parts))
+func (x *policyLookupKeyExtractor) mergeConditionsOfOrClause(
+	parts [][]indexableCondition, attr int32,
+) (indexableCondition, bool) {
+	chosen := make([]*indexableCondition, len(parts))
 	n := 0
 	for i, conditions := range parts {
 		for j := range conditions {
 			c := &conditions[j]
-			if attr != mixedRequestAttributesIndex && c.requestAttributeIndex != attr && len(c.acceptedValues) > 0 {
+			if attr != multipleAttributesSentinel && c.requestAttributeIndex != attr && len(c.anyOfKeys) > 0 {
 				continue
 			}
 			if chosen[i] == nil || x.estimateSelectivity(c) < x.estimateSelectivity(chosen[i]) {
@@ -265,15 +265,15 @@ func (x *policyLookupKeyExtractor) unionOfOrOperandValues(
 			}
 		}
 		if chosen[i] == nil {
-			return requiredAttributeValues{}, false
+			return indexableCondition{}, false
 		}
-		n += len(chosen[i].acceptedValues)
+		n += len(chosen[i].anyOfKeys)
 	}
-	keys := x.lookupKeyAllocator.alloc(n)[:0]
+	keys := x.arenaForKeys.alloc(n)[:0]
 	for _, c := range chosen {
-		keys = append(keys, c.acceptedValues...)
+		keys = append(keys, c.anyOfKeys...)
 	}
-	return newRequiredAttributeValues(dedupeAdjacentKeys(keys)), true
+	return newIndexableCondition(dedupeAdjacentKeys(keys)), true
 }
 
 // dedupeAdjacentKeys removes consecutive duplicates from a list of index keys.
@@ -293,15 +293,15 @@ func dedupeAdjacentKeys(keys []policyLookupKey) []policyLookupKey {
 // the condition c. A lower score means fewer requests, and therefore a better
 // key for the policy index. From low to high, the order is: exact identities
 // and paths, namespaces, prefixes and suffixes, ports and methods.
-func (x *policyLookupKeyExtractor) estimateSelectivity(c *requiredAttributeValues) int {
+func (x *policyLookupKeyExtractor) estimateSelectivity(c *indexableCondition) int {
 	worst := 0
-	for i := range c.acceptedValues {
-		k := &c.acceptedValues[i]
+	for i := range c.anyOfKeys {
+		k := &c.anyOfKeys[i]
 		rank := [...]int{
 			keyExact: 0, keyExactIgnoreCase: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixIgnoreCase: 4, keySuffix: 5,
 			keySuffixIgnoreCase: 5, keyPort: 8,
 		}[k.matchType]
-		switch a := &x.attributes[k.attributeIndex]; {
+		switch a := &x.attributesSeen[k.attributeIndex]; {
 		case a.kind == attrNamespace || a.kind == attrServiceAccount:
 			rank = 2
 		case a.kind == attrHeader && a.name == ":method":
@@ -317,25 +317,25 @@ func (x *policyLookupKeyExtractor) estimateSelectivity(c *requiredAttributeValue
 // request attribute ("path"), test is the comparison ("starts with"), and text
 // is the value ("/api"). The result is nil if adding a would exceed the limit
 // on distinct attributes.
-func (x *policyLookupKeyExtractor) requireAttributeValue(
-	a indexedRequestAttribute, test lookupMatchType, text string,
-) []requiredAttributeValues {
-	id := requestAttributeID{a.kind, a.whichIPAddress, a.name}
+func (x *policyLookupKeyExtractor) newSingleValueCondition(
+	a indexedRequestAttribute, test keyComparisonKind, text string,
+) []indexableCondition {
+	id := requestAttributeID{a.kind, a.ipAddressKind, a.name}
 	n, ok := x.attributeIndexes[id]
 	if !ok {
-		if len(x.attributes) > 1<<15 {
+		if len(x.attributesSeen) > 1<<15 {
 			return nil // far more than are ever indexed
 		}
-		n = uint16(len(x.attributes))
+		n = uint16(len(x.attributesSeen))
 		x.attributeIndexes[id] = n
-		x.attributes, x.keyCountByRequestAttribute = append(x.attributes, a), append(x.keyCountByRequestAttribute, 0)
+		x.attributesSeen, x.keyCountPerAttribute = append(x.attributesSeen, a), append(x.keyCountPerAttribute, 0)
 	}
-	x.keyCountByRequestAttribute[n]++
-	keys := x.lookupKeyAllocator.alloc(1)
+	x.keyCountPerAttribute[n]++
+	keys := x.arenaForKeys.alloc(1)
 	keys[0] = policyLookupKey{
 		attributeValue: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchType: test,
 	}
-	return x.requireAnyOfKeys(keys)
+	return x.newConditionFromKeys(keys)
 }
 
 // hashKey returns a seeded FNV-1a hash of text. The index builder uses the hash
@@ -349,9 +349,9 @@ func hashKey(text string, seed uint32) uint32 {
 	return h ^ h>>15
 }
 
-func (x *policyLookupKeyExtractor) valuesRequiredByPattern(
+func (x *policyLookupKeyExtractor) extractFromStringPattern(
 	a indexedRequestAttribute, p *Pattern,
-) []requiredAttributeValues {
+) []indexableCondition {
 	exactly, begins, ends := keyExact, keyPrefix, keySuffix
 	if p.ignoreCase {
 		exactly, begins, ends = keyExactIgnoreCase, keyPrefixIgnoreCase, keySuffixIgnoreCase
@@ -359,19 +359,19 @@ func (x *policyLookupKeyExtractor) valuesRequiredByPattern(
 	switch p.matchOp {
 	case opExact:
 		if p.ignoreCase && len(p.textToMatch) > maxCaseInsensitiveLookupBytes {
-			return x.requireAttributeValue(a, begins, p.textToMatch)
+			return x.newSingleValueCondition(a, begins, p.textToMatch)
 		}
-		return x.requireAttributeValue(a, exactly, p.textToMatch)
+		return x.newSingleValueCondition(a, exactly, p.textToMatch)
 	case opPrefix:
-		return x.requirePrefixOrSuffix(a, begins, p.textToMatch)
+		return x.newPrefixOrSuffixCondition(a, begins, p.textToMatch)
 	case opSuffix:
-		return x.requirePrefixOrSuffix(a, ends, p.textToMatch)
+		return x.newPrefixOrSuffixCondition(a, ends, p.textToMatch)
 	case opRegex:
 		if p.regex.re != nil {
-			return x.requirePrefixOrSuffix(a, keyPrefix, p.regex.literalPrefix)
+			return x.newPrefixOrSuffixCondition(a, keyPrefix, p.regex.literalPrefix)
 		}
-		return x.valuesRequiredByOrClause(len(p.regex.globs), func(i int) []requiredAttributeValues {
-			return x.valuesRequiredByGlob(a, &p.regex.globs[i])
+		return x.extractFromOrClause(len(p.regex.globs), func(i int) []indexableCondition {
+			return x.extractFromGlob(a, &p.regex.globs[i])
 		})
 	}
 	return nil
@@ -381,13 +381,13 @@ func (x *policyLookupKeyExtractor) valuesRequiredByPattern(
 // attribute a starts with text" or "ends with text". The argument test selects
 // between the two. The result is nil if text is empty, because every value
 // would meet the condition.
-func (x *policyLookupKeyExtractor) requirePrefixOrSuffix(
-	a indexedRequestAttribute, test lookupMatchType, text string,
-) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) newPrefixOrSuffixCondition(
+	a indexedRequestAttribute, test keyComparisonKind, text string,
+) []indexableCondition {
 	if text == "" {
 		return nil
 	}
-	return x.requireAttributeValue(a, test, text)
+	return x.newSingleValueCondition(a, test, text)
 }
 
 // valuesRequiredByGlob returns necessary conditions for the request attribute a
@@ -399,13 +399,13 @@ func (x *policyLookupKeyExtractor) requirePrefixOrSuffix(
 // spiffe://.+/ns/shop/(.+/|)sa/web(/.+)?. These two conditions are extracted
 // only if a is filter state, whose values are read from certificates. A path is
 // controlled by the client and could contain /ns/ ten thousand times.
-func (x *policyLookupKeyExtractor) valuesRequiredByGlob(a indexedRequestAttribute, g *glob) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) extractFromGlob(a indexedRequestAttribute, g *glob) []indexableCondition {
 	last := len(g.literals) - 1
 	if last == 0 {
-		return x.requireAttributeValue(a, keyExact, g.literals[0])
+		return x.newSingleValueCondition(a, keyExact, g.literals[0])
 	}
-	all := append(x.requirePrefixOrSuffix(a, keyPrefix, g.literals[0]),
-		x.requirePrefixOrSuffix(a, keySuffix, g.literals[last])...)
+	all := append(x.newPrefixOrSuffixCondition(a, keyPrefix, g.literals[0]),
+		x.newPrefixOrSuffixCondition(a, keySuffix, g.literals[last])...)
 	if a.kind != attrFilterState {
 		return all
 	}
@@ -414,9 +414,9 @@ func (x *policyLookupKeyExtractor) valuesRequiredByGlob(a indexedRequestAttribut
 		marker string
 	}{{attrNamespace, spiffeNamespaceMarker}, {attrServiceAccount, spiffeServiceAccountMarker}} {
 		for i, literal := range g.literals {
-			if segment, ok := pathSegmentAfterSubstring(literal, part.marker, i == last); ok {
+			if segment, ok := findPathSegmentAfter(literal, part.marker, i == last); ok {
 				all = append(all,
-					x.requireAttributeValue(indexedRequestAttribute{kind: part.kind, name: a.name},
+					x.newSingleValueCondition(indexedRequestAttribute{kind: part.kind, name: a.name},
 						keyExact, segment)...)
 				break
 			}
@@ -433,7 +433,7 @@ func (x *policyLookupKeyExtractor) valuesRequiredByGlob(a indexedRequestAttribut
 // The literal is a fixed part of a wildcard pattern, so a wildcard may continue
 // its last segment. That segment counts as complete only if endsValue is true,
 // which means that the pattern ends with literal.
-func pathSegmentAfterSubstring(literal, marker string, endsValue bool) (string, bool) {
+func findPathSegmentAfter(literal, marker string, endsValue bool) (string, bool) {
 	for at := strings.Index(literal, marker); at >= 0; {
 		segment, rest := pathSegmentAfterMarker(literal[at:], marker)
 		if endsValue || 1+len(segment) < len(rest) {
@@ -445,14 +445,14 @@ func pathSegmentAfterSubstring(literal, marker string, endsValue bool) (string, 
 	return "", false
 }
 
-func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []requiredAttributeValues {
+func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []indexableCondition {
 	a := indexedRequestAttribute{kind: attrPath}
 	if len(t.pathPrefixTokens) == 1 && !t.hasMultiSegmentWildcard && t.literalSuffix == "" {
-		return x.requireAttributeValue(a, keyExact, t.pathPrefixTokens[0])
+		return x.newSingleValueCondition(a, keyExact, t.pathPrefixTokens[0])
 	}
 	// t.head always starts with a slash.
-	return append(x.requirePrefixOrSuffix(a, keyPrefix, t.pathPrefixTokens[0]),
-		x.requirePrefixOrSuffix(a, keySuffix, t.literalSuffix)...)
+	return append(x.newPrefixOrSuffixCondition(a, keyPrefix, t.pathPrefixTokens[0]),
+		x.newPrefixOrSuffixCondition(a, keySuffix, t.literalSuffix)...)
 }
 
 // valuesRequiredByMetadataMatch returns lookup keys for the policy index from a
@@ -463,21 +463,21 @@ func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []re
 // Only a string or a list of strings can be looked up, so a test on a nested
 // list yields no keys. The argument topLevel is false if t applies to an
 // element of a list.
-func (x *policyLookupKeyExtractor) valuesRequiredByMetadataMatch(
+func (x *policyLookupKeyExtractor) extractFromMetadataMatcher(
 	m *MetadataIs, t ValueTest, topLevel bool,
-) []requiredAttributeValues {
+) []indexableCondition {
 	switch t := t.(type) {
 	case *ValueString:
-		return x.valuesRequiredByPattern(indexedRequestAttribute{
-			kind: attrMetadata, whichIPAddress: Address(m.From), name: metadataAttributeName(m), metadataLocator: m,
+		return x.extractFromStringPattern(indexedRequestAttribute{
+			kind: attrMetadata, ipAddressKind: Address(m.From), name: metadataAttributeName(m), clauseWithMetadataPath: m,
 		}, &t.Pattern)
 	case *ValueListHas:
 		if topLevel {
-			return x.valuesRequiredByMetadataMatch(m, t.Element, false)
+			return x.extractFromMetadataMatcher(m, t.Element, false)
 		}
 	case ValueAnyOf:
-		return x.valuesRequiredByOrClause(len(t), func(i int) []requiredAttributeValues {
-			return x.valuesRequiredByMetadataMatch(m, t[i], topLevel)
+		return x.extractFromOrClause(len(t), func(i int) []indexableCondition {
+			return x.extractFromMetadataMatcher(m, t[i], topLevel)
 		})
 	}
 	return nil

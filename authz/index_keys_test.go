@@ -29,10 +29,10 @@ func formatConditions(t *testing.T, c Clause) string {
 	}
 	x := newIndexKeyExtractor()
 	var all []string
-	for _, condition := range x.valuesRequiredByClause(c) {
+	for _, condition := range x.extractFromClause(c) {
 		var keys []string
-		for _, k := range condition.acceptedValues {
-			a, text := x.attributes[k.attributeIndex], k.attributeValue
+		for _, k := range condition.anyOfKeys {
+			a, text := x.attributesSeen[k.attributeIndex], k.attributeValue
 			switch k.matchType {
 			case keyCIDR:
 				text = decodeCIDR(text).String()
@@ -138,23 +138,23 @@ func TestIndexKeysForEachClauseType(t *testing.T) {
 		{Or{And{&Path{Prefix("/a")}, ten}, port}, "address in 10.0.0.0/8 or port is 8080"},
 		{Or{And{ten, id(".*/ns/a/.*")}, port}, "namespace is a or port is 8080"},
 		{Or{And{id(".*/sa/a/.*"), &ServerName{a.IgnoreCase()}}, port}, "sni is~ a or port is 8080"},
-		{Or{And{&ServerName{a.IgnoreCase()}, clauseRequiringHeaderValue1("x")}, port}, "header x is 1 or port is 8080"},
+		{Or{And{&ServerName{a.IgnoreCase()}, newHeaderEqualsOneClause("x")}, port}, "header x is 1 or port is 8080"},
 	} {
 		if got := formatConditions(t, c.clause); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}
 	}
-	if got := strings.Count(formatConditions(t, And(anyHeaderIsSetTo1(33))), "header"); got != 32 {
+	if got := strings.Count(formatConditions(t, And(newOrOfHeaderClauses(33))), "header"); got != 32 {
 		t.Errorf("%d conditions are read off an And of 33", got)
 	}
 }
 
 // TestIndexSizeThresholds verifies that a set is indexed from six policies on,
 // and that an Or at any depth is indexed from ten alternatives on.
-func TestIndexSizeThresholds(t *testing.T) {
+func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 	var policies []Policy
 	for i := range 6 {
-		policies = append(policies, policyWithClauses(fmt.Sprint(i), clauseRequiringHeaderValue1("a")))
+		policies = append(policies, policyWithClauses(fmt.Sprint(i), newHeaderEqualsOneClause("a")))
 	}
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
 		mustCompileSet(Allow, policies...); few.index != nil || few.indexedRequestAttributes != nil ||
@@ -163,9 +163,9 @@ func TestIndexSizeThresholds(t *testing.T) {
 	}
 	for _, n := range []int{9, 10} {
 		for _, c := range []Clause{
-			anyHeaderIsSetTo1(n), And{clauseRequiringHeaderValue1("a"), anyHeaderIsSetTo1(n)},
-			Or{clauseRequiringHeaderValue1("a"), anyHeaderIsSetTo1(n)},
-			&Not{anyHeaderIsSetTo1(n)},
+			newOrOfHeaderClauses(n), And{newHeaderEqualsOneClause("a"), newOrOfHeaderClauses(n)},
+			Or{newHeaderEqualsOneClause("a"), newOrOfHeaderClauses(n)},
+			&Not{newOrOfHeaderClauses(n)},
 		} {
 			ordered, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", c)}})
 			if err != nil {
@@ -185,10 +185,10 @@ func TestIndexSizeThresholds(t *testing.T) {
 // policyLookupKey can overflow.
 func TestIndexLimitsAttributeCount(t *testing.T) {
 	x := newIndexKeyExtractor()
-	x.attributes, x.keyCountByRequestAttribute = make([]indexedRequestAttribute, 1<<15), make([]int, 1<<15)
-	if last, further, again := x.valuesRequiredByClause(clauseRequiringHeaderValue1("a")),
-		x.valuesRequiredByClause(clauseRequiringHeaderValue1("b")),
-		x.valuesRequiredByClause(clauseRequiringHeaderValue1("a")); last == nil || further != nil || again == nil {
+	x.attributesSeen, x.keyCountPerAttribute = make([]indexedRequestAttribute, 1<<15), make([]int, 1<<15)
+	if last, further, again := x.extractFromClause(newHeaderEqualsOneClause("a")),
+		x.extractFromClause(newHeaderEqualsOneClause("b")),
+		x.extractFromClause(newHeaderEqualsOneClause("a")); last == nil || further != nil || again == nil {
 		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
 	}
 }

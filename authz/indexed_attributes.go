@@ -12,12 +12,12 @@ import (
 // index looks up, such as the path or one header. The attribute's value depends
 // only on the request, not on the policy that tests it.
 type indexedRequestAttribute struct {
-	kind           requestAttributeKind
-	name           string  // lowercase header name or filter state key
-	whichIPAddress Address // for attrIPAddress
+	kind          requestAttributeKind
+	name          string  // lowercase header name or filter state key
+	ipAddressKind Address // for attrIPAddress
 	// metadataLocator is, for attrMetadata, a clause that locates the metadata
 	// value.
-	metadataLocator *MetadataIs
+	clauseWithMetadataPath *MetadataIs
 }
 
 type requestAttributeKind uint8
@@ -56,17 +56,17 @@ const maxIndexedAttributes = 64
 // certificate or the elements of a claim.
 type requestAttributeValues struct {
 	loaded           bool
-	cardinality      attributeCardinality
+	noneOneOrMany    attributeValueCountKind
 	firstValue       string
 	valuesIfMultiple []string // used for multipleValues
 }
 
-type attributeCardinality uint8
+type attributeValueCountKind uint8
 
 const (
-	noValue        attributeCardinality = iota
-	singleValue                         // the value is in first
-	multipleValues                      // the values are in all
+	noValue        attributeValueCountKind = iota
+	singleValue                            // the value is in first
+	multipleValues                         // the values are in all
 	// repeatedHeaderValue marks a header with several lines that have not been
 	// collected yet. A certain match needs only the first line.
 	repeatedHeaderValue
@@ -111,14 +111,14 @@ func (c *requestAttributeCache) release(pool *sync.Pool) {
 // enough (possibleMatch), all lines are returned. If every line must match
 // (certainMatch), the first line is sufficient.
 func (c *requestAttributeCache) valuesOfAttribute(
-	e *requestEvaluator, id uint8, r matchCertainty,
+	e *requestEvaluator, id uint8, r ambiguousInputMode,
 ) *requestAttributeValues {
 	v := &c.valuesByAttribute[id]
 	if !v.loaded {
 		v.loaded = true
 		c.loadAttribute(e, &c.attributes[id], v)
 	}
-	if v.cardinality == repeatedHeaderValue && r == possibleMatch {
+	if v.noneOneOrMany == repeatedHeaderValue && r == possibleMatch {
 		c.collectHeaderLines(v, e, c.attributes[id].name)
 	}
 	return v
@@ -126,7 +126,7 @@ func (c *requestAttributeCache) valuesOfAttribute(
 
 func (v *requestAttributeValues) setSingleValue(s string, ok bool) {
 	if ok {
-		v.cardinality, v.firstValue = singleValue, s
+		v.noneOneOrMany, v.firstValue = singleValue, s
 	}
 }
 
@@ -138,17 +138,17 @@ func (c *requestAttributeCache) loadAttribute(
 		if path := e.requestPath(); path.parseState == pathUnambiguous {
 			v.setSingleValue(path.path, true)
 		} else if path.parseState != pathAbsent {
-			v.cardinality = ambiguousValue
+			v.noneOneOrMany = ambiguousValue
 		}
 	case attrHeader:
 		if a.name == ":path" && e.requestPath().parseState != pathUnambiguous &&
 			e.normalizedPath.parseState != pathAbsent {
-			v.cardinality = ambiguousValue
+			v.noneOneOrMany = ambiguousValue
 			return
 		}
 		v.setSingleValue(e.headerLine(a.name, 0))
 		if _, more := e.headerLine(a.name, 1); more {
-			v.cardinality = repeatedHeaderValue
+			v.noneOneOrMany = repeatedHeaderValue
 		}
 	case attrFilterState:
 		v.setSingleValue(e.filterState(a.name))
@@ -167,7 +167,7 @@ func (c *requestAttributeCache) loadAttribute(
 			c.collectPeerCertificateNames(v, peer)
 		}
 	case attrMetadata:
-		switch kind := e.lookUpMetadataValueAtPath(a.metadataLocator).GetKind().(type) {
+		switch kind := e.lookUpMetadataValueAtPath(a.clauseWithMetadataPath).GetKind().(type) {
 		case *structpb.Value_StringValue:
 			v.setSingleValue(kind.StringValue, true)
 		case *structpb.Value_ListValue:
@@ -180,10 +180,10 @@ func (c *requestAttributeCache) loadAttribute(
 // just appended to c.multiValueBuffer, beginning at the index start. It removes
 // duplicates, so that a header line that is repeated a thousand times is looked
 // up once.
-func (c *requestAttributeCache) dedupeAndStoreBufferedValues(v *requestAttributeValues, start int) {
+func (c *requestAttributeCache) storeUniqueValuesFromBuffer(v *requestAttributeValues, start int) {
 	all := c.multiValueBuffer[start:]
 	slices.Sort(all)
-	v.valuesIfMultiple, v.cardinality = slices.Compact(all), multipleValues
+	v.valuesIfMultiple, v.noneOneOrMany = slices.Compact(all), multipleValues
 }
 
 // collectHeaderLines stores in v each value of a repeated request header,
@@ -194,7 +194,7 @@ func (c *requestAttributeCache) collectHeaderLines(v *requestAttributeValues, e 
 	start := len(c.multiValueBuffer)
 	lines, joined := e.allValuesOfRepeatedHeader(name)
 	c.multiValueBuffer = append(append(c.multiValueBuffer, lines...), joined)
-	c.dedupeAndStoreBufferedValues(v, start)
+	c.storeUniqueValuesFromBuffer(v, start)
 }
 
 // extractSPIFFEIDSegments finds every occurrence of marker in s, including
@@ -216,7 +216,7 @@ func (c *requestAttributeCache) extractSPIFFEIDSegments(v *requestAttributeValue
 		segment, rest = pathSegmentAfterMarker(rest[at:], marker)
 		c.multiValueBuffer = append(c.multiValueBuffer, segment)
 	}
-	c.dedupeAndStoreBufferedValues(v, start)
+	c.storeUniqueValuesFromBuffer(v, start)
 }
 
 // pathSegmentAfterMarker parses s, the part of a SPIFFE ID that starts with a
@@ -234,7 +234,7 @@ func (c *requestAttributeCache) collectPeerCertificateNames(v *requestAttributeV
 	c.multiValueBuffer = append(c.multiValueBuffer, p.URISANs...)
 	c.multiValueBuffer = append(c.multiValueBuffer, p.DNSSANs...)
 	c.multiValueBuffer = append(c.multiValueBuffer, p.Subject)
-	c.dedupeAndStoreBufferedValues(v, start)
+	c.storeUniqueValuesFromBuffer(v, start)
 }
 
 func (c *requestAttributeCache) collectMetadataListStrings(v *requestAttributeValues, list *structpb.ListValue) {
@@ -244,5 +244,5 @@ func (c *requestAttributeCache) collectMetadataListStrings(v *requestAttributeVa
 			c.multiValueBuffer = append(c.multiValueBuffer, text.StringValue)
 		}
 	}
-	c.dedupeAndStoreBufferedValues(v, start)
+	c.storeUniqueValuesFromBuffer(v, start)
 }

@@ -10,7 +10,7 @@ import (
 // A ValueTest tests one metadata value, like
 // envoy.type.matcher.v3.ValueMatcher. Only the types in this package are
 // supported.
-type ValueTest interface{ isValueTest() }
+type ValueTest interface{ implementsValueTest() }
 
 type (
 	// ValueString matches a string value that matches Pattern.
@@ -33,16 +33,16 @@ type (
 	ValueAnyOf []ValueTest
 )
 
-func (*ValueString) isValueTest()     {}
-func (*ValueNumber) isValueTest()     {}
-func (ValueNumberExact) isValueTest() {}
-func (ValueBool) isValueTest()        {}
-func (ValueNull) isValueTest()        {}
-func (ValuePresent) isValueTest()     {}
-func (*ValueListHas) isValueTest()    {}
-func (ValueAnyOf) isValueTest()       {}
+func (*ValueString) implementsValueTest()     {}
+func (*ValueNumber) implementsValueTest()     {}
+func (ValueNumberExact) implementsValueTest() {}
+func (ValueBool) implementsValueTest()        {}
+func (ValueNull) implementsValueTest()        {}
+func (ValuePresent) implementsValueTest()     {}
+func (*ValueListHas) implementsValueTest()    {}
+func (ValueAnyOf) implementsValueTest()       {}
 
-func (e *requestEvaluator) matchMetadata(c *MetadataIs, r matchCertainty) bool {
+func (e *requestEvaluator) matchMetadata(c *MetadataIs, r ambiguousInputMode) bool {
 	if c.From == RouteMetadata && !e.request.HTTP {
 		// A TCP connection has no route, and Envoy does not apply the inversion
 		// in that case.
@@ -50,9 +50,9 @@ func (e *requestEvaluator) matchMetadata(c *MetadataIs, r matchCertainty) bool {
 	}
 	v := e.lookUpMetadataValueAtPath(c)
 	if c.Invert {
-		return !matchValueTest(c.Value, v, r.negated())
+		return !metadataValuePassesTest(c.Value, v, r.opposite())
 	}
-	return matchValueTest(c.Value, v, r)
+	return metadataValuePassesTest(c.Value, v, r)
 }
 
 // lookUpMetadataValueAtPath returns the metadata value at c.Path, or nil if the
@@ -76,7 +76,7 @@ func (e *requestEvaluator) lookUpMetadataValueAtPath(c *MetadataIs) *structpb.Va
 // If v is a list, one matching element is enough, even for a rule that allows
 // requests. That is safe because the token's signer chose the elements of a
 // claim.
-func matchValueTest(t ValueTest, v *structpb.Value, r matchCertainty) bool {
+func metadataValuePassesTest(t ValueTest, v *structpb.Value, r ambiguousInputMode) bool {
 	switch t := t.(type) {
 	case *ValueString:
 		s, ok := v.GetKind().(*structpb.Value_StringValue)
@@ -97,14 +97,14 @@ func matchValueTest(t ValueTest, v *structpb.Value, r matchCertainty) bool {
 		return bool(t) && v.GetKind() != nil
 	case *ValueListHas:
 		for _, element := range v.GetListValue().GetValues() {
-			if matchValueTest(t.Element, element, r) {
+			if metadataValuePassesTest(t.Element, element, r) {
 				return true
 			}
 		}
 		return false
 	case ValueAnyOf:
 		for _, test := range t {
-			if matchValueTest(test, v, r) {
+			if metadataValuePassesTest(test, v, r) {
 				return true
 			}
 		}

@@ -10,10 +10,10 @@ import "net/netip"
 // The index uses table lookups only to rule out policies that cannot match. The
 // remaining policies are evaluated in full.
 type policyLookupIndex struct {
-	policies         []compiledPolicy // either this or alternatives is set
-	orClauseOperands []Clause
-	root             *policyLookupTreeNode
-	policyGroups     []policiesSharingLookupKey
+	policies            []compiledPolicy // either this or alternatives is set
+	operandsOfIndexedOr []Clause
+	root                *policyLookupTreeNode
+	policyGroups        []policyGroupWithSameKey
 }
 
 // A policyLookupTreeNode is a node in the lookup tree of a policy index. It
@@ -30,17 +30,17 @@ type policyLookupTreeNode struct {
 // index of an [Or] clause, the table refers to the clause's operands instead of
 // policies.
 type policyLookupTable struct {
-	requestAttributeIndex uint8 // index into PolicySet.indexedRequestAttributes
-	matchType             lookupMatchType
-	minPolicyIndex        int32 // lowest member position in the table
+	requestAttributeIndex  uint8 // index into PolicySet.indexedRequestAttributes
+	matchType              keyComparisonKind
+	earliestPolicyPosition int32 // lowest member position in the table
 	// maxKeyLength is the length of the longest key in entriesByExactKey.
 	// Longer values are not looked up.
 	maxKeyLength int
 
-	entriesByExactKey        map[string]policyOrGroupRef // for keyExact and keyExactIgnoreCase
-	policiesByPrefixOrSuffix *prefixOrSuffixTable        // for prefix and suffix keys
-	cidrRanges               *cidrTable                  // for keyCIDR
-	entriesByPort            map[uint16]policyOrGroupRef // for keyPort
+	policiesByExactValue     map[string]policyOrGroupIndex // for keyExact and keyExactIgnoreCase
+	policiesByPrefixOrSuffix *prefixOrSuffixTable          // for prefix and suffix keys
+	cidrRanges               *cidrTable                    // for keyCIDR
+	entriesByPort            map[uint16]policyOrGroupIndex // for keyPort
 }
 
 // A policyOrGroupRef refers to the policies that require one attribute value,
@@ -51,13 +51,13 @@ type policyLookupTable struct {
 // refers to several policies, which are listed in
 // policyLookupIndex.policyGroups[^e]. In the index of an [Or] clause, entries
 // refer to the clause's operands instead.
-type policyOrGroupRef int32
+type policyOrGroupIndex int32
 
 // A policiesSharingLookupKey lists the policies that require the same attribute
 // value, such as the same path. A small group is scanned in order. A large
 // group has a child node that subdivides it by another attribute. In the index
 // of an [Or] clause, a group lists the clause's operands instead of policies.
-type policiesSharingLookupKey struct {
+type policyGroupWithSameKey struct {
 	minPolicyIndex      int32
 	sortedPolicyIndexes []int32 // in ascending order
 	childNode           *policyLookupTreeNode
@@ -77,8 +77,8 @@ const maxCaseInsensitiveLookupBytes = 256
 // policies again, and the effect multiplies across attributes. Once the search
 // has cost twice as much as a linear scan, firstMatch therefore evaluates the
 // policies in order instead.
-func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r matchCertainty) int32 {
-	end := int32(max(len(x.policies), len(x.orClauseOperands)))
+func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r ambiguousInputMode) int32 {
+	end := int32(max(len(x.policies), len(x.operandsOfIndexedOr)))
 	outer := e.remainingIndexSearchSteps
 	e.remainingIndexSearchSteps = 2 * int(end)
 	bestPosition := x.searchNode(e, x.root, end, r)
@@ -102,18 +102,18 @@ func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r matchCertainty) in
 // Each list of candidates is sorted, so its scan stops at bestPosition. The
 // lists therefore never need to be merged.
 func (x *policyLookupIndex) searchNode(
-	e *requestEvaluator, n *policyLookupTreeNode, bestPosition int32, r matchCertainty,
+	e *requestEvaluator, n *policyLookupTreeNode, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	for i := range n.lookupTables {
-		if t := &n.lookupTables[i]; t.minPolicyIndex < bestPosition {
+		if t := &n.lookupTables[i]; t.earliestPolicyPosition < bestPosition {
 			bestPosition = x.searchTable(e, t, bestPosition, r)
 		}
 	}
-	return x.findFirstMatchAtPositions(e, n.policiesToScanLinearly, bestPosition, r)
+	return x.scanPoliciesForFirstMatch(e, n.policiesToScanLinearly, bestPosition, r)
 }
 
-func (x *policyLookupIndex) findFirstMatchAtPositions(
-	e *requestEvaluator, members []int32, bestPosition int32, r matchCertainty,
+func (x *policyLookupIndex) scanPoliciesForFirstMatch(
+	e *requestEvaluator, members []int32, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	for _, position := range members {
 		if position >= bestPosition || e.indexSearchBudgetExhausted() {
@@ -132,9 +132,9 @@ func (x *policyLookupIndex) findFirstMatchAtPositions(
 //
 // The argument r specifies how an operand treats ambiguous attributes, such as
 // a repeated header. A policy has its own setting and ignores r.
-func (x *policyLookupIndex) nthPolicyMatchesRequest(e *requestEvaluator, position int32, r matchCertainty) bool {
-	if x.orClauseOperands != nil {
-		return e.matchClause(x.orClauseOperands[position], r)
+func (x *policyLookupIndex) nthPolicyMatchesRequest(e *requestEvaluator, position int32, r ambiguousInputMode) bool {
+	if x.operandsOfIndexedOr != nil {
+		return e.matchClause(x.operandsOfIndexedOr[position], r)
 	}
 	return e.matchPolicy(&x.policies[position])
 }
@@ -147,8 +147,8 @@ func (e *requestEvaluator) indexSearchBudgetExhausted() bool {
 	return e.remainingIndexSearchSteps < 0
 }
 
-func (x *policyLookupIndex) firstMatchInPolicyOrGroup(
-	e *requestEvaluator, to policyOrGroupRef, bestPosition int32, r matchCertainty,
+func (x *policyLookupIndex) findFirstMatchInTableEntry(
+	e *requestEvaluator, to policyOrGroupIndex, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	if e.indexSearchBudgetExhausted() {
 		return bestPosition
@@ -166,11 +166,11 @@ func (x *policyLookupIndex) firstMatchInPolicyOrGroup(
 	case g.childNode != nil:
 		return x.searchNode(e, g.childNode, bestPosition, r)
 	}
-	return x.findFirstMatchAtPositions(e, g.sortedPolicyIndexes, bestPosition, r)
+	return x.scanPoliciesForFirstMatch(e, g.sortedPolicyIndexes, bestPosition, r)
 }
 
 func (x *policyLookupIndex) searchTable(
-	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty,
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	switch t.matchType {
 	case keyCIDR:
@@ -179,28 +179,28 @@ func (x *policyLookupIndex) searchTable(
 		return x.searchPort(e, t, bestPosition, r)
 	}
 	v := e.attributeCache.valuesOfAttribute(e, t.requestAttributeIndex, r)
-	switch v.cardinality {
+	switch v.noneOneOrMany {
 	case noValue:
 	case ambiguousValue:
 		e.remainingIndexSearchSteps = -1 // force a linear scan; see firstMatch
 	case multipleValues:
 		for _, value := range v.valuesIfMultiple {
-			bestPosition = x.firstMatchByStringValue(e, t, value, bestPosition, r)
+			bestPosition = x.findFirstPolicyForString(e, t, value, bestPosition, r)
 		}
 	default:
-		bestPosition = x.firstMatchByStringValue(e, t, v.firstValue, bestPosition, r)
+		bestPosition = x.findFirstPolicyForString(e, t, v.firstValue, bestPosition, r)
 	}
 	return bestPosition
 }
 
-func (x *policyLookupIndex) firstMatchByStringValue(
-	e *requestEvaluator, t *policyLookupTable, v string, bestPosition int32, r matchCertainty,
+func (x *policyLookupIndex) findFirstPolicyForString(
+	e *requestEvaluator, t *policyLookupTable, v string, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	switch t.matchType {
 	case keyExact:
 		if len(v) <= t.maxKeyLength {
-			if to, ok := t.entriesByExactKey[v]; ok {
-				return x.firstMatchInPolicyOrGroup(e, to, bestPosition, r)
+			if to, ok := t.policiesByExactValue[v]; ok {
+				return x.findFirstMatchInTableEntry(e, to, bestPosition, r)
 			}
 		}
 	case keyExactIgnoreCase:
@@ -209,14 +209,14 @@ func (x *policyLookupIndex) firstMatchByStringValue(
 			for i := range len(v) {
 				lower[i] = lowerByte(v[i])
 			}
-			if to, ok := t.entriesByExactKey[string(lower[:len(v)])]; ok {
-				return x.firstMatchInPolicyOrGroup(e, to, bestPosition, r)
+			if to, ok := t.policiesByExactValue[string(lower[:len(v)])]; ok {
+				return x.findFirstMatchInTableEntry(e, to, bestPosition, r)
 			}
 		}
 	default:
 		for i := t.policiesByPrefixOrSuffix.longestMatch(
-			v); i >= 0; i = t.policiesByPrefixOrSuffix.parentKeyIndexes[i] {
-			bestPosition = x.firstMatchInPolicyOrGroup(e, t.policiesByPrefixOrSuffix.policiesPerKey[i], bestPosition, r)
+			v); i >= 0; i = t.policiesByPrefixOrSuffix.parentIndexOfEachKey[i] {
+			bestPosition = x.findFirstMatchInTableEntry(e, t.policiesByPrefixOrSuffix.policiesByKeyIndex[i], bestPosition, r)
 		}
 	}
 	return bestPosition
@@ -230,32 +230,32 @@ func (x *policyLookupIndex) firstMatchByStringValue(
 // If the address is unknown and r is possibleMatch, as for DENY rules, the
 // policies of all ranges are evaluated.
 func (x *policyLookupIndex) searchAddress(
-	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty,
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r ambiguousInputMode,
 ) int32 {
-	of := e.attributeCache.attributes[t.requestAttributeIndex].whichIPAddress
+	of := e.attributeCache.attributes[t.requestAttributeIndex].ipAddressKind
 	if addr := e.requestAddress(of); addr.IsValid() {
 		bestPosition = x.firstMatchByIPAddress(e, t, addr, bestPosition, r)
 	} else if r == possibleMatch {
-		for _, to := range t.cidrRanges.policiesPerCIDR {
-			bestPosition = x.firstMatchInPolicyOrGroup(e, to, bestPosition, r)
+		for _, to := range t.cidrRanges.policiesByCIDRIndex {
+			bestPosition = x.findFirstMatchInTableEntry(e, to, bestPosition, r)
 		}
 	}
-	if also := e.additionalRemoteIPToMatch(of, r); also.IsValid() {
+	if also := e.secondClientIPForDenyRules(of, r); also.IsValid() {
 		bestPosition = x.firstMatchByIPAddress(e, t, also, bestPosition, r)
 	}
 	return bestPosition
 }
 
 func (x *policyLookupIndex) firstMatchByIPAddress(
-	e *requestEvaluator, t *policyLookupTable, addr netip.Addr, bestPosition int32, r matchCertainty,
+	e *requestEvaluator, t *policyLookupTable, addr netip.Addr, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	addr = addr.WithZone("")
 	for i := t.cidrRanges.smallestContainingRange(addr); i >= 0; i = t.cidrRanges.parentCIDRIndexes[i] {
-		bestPosition = x.firstMatchInPolicyOrGroup(e, t.cidrRanges.policiesPerCIDR[i], bestPosition, r)
+		bestPosition = x.findFirstMatchInTableEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, r)
 	}
 	if addr.Is4In6() { // may also match IPv4 ranges
 		for i := t.cidrRanges.smallestContainingRange(addr.Unmap()); i >= 0; i = t.cidrRanges.parentCIDRIndexes[i] {
-			bestPosition = x.firstMatchInPolicyOrGroup(e, t.cidrRanges.policiesPerCIDR[i], bestPosition, r)
+			bestPosition = x.findFirstMatchInTableEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, r)
 		}
 	}
 	return bestPosition
@@ -269,15 +269,15 @@ func (x *policyLookupIndex) firstMatchByIPAddress(
 // If the destination is unknown and r is possibleMatch, as for DENY rules, the
 // policies of all ports are evaluated.
 func (x *policyLookupIndex) searchPort(
-	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r matchCertainty,
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	if e.request.Destination.Addr().IsValid() {
 		if to, ok := t.entriesByPort[e.request.Destination.Port()]; ok {
-			bestPosition = x.firstMatchInPolicyOrGroup(e, to, bestPosition, r)
+			bestPosition = x.findFirstMatchInTableEntry(e, to, bestPosition, r)
 		}
 	} else if r == possibleMatch {
 		for _, to := range t.entriesByPort {
-			bestPosition = x.firstMatchInPolicyOrGroup(e, to, bestPosition, r)
+			bestPosition = x.findFirstMatchInTableEntry(e, to, bestPosition, r)
 		}
 	}
 	return bestPosition
@@ -286,16 +286,16 @@ func (x *policyLookupIndex) searchPort(
 // An indexedOrClause is an [Or] clause with a lookup index that avoids testing
 // every operand. Compile uses it for clauses with many operands, such as a list
 // of ten thousand principals.
-type indexedOrClause struct {
+type orClauseWithLookupIndex struct {
 	Or
-	operandLookupIndex *policyLookupIndex
+	indexOverOperands *policyLookupIndex
 }
 
-func (*indexedOrClause) isClause() {}
+func (*orClauseWithLookupIndex) implementsClause() {}
 
-func (c *indexedOrClause) anyOperandMatches(e *requestEvaluator, r matchCertainty) bool {
-	if e.attributeCache == nil || r == possibleMatch && e.policySet.isIdentityUnknown(e.request) {
+func (c *orClauseWithLookupIndex) matchesRequest(e *requestEvaluator, r ambiguousInputMode) bool {
+	if e.attributeCache == nil || r == possibleMatch && e.policySet.isClientIdentityUndetermined(e.request) {
 		return e.matchClause(c.Or, r)
 	}
-	return int(c.operandLookupIndex.firstMatch(e, r)) < len(c.Or)
+	return int(c.indexOverOperands.firstMatch(e, r)) < len(c.Or)
 }

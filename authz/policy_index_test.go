@@ -83,13 +83,13 @@ func (w largePolicySetGenerator) randomCIDR() netip.Prefix {
 	if w.IntN(4) == 0 {
 		return netip.PrefixFrom(netip.MustParseAddr("2001:db8::"+fmt.Sprint(w.IntN(4))), 112+w.IntN(17))
 	}
-	w.useUnknownIPsAndInvalidUTF8 = false
+	w.generateMalformedInput = false
 	return netip.PrefixFrom(w.randomAddr(), []int{0, 8, 16, 24, 30, 31, 32}[w.IntN(7)])
 }
 
 func (w largePolicySetGenerator) randomAddr() netip.Addr {
 	switch {
-	case w.useUnknownIPsAndInvalidUTF8 && w.IntN(8) == 0:
+	case w.generateMalformedInput && w.IntN(8) == 0:
 		return netip.Addr{}
 	case w.IntN(6) == 0:
 		return netip.MustParseAddr("2001:db8::" + fmt.Sprint(w.IntN(4)))
@@ -228,7 +228,7 @@ func (w largePolicySetGenerator) randomRequest() *Request {
 		},
 		Metadata:   fixedMetadata{claims},
 		ServerName: randomElement(w, sampleHosts), SourceIP: w.randomAddr(), DirectRemoteIP: w.randomAddr(),
-		AlsoRemoteIP: w.randomPossiblyUnknownAddr(), RemoteIP: w.randomAddr(),
+		AlsoRemoteIP: w.randomIPOrZeroAddr(), RemoteIP: w.randomAddr(),
 		Destination: netip.AddrPortFrom(w.randomAddr(), uint16(79+w.IntN(4))),
 	}
 	if w.IntN(2) == 0 {
@@ -263,7 +263,7 @@ func (w largePolicySetGenerator) maybeInsertOrDeleteChar(s string) string {
 // returns the four policy sets. In the first three sets, all rules have the
 // action Allow, Deny and Log, respectively. The fourth set is built by
 // CompileOrdered, so each rule keeps its own action and position.
-func compilePerActionAndOrderedSets(rules []Rule) []*PolicySet {
+func compileRulesWithEachAction(rules []Rule) []*PolicySet {
 	var policies []Policy
 	for _, r := range rules {
 		policies = append(policies, r.Policy)
@@ -301,10 +301,10 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 	for seed := range propertyTestIterations(1_000) {
 		w := largePolicySetGenerator{
 			policyGenerator{
-				Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, useUnknownIPsAndInvalidUTF8: true,
+				Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, generateMalformedInput: true,
 			},
 		}
-		built := compilePerActionAndOrderedSets(w.randomRules())
+		built := compileRulesWithEachAction(w.randomRules())
 		for range 25 {
 			r := w.randomRequest()
 			for _, s := range built {
@@ -421,7 +421,7 @@ func FuzzIndexedIsPlain(f *testing.F) {
 		w := largePolicySetGenerator{
 			policyGenerator{
 				Rand: rand.New(&fuzzRandSource{steer, rand.NewPCG(seed, 3)}), repeatHeaders: true,
-				useUnknownIPsAndInvalidUTF8: true,
+				generateMalformedInput: true,
 			},
 		}
 		rules := w.randomRules()
@@ -452,7 +452,7 @@ func FuzzIndexedIsPlain(f *testing.F) {
 		r := w.randomRequest()
 		r.Path, r.Headers = path, fakeHeaders{"x-a": header, "x-b": w.randomHeaderLines()}
 		r.FilterState = fakeFilterState{PeerPrincipal: identity}
-		for _, s := range compilePerActionAndOrderedSets(rules) {
+		for _, s := range compileRulesWithEachAction(rules) {
 			if problem := diffIndexAndLinear(s, r); problem != "" {
 				t.Error(problem)
 			}
@@ -468,17 +468,17 @@ func FuzzIndexedIsPlain(f *testing.F) {
 func TestPrefixTable(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		gen := largePolicySetGenerator{w}
-		keys := map[string]policyOrGroupRef{}
+		keys := map[string]policyOrGroupIndex{}
 		for i := range w.IntN(12) {
-			keys[gen.randomWordOrSubstring(samplePaths)] = policyOrGroupRef(i)
+			keys[gen.randomWordOrSubstring(samplePaths)] = policyOrGroupIndex(i)
 		}
 		v := gen.randomWordOrSubstring(samplePaths) + gen.randomWordOrSubstring(samplePaths)
 		for _, backward := range []bool{false, true} {
 			p := newPrefixTable(keys, false, backward)
 			var got, want []string
-			for i := p.longestMatch(v); i >= 0; i = p.parentKeyIndexes[i] {
+			for i := p.longestMatch(v); i >= 0; i = p.parentIndexOfEachKey[i] {
 				got = append(got, p.keys[i])
-				if p.policiesPerKey[i] != keys[p.keys[i]] {
+				if p.policiesByKeyIndex[i] != keys[p.keys[i]] {
 					return fmt.Sprintf("%q leads elsewhere", p.keys[i])
 				}
 			}
@@ -499,9 +499,9 @@ func TestPrefixTable(t *testing.T) {
 func TestCIDRTable(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		gen := largePolicySetGenerator{w}
-		keys := map[string]policyOrGroupRef{}
+		keys := map[string]policyOrGroupIndex{}
 		for i := range w.IntN(12) {
-			keys[encodeCIDR(gen.randomCIDR().Masked())] = policyOrGroupRef(i)
+			keys[encodeCIDR(gen.randomCIDR().Masked())] = policyOrGroupIndex(i)
 		}
 		tree, addr := newCIDRTable(keys), gen.randomAddr().WithZone("")
 		found := map[string]bool{}

@@ -17,15 +17,15 @@ import (
 // It generates a large policy set and a request. The scenarios differ in which
 // values their policies have in common, such as the path or the principal. Most
 // scenarios would be the worst case for a simpler kind of index.
-type policyIndexScenario struct {
-	name   string
-	action authz.Action
+type indexBenchmarkScenario struct {
+	name         string
+	policyAction authz.Action
 	// nthPermissionAndPrincipal returns the clauses of policy i of n. Policy
 	// n-1 is the only one that matches the request, unless wantNoPolicyToMatch
 	// is set.
-	nthPermissionAndPrincipal func(tb testing.TB, i, n int) (permission, principal authz.Clause)
-	newTestRequest            func(n int) *authz.Request
-	wantNoPolicyToMatch       bool
+	buildClausesOfNthPolicy func(tb testing.TB, i, n int) (permission, principal authz.Clause)
+	buildRequest            func(n int) *authz.Request
+	wantNoPolicyToMatch     bool
 }
 
 func getMethodClause() authz.Clause {
@@ -54,7 +54,7 @@ func hostClause(p authz.Pattern) authz.Clause {
 	return &authz.Header{Name: ":authority", Pattern: p.IgnoreCase()}
 }
 
-func claimClause(name, value string) authz.Clause {
+func newJWTClaimClause(name, value string) authz.Clause {
 	test := &authz.ValueString{Pattern: authz.Exact(value)}
 	return &authz.MetadataIs{
 		Filter: "envoy.filters.http.jwt_authn", Path: []string{"payload", name},
@@ -65,8 +65,8 @@ func claimClause(name, value string) authz.Clause {
 func newGetRequest(path, identity string) *authz.Request {
 	return &authz.Request{
 		HTTP: true, Method: "GET", Scheme: "http", Path: path, PathNormalized: true, Authority: "shop.example.com:8080",
-		Headers:     &headersWithOneName{},
-		FilterState: principalFilterState("spiffe://cluster.local" + identity),
+		Headers:     &fakeMultiValueHeader{},
+		FilterState: fakeClientIdentityState("spiffe://cluster.local" + identity),
 		SourceIP:    netip.MustParseAddr("10.1.2.3"), DirectRemoteIP: netip.MustParseAddr("10.1.2.3"),
 		RemoteIP:    netip.MustParseAddr("10.1.2.3"),
 		Destination: netip.MustParseAddrPort("10.96.0.1:8080"),
@@ -84,90 +84,90 @@ func ceilSqrt(n int) int {
 	return s
 }
 
-func allPolicyIndexScenarios() []policyIndexScenario {
+func listIndexBenchmarkScenarios() []indexBenchmarkScenario {
 	web := "/ns/shop/sa/web"
-	all := []policyIndexScenario{
+	all := []indexBenchmarkScenario{
 		// Method, path, principal.
-		{name: "design", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "design", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), pathPrefixClause("/service%d/", i)},
 				principalClause("/ns/shop/sa/client%d", i)
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service%d/items?x=1", n-1), fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
 		// Ten paths for each principal.
-		{name: "principals-and-paths", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "principals-and-paths", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return exactPathClause("/service%d/%d", i/10, i%10), principalClause("/ns/shop/sa/client%d", i/10)
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service%d/%d", (n-1)/10, (n-1)%10),
 				fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/10))
 		}},
-		{name: "one-principal", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "one-principal", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), exactPathClause("/service/%d", i)}, principalClause("%s", web)
-		}, newTestRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d", n-1), web) }},
-		{name: "one-path", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d", n-1), web) }},
+		{name: "one-path", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), exactPathClause("/service")}, principalClause("/ns/shop/sa/client%d", i)
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest("/service", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
 		// Many policies share each path and client.
-		{name: "pairs", nthPermissionAndPrincipal: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
+		{name: "pairs", buildClausesOfNthPolicy: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			return exactPathClause("/service/%d", i%ceilSqrt(n)), principalClause("/ns/shop/sa/client%d", i/ceilSqrt(n))
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service/%d", (n-1)%ceilSqrt(n)),
 				fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/ceilSqrt(n)))
 		}},
-		{name: "one-prefix", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "one-prefix", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/api/"), principalClause("/ns/shop/sa/client%d", i)
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest("/api/x", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
-		{name: "prefixes", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "prefixes", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/service/%d/", i), principalClause("%s", web)
-		}, newTestRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d/x", n-1), web) }},
-		{name: "suffixes", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d/x", n-1), web) }},
+		{name: "suffixes", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return &authz.Path{Pattern: authz.Suffix(fmt.Sprintf("/%d.html", i))}, authz.Always{}
-		}, newTestRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/a/%d.html", n-1), web) }},
-		{name: "namespaces", nthPermissionAndPrincipal: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/a/%d.html", n-1), web) }},
+		{name: "namespaces", buildClausesOfNthPolicy: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/"), principalRegexClause(tb, ".*/ns/shop%d/.*", i)
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web", n-1))
 		}},
-		{name: "service-accounts", nthPermissionAndPrincipal: func(tb testing.TB, i, n int) (authz.Clause, authz.Clause) {
+		{name: "service-accounts", buildClausesOfNthPolicy: func(tb testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/"),
 				principalRegexClause(tb, "spiffe://.+/ns/shop%d/(.+/|)sa/web%d(/.+)?", i/ceilSqrt(n), i%ceilSqrt(n))
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web%d", (n-1)/ceilSqrt(n), (n-1)%ceilSqrt(n)))
 		}},
-		{name: "trust-domains", nthPermissionAndPrincipal: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "trust-domains", buildClausesOfNthPolicy: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return getMethodClause(),
 				&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Prefix(fmt.Sprintf("spiffe://td%d/", i))}
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
-			r.FilterState = principalFilterState(fmt.Sprintf("spiffe://td%d/ns/shop/sa/web", n-1))
+			r.FilterState = fakeClientIdentityState(fmt.Sprintf("spiffe://td%d/ns/shop/sa/web", n-1))
 			return r
 		}},
-		{name: "hosts", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "hosts", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			host := fmt.Sprintf("Shop%d.Example.com", i)
 			return authz.Or{hostClause(authz.Exact(host)), hostClause(authz.Prefix(host + ":"))},
 				principalClause("%s", web)
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			r.Authority = fmt.Sprintf("shop%d.example.COM:8080", n-1)
 			return r
 		}},
-		{name: "cidrs", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "cidrs", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			a := netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i << 2)})
 			return getMethodClause(), &authz.IP{Of: authz.DirectRemoteIP, Range: netip.PrefixFrom(a, 30)}
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r, i := newGetRequest("/x", web), n-1
 			r.DirectRemoteIP = netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i<<2) + 1})
 			return r
 		}},
-		{name: "claims", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "claims", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return getMethodClause(), authz.And{
-				claimClause("iss", "https://issuer.example.com"), claimClause("sub", fmt.Sprintf("user%d", i)),
+				newJWTClaimClause("iss", "https://issuer.example.com"), newJWTClaimClause("sub", fmt.Sprintf("user%d", i)),
 			}
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			payload := &structpb.Struct{Fields: map[string]*structpb.Value{
 				"iss": structpb.NewStringValue("https://issuer.example.com"),
@@ -178,55 +178,55 @@ func allPolicyIndexScenarios() []policyIndexScenario {
 			}
 			return r
 		}},
-		{name: "headers", nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "headers", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
-			r.Headers = &headersWithOneName{"x-user", []string{fmt.Sprintf("user%d", n-1)}}
+			r.Headers = &fakeMultiValueHeader{"x-user", []string{fmt.Sprintf("user%d", n-1)}}
 			return r
 		}},
-		{name: "repeated-header", action: authz.Deny,
-			nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+		{name: "repeated-header", policyAction: authz.Deny,
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 				return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
-			}, newTestRequest: func(n int) *authz.Request {
+			}, buildRequest: func(n int) *authz.Request {
 				r := newGetRequest("/x", web)
-				r.Headers = &headersWithOneName{
+				r.Headers = &fakeMultiValueHeader{
 					"x-user", append(strings.Split(strings.Repeat("x", 20), ""), fmt.Sprintf("user%d", n-1)),
 				}
 				return r
 			}},
-		{name: "repeated-header-elsewhere", action: authz.Deny,
+		{name: "repeated-header-elsewhere", policyAction: authz.Deny,
 			// Most policies test another attribute.
-			nthPermissionAndPrincipal: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 				if i == 0 {
 					return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact("root")}
 				}
 				return exactPathClause("/service/%d", i), principalClause("%s", web)
-			}, newTestRequest: func(n int) *authz.Request {
+			}, buildRequest: func(n int) *authz.Request {
 				r := newGetRequest(fmt.Sprintf("/service/%d", n-1), web)
-				r.Headers = &headersWithOneName{"x-user", strings.Split(strings.Repeat("x", 20), "")}
+				r.Headers = &fakeMultiValueHeader{"x-user", strings.Split(strings.Repeat("x", 20), "")}
 				return r
 			}},
 		// All policies list the same 100 principals.
-		{name: "many-values", nthPermissionAndPrincipal: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
+		{name: "many-values", buildClausesOfNthPolicy: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			var or authz.Or
 			for j := range min(n, 100) {
 				or = append(or, principalClause("/ns/shop/sa/client%d", j))
 			}
 			return exactPathClause("/service/%d", i), or
-		}, newTestRequest: func(n int) *authz.Request {
+		}, buildRequest: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service/%d", n-1), fmt.Sprintf("/ns/shop/sa/client%d", min(n, 100)-1))
 		}},
 	}
 	for _, base := range []string{"design", "principals-and-paths", "pairs", "namespaces"} {
 		for _, s := range all {
 			if s.name == base {
-				s.name, s.action, s.wantNoPolicyToMatch = base+"-deny-miss", authz.Deny, true
-				hit := s.newTestRequest
-				s.newTestRequest = func(n int) *authz.Request {
+				s.name, s.policyAction, s.wantNoPolicyToMatch = base+"-deny-miss", authz.Deny, true
+				hit := s.buildRequest
+				s.buildRequest = func(n int) *authz.Request {
 					r := hit(n)
 					r.Path += "-not"
-					r.FilterState = principalFilterState("spiffe://cluster.local/ns/elsewhere/sa/web")
+					r.FilterState = fakeClientIdentityState("spiffe://cluster.local/ns/elsewhere/sa/web")
 					return r
 				}
 				all = append(all, s)
@@ -237,10 +237,10 @@ func allPolicyIndexScenarios() []policyIndexScenario {
 }
 
 // generatePolicies returns n policies of the workload, sorted by name.
-func (s *policyIndexScenario) generatePolicies(tb testing.TB, n int) []authz.Policy {
+func (s *indexBenchmarkScenario) generatePolicies(tb testing.TB, n int) []authz.Policy {
 	all := make([]authz.Policy, n)
 	for i := range all {
-		permission, principal := s.nthPermissionAndPrincipal(tb, i, n)
+		permission, principal := s.buildClausesOfNthPolicy(tb, i, n)
 		all[i] = authz.Policy{
 			Name:        fmt.Sprintf("ns[shop]-policy[p%06d]-rule[0]", i),
 			Permissions: []authz.Clause{permission}, Principals: []authz.Clause{principal},
@@ -284,9 +284,9 @@ func (a *attributeAccessCounter) Metadata(from authz.MetadataSource, filter stri
 // counts attribute accesses; the benchmarks measure time.
 func TestIndexEvaluatesFewPolicies(t *testing.T) {
 	const n = 2_000
-	for _, s := range allPolicyIndexScenarios() {
-		set := mustCompile(t, s.action, s.generatePolicies(t, n)...)
-		r := s.newTestRequest(n)
+	for _, s := range listIndexBenchmarkScenarios() {
+		set := mustCompile(t, s.policyAction, s.generatePolicies(t, n)...)
+		r := s.buildRequest(n)
 		want := fmt.Sprintf("ns[shop]-policy[p%06d]-rule[0]", n-1)
 		if s.wantNoPolicyToMatch {
 			want = ""
@@ -316,8 +316,8 @@ func TestIndexEvaluatesFewPolicies(t *testing.T) {
 // concurrently without mixing up pooled state. Run it with -race.
 func TestConcurrentIndexLookups(t *testing.T) {
 	const n = 200
-	for _, s := range allPolicyIndexScenarios() {
-		set, r := mustCompile(t, s.action, s.generatePolicies(t, n)...), s.newTestRequest(n)
+	for _, s := range listIndexBenchmarkScenarios() {
+		set, r := mustCompile(t, s.policyAction, s.generatePolicies(t, n)...), s.buildRequest(n)
 		want := set.Decide(r)
 		var wg sync.WaitGroup
 		for range 4 {
@@ -335,7 +335,7 @@ func TestConcurrentIndexLookups(t *testing.T) {
 }
 
 func BenchmarkWorkloads(b *testing.B) {
-	for _, s := range allPolicyIndexScenarios() {
+	for _, s := range listIndexBenchmarkScenarios() {
 		for _, n := range []int{1, 100, 10_000, 100_000} {
 			if s.name == "many-values" && n > 10_000 {
 				continue // ten million clauses
@@ -343,9 +343,9 @@ func BenchmarkWorkloads(b *testing.B) {
 			var set *authz.PolicySet
 			b.Run(fmt.Sprintf("%s/%d", s.name, n), func(b *testing.B) {
 				if set == nil {
-					set = mustCompile(b, s.action, s.generatePolicies(b, n)...)
+					set = mustCompile(b, s.policyAction, s.generatePolicies(b, n)...)
 				}
-				r := s.newTestRequest(n)
+				r := s.buildRequest(n)
 				b.ReportAllocs()
 				for b.Loop() {
 					set.Decide(r)
@@ -360,21 +360,21 @@ func BenchmarkWorkloads(b *testing.B) {
 func BenchmarkManyAlternatives(b *testing.B) {
 	const n = 10_000
 	for _, name := range []string{"one-path", "prefixes", "hosts", "cidrs", "namespaces"} {
-		for _, s := range allPolicyIndexScenarios() {
+		for _, s := range listIndexBenchmarkScenarios() {
 			if s.name != name {
 				continue
 			}
 			var permissions, principals authz.Or
 			for i := range n {
-				permission, principal := s.nthPermissionAndPrincipal(b, i, n)
+				permission, principal := s.buildClausesOfNthPolicy(b, i, n)
 				permissions, principals = append(permissions, permission), append(principals, principal)
 			}
 			set := mustCompile(b, authz.Allow,
 				authz.Policy{Name: "p", Permissions: permissions, Principals: principals})
-			miss := *s.newTestRequest(n)
+			miss := *s.buildRequest(n)
 			miss.Path, miss.Authority, miss.DirectRemoteIP = "/x", "x", netip.MustParseAddr("192.0.2.1")
-			miss.FilterState = principalFilterState("spiffe://cluster.local/ns/elsewhere/sa/x")
-			for outcome, r := range map[string]*authz.Request{"last": s.newTestRequest(n), "none": &miss} {
+			miss.FilterState = fakeClientIdentityState("spiffe://cluster.local/ns/elsewhere/sa/x")
+			for outcome, r := range map[string]*authz.Request{"last": s.buildRequest(n), "none": &miss} {
 				if d := set.Decide(r); d.Allowed != (outcome == "last") {
 					b.Fatalf("%s, %s: %+v", s.name, outcome, d)
 				}
@@ -393,7 +393,7 @@ func BenchmarkManyAlternatives(b *testing.B) {
 // and how much of it the index uses.
 func BenchmarkMemory(b *testing.B) {
 	const n = 100_000
-	for _, s := range allPolicyIndexScenarios() {
+	for _, s := range listIndexBenchmarkScenarios() {
 		if s.wantNoPolicyToMatch || s.name == "many-values" {
 			continue
 		}
@@ -401,9 +401,9 @@ func BenchmarkMemory(b *testing.B) {
 			for b.Loop() {
 				policies := s.generatePolicies(b, n)
 				before := liveHeapBytes()
-				set := mustCompile(b, s.action, policies...)
+				set := mustCompile(b, s.policyAction, policies...)
 				whole := liveHeapBytes() - before
-				authz.DisablePolicyIndexes(set)
+				authz.ForceLinearPolicyEvaluation(set)
 				plain := liveHeapBytes() - before
 				b.ReportMetric(float64(whole)/n, "B/policy")
 				b.ReportMetric(float64(whole-plain)/n, "index-B/policy")

@@ -32,7 +32,7 @@ func TestDecisionsForEachAction(t *testing.T) {
 			"allowed, and marked for logging by " + name, "allowed: no DENY policy matched",
 		},
 	} {
-		s := mustCompileSet(c.action, policyWithClauses(name, clauseRequiringHeaderValue1("a")))
+		s := mustCompileSet(c.action, policyWithClauses(name, newHeaderEqualsOneClause("a")))
 		if d := s.Decide(requestWithHeaders("a")); d != c.match || d.String() != c.matchIs {
 			t.Errorf("%v, a match: %#v, %s", c.action, d, d)
 		}
@@ -63,9 +63,9 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 		t.Errorf("Compile: %v", d)
 	}
 	s, err := CompileOrdered([]Rule{
-		{Deny, policyWithClauses("z", clauseRequiringHeaderValue1("a"))},
-		{Allow, policyWithClauses("z", clauseRequiringHeaderValue1("b"))},
-		{Deny, policyWithClauses("a", clauseRequiringHeaderValue1("b"))},
+		{Deny, policyWithClauses("z", newHeaderEqualsOneClause("a"))},
+		{Allow, policyWithClauses("z", newHeaderEqualsOneClause("b"))},
+		{Deny, policyWithClauses("a", newHeaderEqualsOneClause("b"))},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 // in addition to the decision.
 func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 	set := func(a Action, name string) *PolicySet {
-		return mustCompileSet(a, policyWithClauses(name, clauseRequiringHeaderValue1("a")))
+		return mustCompileSet(a, policyWithClauses(name, newHeaderEqualsOneClause("a")))
 	}
 	chain := Chain{
 		{Shadow: set(Deny, "opa"), Provider: "opa"}, {Shadow: set(Deny, "login"), Provider: "login"},

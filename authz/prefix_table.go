@@ -22,36 +22,36 @@ import (
 // lead to all matches. The table is equivalent to a trie without intermediate
 // nodes, and uses 20 bytes per key.
 type prefixOrSuffixTable struct {
-	keys             []string
-	parentKeyIndexes []int32 // -1 if no other key is a prefix
-	policiesPerKey   []policyOrGroupRef
-	ignoreCase       bool // keys are lowercase; values are folded
-	matchSuffixes    bool // compare keys and values from the end
+	keys                 []string
+	parentIndexOfEachKey []int32 // -1 if no other key is a prefix
+	policiesByKeyIndex   []policyOrGroupIndex
+	ignoreCase           bool // keys are lowercase; values are folded
+	isSuffixTable        bool // compare keys and values from the end
 }
 
-func newPrefixTable(entries map[string]policyOrGroupRef, fold, backward bool) *prefixOrSuffixTable {
+func newPrefixTable(entries map[string]policyOrGroupIndex, fold, backward bool) *prefixOrSuffixTable {
 	p := &prefixOrSuffixTable{
-		keys: make([]string, 0, len(entries)), parentKeyIndexes: make([]int32, len(entries)),
-		policiesPerKey: make([]policyOrGroupRef, len(entries)),
-		ignoreCase:     fold, matchSuffixes: backward,
+		keys: make([]string, 0, len(entries)), parentIndexOfEachKey: make([]int32, len(entries)),
+		policiesByKeyIndex: make([]policyOrGroupIndex, len(entries)),
+		ignoreCase:         fold, isSuffixTable: backward,
 	}
 	for text := range entries {
 		p.keys = append(p.keys, text)
 	}
-	slices.SortFunc(p.keys, p.compareKeys)
+	slices.SortFunc(p.keys, p.compareKeysForSorting)
 	open := int32(-1) // the previous key, or one of its parents
 	for i, text := range p.keys {
 		for open >= 0 && !p.valueMatchesKey(text, p.keys[open]) {
-			open = p.parentKeyIndexes[open]
+			open = p.parentIndexOfEachKey[open]
 		}
-		p.parentKeyIndexes[i], p.policiesPerKey[i] = open, entries[text]
+		p.parentIndexOfEachKey[i], p.policiesByKeyIndex[i] = open, entries[text]
 		open = int32(i)
 	}
 	return p
 }
 
-func (p *prefixOrSuffixTable) compareKeys(a, b string) int {
-	if !p.matchSuffixes {
+func (p *prefixOrSuffixTable) compareKeysForSorting(a, b string) int {
+	if !p.isSuffixTable {
 		return strings.Compare(a, b)
 	}
 	for n := 0; n < len(a) && n < len(b); n++ {
@@ -63,7 +63,7 @@ func (p *prefixOrSuffixTable) compareKeys(a, b string) int {
 }
 
 func (p *prefixOrSuffixTable) valueMatchesKey(s, with string) bool {
-	if p.matchSuffixes {
+	if p.isSuffixTable {
 		return strings.HasSuffix(s, with)
 	}
 	return strings.HasPrefix(s, with)
@@ -83,8 +83,8 @@ func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
 	for from < to {
 		middle := int(uint(from+to) / 2)
 		text := p.keys[middle]
-		n := p.countMatchingBytes(text, v, min(sharedFrom, sharedTo))
-		if n == len(text) || n < len(v) && p.byteInComparisonOrder(text, n) < p.byteLoweredIfIgnoringCase(v, n) {
+		n := p.commonPrefixOrSuffixLen(text, v, min(sharedFrom, sharedTo))
+		if n == len(text) || n < len(v) && p.nthByteFromStartOrEnd(text, n) < p.nthByteWithCaseFolding(v, n) {
 			from, sharedFrom = middle+1, n
 		} else {
 			to, sharedTo = middle, n
@@ -92,36 +92,36 @@ func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
 	}
 	i := int32(from) - 1
 	for i >= 0 && len(p.keys[i]) > sharedFrom {
-		i = p.parentKeyIndexes[i]
+		i = p.parentIndexOfEachKey[i]
 	}
 	return i
 }
 
 // countMatchingBytes returns the length of the common prefix (or suffix) of the
 // key text and the value v. The first n bytes are already known to be equal.
-func (p *prefixOrSuffixTable) countMatchingBytes(text, v string, n int) int {
+func (p *prefixOrSuffixTable) commonPrefixOrSuffixLen(text, v string, n int) int {
 	least := min(len(text), len(v))
-	if !p.ignoreCase && !p.matchSuffixes { // the common case
+	if !p.ignoreCase && !p.isSuffixTable { // the common case
 		for n < least && text[n] == v[n] {
 			n++
 		}
 		return n
 	}
-	for n < least && p.byteInComparisonOrder(text, n) == p.byteLoweredIfIgnoringCase(v, n) {
+	for n < least && p.nthByteFromStartOrEnd(text, n) == p.nthByteWithCaseFolding(v, n) {
 		n++
 	}
 	return n
 }
 
-func (p *prefixOrSuffixTable) byteInComparisonOrder(s string, n int) byte {
-	if p.matchSuffixes {
+func (p *prefixOrSuffixTable) nthByteFromStartOrEnd(s string, n int) byte {
+	if p.isSuffixTable {
 		n = len(s) - 1 - n
 	}
 	return s[n]
 }
 
-func (p *prefixOrSuffixTable) byteLoweredIfIgnoringCase(s string, n int) byte {
-	b := p.byteInComparisonOrder(s, n)
+func (p *prefixOrSuffixTable) nthByteWithCaseFolding(s string, n int) byte {
+	b := p.nthByteFromStartOrEnd(s, n)
 	if p.ignoreCase {
 		b = lowerByte(b)
 	}

@@ -20,7 +20,7 @@ import (
 func expandCaseFolding(expr string) (string, error) {
 	f := regexIgnoreCaseRewriter{remainingExpr: expr}
 	for f.remainingExpr != "" {
-		if err := f.expandNextToken(); err != nil {
+		if err := f.rewriteNextToken(); err != nil {
 			return "", err
 		}
 	}
@@ -34,19 +34,19 @@ func expandCaseFolding(expr string) (string, error) {
 // use the case-insensitive flag (?i). For example, (?i)ab becomes [aA][bB]. It
 // reads the expression token by token, following the grammar of regexp/syntax.
 type regexIgnoreCaseRewriter struct {
-	remainingExpr        string
-	out                  strings.Builder
-	ignoreCaseActive     bool   // (?i) is in effect
-	savedIgnoreCaseFlags []bool // ignoreCaseActive from before each open group
-	sawIgnoreCaseFlag    bool   // the expression contains (?i)
+	remainingExpr          string
+	out                    strings.Builder
+	inCaseInsensitiveScope bool   // (?i) is in effect
+	savedIgnoreCaseFlags   []bool // ignoreCaseActive from before each open group
+	sawIgnoreCaseFlag      bool   // the expression contains (?i)
 }
 
-func (f *regexIgnoreCaseRewriter) expandNextToken() error {
+func (f *regexIgnoreCaseRewriter) rewriteNextToken() error {
 	switch s := f.remainingExpr; {
 	case strings.HasPrefix(s, `\Q`):
 		return f.expandQuotedLiteral()
 	case s[0] == '\\':
-		n := escapeLen(s)
+		n := regexEscapeSequenceLen(s)
 		if strings.IndexByte("AbBzC", s[1]) >= 0 { // escapes that need no folding
 			f.copyBytes(n)
 			return nil
@@ -55,10 +55,10 @@ func (f *regexIgnoreCaseRewriter) expandNextToken() error {
 	case s[0] == '[':
 		return f.rewriteNextCharacter(charClassLen(s))
 	case s[0] == '(':
-		f.consumeGroupStart()
+		f.parseGroupOpenOrFlags()
 	case s[0] == ')':
 		if last := len(f.savedIgnoreCaseFlags) - 1; last >= 0 {
-			f.ignoreCaseActive, f.savedIgnoreCaseFlags = f.savedIgnoreCaseFlags[last], f.savedIgnoreCaseFlags[:last]
+			f.inCaseInsensitiveScope, f.savedIgnoreCaseFlags = f.savedIgnoreCaseFlags[last], f.savedIgnoreCaseFlags[:last]
 		}
 		f.copyBytes(1)
 	case 'a' <= s[0]|0x20 && s[0]|0x20 <= 'z':
@@ -81,7 +81,7 @@ func (f *regexIgnoreCaseRewriter) copyBytes(n int) {
 // 1), an escape or a character class. If the flag (?i) is active, they are
 // replaced with a class that contains both cases, such as [aA] for a.
 func (f *regexIgnoreCaseRewriter) rewriteNextCharacter(n int) error {
-	if !f.ignoreCaseActive {
+	if !f.inCaseInsensitiveScope {
 		f.copyBytes(n)
 		return nil
 	}
@@ -103,7 +103,7 @@ func (f *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
 	text, rest, _ := strings.Cut(f.remainingExpr[2:], `\E`)
 	for _, c := range text {
 		if f.remainingExpr = regexp.QuoteMeta(string(c)); f.remainingExpr == string(c) {
-			if err := f.expandNextToken(); err != nil {
+			if err := f.rewriteNextToken(); err != nil {
 				return err
 			}
 		} else {
@@ -118,28 +118,28 @@ func (f *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
 // starts with "(". The token either opens a group, as in "(" and "(?i-s:", or
 // sets flags for the rest of the current group, as in "(?is)". The method
 // tracks whether case-insensitive matching is active.
-func (f *regexIgnoreCaseRewriter) consumeGroupStart() {
+func (f *regexIgnoreCaseRewriter) parseGroupOpenOrFlags() {
 	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
-		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.ignoreCaseActive)
+		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.inCaseInsensitiveScope)
 		f.copyBytes(strings.IndexByte(f.remainingExpr, '>') + 1)
 		return
 	}
 	flags, isFlags := strings.CutPrefix(f.remainingExpr, "(?")
 	n := strings.IndexAny(flags, ":)")
 	if !isFlags || n < 0 || strings.Trim(flags[:n], "imsU-") != "" { // a plain group
-		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.ignoreCaseActive)
+		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.inCaseInsensitiveScope)
 		f.copyBytes(1)
 		return
 	}
 	on, off, _ := strings.Cut(flags[:n], "-")
 	if flags[n] == ':' {
-		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.ignoreCaseActive)
+		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.inCaseInsensitiveScope)
 	}
 	switch {
 	case strings.Contains(off, "i"):
-		f.ignoreCaseActive = false
+		f.inCaseInsensitiveScope = false
 	case strings.Contains(on, "i"):
-		f.ignoreCaseActive, f.sawIgnoreCaseFlag = true, true
+		f.inCaseInsensitiveScope, f.sawIgnoreCaseFlag = true, true
 	}
 	f.out.WriteString("(?" + strings.ReplaceAll(on, "i", ""))
 	if off = strings.ReplaceAll(off, "i", ""); off != "" {
@@ -151,7 +151,7 @@ func (f *regexIgnoreCaseRewriter) consumeGroupStart() {
 
 // escapeLen returns the length in bytes of the escape sequence at the start of
 // s.
-func escapeLen(s string) int {
+func regexEscapeSequenceLen(s string) int {
 	switch c := s[1]; {
 	case (c == 'x' || c == 'p' || c == 'P') && len(s) > 2 && s[2] == '{':
 		return strings.IndexByte(s, '}') + 1
@@ -183,7 +183,7 @@ func charClassLen(s string) int {
 			n += 2 + strings.Index(s[n+2:], ":]") + 2
 		case s[n] == '\\' && strings.IndexByte("dDsSwWpP", s[n+1]) >= 0:
 			// A class cannot start a range.
-			n += escapeLen(s[n:])
+			n += regexEscapeSequenceLen(s[n:])
 		default:
 			n += characterLen(s[n:])
 			// The end of a range is always a single character, even if it is a
@@ -200,7 +200,7 @@ func charClassLen(s string) int {
 // the start of s.
 func characterLen(s string) int {
 	if s[0] == '\\' {
-		return escapeLen(s)
+		return regexEscapeSequenceLen(s)
 	}
 	_, n := utf8.DecodeRuneInString(s)
 	return n

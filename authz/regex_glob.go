@@ -16,7 +16,7 @@ type glob struct {
 	literals []string
 	// minBytesBetweenLiterals[i] is the minimum number of bytes between
 	// literals[i] and literals[i+1].
-	minBytesBetweenLiterals []int
+	minBytesPerWildcard []int
 }
 
 // match reports whether v, which must not contain a newline, matches the glob.
@@ -27,22 +27,22 @@ func (g *glob) match(v string) bool {
 		return false
 	}
 	v = v[len(g.literals[0]):]
-	last := len(g.minBytesBetweenLiterals)
+	last := len(g.minBytesPerWildcard)
 	if last == 0 {
 		return v == ""
 	}
 	for i := 1; i < last; i++ {
-		if len(v) < g.minBytesBetweenLiterals[i-1] {
+		if len(v) < g.minBytesPerWildcard[i-1] {
 			return false
 		}
-		v = v[g.minBytesBetweenLiterals[i-1]:]
+		v = v[g.minBytesPerWildcard[i-1]:]
 		at := strings.Index(v, g.literals[i])
 		if at < 0 {
 			return false
 		}
 		v = v[at+len(g.literals[i]):]
 	}
-	return len(v) >= g.minBytesBetweenLiterals[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
+	return len(v) >= g.minBytesPerWildcard[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
 }
 
 // maxGlobsPerRegex limits the optimization that converts a regular expression
@@ -124,7 +124,7 @@ func expandRegexAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 			if !ok || len(all)*len(tails) > maxGlobsPerRegex {
 				return nil, false
 			}
-			all = concatAllGlobCombinations(all, tails)
+			all = crossProductOfGlobs(all, tails)
 		}
 		return all, true
 	}
@@ -149,7 +149,7 @@ func parseSimpleGlob(expr string) (glob, bool) {
 	return glob{literals, make([]int, len(literals)-1)}, true
 }
 
-func concatAllGlobCombinations(heads, tails [][]globToken) [][]globToken {
+func crossProductOfGlobs(heads, tails [][]globToken) [][]globToken {
 	var all [][]globToken
 	for _, head := range heads {
 		for _, tail := range tails {
@@ -173,9 +173,9 @@ func newGlob(tokens []globToken) glob {
 			g.literals[last] += t.literal
 			afterGap = afterGap && t.literal == ""
 		case afterGap:
-			g.minBytesBetweenLiterals[last-1] += t.minWildcardLength
+			g.minBytesPerWildcard[last-1] += t.minWildcardLength
 		default:
-			g.literals, g.minBytesBetweenLiterals = append(g.literals, ""), append(g.minBytesBetweenLiterals, t.minWildcardLength)
+			g.literals, g.minBytesPerWildcard = append(g.literals, ""), append(g.minBytesPerWildcard, t.minWildcardLength)
 			afterGap = true
 		}
 	}

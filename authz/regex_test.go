@@ -87,8 +87,8 @@ func TestUnterminatedQuoteIsRejected(t *testing.T) {
 func TestRegexOfMaxLengthCompiles(t *testing.T) {
 	host := strings.Repeat("a", maxRegexLength)
 	clause := &Header{Name: "host", Pattern: mustRegex(t, host)}
-	if isAllowedByClause(Deny, clause, 1, &Request{HTTP: true, Authority: host}) ||
-		!isAllowedByClause(Deny, clause, 1, &Request{HTTP: true}) {
+	if singleClausePolicyAllows(Deny, clause, 1, &Request{HTTP: true, Authority: host}) ||
+		!singleClausePolicyAllows(Deny, clause, 1, &Request{HTTP: true}) {
 		t.Error("it does not deny its host alone")
 	}
 }
@@ -97,7 +97,7 @@ func TestRegexOfMaxLengthCompiles(t *testing.T) {
 // wildcard patterns (globs) only if at most eight patterns are needed. The
 // limit must apply equally to patterns that result from "|", from optional
 // groups, and from combining several groups.
-func TestGlobCountLimit(t *testing.T) {
+func TestRegexIsConvertedToAtMostEightGlobs(t *testing.T) {
 	const seven = "ab|cd|ef|gh|ij|kl|mn"
 	for expr, want := range map[string]int{
 		seven + "|op":            8,
@@ -184,7 +184,7 @@ func TestRegexTokenLengthsMatchGoParser(t *testing.T) {
 		piece, rest, _ := strings.Cut(row, " ")
 		length := charClassLen
 		if piece[0] == '\\' {
-			length = escapeLen
+			length = regexEscapeSequenceLen
 		}
 		if got := length(piece + rest); got != len(piece) {
 			t.Errorf("%s%s: the first piece has %d bytes, want %s", piece, rest, got, piece)
@@ -200,7 +200,7 @@ func TestIPRangePatternStillMatchesWithIgnoreCase(t *testing.T) {
 	p := AddressIn(ranges...).IgnoreCase()
 	ranges[0] = netip.Prefix{} // the pattern has a copy
 	if !p.Match("2001:DB8::1") ||
-		isAllowedByClause(Deny, &Header{Name: "host", Pattern: p}, 1, &Request{HTTP: true, Authority: "2001:DB8::1"}) {
+		singleClausePolicyAllows(Deny, &Header{Name: "host", Pattern: p}, 1, &Request{HTTP: true, Authority: "2001:DB8::1"}) {
 		t.Errorf("%s does not match", &p)
 	}
 }

@@ -20,7 +20,7 @@ type normalizedRequestPath struct {
 	// is tested as well. It is set if the two differ only in their escaping.
 	// For example, a caller may pass "/a b" where a listener produces "/a%20b",
 	// and policies may use either form.
-	shouldAlsoMatchOriginalPath bool
+	alsoMatchRawPath bool
 }
 
 type pathParseState uint8
@@ -54,10 +54,10 @@ func (p *normalizedRequestPath) parse(r *Request) {
 			p.parseState = pathUnknown
 			return
 		}
-		p.pathWithQuery, p.shouldAlsoMatchOriginalPath = target, target != r.Path && equalUnescaped(target, r.Path)
+		p.pathWithQuery, p.alsoMatchRawPath = target, target != r.Path && equalUnescaped(target, r.Path)
 	}
 	p.path = r.pathFromTarget(p.pathWithQuery)
-	if p.shouldAlsoMatchOriginalPath || len(r.OtherPaths) > 0 {
+	if p.alsoMatchRawPath || len(r.OtherPaths) > 0 {
 		p.parseState = pathAmbiguous
 	}
 }
@@ -91,14 +91,14 @@ func equalUnescaped(a, b string) bool {
 // Rules that deny set r to possibleMatch. In that mode, an unknown path always
 // matches, and the alternative spellings in Request.OtherPaths are tried as
 // well.
-func (e *requestEvaluator) matchPath(r matchCertainty, matchFunc func(path string) bool) bool {
+func (e *requestEvaluator) matchPath(r ambiguousInputMode, matchFunc func(path string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathUnambiguous:
 		return matchFunc(p.path)
 	case pathAmbiguous:
 		return matchFunc(p.path) ||
-			p.shouldAlsoMatchOriginalPath && matchFunc(e.request.pathFromTarget(e.request.Path)) ||
+			p.alsoMatchRawPath && matchFunc(e.request.pathFromTarget(e.request.Path)) ||
 			r == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, matchFunc)
 	}
 	return r == possibleMatch && p.parseState == pathUnknown
@@ -110,13 +110,13 @@ func (e *requestEvaluator) matchPath(r matchCertainty, matchFunc func(path strin
 // Rules that deny set r to possibleMatch. In that mode, an unknown path always
 // matches, and the alternative spellings in Request.OtherPaths are tried as
 // well.
-func (e *requestEvaluator) matchPathWithQuery(r matchCertainty, matchFunc func(target string) bool) bool {
+func (e *requestEvaluator) matchPathWithQuery(r ambiguousInputMode, matchFunc func(target string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathUnambiguous:
 		return matchFunc(p.pathWithQuery)
 	case pathAmbiguous:
-		if matchFunc(p.pathWithQuery) || p.shouldAlsoMatchOriginalPath && matchFunc(e.request.Path) {
+		if matchFunc(p.pathWithQuery) || p.alsoMatchRawPath && matchFunc(e.request.Path) {
 			return true
 		}
 		_, query, hasQuery := strings.Cut(p.pathWithQuery, "?")

@@ -50,8 +50,8 @@ func TestPoliciesMatchNormalizedPath(t *testing.T) {
 			}
 			for _, n := range []int{1, 40} { // 40 policies are indexed
 				got := [3]bool{
-					!isAllowedByClause(Deny, clause, n, r), isAllowedByClause(Allow, clause, n, r),
-					isAllowedByClause(Allow, &Not{clause}, n, r),
+					!singleClausePolicyAllows(Deny, clause, n, r), singleClausePolicyAllows(Allow, clause, n, r),
+					singleClausePolicyAllows(Allow, &Not{clause}, n, r),
 				}
 				if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
 					t.Errorf("%q, %T %q, %d policies: denied, allowed, allowed but for it: %v, want %v", c.request,
@@ -67,7 +67,7 @@ func (r *Request) pathWithoutQuery() string { return r.pathFromTarget(r.Path) }
 // isAllowedByClause reports whether the request r is allowed by a policy with
 // the action a and the single clause c. The policy set is padded to n policies
 // with others that test unrelated paths. A large n makes the set use its index.
-func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
+func singleClausePolicyAllows(a Action, c Clause, n int, r *Request) (allowed bool) {
 	policies := []Policy{{Name: "z", Permissions: []Clause{c}, Principals: []Clause{Always{}}}}
 	for i := 1; i < n; i++ {
 		other := &Path{Exact(fmt.Sprint("/other/", i))}
@@ -83,7 +83,7 @@ func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 // be indexed and that matches on the :path header. The index must find the
 // matching policy whether it names the normalized path or another form that is
 // matched, such as the path as it was sent.
-func TestIndexFindsPathHeaderPolicies(t *testing.T) {
+func TestIndexFindsPoliciesThatMatchOnPathPseudoHeader(t *testing.T) {
 	var policies []Policy
 	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {
 		policies = append(policies, policyWithClauses(path, &Header{Name: ":path", Pattern: Exact(path)}))
@@ -109,8 +109,8 @@ func TestIndexFindsPathHeaderPolicies(t *testing.T) {
 // if PathNormalized is set.
 func TestPrenormalizedPathIsUnchanged(t *testing.T) {
 	r := &Request{HTTP: true, Method: "GET", Path: "/cart/../admin", PathNormalized: true}
-	if !isAllowedByClause(Allow, &Path{Prefix("/cart/")}, 1, r) ||
-		!isAllowedByClause(Deny, &Path{Exact("/admin")}, 1, r) {
+	if !singleClausePolicyAllows(Allow, &Path{Prefix("/cart/")}, 1, r) ||
+		!singleClausePolicyAllows(Deny, &Path{Exact("/admin")}, 1, r) {
 		t.Error("the path was changed")
 	}
 }
@@ -122,10 +122,10 @@ func TestIgnoredPathParameters(t *testing.T) {
 		"/admin": true, "/admin;x=1": true, "/admin;x?q": true, "/;x/admin": false, "/other;/admin": false,
 	} {
 		r := &Request{HTTP: true, Method: "GET", Path: path, IgnorePathParameters: true}
-		if got := !isAllowedByClause(Deny, &Path{Exact("/admin")}, 1, r); got != want {
+		if got := !singleClausePolicyAllows(Deny, &Path{Exact("/admin")}, 1, r); got != want {
 			t.Errorf("%s: denied %v", path, got)
 		}
-		if got := !isAllowedByClause(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1,
+		if got := !singleClausePolicyAllows(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1,
 			r); got != (path == "/admin") {
 			t.Errorf("%s by the header: denied %v", path, got)
 		}
@@ -160,8 +160,8 @@ func TestDenyMatchesAlternativePaths(t *testing.T) {
 	} {
 		for _, n := range []int{1, 40} {
 			got := [3]bool{
-				!isAllowedByClause(Deny, c.clause, n, r), isAllowedByClause(Allow, c.clause, n, r),
-				isAllowedByClause(Allow, &Not{c.clause}, n, r),
+				!singleClausePolicyAllows(Deny, c.clause, n, r), singleClausePolicyAllows(Allow, c.clause, n, r),
+				singleClausePolicyAllows(Allow, &Not{c.clause}, n, r),
 			}
 			if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
 				t.Errorf("%+v, %d policies: denied, allowed, allowed but for it: %v, want %v", c.clause, n, got, want)
@@ -173,7 +173,7 @@ func TestDenyMatchesAlternativePaths(t *testing.T) {
 		t.Error(got)
 	}
 	tcp := *r
-	if tcp.HTTP = false; !isAllowedByClause(Deny, &Path{Exact("/café")}, 1, &tcp) {
+	if tcp.HTTP = false; !singleClausePolicyAllows(Deny, &Path{Exact("/café")}, 1, &tcp) {
 		t.Error("a connection has a path")
 	}
 }

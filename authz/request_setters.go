@@ -54,13 +54,13 @@ func isSPIFFEID(id string) bool {
 }
 
 type filterStateWithPeerIdentity struct {
-	identity            string
+	clientSPIFFEID      string
 	fallbackFilterState FilterState
 }
 
 func (s filterStateWithPeerIdentity) FilterState(key string) (string, bool) {
 	if key == PeerPrincipal {
-		return s.identity, s.identity != ""
+		return s.clientSPIFFEID, s.clientSPIFFEID != ""
 	}
 	if s.fallbackFilterState == nil {
 		return "", false
@@ -99,7 +99,7 @@ func (c Chain) UsePeerIdentity() {
 	for _, stage := range c {
 		for _, set := range []*PolicySet{stage.Shadow, stage.Enforced} {
 			if set != nil {
-				set.usePeerIdentity = true
+				set.identityFromPeerCertificate = true
 			}
 		}
 	}
@@ -109,7 +109,7 @@ func (c Chain) UsePeerIdentity() {
 // a fallback for the client's identity. The fallback is used if the filter
 // state has no [PeerPrincipal].
 func (s *PolicySet) usesPeerCertificate(r *Request) bool {
-	return r.Peer != nil && (s.usePeerIdentity || r.FilterState == nil)
+	return r.Peer != nil && (s.identityFromPeerCertificate || r.FilterState == nil)
 }
 
 // isIdentityUnknown reports whether the client of r has an undetermined
@@ -117,7 +117,7 @@ func (s *PolicySet) usesPeerCertificate(r *Request) bool {
 // could be any identity. That is the case if r.PeerUnknown is set or the SPIFFE
 // ID in the client's certificate is ambiguous. The result is irrelevant if the
 // filter state has a [PeerPrincipal].
-func (s *PolicySet) isIdentityUnknown(r *Request) bool {
+func (s *PolicySet) isClientIdentityUndetermined(r *Request) bool {
 	if r.PeerUnknown || !s.usesPeerCertificate(r) {
 		return r.PeerUnknown
 	}
@@ -161,9 +161,9 @@ const jwtMetadataNamespace = "envoy.filters.http.jwt_authn"
 // SetClaims returns an error if the claims cannot be encoded as JSON. The
 // caller must then deny the request.
 func (r *Request) SetClaims(claims map[string]any) error {
-	m := claimsMetadata{fallbackMetadata: r.Metadata}
-	if previous, ok := m.fallbackMetadata.(claimsMetadata); ok {
-		m.fallbackMetadata = previous.fallbackMetadata
+	m := metadataWithJWTClaims{wrappedMetadata: r.Metadata}
+	if previous, ok := m.wrappedMetadata.(metadataWithJWTClaims); ok {
+		m.wrappedMetadata = previous.wrappedMetadata
 	}
 	r.Metadata = m
 	if claims == nil {
@@ -192,17 +192,17 @@ func (r *Request) SetClaims(claims map[string]any) error {
 	return nil
 }
 
-type claimsMetadata struct {
-	claims           *structpb.Struct
-	fallbackMetadata Metadata
+type metadataWithJWTClaims struct {
+	claims          *structpb.Struct
+	wrappedMetadata Metadata
 }
 
-func (m claimsMetadata) Metadata(source MetadataSource, filter string) *structpb.Struct {
+func (m metadataWithJWTClaims) Metadata(source MetadataSource, filter string) *structpb.Struct {
 	if source == DynamicMetadata && filter == jwtMetadataNamespace {
 		return m.claims
 	}
-	if m.fallbackMetadata == nil {
+	if m.wrappedMetadata == nil {
 		return nil
 	}
-	return m.fallbackMetadata.Metadata(source, filter)
+	return m.wrappedMetadata.Metadata(source, filter)
 }

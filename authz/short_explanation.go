@@ -52,23 +52,23 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 			Policy: p.name, Source: p.decisionIfPolicyMatches.Source,
 			Action: p.decisionIfPolicyMatches.Action, Matched: true,
 		}
-		if size, ok := p.countLeafClausesUpToLimit(maxClauses); ok {
+		if size, ok := p.countLeafClauses(maxClauses); ok {
 			w.Spent = size
-			w.Policy.Reasons = e.explainClauseResult(And{p.permissions, p.principals}, p.requiredMatchCertainty, true)
+			w.Policy.Reasons = e.explainClauseResult(And{p.permissions, p.principals}, p.ambiguityMode, true)
 		}
 		return w
 	}
 	nearest := 0
 	for i := range s.policies {
 		p := &s.policies[i]
-		size, ok := p.countLeafClausesUpToLimit(maxClauses - w.Spent)
+		size, ok := p.countLeafClauses(maxClauses - w.Spent)
 		if !ok {
 			break
 		}
 		w.Spent += size
 		w.Looked++
-		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.requiredMatchCertainty, true)
-		if d := distanceFromMatching(reasons); i == 0 || d < nearest {
+		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.ambiguityMode, true)
+		if d := countClausesPreventingMatch(reasons); i == 0 || d < nearest {
 			nearest = d
 			w.Policy = PolicyExplanation{
 				Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action,
@@ -99,7 +99,7 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 
 // countLeafClausesUpToLimit returns the number of leaf clauses in p. It returns
 // false if there are more than limit.
-func (p *compiledPolicy) countLeafClausesUpToLimit(limit int) (n int, ok bool) {
+func (p *compiledPolicy) countLeafClauses(limit int) (n int, ok bool) {
 	var walk func(Clause) bool
 	parts := func(list []Clause) bool {
 		for _, c := range list {
@@ -115,7 +115,7 @@ func (p *compiledPolicy) countLeafClausesUpToLimit(limit int) (n int, ok bool) {
 			return parts(c)
 		case Or:
 			return parts(c)
-		case *indexedOrClause:
+		case *orClauseWithLookupIndex:
 			return parts(c.Or)
 		case *Not:
 			return walk(c.Clause)

@@ -117,16 +117,16 @@ func TestReasonFormatting(t *testing.T) {
 // count toward the limit. A policy that would exceed the limit must not be
 // examined at all.
 func TestShortExplanationLimitsClausesExamined(t *testing.T) {
-	many := anyHeaderIsSetTo1(minIndexedOrOperands)
+	many := newOrOfHeaderClauses(minIndexedOrOperands)
 	for name, c := range map[string]struct {
 		clause  Clause
 		clauses int // including the principal clause
 	}{
-		"one":                 {clauseRequiringHeaderValue1("a"), 2},
-		"And":                 {And{clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")}, 3},
-		"Or":                  {Or{clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")}, 3},
+		"one":                 {newHeaderEqualsOneClause("a"), 2},
+		"And":                 {And{newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b")}, 3},
+		"Or":                  {Or{newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b")}, 3},
 		"an Or with an index": {many, minIndexedOrOperands + 1},
-		"Not":                 {&Not{And{clauseRequiringHeaderValue1("a"), clauseRequiringHeaderValue1("b")}}, 3},
+		"Not":                 {&Not{And{newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b")}}, 3},
 	} {
 		s := mustCompileSet(Allow, policyWithClauses("p", c.clause))
 		for _, r := range []*Request{requestWithHeaders(), requestWithHeaders("a", "b", "0")} {
@@ -147,8 +147,8 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 			}
 		}
 	}
-	s := mustCompileSet(Allow, policyWithClauses("a", clauseRequiringHeaderValue1("a")), policyWithClauses("b", many),
-		policyWithClauses("c", clauseRequiringHeaderValue1("c")))
+	s := mustCompileSet(Allow, policyWithClauses("a", newHeaderEqualsOneClause("a")), policyWithClauses("b", many),
+		policyWithClauses("c", newHeaderEqualsOneClause("c")))
 	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
 		t.Errorf("it goes on after a policy that is too large: %+v", w)
 	}

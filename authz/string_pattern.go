@@ -107,7 +107,7 @@ func (p Pattern) caseInsensitive() *Pattern {
 // Envoy's.
 func (p *Pattern) Match(v string) bool { return p.match(v, certainMatch) }
 
-func (p *Pattern) match(v string, r matchCertainty) bool {
+func (p *Pattern) match(v string, r ambiguousInputMode) bool {
 	if p.ignoreCase {
 		return p.matchIgnoringCase(v)
 	}
@@ -127,7 +127,7 @@ func (p *Pattern) match(v string, r matchCertainty) bool {
 	}
 }
 
-func addressStringInRanges(v string, ranges []netip.Prefix, r matchCertainty) bool {
+func addressStringInRanges(v string, ranges []netip.Prefix, r ambiguousInputMode) bool {
 	addr, err := netip.ParseAddr(v)
 	return err == nil &&
 		slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return addressInRange(addr, rng, r) })

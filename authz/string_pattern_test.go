@@ -272,10 +272,10 @@ func mustRegex(t testing.TB, expr string) Pattern {
 // TestGlobsMatchLikeRegexp verifies that globs agree with the regexp package.
 // It builds random expressions from the constructs that globs support, and
 // tests them on strings of the same letters so that matches are frequent.
-func TestGlobsMatchLikeRegexp(t *testing.T) {
+func TestGlobMatchingAgreesWithRegexpPackage(t *testing.T) {
 	pieces := []string{".*", ".+", ".*", ".+", "a", "b", "/", "é", "(.+/|)", "(/.+)?", "(ab|.*b)", "(?:)", "aé"}
 	letters := []string{"a", "b", "/", "é", "ab", "\n", "\xff", "\xc3", "\xa9", "\ufffd"}
-	globs, matched, all := uint64(0), uint64(0), propertyTestIterations(propertyIterations)
+	globs, matched, all := uint64(0), uint64(0), propertyTestIterations(iterationsPerPropertyTest)
 	for seed := range all {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		join := func(from []string, n int) string {

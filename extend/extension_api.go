@@ -47,9 +47,9 @@ import (
 // An Extension is a named custom filter that is compiled into the binary.
 // Create one with [Middleware] or [Filter]. It is immutable.
 type Extension struct {
-	name        string
-	newInstance func(config []byte) (*Instance, error)
-	collectors  []prometheus.Collector
+	name                  string
+	newInstanceFromConfig func(config []byte) (*Instance, error)
+	collectors            []prometheus.Collector
 }
 
 // Name returns the extension's name. A WasmPlugin refers to the extension as
@@ -73,7 +73,7 @@ func (e Extension) Collectors() []prometheus.Collector { return slices.Clone(e.c
 // is the WasmPlugin's pluginConfig as JSON, or empty if there is none. New
 // returns an error if that JSON is invalid for the filter. It is meant to be
 // called by the proxy and by package extendtest.
-func (e Extension) New(config []byte) (*Instance, error) { return e.newInstance(config) }
+func (e Extension) New(config []byte) (*Instance, error) { return e.newInstanceFromConfig(config) }
 
 // An Instance is an [Extension] that has been configured by one WasmPlugin.
 // Only one of its fields is set. An Instance handles many requests
@@ -175,7 +175,7 @@ func newExtension[C any](name string, configure func(C) (*Instance, error)) Exte
 	if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
 		panic(fmt.Sprintf("extend: invalid name %q: must contain only lowercase letters, digits and hyphens", name))
 	}
-	return Extension{name: name, newInstance: func(config []byte) (*Instance, error) {
+	return Extension{name: name, newInstanceFromConfig: func(config []byte) (*Instance, error) {
 		var c C
 		if len(bytes.TrimSpace(config)) > 0 {
 			d := json.NewDecoder(bytes.NewReader(config))

@@ -12,7 +12,7 @@ import (
 
 // writeArchives writes an archive for each target, containing the binary and
 // docs.
-func (r *release) writeArchives(docs []bundledFile) error {
+func (r *releaseBuilder) writeArchives(docs []bundledFile) error {
 	for _, t := range r.targets {
 		binary, err := os.ReadFile(r.binaryPath(t))
 		if err != nil {
@@ -48,7 +48,7 @@ func forEachArchiveFile(
 	return err
 }
 
-func (r *release) packTarball(dir, binaryName string, binary []byte, docs []bundledFile) ([]byte, error) {
+func (r *releaseBuilder) packTarball(dir, binaryName string, binary []byte, docs []bundledFile) ([]byte, error) {
 	var plain bytes.Buffer
 	w := tar.NewWriter(&plain)
 	err := forEachArchiveFile(binaryName, binary, docs, func(name string, mode fs.FileMode, data []byte) error {
@@ -67,7 +67,7 @@ func (r *release) packTarball(dir, binaryName string, binary []byte, docs []bund
 	return r.gzipBytes(plain.Bytes())
 }
 
-func (r *release) packZip(dir, binaryName string, binary []byte, docs []bundledFile) ([]byte, error) {
+func (r *releaseBuilder) packZip(dir, binaryName string, binary []byte, docs []bundledFile) ([]byte, error) {
 	var out bytes.Buffer
 	w := zip.NewWriter(&out)
 	err := forEachArchiveFile(binaryName, binary, docs, func(name string, mode fs.FileMode, data []byte) error {
@@ -84,7 +84,7 @@ func (r *release) packZip(dir, binaryName string, binary []byte, docs []bundledF
 	return out.Bytes(), err
 }
 
-func (r *release) gzipBytes(data []byte) ([]byte, error) {
+func (r *releaseBuilder) gzipBytes(data []byte) ([]byte, error) {
 	var out bytes.Buffer
 	w, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
 	if err != nil {

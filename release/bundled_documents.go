@@ -27,7 +27,7 @@ type bundledFile struct {
 
 // collectDocuments returns the README, man pages, shell completions and license
 // texts that are shipped with the binary.
-func (r *release) collectDocuments(ctx context.Context) ([]bundledFile, error) {
+func (r *releaseBuilder) collectDocuments(ctx context.Context) ([]bundledFile, error) {
 	var all []bundledFile
 	for _, name := range []string{"LICENSE", "README.md"} {
 		data, err := os.ReadFile(filepath.Join(r.checkoutDir, name))
@@ -102,7 +102,7 @@ func absolutizeLinks(page []byte, version string) []byte {
 
 // linkedModules returns the modules that are linked into any of the binaries,
 // sorted by path.
-func (r *release) linkedModules() ([]*debug.Module, error) {
+func (r *releaseBuilder) linkedModules() ([]*debug.Module, error) {
 	all := map[string]*debug.Module{}
 	for _, t := range r.targets {
 		info, err := buildinfo.ReadFile(r.binaryPath(t))
@@ -126,7 +126,7 @@ var licenseFilePattern = regexp.MustCompile(`(?i)^(licen[sc]e|copying|notice)`)
 
 // licenseFiles returns the license and notice files of each of the modules,
 // keyed by module path.
-func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (map[string][]bundledFile, error) {
+func (r *releaseBuilder) licenseFiles(ctx context.Context, modules []*debug.Module) (map[string][]bundledFile, error) {
 	args := []string{"go", "mod", "download", "-json"}
 	for _, m := range modules {
 		args = append(args, m.Path+"@"+m.Version)
@@ -170,7 +170,7 @@ func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (ma
 
 // thirdPartyLicenses returns the concatenated license texts of all linked
 // modules, which those licenses require to be distributed.
-func (r *release) thirdPartyLicenses(ctx context.Context) ([]byte, error) {
+func (r *releaseBuilder) thirdPartyLicenses(ctx context.Context) ([]byte, error) {
 	modules, err := r.linkedModules()
 	if err != nil {
 		return nil, err

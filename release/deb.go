@@ -13,7 +13,7 @@ import (
 )
 
 // writeDebPackages writes a Debian package for each Linux architecture.
-func (r *release) writeDebPackages(docs []bundledFile) error {
+func (r *releaseBuilder) writeDebPackages(docs []bundledFile) error {
 	// nfpm reads package contents from disk.
 	dir := filepath.Join(r.workDir, "package")
 	var contents files.Contents
@@ -54,7 +54,7 @@ func (r *release) writeDebPackages(docs []bundledFile) error {
 	return nil
 }
 
-func (r *release) packageFile(source, destination string, mode os.FileMode) *files.Content {
+func (r *releaseBuilder) packageFile(source, destination string, mode os.FileMode) *files.Content {
 	return &files.Content{
 		Source: source, Destination: destination,
 		FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: mode, MTime: r.date},

@@ -39,7 +39,7 @@ func main() {
 
 // A release holds the settings for building one gowaypoint release: its
 // version, platforms and directories.
-type release struct {
+type releaseBuilder struct {
 	checkoutDir string
 	outDir      string
 	workDir     string // temporary directory for this run
@@ -88,7 +88,7 @@ func run(ctx context.Context, targets []targetPlatform, root, out, version strin
 	if out == "" {
 		out = filepath.Join(root, "dist")
 	}
-	r := release{checkoutDir: root, outDir: out, version: version, targets: targets}
+	r := releaseBuilder{checkoutDir: root, outDir: out, version: version, targets: targets}
 	if r.workDir, err = os.MkdirTemp("", "release-"); err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func run(ctx context.Context, targets []targetPlatform, root, out, version strin
 
 // sourceDateEpoch returns the timestamp for all files of the release. It is
 // SOURCE_DATE_EPOCH if that is set, and otherwise the commit time.
-func (r *release) sourceDateEpoch(ctx context.Context) (time.Time, error) {
+func (r *releaseBuilder) sourceDateEpoch(ctx context.Context) (time.Time, error) {
 	text := os.Getenv("SOURCE_DATE_EPOCH")
 	if text == "" {
 		var err error
@@ -138,7 +138,7 @@ func (r *release) sourceDateEpoch(ctx context.Context) (time.Time, error) {
 
 // runCommand runs a command in the checkout, with env added to its environment,
 // and returns its standard output.
-func (r *release) runCommand(ctx context.Context, env []string, args ...string) (string, error) {
+func (r *releaseBuilder) runCommand(ctx context.Context, env []string, args ...string) (string, error) {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Dir, c.Env = r.checkoutDir,
 		append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0", "SOURCE_DATE_EPOCH="+strconv.FormatInt(r.date.Unix(), 10))
@@ -151,7 +151,7 @@ func (r *release) runCommand(ctx context.Context, env []string, args ...string) 
 	return out.String(), nil
 }
 
-func (r *release) binaryPath(t targetPlatform) string {
+func (r *releaseBuilder) binaryPath(t targetPlatform) string {
 	return filepath.Join(r.workDir, t.os+"_"+t.arch, t.binaryName())
 }
 
@@ -162,7 +162,7 @@ func (t targetPlatform) binaryName() string {
 	return "waypoint"
 }
 
-func (r *release) buildBinaries(ctx context.Context) error {
+func (r *releaseBuilder) buildBinaries(ctx context.Context) error {
 	for _, t := range r.targets {
 		fmt.Printf("building for %s\n", t)
 		// The binary embeds the commit for "waypoint version". The build fails
@@ -178,7 +178,7 @@ func (r *release) buildBinaries(ctx context.Context) error {
 	return nil
 }
 
-func (r *release) writeImage(ctx context.Context) error {
+func (r *releaseBuilder) writeImage(ctx context.Context) error {
 	args := []string{
 		"go", "run", "-trimpath", "./charts/image", "-tag", "gowaypoint/waypoint:" + r.version, "-out",
 		r.artifactPath("image.tar"),
@@ -203,7 +203,7 @@ func linuxArchitectures(targets []targetPlatform) (names []string) {
 	return names
 }
 
-func (r *release) writeChart(ctx context.Context) error {
+func (r *releaseBuilder) writeChart(ctx context.Context) error {
 	_, err := r.runCommand(ctx, nil, "go", "run", "-trimpath", "./charts/image", "-chart",
 		filepath.Join(r.outDir, "waypoint-"+r.version+".tgz"),
 		"-tag", "gowaypoint/charts/waypoint:"+r.version, "-out", r.artifactPath("chart.tar"))
@@ -212,11 +212,11 @@ func (r *release) writeChart(ctx context.Context) error {
 
 // artifactPath returns the output path of the artifact whose name ends in
 // suffix.
-func (r *release) artifactPath(suffix string) string {
+func (r *releaseBuilder) artifactPath(suffix string) string {
 	return filepath.Join(r.outDir, "gowaypoint_"+r.version+"_"+suffix)
 }
 
-func (r *release) writeChecksums() error {
+func (r *releaseBuilder) writeChecksums() error {
 	files, err := os.ReadDir(r.outDir)
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ var invalidIDChars = regexp.MustCompile(`[^A-Za-z0-9.-]+`)
 // writeSBOM writes an SPDX document that lists the modules in the binaries,
 // taken from their embedded build information, and the Go version that built
 // them.
-func (r *release) writeSBOM(ctx context.Context) error {
+func (r *releaseBuilder) writeSBOM(ctx context.Context) error {
 	modules, err := r.linkedModules()
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ func failureFieldByMetadataKey(f *failures.Failure, name string) string {
 	return ""
 }
 
-func failureAsDynamicMetadata(f *failures.Failure) *structpb.Struct {
+func convertFailureToMetadata(f *failures.Failure) *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range [...]string{"cause", "reason", "look_at"} {
 		s.Fields[name] = structpb.NewStringValue(failureFieldByMetadataKey(f, name))
@@ -46,9 +46,9 @@ func (r *Record) hasBuiltinMetadataNamespace(namespace string) bool {
 // authzOrFailureDynamicMetadata returns the contents of the metadata namespace
 // [AuthzNamespace] or [FailureNamespace]. The caller must have checked
 // hasBuiltinMetadataNamespace.
-func (r *Record) authzOrFailureDynamicMetadata(namespace string) *structpb.Struct {
+func (r *Record) buildMetadataForNamespace(namespace string) *structpb.Struct {
 	if namespace == FailureNamespace {
-		return failureAsDynamicMetadata(r.Failure)
+		return convertFailureToMetadata(r.Failure)
 	}
 	return r.Authz.Struct()
 }
@@ -59,7 +59,7 @@ func (r *Record) authzOrFailureDynamicMetadata(namespace string) *structpb.Struc
 func (r *Record) MetadataValue(source MetadataSource, namespace string, path []string) *structpb.Value {
 	if source == MetadataRequest && r.hasBuiltinMetadataNamespace(namespace) {
 		if len(path) == 0 {
-			return structpb.NewStructValue(r.authzOrFailureDynamicMetadata(namespace))
+			return structpb.NewStructValue(r.buildMetadataForNamespace(namespace))
 		}
 		v := ""
 		if namespace == FailureNamespace {
@@ -91,7 +91,7 @@ func (r *Record) MetadataNamespaces(yield func(namespace string, s *structpb.Str
 	}
 	for _, name := range [...]string{AuthzNamespace, FailureNamespace} {
 		if more && r.hasBuiltinMetadataNamespace(name) {
-			more = yield(name, r.authzOrFailureDynamicMetadata(name))
+			more = yield(name, r.buildMetadataForNamespace(name))
 		}
 	}
 }

@@ -94,8 +94,8 @@ func (s GRPCStatus) Code() (code int, ok bool) { return int(s) - 1, s > 0 }
 // Millis is a duration that may be absent, as its zero value is. Access logs
 // print the duration in whole milliseconds, as Envoy does.
 type Millis struct {
-	duration  time.Duration
-	isPresent bool
+	duration    time.Duration
+	hasDuration bool
 }
 
 // MillisOf returns a Millis that is present and holds d. A negative d is stored
@@ -103,7 +103,7 @@ type Millis struct {
 func MillisOf(d time.Duration) Millis { return Millis{max(d, 0), true} }
 
 // Get returns the duration and reports whether it is present.
-func (m Millis) Get() (time.Duration, bool) { return m.duration, m.isPresent }
+func (m Millis) Get() (time.Duration, bool) { return m.duration, m.hasDuration }
 
 // A Record holds the data that access logs, metrics and traces use to describe
 // one completed HTTP request or TCP connection. A zero field means that the

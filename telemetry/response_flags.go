@@ -187,12 +187,12 @@ func (s Flags) nthResponseFlag(i int) Flag { return Flag(s >> (8 * i)) }
 
 // Append appends the comma-separated short names of the flags to dst, or "-" if
 // the set is empty.
-func (s Flags) Append(dst []byte) []byte { return s.appendNames(dst, Flag.String) }
+func (s Flags) Append(dst []byte) []byte { return s.appendCommaSeparatedNames(dst, Flag.String) }
 
 // AppendLong is like [Flags.Append] but appends the long names.
-func (s Flags) AppendLong(dst []byte) []byte { return s.appendNames(dst, Flag.Long) }
+func (s Flags) AppendLong(dst []byte) []byte { return s.appendCommaSeparatedNames(dst, Flag.Long) }
 
-func (s Flags) appendNames(dst []byte, name func(Flag) string) []byte {
+func (s Flags) appendCommaSeparatedNames(dst []byte, name func(Flag) string) []byte {
 	if s == 0 {
 		return append(dst, '-')
 	}

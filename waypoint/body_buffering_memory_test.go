@@ -40,7 +40,7 @@ type bodyBufferingCase struct {
 	buffersResponse bool
 	// succeedsWhenOutOfMemory is true if requests continue when the memory
 	// budget is exhausted.
-	succeedsWhenOutOfMemory bool
+	wantSuccessAtMemoryLimit bool
 }
 
 func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
@@ -102,9 +102,9 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 			name: "ext_proc response", configureMesh: processor(`"response_body_mode": "BUFFERED"`, ""),
 			buffersResponse: true,
 		},
-		{name: "ext_proc streamed", succeedsWhenOutOfMemory: true,
+		{name: "ext_proc streamed", wantSuccessAtMemoryLimit: true,
 			configureMesh: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
-		{name: "ext_proc observing", succeedsWhenOutOfMemory: true,
+		{name: "ext_proc observing", wantSuccessAtMemoryLimit: true,
 			configureMesh: processor(`"request_body_mode": "STREAMED"`,
 				`, "observability_mode": true, "deferred_close_timeout": "0.1s"`)},
 		{name: "transcoder request", configureMesh: transcoder(false)},
@@ -120,7 +120,7 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 			configureMesh: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 				http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
 			})},
-		{name: "retries", succeedsWhenOutOfMemory: true, configureMesh: func(m *fakeMeshEnvironment) {
+		{name: "retries", wantSuccessAtMemoryLimit: true, configureMesh: func(m *fakeMeshEnvironment) {
 			m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 					for _, r := range host.GetRoutes() {
@@ -162,7 +162,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 	for _, holder := range bodyBufferingCases(t) {
 		t.Run(holder.name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-			m.receiveWindowBudget, m.disableFailureLog = budget, true
+			m.maxTotalRecvWindowBytes, m.disableFailureLog = budget, true
 			var sent, failed atomic.Int32
 			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if _, _ = io.Copy(io.Discard, r.Body); holder.buffersResponse {
@@ -221,7 +221,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			testutil.Eventually(t, "the peers to stall", func() error {
 				done := sent.Load() == clients && m.server.BufferBudget().QueuedBytes() == 0
 				if peak = max(peak, liveHeapAndStackBytes()-before); !done ||
-					!holder.succeedsWhenOutOfMemory && failed.Load() < clients/2 {
+					!holder.wantSuccessAtMemoryLimit && failed.Load() < clients/2 {
 					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
 				}
 				return nil

@@ -78,7 +78,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	go func() {
 		defer close(pushed)
 		for i := range 20 {
-			m.editMainListener(listenerEditDenyingPath(t, fmt.Sprint("/elsewhere/", i)))
+			m.editMainListener(withDenyPolicyForPath(t, fmt.Sprint("/elsewhere/", i)))
 			time.Sleep(100 * time.Millisecond) // time for a few hundred requests
 		}
 	}()

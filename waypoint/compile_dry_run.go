@@ -21,7 +21,7 @@ import (
 // are used.
 func DryRun(
 	c Config, res config.Resources,
-) (*config.UnsupportedConfigReport, []config.UnsupportedFieldInResource, error) {
+) (*config.UnsupportedConfigReport, []config.UnsupportedFieldOccurrence, error) {
 	s, err := New(Config{
 		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,
 		Extensions: c.Extensions, dryRun: true,

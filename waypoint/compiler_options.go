@@ -36,7 +36,7 @@ func (s *Server) compilerOptions() config.Options {
 			Baggage: baggage, CompressionLibraries: s.cfg.Compressors, MemoryBudget: s.h2Options.Budget,
 			WasmOptions: wasm.Options{
 				RateLimits: out.callerRateLimits,
-				Extensions: s.cfg.Extensions, PullSecrets: &s.wasmPullSecrets, CompilePluginsAsNoops: s.cfg.dryRun,
+				Extensions: s.cfg.Extensions, PullSecrets: &s.wasmPullSecrets, ReplacePluginsWithNoops: s.cfg.dryRun,
 				MemoryLimit: s.memoryLimit.Load,
 				Fetcher: &fetch.Fetcher{
 					InsecureHosts: s.cfg.InsecureRegistries, BlockedRanges: s.cfg.WasmBlockedRanges,

@@ -40,7 +40,7 @@ type fakeZtunnel struct {
 func (n *fakeZtunnel) currentClient() *hboneClient {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.activeClient == nil || !n.activeClient.conn.CanOpen() {
+	if n.activeClient == nil || !n.activeClient.conn.CanOpenStream() {
 		n.activeClient = n.waypointReplicas[n.dialCount%len(n.waypointReplicas)].newHBONEClient("sleep")
 		n.dialCount++
 	}
@@ -59,7 +59,7 @@ func (n *fakeZtunnel) openTunnel() (net.Conn, error) {
 	}
 }
 
-func (n *fakeZtunnel) httpClient() *http.Client {
+func (n *fakeZtunnel) newTunneledHTTPClient() *http.Client {
 	return &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
 		DialContext:       func(context.Context, string, string) (net.Conn, error) { return n.openTunnel() },
 		DisableKeepAlives: true,
@@ -95,7 +95,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 				n.waypointReplicas = append(n.waypointReplicas, m)
 			}
-			long, err := n.httpClient().Get("http://helloworld:5000/hello/long")
+			long, err := n.newTunneledHTTPClient().Get("http://helloworld:5000/hello/long")
 			testutil.NoError(t, err)
 
 			requests, rotations := int64(1000), 20
@@ -108,7 +108,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 			for range clients {
 				go func() {
 					failed <- func() error {
-						c := n.httpClient()
+						c := n.newTunneledHTTPClient()
 						for done.Add(1) <= requests || n.connectionCount() < rotations {
 							resp, err := c.Get("http://helloworld:5000/hello")
 							if err != nil {
@@ -202,12 +202,12 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 			}
 		}
 	}
-	if !cl.conn.CanOpen() {
+	if !cl.conn.CanOpenStream() {
 		t.Fatal("the connection has ended before its fifth tunnel")
 	}
 	doRequest(t, cl.http1Client(httpServiceAddr), "GET", "http://helloworld:5000/hello", "")
 	testutil.Eventually(t, "GOAWAY after the fifth tunnel", func() error {
-		if cl.conn.CanOpen() {
+		if cl.conn.CanOpenStream() {
 			return errConditionNotMet
 		}
 		return nil
@@ -231,7 +231,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 		}
 		time.Sleep(60 * time.Millisecond)
 		closed, err := get(c)
-		if err == nil && (!closed || cl.conn.CanOpen()) {
+		if err == nil && (!closed || cl.conn.CanOpenStream()) {
 			return errConditionNotMet
 		}
 		return err

@@ -58,7 +58,7 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 	began := time.Now()
 	m.stopWaypoint()
 	testutil.Eventually(t, "GOAWAY", func() error {
-		if cl.conn.CanOpen() {
+		if cl.conn.CanOpenStream() {
 			return errConditionNotMet
 		}
 		return nil

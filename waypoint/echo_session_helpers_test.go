@@ -23,39 +23,39 @@ type echoSession struct {
 
 	requestID               string // the X-Id header; empty for TCP
 	awaitingResponseHeaders bool   // the response headers have not arrived yet
-	serviceConfigWhenOpened listenerSettings
+	initialListenerSettings listenerSettings
 }
 
 // A sessionAdmissionResult describes whether a waypoint accepted a new session,
 // and if not, how it ended the session.
-type sessionAdmissionResult string
+type sessionOpenResult string
 
 const (
-	sessionAdmitted sessionAdmissionResult = "admitted"
-	sessionDenied   sessionAdmissionResult = "denied" // by RBAC, or reset without a response
+	sessionAdmitted sessionOpenResult = "admitted"
+	sessionDenied   sessionOpenResult = "denied" // by RBAC, or reset without a response
 	// With a response from a route or a filter.
-	sessionGotLocalReply sessionAdmissionResult = "rejected"
+	sessionGotLocalReply sessionOpenResult = "rejected"
 )
 
-const postAwaitingResponseLabel = "POST awaiting its response"
+const sessionKindPendingPOST = "POST awaiting its response"
 
 // sessionOpenFuncsByKind holds, for each kind of session, a function that opens
 // such a session to a Service. The function returns a nil session unless the
 // waypoint admits it.
-var sessionOpenFuncsByKind = map[string]func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult){
-	"TCP": func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
+var sessionOpenFuncsByKind = map[string]func(c *hboneClient, service int) (*echoSession, sessionOpenResult){
+	"TCP": func(c *hboneClient, service int) (*echoSession, sessionOpenResult) {
 		conn, err := c.openTunnel(serviceVIP(service) + ":9000")
 		if err != nil {
 			return nil, sessionDenied
 		}
 		return (&echoSession{
 			w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() },
-		}).checkAllowedByEchoing()
+		}).sendLineAndCheckEcho()
 	},
 	"WebSocket to /":  newHTTP1EchoSessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
 	"WebSocket to /a": newHTTP1EchoSessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
 	// The upstream's "100 Continue" shows that it has received the request.
-	postAwaitingResponseLabel: newHTTP1EchoSessionOpener("POST /b/x",
+	sessionKindPendingPOST: newHTTP1EchoSessionOpener("POST /b/x",
 		"X-Await: yes\r\nExpect: 100-continue\r\nContent-Length: 5\r\n", http.StatusContinue),
 	"stream to /":    http2StreamOpener("/"),
 	"stream to /odd": http2StreamOpener("/odd"),
@@ -65,8 +65,8 @@ const webSocketHeaders = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
 
 func newHTTP1EchoSessionOpener(
 	request, headers string, want int,
-) func(*hboneClient, int) (*echoSession, sessionAdmissionResult) {
-	return func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
+) func(*hboneClient, int) (*echoSession, sessionOpenResult) {
+	return func(c *hboneClient, service int) (*echoSession, sessionOpenResult) {
 		conn, err := c.openTunnel(serviceVIP(service) + ":5000")
 		if err != nil {
 			return nil, sessionDenied
@@ -86,14 +86,14 @@ func newHTTP1EchoSessionOpener(
 		if s.awaitingResponseHeaders = want == http.StatusContinue; s.awaitingResponseHeaders {
 			return s, sessionAdmitted
 		}
-		return s.checkAllowedByEchoing()
+		return s.sendLineAndCheckEcho()
 	}
 }
 
 // http2StreamOpener returns a function that opens a bidirectional HTTP/2 stream
 // to path, as a gRPC client does.
-func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessionAdmissionResult) {
-	return func(c *hboneClient, service int) (*echoSession, sessionAdmissionResult) {
+func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessionOpenResult) {
+	return func(c *hboneClient, service int) (*echoSession, sessionOpenResult) {
 		body, w := io.Pipe()
 		ctx, cancel := context.WithCancel(context.Background())
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://service:5000"+path, body)
@@ -113,13 +113,13 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessi
 			defer s.closeIfOpen()
 			return nil, classifyLocalReply(resp)
 		}
-		return s.checkAllowedByEchoing()
+		return s.sendLineAndCheckEcho()
 	}
 }
 
 // classifyLocalReply returns the admission result for a response that the
 // waypoint generated itself.
-func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
+func classifyLocalReply(resp *http.Response) sessionOpenResult {
 	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
 		return sessionDenied
 	}
@@ -129,7 +129,7 @@ func classifyLocalReply(resp *http.Response) sessionAdmissionResult {
 // checkAllowedByEchoing determines whether the waypoint allowed the session s
 // by sending a line on it. If the line is echoed, it returns s and
 // sessionAdmitted. Otherwise it closes s and returns sessionDenied.
-func (s *echoSession) checkAllowedByEchoing() (*echoSession, sessionAdmissionResult) {
+func (s *echoSession) sendLineAndCheckEcho() (*echoSession, sessionOpenResult) {
 	if s.echo() != nil {
 		s.closeIfOpen()
 		return nil, sessionDenied

@@ -80,7 +80,7 @@ func luaScript(source string) *luav3.Lua {
 
 // listenerEditAddingUnrelatedRoute returns a function that adds a route to a
 // listener. No request in these tests matches the route.
-func listenerEditAddingUnrelatedRoute() func(*listenerv3.Listener) {
+func withUnrelatedRouteAdded() func(*listenerv3.Listener) {
 	return editHTTPConnManager(newRoutePrepender("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
@@ -114,17 +114,17 @@ func waitForReadError(t *testing.T, r io.Reader) {
 // the response to a request that was already forwarded, because the upstream
 // may have acted on the request. For example, a client that got a redirect
 // instead would place its order twice.
-func TestPushKeepsResponseOfForwardedRequest(t *testing.T) {
+func TestConfigPushDoesNotReplaceUpstreamResponse(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
 	for name, edit := range map[string]func(*listenerv3.Listener){
 		"a redirect":    editHTTPConnManager(newRoutePrepender("/hello/order", redirect)),
-		"a DENY policy": listenerEditDenyingPath(t, "/hello/order"),
+		"a DENY policy": withDenyPolicyForPath(t, "/hello/order"),
 		"no route": editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.GetRouteConfig().VirtualHosts = nil
 		}),
-		"no Service":            listenerEditRemovingService(t),
-		"an unsupported filter": editHTTPConnManager(hcmEditAddingHTTPFilter(emptyTypedStruct("example.com.Filter"))),
+		"no Service":            withSampleServiceRemoved(t),
+		"an unsupported filter": editHTTPConnManager(withHTTPFilterPrepended(emptyTypedStruct("example.com.Filter"))),
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
@@ -159,12 +159,12 @@ func TestPushDuringExtAuthzCheckApplies(t *testing.T) {
 		edit func(*listenerv3.Listener)
 		want int
 	}{
-		"an unrelated route": {listenerEditAddingUnrelatedRoute(), 200},
-		"a DENY policy":      {listenerEditDenyingPath(t, "/hello/pay"), 403},
+		"an unrelated route": {withUnrelatedRouteAdded(), 200},
+		"a DENY policy":      {withDenyPolicyForPath(t, "/hello/pay"), 403},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-				editHTTPConnManager(hcmEditAddingHTTPFilter(extAuthzFilter())))
+				editHTTPConnManager(withHTTPFilterPrepended(extAuthzFilter())))
 			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")
 			var calls atomic.Int64
@@ -186,13 +186,13 @@ func TestPushDuringExtAuthzCheckApplies(t *testing.T) {
 // TestDenyIsNotDelayedByHungService verifies that rechecking open streams after
 // a push calls no external service. A hung service therefore cannot delay a
 // DENY policy or reset a healthy stream.
-func TestDenyIsNotDelayedByHungService(t *testing.T) {
+func TestNewDenyPolicyAppliesDespiteHungExternalService(t *testing.T) {
 	streams := 3000
 	if testing.Short() {
 		streams = 200
 	}
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-		editHTTPConnManager(hcmEditAddingHTTPFilter(extAuthzFilter())))
+		editHTTPConnManager(withHTTPFilterPrepended(extAuthzFilter())))
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
 	m.startHBONEPod(podV2IP, serveServerFirstProtocol)
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -214,9 +214,9 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 	}
 	_, session, _ := dialAndReadServerGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
 
-	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditAddingUnrelatedRoute()) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(withUnrelatedRouteAdded()) })
 	start := time.Now()
-	m.editMainListener(listenerEditDenyingTCP(t), listenerEditDenyingPath(t, "/hello/0"))
+	m.editMainListener(listenerEditDenyingTCP(t), withDenyPolicyForPath(t, "/hello/0"))
 	waitForReadError(t, session)
 	waitForReadError(t, sockets[0].reader)
 	t.Logf("with %d open streams, the denied session and WebSocket were reset after %v", streams, time.Since(start))
@@ -241,7 +241,7 @@ func TestPerRouteAuthzChangeDrainsStreams(t *testing.T) {
 		})
 	}
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
-		editHTTPConnManager(hcmEditAddingHTTPFilter(extAuthzFilter())), disable("/"))
+		editHTTPConnManager(withHTTPFilterPrepended(extAuthzFilter())), disable("/"))
 	m.drainTime = time.Nanosecond
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -251,7 +251,7 @@ func TestPerRouteAuthzChangeDrainsStreams(t *testing.T) {
 	socket, sentinel := c.openWebSocket(t, "/hello/socket"), c.openWebSocket(t, "/hello/sentinel")
 
 	m.pushConfigAndWait(t, func() {
-		m.editMainListener(listenerEditAddingUnrelatedRoute(), listenerEditDenyingPath(t, "/hello/sentinel"))
+		m.editMainListener(withUnrelatedRouteAdded(), withDenyPolicyForPath(t, "/hello/sentinel"))
 	})
 	waitForReadError(t, sentinel.reader)
 	m.server.RecheckActiveStreams()
@@ -279,7 +279,7 @@ func TestFilterMatcherChangeDrainsStreams(t *testing.T) {
 			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
 				return f.GetName() == "ExtensionWithMatcher"
 			})
-			hcmEditAddingHTTPFilter(&wrapper)(h)
+			withHTTPFilterPrepended(&wrapper)(h)
 		})
 	}
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, skipping("/"))
@@ -289,7 +289,7 @@ func TestFilterMatcherChangeDrainsStreams(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	socket := m.newHBONEClient("sleep").openWebSocket(t, "/hello/socket")
 
-	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditAddingUnrelatedRoute()) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(withUnrelatedRouteAdded()) })
 	m.server.RecheckActiveStreams()
 	socket.checkEcho(t)
 	m.pushConfigAndWait(t, func() { m.editMainListener(skipping("/public")) })
@@ -310,7 +310,7 @@ func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
 			tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
 			guard := listenerSettings{
-				{applyToHTTPConnManager: hcmEditAddingHTTPFilter(luaScript(`function envoy_on_request(h) end`))},
+				{applyToHTTPConnManager: withHTTPFilterPrepended(luaScript(`function envoy_on_request(h) end`))},
 			}
 			m.pushConfigAndWait(t, func() {
 				m.editListener("connect_terminate", func(l *listenerv3.Listener) {

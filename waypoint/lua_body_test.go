@@ -48,7 +48,7 @@ func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 		return status
 	}
 	allowed := post("/hello/allowed")
-	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditDenyingPath(t, "/hello/other")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(withDenyPolicyForPath(t, "/hello/other")) })
 	m.server.RecheckActiveStreams()
 	close(pushed)
 	if status := <-allowed; status != http.StatusOK {

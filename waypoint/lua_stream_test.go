@@ -75,7 +75,7 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 		}
 	}
 	old, oldResponse := post("/hello/old", "a")
-	m.pushConfigAndWait(t, func() { m.editMainListener(listenerEditDenyingPath(t, "/hello/one")) })
+	m.pushConfigAndWait(t, func() { m.editMainListener(withDenyPolicyForPath(t, "/hello/one")) })
 	m.pushConfigAndWait(t, func() { use("lower") })
 	fresh, freshResponse := post("/hello/new", "C")
 	finish(old, oldResponse, "b", "1A2B")

@@ -54,11 +54,11 @@ type fakeMeshEnvironment struct {
 	logDenialReasons  bool         // see Config.LogDenialReasons
 	disableFailureLog bool         // see Config.DisableFailureLog
 
-	extensions          []extend.Extension // see Config.Extensions
-	podBaggageHeader    string             // baggage header in pods' CONNECT responses
-	connLifetime        compiled.ConnectionLifetime
-	drainTime           time.Duration // see Config.DrainTime
-	receiveWindowBudget int64         // see Config.ReceiveWindowBudgetBytes
+	extensions              []extend.Extension // see Config.Extensions
+	podBaggageHeader        string             // baggage header in pods' CONNECT responses
+	connLifetime            compiled.ConnectionLifetime
+	drainTime               time.Duration // see Config.DrainTime
+	maxTotalRecvWindowBytes int64         // see Config.ReceiveWindowBudgetBytes
 	// beforeCertIssuedHook, if non-nil, runs concurrently with the waypoint,
 	// which gets its certificate only after the function returns. If it is nil,
 	// the waypoint starts with a certificate.
@@ -114,7 +114,7 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 			return l, err
 		},
 		Dialer: m,
-		Drain:  drain, DrainTime: m.drainTime, ReceiveWindowBudgetBytes: m.receiveWindowBudget,
+		Drain:  drain, DrainTime: m.drainTime, ReceiveWindowBudgetBytes: m.maxTotalRecvWindowBytes,
 		Logger: m.logger, LogDenialReasons: m.logDenialReasons, DisableFailureLog: m.disableFailureLog,
 		ConnectionLifetime: m.connLifetime, Extensions: m.extensions,
 	})

@@ -107,7 +107,7 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 				if denies {
 					return
 				}
-				m.pushConfigAndWait(t, func() { m.editListener(listener, listenerEditDenyingPath(t, "/elsewhere")) })
+				m.pushConfigAndWait(t, func() { m.editListener(listener, withDenyPolicyForPath(t, "/elsewhere")) })
 				if s := get(); s != 200 || a.checkCount.Load() != 1 || tunnels.Load() != 1 {
 					t.Errorf("after another push %d; asked %d times about %d tunnels", s,
 						a.checkCount.Load(), tunnels.Load())

@@ -57,7 +57,7 @@ func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 //   - The baggage in info, which the endpoint's proxy returned. info may be
 //     nil.
 //   - The workload metadata that istiod sent with the endpoint.
-func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+func (t *peerResolver) findWorkloadForEndpoint(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 	if !ep.ViaNetworkGateway {
 		if peer := t.peerByAddr(ep.Address.Addr()); peer != nil {
 			return peer

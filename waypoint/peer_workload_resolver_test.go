@@ -65,7 +65,7 @@ func TestPeerForEndpoint(t *testing.T) {
 		"other metadata": {ep: compiled.Endpoint{Address: stranger, Workload: "cart"}},
 		"a name":         {},
 	} {
-		got := p.peerForEndpoint(&c.ep, c.info)
+		got := p.findWorkloadForEndpoint(&c.ep, c.info)
 		switch {
 		case c.want == nil && got == nil:
 		case c.want == nil || got == nil:
@@ -75,7 +75,7 @@ func TestPeerForEndpoint(t *testing.T) {
 			c.want.CanonicalRevision != "" && got.CanonicalRevision != c.want.CanonicalRevision:
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
-		if again := p.peerForEndpoint(&c.ep, c.info); again != got {
+		if again := p.findWorkloadForEndpoint(&c.ep, c.info); again != got {
 			t.Errorf("%s: another pointer", name)
 		}
 	}

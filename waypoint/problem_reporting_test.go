@@ -24,7 +24,7 @@ func (m *fakeMeshEnvironment) waitForReportedProblem(
 ) {
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {
-		all := m.server.Problems().Current()
+		all := m.server.Problems().ListActiveProblems()
 		i := slices.IndexFunc(all, func(p problems.Problem) bool {
 			return p.Kind == kind && strings.Contains(p.Reason, reason)
 		})
@@ -52,7 +52,7 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if all := m.server.Problems().Current(); len(all) > 0 {
+	if all := m.server.Problems().ListActiveProblems(); len(all) > 0 {
 		t.Errorf("all is well, and there is %+v", all)
 	}
 

@@ -27,7 +27,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 	x, tcp, t, out := &s.httpProxyDeps.Stats, &s.tcpProxyDeps.Stats, s.tunnelServer, s.telemetry
 	return []promfunc.Metric{
 		{
-			Name: "config_fields", Labels: []string{"class"}, Collect: s.collectXDSFieldsBySupportClass, Type: gaugeMetricType,
+			Name: "config_fields", Labels: []string{"class"}, Collect: s.emitXDSFieldSupportMetrics, Type: gaugeMetricType,
 			Help: "xDS fields set in the active configuration, by support class.",
 		},
 		promfunc.Gauge("config_refusals", func() int {
@@ -38,7 +38,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Help: "Resources whose latest configuration is invalid or unsupported. The serves label is last_good " +
 				"if the previous version is still active, or nobody if the resource fails closed."},
 		{Name: "config_behind_seconds", Labels: []string{"part", "serves"},
-			Collect: s.collectUnappliedConfigAge, Type: gaugeMetricType,
+			Collect: s.emitStaleConfigAgeMetrics, Type: gaugeMetricType,
 			Help: "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest " +
 				"are exported."},
 		{Name: "problems", Labels: []string{"problem"}, Collect: s.collectProblemsByKind, Type: gaugeMetricType,
@@ -243,7 +243,7 @@ func readRuntimeMetric(name string) uint64 {
 	return sample[0].Value.Uint64()
 }
 
-func (s *Server) collectXDSFieldsBySupportClass(emit promfunc.EmitFunc) {
+func (s *Server) emitXDSFieldSupportMetrics(emit promfunc.EmitFunc) {
 	for class, n := range s.UnsupportedConfigReport().FieldCountBySupportLevel {
 		emit(float64(n), xdsfields.SupportLevel(class).String())
 	}
@@ -251,7 +251,7 @@ func (s *Server) collectXDSFieldsBySupportClass(emit promfunc.EmitFunc) {
 
 func (s *Server) countProblemsByKind() map[problems.Category]float64 {
 	count := map[problems.Category]float64{}
-	for _, p := range s.problemTracker.Current() {
+	for _, p := range s.problemTracker.ListActiveProblems() {
 		count[p.Kind]++
 	}
 	return count
@@ -276,16 +276,16 @@ func (s *Server) collectUnappliedConfigCount(emit promfunc.EmitFunc) {
 // waypoint_config_behind_seconds. The metric has one time series for each
 // resource whose latest update the proxy has not applied. Without a limit, one
 // misconfiguration could create a series for every Service.
-const maxStaleConfigMetricSeries = 100
+const maxStaleResourcesInMetrics = 100
 
-func (s *Server) collectUnappliedConfigAge(emit promfunc.EmitFunc) {
+func (s *Server) emitStaleConfigAgeMetrics(emit promfunc.EmitFunc) {
 	emitted := map[[2]string]bool{}
-	for _, p := range s.problemTracker.Current() {
+	for _, p := range s.problemTracker.ListActiveProblems() {
 		part := [2]string{p.AffectedScope, string(p.TrafficImpact)}
 		if (p.Kind == problems.ConfigStale || p.Kind == problems.ConfigFailsClosed) &&
 			// One resource can have several errors, but it gets only one
 			// series.
-			len(emitted) < maxStaleConfigMetricSeries && !emitted[part] {
+			len(emitted) < maxStaleResourcesInMetrics && !emitted[part] {
 			emitted[part] = true
 			emit(time.Since(p.Since).Seconds(), part[0], part[1])
 		}

@@ -68,8 +68,8 @@ func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 	for seed := from; seed < from+max(1, n/(pushesPerSeed*servicesPerSeed)); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			x := &configPushSimulation{
-				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), countsByTestedScenario: total,
-				usesShortDrainTimeout: seed%2 == 1,
+				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), scenarioCoverageCounts: total,
+				isDrainTimeoutShort: seed%2 == 1,
 			}
 			x.run()
 		})
@@ -92,10 +92,10 @@ func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 type configPushSimulation struct {
 	t                      *testing.T
 	rng                    *rand.Rand
-	countsByTestedScenario map[string]int
+	scenarioCoverageCounts map[string]int
 	services               []*serviceUnderTest
-	usesShortDrainTimeout  bool
-	filterCalls            *filterCallCounts
+	isDrainTimeoutShort    bool
+	filterCalls            *filterCallsPerRequest
 	// connectTerminateFeatures is the current configuration of the
 	// connect_terminate listener, which all tunnels pass through.
 	// prevConnectTerminateFeatures is its configuration before the last push.
@@ -108,18 +108,18 @@ type configPushSimulation struct {
 type serviceUnderTest struct {
 	configFeatures, prevConfigFeatures listenerSettings
 	// By protocol; connections are reused.
-	httpClients        map[string]*http.Client
-	lastProbeResponses map[string]string       // by probe request
-	echoSessionsByKind map[string]*echoSession // by kind; nil if not admitted
+	httpClients               map[string]*http.Client
+	lastResponseByTestRequest map[string]string       // by probe request
+	echoSessionsByKind        map[string]*echoSession // by kind; nil if not admitted
 }
 
 func (x *configPushSimulation) run() {
 	m := x.newMeshWithEchoBackends()
-	if m.drainTime = time.Hour; x.usesShortDrainTimeout {
+	if m.drainTime = time.Hour; x.isDrainTimeoutShort {
 		m.drainTime = time.Nanosecond
 	}
 	for range servicesPerSeed {
-		x.services = append(x.services, &serviceUnderTest{configFeatures: x.randomServiceConfigFeatures()})
+		x.services = append(x.services, &serviceUnderTest{configFeatures: x.pickRandomServiceFeatures()})
 	}
 	x.pushConfig(m, false)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
@@ -131,7 +131,7 @@ func (x *configPushSimulation) run() {
 		s.httpClients = map[string]*http.Client{
 			"HTTP/1.1": h1.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": h2.http2Client(serviceVIP(i) + ":5000"),
 		}
-		s.lastProbeResponses = s.sendTestRequests(x.t)
+		s.lastResponseByTestRequest = s.sendTestRequests(x.t)
 		s.echoSessionsByKind = map[string]*echoSession{}
 		for kind := range sessionOpenFuncsByKind {
 			s.openSession(kind, long[kind], i)
@@ -143,11 +143,11 @@ func (x *configPushSimulation) run() {
 		}
 		x.prevConnectTerminateFeatures = x.connectTerminateFeatures
 		if x.rng.IntN(3) == 0 {
-			x.connectTerminateFeatures = x.randomConnectTerminateSettings()
+			x.connectTerminateFeatures = x.pickRandomHBONEFeatures()
 		}
 		x.pushConfig(m, false)
 		m.server.RecheckActiveStreams()
-		x.t.Run(fmt.Sprint("push=", push), func(t *testing.T) { x.compareWithFreshProxy(t, long) })
+		x.t.Run(fmt.Sprint("push=", push), func(t *testing.T) { x.assertSameResultsAsNewProxy(t, long) })
 		if x.t.Failed() {
 			return
 		}
@@ -157,7 +157,7 @@ func (x *configPushSimulation) run() {
 // compareWithFreshProxy starts a second waypoint with the new configuration. It
 // verifies that the clients that connected before the push get the same results
 // as new clients of that waypoint.
-func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[string]*hboneClient) {
+func (x *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long map[string]*hboneClient) {
 	fresh := (&configPushSimulation{t: t}).newMeshWithEchoBackends()
 	x.pushConfig(fresh, true)
 	fresh.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
@@ -169,9 +169,9 @@ func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[stri
 			},
 		}
 		want, got := fresh.sendTestRequests(t), s.sendTestRequests(t)
-		mistake, same := s.configFeatures.anyHasSupportLevel(featureInvalid),
+		mistake, same := s.configFeatures.hasFeatureWithSupportLevel(featureInvalid),
 			s.configFeatures.describeAppliedSettings() == s.prevConfigFeatures.describeAppliedSettings() &&
-				!s.prevConfigFeatures.anyHasSupportLevel(featureInvalid) &&
+				!s.prevConfigFeatures.hasFeatureWithSupportLevel(featureInvalid) &&
 				x.connectTerminateFeatures.describeAppliedSettings() ==
 					x.prevConnectTerminateFeatures.describeAppliedSettings()
 		for q, w := range want {
@@ -180,16 +180,16 @@ func (x *configPushSimulation) compareWithFreshProxy(t *testing.T, long map[stri
 			case g != w:
 				t.Errorf("service %d, %s: %s, and from a fresh waypoint %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
 					w, s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
-			case same && g != s.lastProbeResponses[q]:
+			case same && g != s.lastResponseByTestRequest[q]:
 				t.Errorf("service %d, %s: %s, and before the push %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
-					s.lastProbeResponses[q], s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
+					s.lastResponseByTestRequest[q], s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
 			}
-			x.countsByTestedScenario[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
+			x.scenarioCoverageCounts[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
 		}
-		s.lastProbeResponses = got
-		x.countsByTestedScenario["pairs"]++
-		x.countsByTestedScenario["mistake"] += map[bool]int{true: 1}[mistake]
-		x.countsByTestedScenario["harmless"] += map[bool]int{true: 1}[same]
+		s.lastResponseByTestRequest = got
+		x.scenarioCoverageCounts["pairs"]++
+		x.scenarioCoverageCounts["mistake"] += map[bool]int{true: 1}[mistake]
+		x.scenarioCoverageCounts["harmless"] += map[bool]int{true: 1}[same]
 
 		x.checkSessionsAfterPush(t, i, c, long)
 	}
@@ -333,7 +333,7 @@ func (x *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipInv
 		ports := r.GetOnMatch().GetMatcher().GetMatcherTree().GetExactMatchMap()
 		for port, c := range map[string]*listenerv3.FilterChain{
 			"5000": s.configFeatures.buildHTTPFilterChain(x.t, web, skipInvalid),
-			"9000": s.configFeatures.buildTCPChain(x.t, tcp),
+			"9000": s.configFeatures.buildTCPFilterChain(x.t, tcp),
 		} {
 			c.Name = fmt.Sprint("pair|", port, "|", i)
 			name, err := anypb.New(wrapperspb.String(c.Name))
@@ -354,7 +354,7 @@ func (x *configPushSimulation) randomlyChangeSettings(s listenerSettings) listen
 	at := x.rng.IntN(len(s) + 1)
 	switch x.rng.IntN(8) {
 	case 0, 1:
-		return x.randomServiceConfigFeatures()
+		return x.pickRandomServiceFeatures()
 	case 2:
 		return slices.Insert(s, at, x.randomConfigFeature(featureIgnored))
 	case 3:
@@ -374,7 +374,7 @@ func (x *configPushSimulation) randomlyChangeSettings(s listenerSettings) listen
 	}
 }
 
-func (x *configPushSimulation) randomServiceConfigFeatures() (s listenerSettings) {
+func (x *configPushSimulation) pickRandomServiceFeatures() (s listenerSettings) {
 	for range x.rng.IntN(5) {
 		s = append(s, x.randomConfigFeature(featureSupported))
 	}
@@ -387,9 +387,9 @@ func (x *configPushSimulation) randomServiceConfigFeatures() (s listenerSettings
 
 // randomConnectTerminateSettings returns a random configuration for the
 // connect_terminate listener.
-func (x *configPushSimulation) randomConnectTerminateSettings() (s listenerSettings) {
-	for i := range connectTerminateSettings {
-		if p := &connectTerminateSettings[i]; p.supportLevel != featureUnsupported && x.rng.IntN(3) == 0 ||
+func (x *configPushSimulation) pickRandomHBONEFeatures() (s listenerSettings) {
+	for i := range allFeaturesForHBONEListener {
+		if p := &allFeaturesForHBONEListener[i]; p.supportLevel != featureUnsupported && x.rng.IntN(3) == 0 ||
 			x.rng.IntN(20) == 0 {
 			s = append(s, p)
 		}
@@ -397,11 +397,11 @@ func (x *configPushSimulation) randomConnectTerminateSettings() (s listenerSetti
 	return s
 }
 
-func (x *configPushSimulation) randomConfigFeature(kind configSupportLevel) *listenerSetting {
-	var all []*listenerSetting
-	for i := range serviceConfigFeatures {
-		if serviceConfigFeatures[i].supportLevel == kind {
-			all = append(all, &serviceConfigFeatures[i])
+func (x *configPushSimulation) randomConfigFeature(kind configSupportLevel) *testListenerFeature {
+	var all []*testListenerFeature
+	for i := range allFeaturesForServiceChains {
+		if allFeaturesForServiceChains[i].supportLevel == kind {
+			all = append(all, &allFeaturesForServiceChains[i])
 		}
 	}
 	return all[x.rng.IntN(len(all))]
@@ -436,7 +436,7 @@ func (s listenerSettings) buildHTTPFilterChain(
 
 // buildTCPChain returns a copy of the TCP filter chain template with the
 // network filters of s added.
-func (s listenerSettings) buildTCPChain(t *testing.T, template *listenerv3.FilterChain) *listenerv3.FilterChain {
+func (s listenerSettings) buildTCPFilterChain(t *testing.T, template *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()
 	c := proto.CloneOf(template)
 	c.Filters = slices.DeleteFunc(c.Filters, func(f *listenerv3.Filter) bool {

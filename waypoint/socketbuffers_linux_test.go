@@ -40,7 +40,7 @@ func unreadSocketBytesFromPort(t *testing.T, port int) (total int64) {
 func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	const downloads, budget = 60, 16 << 20
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-	m.receiveWindowBudget = budget
+	m.maxTotalRecvWindowBytes = budget
 	// Use the segment size of Ethernet instead of loopback's 64 KiB.
 	ethernet := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) {

@@ -90,7 +90,7 @@ func (m *stateMachine) snapshotForTypeURL(typeURL string) TypeSnapshot {
 	for _, name := range slices.Sorted(maps.Keys(s.entries)) {
 		e := s.entries[name]
 		out.Entries = append(out.Entries, Entry{
-			Name: name, Accepted: s.resourceForCallers(e.lastAcceptedResource), LastUpdated: e.lastUpdated,
+			Name: name, Accepted: s.convertCachedToPublicResource(e.lastAcceptedResource), LastUpdated: e.lastUpdated,
 			Failure: e.failure,
 		})
 	}
@@ -107,7 +107,7 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	for name, e := range s.entries {
 		if e.failure != nil {
 			out = append(out, Entry{
-				Name: name, Accepted: s.resourceForCallers(e.lastAcceptedResource), LastUpdated: e.lastUpdated,
+				Name: name, Accepted: s.convertCachedToPublicResource(e.lastAcceptedResource), LastUpdated: e.lastUpdated,
 				Failure: e.failure,
 			})
 		}
@@ -122,7 +122,7 @@ func (m *stateMachine) lastAcceptedResource(typeURL, name string) (*Resource, bo
 	if s == nil || s.entries[name] == nil || s.entries[name].lastAcceptedResource == nil {
 		return nil, false
 	}
-	return s.resourceForCallers(s.entries[name].lastAcceptedResource), true
+	return s.convertCachedToPublicResource(s.entries[name].lastAcceptedResource), true
 }
 
 // resourceForCallers prepares the cached resource r for returning to a user of
@@ -130,7 +130,7 @@ func (m *stateMachine) lastAcceptedResource(typeURL, name string) (*Resource, bo
 // stores a SHA-256 digest in Value instead of the resource's bytes. For those
 // types, the result is a copy of r with Value unset. For other types, it is r
 // itself.
-func (s *subscription) resourceForCallers(r *Resource) *Resource {
+func (s *subscription) convertCachedToPublicResource(r *Resource) *Resource {
 	if r == nil || !s.cachesOnlyResourceHashes {
 		return r
 	}

@@ -271,7 +271,7 @@ func TestTokenAndRootsAreReloaded(t *testing.T) {
 	}
 	c, h, lines := startClient(t, p, addr, func(cfg *Config) {
 		withToken(&get)(cfg)
-		cfg.RootCAs = mutexGuardedRootCAs(&mu, &roots)
+		cfg.RootCAs = newThreadSafeRootCAGetter(&mu, &roots)
 	})
 	step := func(reason string, next func()) {
 		t.Helper()

@@ -194,7 +194,7 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 		}
 	}
 	if !s.gotResponse && s.wildcard {
-		s.forgetAlwaysRejectedResources()
+		s.evictNeverAcceptedResources()
 	}
 	s.gotResponse, s.stats.Received = true, true
 	for _, r := range f.resourcesToCache {
@@ -211,7 +211,7 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 			e.failure = fail
 			continue
 		}
-		e.lastAcceptedResource, e.lastUpdated, e.failure = s.resourceOrDigestToCache(r), now, nil
+		e.lastAcceptedResource, e.lastUpdated, e.failure = s.convertResourceForCache(r), now, nil
 	}
 	for _, name := range f.update.Removed {
 		delete(s.entries, name)
@@ -265,7 +265,7 @@ func (m *stateMachine) queueAckOrNack(f *responseBeingProcessed, rejected, unapp
 // such resources to the server, so the server would never report their removal.
 // If they still exist, the first response on the new stream includes them
 // again.
-func (s *subscription) forgetAlwaysRejectedResources() {
+func (s *subscription) evictNeverAcceptedResources() {
 	for name, e := range s.entries {
 		if e.lastAcceptedResource == nil {
 			delete(s.entries, name)
@@ -277,7 +277,7 @@ func (s *subscription) forgetAlwaysRejectedResources() {
 // the accepted resource r. That is normally r itself. For resource types listed
 // in [Config.DigestOnly], it is a copy in which a SHA-256 digest replaces the
 // resource's bytes, to save memory.
-func (s *subscription) resourceOrDigestToCache(r *Resource) *Resource {
+func (s *subscription) convertResourceForCache(r *Resource) *Resource {
 	if !s.cachesOnlyResourceHashes {
 		return r
 	}

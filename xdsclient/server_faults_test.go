@@ -23,7 +23,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func mutexGuardedRootCAs(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool, error) {
+func newThreadSafeRootCAGetter(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool, error) {
 	return func() (*x509.CertPool, error) {
 		mu.Lock()
 		defer mu.Unlock()

@@ -232,7 +232,7 @@ func TestDenialLogContents(t *testing.T) {
 
 // TestIdentityHintOnlyWhenRelevant verifies that the log record of a denied
 // call suggests setting Options.Identity only if that would help.
-func TestIdentityHintOnlyWhenRelevant(t *testing.T) {
+func TestDenialLogSuggestsIdentityOptionOnlyIfItWouldHelp(t *testing.T) {
 	unverified := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}
 	for name, c := range map[string]struct {
 		o     grpcauthz.Options

@@ -34,16 +34,16 @@ type parsedRequest struct {
 	authzRequest *authz.Request // input to the policies
 	// alternateRequestTargets lists additional request targets that policies
 	// must allow. See pathInterpretations.
-	alternateRequestTargets []string
-	nextHandlerRequest      *http.Request // passed to the next handler
+	otherPathsToAuthorize []string
+	nextHandlerRequest    *http.Request // passed to the next handler
 }
 
 // requestPerPathInterpretation returns the request as it was sent, followed by
 // one copy for each other path that a handler might derive from it, such as
 // /a/b for /a%2Fb. The policies must allow all of them.
-func (r *parsedRequest) requestPerPathInterpretation() []*authz.Request {
+func (r *parsedRequest) buildRequestForEachPathForm() []*authz.Request {
 	all := []*authz.Request{r.authzRequest}
-	for _, target := range r.alternateRequestTargets {
+	for _, target := range r.otherPathsToAuthorize {
 		other := *r.authzRequest
 		other.Path, other.OtherPaths = target, nil
 		all = append(all, &other)
@@ -141,12 +141,12 @@ func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError
 		others, ok := derivePathInterpretations(path)
 		if !ok {
 			return badRequestf("the path is ambiguous and cannot be checked because it contains a NUL byte or is "+
-				"longer than %d bytes", maxAmbiguousPathLength)
+				"longer than %d bytes", maxAmbiguousURLPathBytes)
 		}
-		for _, resolved := range others.resolvedPaths {
-			out.alternateRequestTargets = append(out.alternateRequestTargets, resolved+query)
+		for _, resolved := range others.decodedOrCleanedPaths {
+			out.otherPathsToAuthorize = append(out.otherPathsToAuthorize, resolved+query)
 		}
-		out.authzRequest.OtherPaths = others.percentEncodingVariants
+		out.authzRequest.OtherPaths = others.pathsInEveryEncoding
 	}
 	if path != u.EscapedPath() || u.Host != "" || u.Scheme != "" {
 		forward, err := withPath(r, path, query)

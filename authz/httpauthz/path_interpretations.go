@@ -16,21 +16,21 @@ import (
 // clean it (path.Clean, http.ServeMux), treat "\" as a slash (file paths on
 // Windows), or put the decoded path in a URL for another server, which decodes
 // it again.
-type pathInterpretations struct {
+type ambiguousPathForms struct {
 	// resolvedPaths lists the interpretations that refer to a different path
 	// than the original, such as /a/b for /a%2Fb. Policies must allow each of
 	// them as well. They are in the mesh's normalized form.
-	resolvedPaths []string
+	decodedOrCleanedPaths []string
 	// percentEncodingVariants lists every interpretation in every spelling that
 	// a policy might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of
 	// them may be denied.
-	percentEncodingVariants []string
+	pathsInEveryEncoding []string
 }
 
 // maxAmbiguousPathLength is the maximum length in bytes of a path that has more
 // than one interpretation, because each interpretation costs memory. nginx and
 // Apache accept request lines of up to 8 KiB.
-const maxAmbiguousPathLength = 8 << 10
+const maxAmbiguousURLPathBytes = 8 << 10
 
 // derivePathInterpretations returns the paths that an HTTP handler might derive
 // from normalizedPath by decoding or cleaning it, such as /a/b from /a%2Fb. The
@@ -39,12 +39,12 @@ const maxAmbiguousPathLength = 8 << 10
 // The function returns false if a derived path is invalid. It also returns
 // false if the path could be read in several ways and is longer than
 // maxAmbiguousPathLength.
-func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool) {
-	var r pathInterpretations
+func derivePathInterpretations(normalizedPath string) (ambiguousPathForms, bool) {
+	var r ambiguousPathForms
 	if isUnambiguousPath(normalizedPath) {
 		return r, true
 	}
-	if len(normalizedPath) > maxAmbiguousPathLength {
+	if len(normalizedPath) > maxAmbiguousURLPathBytes {
 		return r, false
 	}
 	decoded := percentDecode(normalizedPath)
@@ -53,13 +53,13 @@ func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool
 		asURL = decoded[:i]
 	}
 	for _, text := range []string{decoded, percentDecode(asURL)} {
-		resolved, _, ok := pathnorm.Normalize(percentAndQuestionMarkEscaper.Replace(text),
+		resolved, _, ok := pathnorm.Normalize(decodedPathEscaper.Replace(text),
 			pathnorm.DecodeAndMergeSlashes)
 		if !ok {
 			return r, false
 		}
-		if resolved != normalizedPath && !slices.Contains(r.resolvedPaths, resolved) {
-			r.resolvedPaths = append(r.resolvedPaths, resolved)
+		if resolved != normalizedPath && !slices.Contains(r.decodedOrCleanedPaths, resolved) {
+			r.decodedOrCleanedPaths = append(r.decodedOrCleanedPaths, resolved)
 		}
 		for _, variant := range []string{text, percentDecode(resolved)} {
 			r.addEncodingVariants(normalizedPath, variant)
@@ -72,7 +72,7 @@ func derivePathInterpretations(normalizedPath string) (pathInterpretations, bool
 // percentAndQuestionMarkEscaper escapes the characters of a decoded path that
 // would otherwise be read as URL syntax and that pathnorm does not escape
 // itself.
-var percentAndQuestionMarkEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
+var decodedPathEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
 
 // isUnambiguousPath reports whether every handler interprets p in the same way.
 // That is the case if p has only unreserved characters and single slashes, and
@@ -99,10 +99,10 @@ func isUnreserved(c byte) bool {
 // Reserved characters such as "@" are added both escaped and unescaped.
 // Applications escape them when encoding a single segment, but not when
 // encoding a whole URL.
-func (r *pathInterpretations) addEncodingVariants(normalizedPath, text string) {
+func (r *ambiguousPathForms) addEncodingVariants(normalizedPath, text string) {
 	add := func(s string) {
-		if s != normalizedPath && !slices.Contains(r.percentEncodingVariants, s) {
-			r.percentEncodingVariants = append(r.percentEncodingVariants, s)
+		if s != normalizedPath && !slices.Contains(r.pathsInEveryEncoding, s) {
+			r.pathsInEveryEncoding = append(r.pathsInEveryEncoding, s)
 		}
 	}
 	add(text)

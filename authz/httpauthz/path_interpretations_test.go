@@ -102,7 +102,7 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 // TestOtherPathsListsEachEncodingOnce verifies that Request.OtherPaths lists
 // each path that a handler might derive from the request, in each of its
 // percent-encoded forms, exactly once.
-func TestOtherPathsListsEachEncodingOnce(t *testing.T) {
+func TestEachPercentEncodingOfPathIsListedOnce(t *testing.T) {
 	for target, want := range map[string][]string{
 		"/":             nil,
 		"/azAZ09-._~":   nil,

@@ -159,7 +159,7 @@ func Compile(policies []Policy, t Target) (*Rules, error) {
 		}
 		reason := t.policyNotApplicableReason("AuthorizationPolicy", p.Namespace, p.Spec)
 		if reason == "" {
-			reason = t.reasonPolicyNotSentToZtunnel(p)
+			reason = t.explainWhyNotSentToZtunnel(p)
 		}
 		if reason != "" {
 			out.recordSkippedPolicy(p, reason)
@@ -244,7 +244,7 @@ func (r *Rules) addPolicy(p *Policy, t *Target) error {
 	default:
 		return unknownActionError(p)
 	}
-	return r.translatePolicy(p, t, pair.ensureEnforcedOrShadowRules(r.isDryRun(p), action), "")
+	return r.translatePolicy(p, t, pair.getOrCreateRBACRules(r.isDryRun(p), action), "")
 }
 
 // isDryRun reports whether p is a dry run according to its annotation. If the
@@ -265,7 +265,7 @@ func (r *Rules) isDryRun(p *Policy) bool {
 // ensureEnforcedOrShadowRules returns the shadow rules of p if dryRun is set,
 // and the enforced rules otherwise. It creates them with the given action if
 // they are nil.
-func (p *Pair) ensureEnforcedOrShadowRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
+func (p *Pair) getOrCreateRBACRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {
 		rules = &p.Shadow
@@ -301,7 +301,7 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, pref
 		if err != nil {
 			return fmt.Errorf("rules[%d].%w", i, err)
 		}
-		for _, reason := range tr.reasonsIstiodDropsRuleParts {
+		for _, reason := range tr.reasonsForDroppedParts {
 			r.recordSkippedPolicy(p, fmt.Sprintf("rules[%d]: %s", i, reason))
 		}
 		for _, text := range tr.overlyBroadValueNotes {

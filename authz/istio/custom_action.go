@@ -78,7 +78,7 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
 				"provider nor logged")
 		}
-		if err := r.translatePolicy(p, t, g.enforcedAndDryRunRules.ensureEnforcedOrShadowRules(dry, rbacv3.RBAC_DENY),
+		if err := r.translatePolicy(p, t, g.rbacRules.getOrCreateRBACRules(dry, rbacv3.RBAC_DENY),
 			prefix); err != nil {
 			return p.wrapError(err)
 		}
@@ -103,7 +103,7 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 // if the extension provider is unusable.
 type extAuthzPolicyGroup struct {
 	extensionProviderNames []string // sorted
-	enforcedAndDryRunRules Pair
+	rbacRules              Pair
 }
 
 func insertSorted(sorted []string, s string) []string {
@@ -138,18 +138,18 @@ func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvide
 		c.Bad = fmt.Sprintf("extension provider %q: %v", c.Provider, p.err)
 	}
 	if c.Bad != "" {
-		c.Enforced = denyRulesForBadProvider(g.enforcedAndDryRunRules.Enforced)
+		c.Enforced = denyRulesForBadProvider(g.rbacRules.Enforced)
 		return c
 	}
 	prefix := extAuthzPolicyNamePrefix
-	c.Shadow = g.enforcedAndDryRunRules.Enforced
+	c.Shadow = g.rbacRules.Enforced
 	if t.Version.groupsCustomPoliciesByProvider() {
 		prefix += "-" + c.Provider
 		if c.Shadow == nil {
 			c.Shadow = &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}
 		}
-		if len(g.enforcedAndDryRunRules.Shadow.GetPolicies()) > 0 {
-			c.Enforced = g.enforcedAndDryRunRules.Shadow
+		if len(g.rbacRules.Shadow.GetPolicies()) > 0 {
+			c.Enforced = g.rbacRules.Shadow
 		}
 	}
 	if !t.TCP {
@@ -196,7 +196,7 @@ func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 // matcherThatEnablesExtAuthz returns the metadata matcher that enables an
 // ext_authz filter. It matches if the named RBAC filter matched a policy whose
 // key starts with policyPrefix.
-func matcherThatEnablesExtAuthz(filter, policyPrefix string) *matcherv3.MetadataMatcher {
+func newExtAuthzEnabledMatcher(filter, policyPrefix string) *matcherv3.MetadataMatcher {
 	return metadataMatcher(filter, []string{extAuthzPolicyIDMetadataKey},
 		stringValueMatcher(prefixMatcher(policyPrefix)))
 }

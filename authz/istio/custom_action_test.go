@@ -275,7 +275,7 @@ func TestMultipleProvidersUnusableInOlderIstio(t *testing.T) {
 
 // TestEmptyCustomDryRunEnforcesNothing verifies that a dry-run CUSTOM policy
 // whose rules are all dropped produces no enforced rules.
-func TestEmptyCustomDryRunEnforcesNothing(t *testing.T) {
+func TestDryRunCustomPolicyWithNoValidRulesEnforcesNothing(t *testing.T) {
 	target := helloworldTarget
 	target.Providers, target.Unvalidated = parseProviders(t,
 		`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`), true

@@ -41,12 +41,12 @@ func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 	e := &policyEnforcementAnalyzer{
 		mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace,
-		seenEnforcers: map[EnforcedBy]bool{},
+		proxiesAlreadyInResult: map[EnforcedBy]bool{},
 	}
 	if e.rootNamespace == "" {
 		e.rootNamespace = "istio-system"
 	}
-	e.enforcersAndPitfalls.Policy = Object{
+	e.analysisResult.Policy = Object{
 		Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name,
 	}
 	if len(targetRefs(p.Spec)) > 0 {
@@ -55,21 +55,21 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 		e.analyzeSelectorPolicy()
 	}
 	e.reportRuleValuePitfalls()
-	slices.SortStableFunc(e.enforcersAndPitfalls.Traps, func(a, b Pitfall) int {
+	slices.SortStableFunc(e.analysisResult.Traps, func(a, b Pitfall) int {
 		return slices.Index(misconfigurationIDsBySeverity, a.ID) - slices.Index(misconfigurationIDsBySeverity, b.ID)
 	})
-	return e.enforcersAndPitfalls
+	return e.analysisResult
 }
 
 // A policyEnforcementAnalyzer holds the state for determining which proxies
 // enforce one policy.
 type policyEnforcementAnalyzer struct {
-	mesh                 *meshIndex
-	policy               *Policy
-	version              Version
-	rootNamespace        string
-	enforcersAndPitfalls Enforcement
-	seenEnforcers        map[EnforcedBy]bool // the entries of result.By
+	mesh                   *meshIndex
+	policy                 *Policy
+	version                Version
+	rootNamespace          string
+	analysisResult         Enforcement
+	proxiesAlreadyInResult map[EnforcedBy]bool // the entries of result.By
 }
 
 func (e *policyEnforcementAnalyzer) action() securityv1beta1.AuthorizationPolicy_Action {
@@ -86,17 +86,17 @@ func (e *policyEnforcementAnalyzer) isDryRun() bool {
 	return dry
 }
 
-func (e *policyEnforcementAnalyzer) addEnforcer(enforcer Enforcer, name, guards Object, l7 bool) {
+func (e *policyEnforcementAnalyzer) addEnforcingProxy(enforcer Enforcer, name, guards Object, l7 bool) {
 	b := EnforcedBy{Enforcer: enforcer, Name: name, Guards: guards, L7: l7}
-	if !e.seenEnforcers[b] {
-		e.seenEnforcers[b] = true
-		e.enforcersAndPitfalls.By = append(e.enforcersAndPitfalls.By, b)
+	if !e.proxiesAlreadyInResult[b] {
+		e.proxiesAlreadyInResult[b] = true
+		e.analysisResult.By = append(e.analysisResult.By, b)
 	}
 }
 
 func (e *policyEnforcementAnalyzer) recordMissingObject(o Object) {
-	if !slices.Contains(e.enforcersAndPitfalls.Unknown, o) {
-		e.enforcersAndPitfalls.Unknown = append(e.enforcersAndPitfalls.Unknown, o)
+	if !slices.Contains(e.analysisResult.Unknown, o) {
+		e.analysisResult.Unknown = append(e.analysisResult.Unknown, o)
 	}
 }
 

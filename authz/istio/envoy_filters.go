@@ -27,7 +27,7 @@ const (
 // field of Envoy's RBAC filter. istiod uses one prefix for dry-run ALLOW rules
 // and another for dry-run DENY rules. If p has no dry-run rules, the result is
 // the ALLOW prefix, as in istiod.
-func (p Pair) rbacShadowRulesStatPrefix() string {
+func (p Pair) statPrefixForDryRunRules() string {
 	switch p.Shadow.GetAction().String() {
 	case "DENY":
 		return dryRunDenyPrefix
@@ -62,7 +62,7 @@ type rbacFilter struct {
 func (r *Rules) auditDenyAllowFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
-			out = append(out, rbacFilter{enforcedAndDryRunRules: p, shadowStatPrefix: p.rbacShadowRulesStatPrefix()})
+			out = append(out, rbacFilter{enforcedAndDryRunRules: p, shadowStatPrefix: p.statPrefixForDryRunRules()})
 		}
 	}
 	return out
@@ -192,7 +192,7 @@ func (r *Rules) Chain() (authz.Chain, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !r.version.matchesHostHeaderIgnoringCase() { // match this release's Envoy waypoints
+		if !r.version.ignoresCaseOfHostHeader() { // match this release's Envoy waypoints
 			compiled.Shadow.KeepHostCase()
 			compiled.Enforced.KeepHostCase()
 		}

@@ -9,9 +9,9 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
-type peerIdentityFilterState string
+type clientIdentityState string
 
-func (p peerIdentityFilterState) FilterState(key string) (string, bool) {
+func (p clientIdentityState) FilterState(key string) (string, bool) {
 	return string(p), key == authz.PeerPrincipal
 }
 
@@ -37,9 +37,9 @@ func ExampleCompile() {
 		return
 	}
 	for _, r := range []*authz.Request{
-		{HTTP: true, Method: "GET", FilterState: peerIdentityFilterState("spiffe://cluster.local/ns/default/sa/curl")},
-		{HTTP: true, Method: "POST", FilterState: peerIdentityFilterState("spiffe://cluster.local/ns/default/sa/curl")},
-		{HTTP: true, Method: "GET", FilterState: peerIdentityFilterState("spiffe://cluster.local/ns/other/sa/curl")},
+		{HTTP: true, Method: "GET", FilterState: clientIdentityState("spiffe://cluster.local/ns/default/sa/curl")},
+		{HTTP: true, Method: "POST", FilterState: clientIdentityState("spiffe://cluster.local/ns/default/sa/curl")},
+		{HTTP: true, Method: "GET", FilterState: clientIdentityState("spiffe://cluster.local/ns/other/sa/curl")},
 	} {
 		d := chain.Decide(r)
 		fmt.Printf("%v %q %q\n", d.Allowed, d.Policy, d.Details)

@@ -184,7 +184,7 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 		values []string
 	}{
 		{"includeRequestHeadersInCheck", c.GetIncludeRequestHeadersInCheck()},
-		{"includeHeadersInCheck", deprecatedIncludeHeadersInCheck(c)},
+		{"includeHeadersInCheck", getLegacyExtAuthzHeaderList(c)},
 		{"headersToDownstreamOnDeny", c.GetHeadersToDownstreamOnDeny()},
 		{"headersToDownstreamOnAllow", c.GetHeadersToDownstreamOnAllow()},
 		{"headersToUpstreamOnAllow", c.GetHeadersToUpstreamOnAllow()},
@@ -200,7 +200,7 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 // deprecatedIncludeHeadersInCheck returns includeHeadersInCheck, the deprecated
 // predecessor of includeRequestHeadersInCheck. It is used only if the newer
 // field is empty.
-func deprecatedIncludeHeadersInCheck(c *httpProvider) []string {
+func getLegacyExtAuthzHeaderList(c *httpProvider) []string {
 	return c.GetIncludeHeadersInCheck() //nolint:staticcheck // deprecated, but istiod still reads it
 }
 
@@ -210,7 +210,7 @@ func deprecatedIncludeHeadersInCheck(c *httpProvider) []string {
 func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3.ExtAuthz {
 	out := &httpextauthzv3.ExtAuthz{
 		TransportApiVersion: corev3.ApiVersion_V3, StatusOnError: p.statusOnError,
-		FilterEnabledMetadata: matcherThatEnablesExtAuthz(httpRBACFilter, policyPrefix),
+		FilterEnabledMetadata: newExtAuthzEnabledMatcher(httpRBACFilter, policyPrefix),
 	}
 	if c := p.grpcConfig; c != nil {
 		out.Services = &httpextauthzv3.ExtAuthz_GrpcService{GrpcService: p.grpcService()}
@@ -224,7 +224,7 @@ func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3
 		requestBodyBufferSettings(c.GetIncludeRequestBodyInCheck())
 	out.AllowedHeaders = headerNameMatchers(c.GetIncludeRequestHeadersInCheck())
 	if out.AllowedHeaders == nil {
-		out.AllowedHeaders = headerNameMatchers(deprecatedIncludeHeadersInCheck(c))
+		out.AllowedHeaders = headerNameMatchers(getLegacyExtAuthzHeaderList(c))
 	}
 	return out
 }
@@ -264,7 +264,7 @@ func (p *extAuthzProvider) networkFilterConfig(policyPrefix string) *networkexta
 		StatPrefix: tcpStatPrefix, FailureModeAllow: p.grpcConfig.GetFailOpen(),
 		TransportApiVersion:   corev3.ApiVersion_V3,
 		GrpcService:           p.grpcService(),
-		FilterEnabledMetadata: matcherThatEnablesExtAuthz(tcpRBACFilter, policyPrefix),
+		FilterEnabledMetadata: newExtAuthzEnabledMatcher(tcpRBACFilter, policyPrefix),
 	}
 }
 

@@ -99,7 +99,7 @@ func (v Version) orNewest() Version {
 // appeared in the given releases. For a backported fix, pass the first fixed
 // release of each minor version, oldest first. All minor versions after the
 // last one listed include the change.
-func (v Version) includesChangeIntroducedIn(releases ...Version) bool {
+func (v Version) hasChangeFromReleases(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
 		if v>>8 == r>>8 {
@@ -114,13 +114,13 @@ func versionFromMinorAndPatch(minor, patch Version) Version { return minor<<8 | 
 // supportsServiceAccounts reports whether policies may match on service
 // accounts in release v.
 func (v Version) supportsServiceAccounts() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 0))
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 0))
 }
 
 // supportsTrustDomains reports whether policies may match on trust domains in
 // release v.
 func (v Version) supportsTrustDomains() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 2))
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 2))
 }
 
 // requiresPolicyInGatewayNamespace reports whether v is Istio 1.25 or later,
@@ -131,22 +131,22 @@ func (v Version) supportsTrustDomains() bool {
 // Earlier releases matched a Gateway by name in any namespace. They also built
 // a service's filter chains only from policies in the service's namespace.
 func (v Version) requiresPolicyInGatewayNamespace() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 0))
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 0))
 }
 
 // validatesPathTemplatesStrictly reports whether release v requires that {**}
 // is the last wildcard in a path template, and that literal segments consist of
 // valid path characters.
 func (v Version) validatesPathTemplatesStrictly() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 0))
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 0))
 }
 
 // regexEscapesServiceAccountNames reports whether release v escapes service
 // account names when it inserts them into a regular expression
 // (CVE-2026-39350). Namespaces and principals were fixed later; see
 // escapesNamespaceAndPrincipalRegex.
-func (v Version) regexEscapesServiceAccountNames() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 9), versionFromMinorAndPatch(28, 6),
+func (v Version) escapesServiceAccountsInRegex() bool {
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(27, 9), versionFromMinorAndPatch(28, 6),
 		versionFromMinorAndPatch(29, 2))
 }
 
@@ -157,34 +157,34 @@ const (
 	releasesEscapingNamesInRegex    = "1.28.7, 1.29.3, 1.30"
 )
 
-func (v Version) escapesNamespaceAndPrincipalRegex() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(28, 7), versionFromMinorAndPatch(29, 3))
+func (v Version) escapesIdentitiesInRegex() bool {
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(28, 7), versionFromMinorAndPatch(29, 3))
 }
 
 // groupsCustomPoliciesByProvider reports whether release v groups CUSTOM
 // policies by extension provider and includes the provider's name in their
 // keys.
 func (v Version) groupsCustomPoliciesByProvider() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 0))
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 0))
 }
 
 // supportsSpaceDelimitedClaims reports whether a RequestAuthentication may
 // declare space-delimited claims in release v.
 func (v Version) supportsSpaceDelimitedClaims() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(28, 0))
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(28, 0))
 }
 
 // supportsRequiredTokens reports whether a RequestAuthentication may require a
 // token in release v.
-func (v Version) supportsRequiredTokens() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(32, 0))
+func (v Version) canRequireJWT() bool {
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(32, 0))
 }
 
 // usesSafeKeyOnJWKSFetchFailure reports whether release v replaces a JWKS that
 // it could not fetch with a key whose private key was discarded. In earlier
 // releases, the private key was published in istiod's source code.
-func (v Version) usesSafeKeyOnJWKSFetchFailure() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(27, 8), versionFromMinorAndPatch(28, 5),
+func (v Version) hasUnforgeableFallbackJWKS() bool {
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(27, 8), versionFromMinorAndPatch(28, 5),
 		versionFromMinorAndPatch(29, 1))
 }
 
@@ -192,27 +192,27 @@ func (v Version) usesSafeKeyOnJWKSFetchFailure() bool {
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
 func (v Version) matchesHTTPMethodIgnoringCase() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(29, 9), versionFromMinorAndPatch(30, 6),
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(29, 9), versionFromMinorAndPatch(30, 6),
 		versionFromMinorAndPatch(31, 2))
 }
 
 // matchesHostHeaderIgnoringCase reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
-func (v Version) matchesHostHeaderIgnoringCase() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
+func (v Version) ignoresCaseOfHostHeader() bool {
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
 }
 
 // usesHBONEClientAsSourceIP reports whether release v matches ipBlocks and
 // source.ip against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier
 // releases, an Envoy waypoint compared them with one of its internal addresses.
-func (v Version) usesHBONEClientAsSourceIP() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
+func (v Version) readsSourceIPFromHBONEPeer() bool {
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
 }
 
 // omitsDryRunPoliciesFromZtunnel reports whether istiod version v respects the
 // dry-run annotation on policies for ztunnel. Releases before 1.25.2 ignore the
 // annotation, so ztunnel enforces dry-run policies.
 func (v Version) omitsDryRunPoliciesFromZtunnel() bool {
-	return v.includesChangeIntroducedIn(versionFromMinorAndPatch(25, 2))
+	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 2))
 }

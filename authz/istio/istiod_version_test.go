@@ -54,16 +54,16 @@ func TestBehaviorChangesByVersion(t *testing.T) {
 		"policies for a class":   {Version.requiresPolicyInGatewayNamespace, "- 0 0 0 0 0 0 0"},
 		"templates checked":      {Version.validatesPathTemplatesStrictly, "- 0 0 0 0 0 0 0"},
 		"claims with spaces":     {Version.supportsSpaceDelimitedClaims, "- - - - 0 0 0 0"},
-		"required tokens":        {Version.supportsRequiredTokens, "- - - - - - - - 0"},
-		"accounts quoted":        {Version.regexEscapesServiceAccountNames, "- - - 9 6 2 0 0"},
-		"names quoted":           {Version.escapesNamespaceAndPrincipalRegex, "- - - - 7 3 0 0"},
-		"discarded key":          {Version.usesSafeKeyOnJWKSFetchFailure, "- - - 8 5 1 0 0"},
+		"required tokens":        {Version.canRequireJWT, "- - - - - - - - 0"},
+		"accounts quoted":        {Version.escapesServiceAccountsInRegex, "- - - 9 6 2 0 0"},
+		"names quoted":           {Version.escapesIdentitiesInRegex, "- - - - 7 3 0 0"},
+		"discarded key":          {Version.hasUnforgeableFallbackJWKS, "- - - 8 5 1 0 0"},
 		"providers told apart":   {Version.groupsCustomPoliciesByProvider, "- - - - - - 0 0"},
 		"trust domains":          {Version.supportsTrustDomains, "- - - - - - 2 0"},
 		"dry run before ztunnel": {Version.omitsDryRunPoliciesFromZtunnel, "- 2 0 0 0 0 0 0"},
 		"methods in any case":    {Version.matchesHTTPMethodIgnoringCase, "- - - - - 9 6 2"},
-		"hosts in any case":      {Version.matchesHostHeaderIgnoringCase, "- - - - - - 8 4"},
-		"the tunnel's client":    {Version.usesHBONEClientAsSourceIP, "- - - - - - 8 4"},
+		"hosts in any case":      {Version.ignoresCaseOfHostHeader, "- - - - - - 8 4"},
+		"the tunnel's client":    {Version.readsSourceIPFromHBONEPeer, "- - - - - - 8 4"},
 	} {
 		for i := range 8 {
 			first := change.since[2*i]

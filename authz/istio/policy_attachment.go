@@ -59,7 +59,7 @@ func canonicalGroup(group string) string {
 func (t *Target) policyNotApplicableReason(kind, namespace string, p policyWithSelectorOrTargetRefs) string {
 	refs := targetRefs(p)
 	if t.Workload != nil && (len(refs) == 0 || t.Gateway.Name == "") {
-		return t.workloadExclusionReason(namespace, p)
+		return t.explainWhyPolicySkipsWorkload(namespace, p)
 	}
 	if len(refs) == 0 {
 		if p.GetSelector() != nil {
@@ -67,11 +67,11 @@ func (t *Target) policyNotApplicableReason(kind, namespace string, p policyWithS
 		}
 		return "has no targetRefs; waypoints do not enforce namespace-wide or mesh-wide policies"
 	}
-	if !t.searchesNamespaceForPolicies(kind, namespace) {
+	if !t.seesPoliciesFromNamespace(kind, namespace) {
 		return "is in a namespace from which this istiod version does not apply policies to this waypoint"
 	}
 	for _, ref := range refs {
-		if isSupportedTargetRef(ref) && t.matchesTargetRef(ref, namespace) {
+		if isSupportedTargetRef(ref) && t.isNamedByPolicyTargetRef(ref, namespace) {
 			return ""
 		}
 	}
@@ -80,7 +80,7 @@ func (t *Target) policyNotApplicableReason(kind, namespace string, p policyWithS
 
 // matchesTargetRef reports whether ref, a targetRef of a policy in the given
 // namespace, refers to the target.
-func (t *Target) matchesTargetRef(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
+func (t *Target) isNamedByPolicyTargetRef(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
 	switch ref.GetKind() {
 	case "Service", "ServiceEntry":
 		return slices.ContainsFunc(t.Objects, func(o Object) bool {
@@ -103,7 +103,7 @@ func (t *Target) matchesTargetRef(ref *typev1beta1.PolicyTargetReference, namesp
 // the given namespace when it configures the proxy t. The argument kind is the
 // resource kind, such as "AuthorizationPolicy". The result is always true since
 // Istio 1.25. Earlier releases search only some namespaces.
-func (t *Target) searchesNamespaceForPolicies(kind, namespace string) bool {
+func (t *Target) seesPoliciesFromNamespace(kind, namespace string) bool {
 	if t.Version.requiresPolicyInGatewayNamespace() {
 		return true
 	}

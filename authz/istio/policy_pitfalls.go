@@ -276,7 +276,7 @@ func TrapIDs() []string { return slices.Clone(misconfigurationIDsBySeverity) }
 // addPitfall adds a pitfall of the given kind to the result, unless an
 // identical one is already present. The argument field is the path of the
 // affected policy field, and args replace the placeholders in the messages.
-func (e *policyEnforcementAnalyzer) addPitfall(kind policyMisconfigurationKind, field string, args ...any) {
+func (e *policyEnforcementAnalyzer) addMisconfigurationWarning(kind policyMisconfigurationKind, field string, args ...any) {
 	var pairs []string
 	for i, a := range args {
 		pairs = append(pairs, fmt.Sprintf("{%d}", i), fmt.Sprint(a))
@@ -287,8 +287,8 @@ func (e *policyEnforcementAnalyzer) addPitfall(kind policyMisconfigurationKind, 
 		Text: r.Replace(misconfigurationMessageTemplates[kind].text),
 		Fix:  r.Replace(misconfigurationMessageTemplates[kind].fix),
 	}
-	if !slices.Contains(e.enforcersAndPitfalls.Traps, t) {
-		e.enforcersAndPitfalls.Traps = append(e.enforcersAndPitfalls.Traps, t)
+	if !slices.Contains(e.analysisResult.Traps, t) {
+		e.analysisResult.Traps = append(e.analysisResult.Traps, t)
 	}
 }
 

@@ -38,7 +38,7 @@ func newShopMesh(services ...string) *Mesh {
 
 // queryEnforcement returns the Enforcement for p in m. It runs the query twice
 // and fails the test if cached state changes the result.
-func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
+func analyzeWherePolicyIsEnforced(t *testing.T, m *Mesh, p Policy) Enforcement {
 	t.Helper()
 	query := m.Enforcements()
 	first := query(&p)
@@ -51,7 +51,7 @@ func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
 // formatPitfalls returns the misconfiguration warnings in e as a
 // space-separated list. Each warning is written as its ID, followed by "@" and
 // the policy field if there is one, as in "gateways-too@rules[1].when[0]".
-func formatPitfalls(e Enforcement) string {
+func formatPolicyWarnings(e Enforcement) string {
 	var all []string
 	for _, t := range e.Traps {
 		all = append(all, strings.TrimSuffix(t.ID+"@"+t.Field, "@"))
@@ -85,7 +85,7 @@ func TestReportsWhichProxyTypesEnforcePolicy(t *testing.T) {
 			"guards Workload shop/classic, HTTP",
 		`selector: {matchLabels: {app: old}}, action: AUDIT`: "sidecar: Workload shop/old guards Workload shop/old, HTTP",
 	} {
-		e := queryEnforcement(t, m, parsePolicy(t, "shop", fields))
+		e := analyzeWherePolicyIsEnforced(t, m, parsePolicy(t, "shop", fields))
 		if got := formatEnforcement(e); got != want+"\n" {
 			t.Errorf("%s:\n%swant %s", fields, got, want)
 		}
@@ -135,7 +135,7 @@ func TestMisconfiguredTargetRefsAreReported(t *testing.T) {
 	} {
 		m := newShopMesh("cart")
 		m.Version = c.version
-		if got := formatPitfalls(queryEnforcement(t, m, c.policy)); got != c.want {
+		if got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, c.policy)); got != c.want {
 			t.Errorf("%v, %v %v: %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
 		}
 	}
@@ -146,14 +146,14 @@ func TestMisconfiguredTargetRefsAreReported(t *testing.T) {
 // even if several rules restrict the client's identity. The warning is needed
 // because the policy also applies to the gateway and blocks the gateway's
 // clients.
-func TestIngressGatewayLockoutIsReportedOnce(t *testing.T) {
+func TestAllowPolicyBlockingIngressGatewayWarnsOnce(t *testing.T) {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
 	for fields, want := range map[string]string{
 		`rules: [{}, {when: [{key: source.namespace, values: [a]}]}, {from: [{source: {namespaces: [b]}}]}]`: "gateways-too@rules[1].when[0]",
 		`rules: [{when: [{key: destination.port, values: ["80"]}]}]`:                                         "",
 		`action: DENY, ` + webNamespaceSourceRulesYAML:                                                       "",
 	} {
-		if got := formatPitfalls(queryEnforcement(t, m, parsePolicy(t, "shop", fields))); got != want {
+		if got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, parsePolicy(t, "shop", fields))); got != want {
 			t.Errorf("%s: %q, want %q", fields, got, want)
 		}
 	}
@@ -180,8 +180,8 @@ func TestWorkloadTrafficNeedsWorkloadWaypoint(t *testing.T) {
 		m.Services = nil
 		m.Gateways[0].Class, m.Gateways[0].For = c.class, c.takes
 		m.Workloads[0].Mode, m.Workloads[0].Waypoint = c.mode, &Object{Namespace: "shop", Name: c.named}
-		attached := formatPitfalls(queryEnforcement(t, m, parsePolicy(t, "shop", waypointTargetRefs)))
-		bySelector := formatPitfalls(queryEnforcement(t, m,
+		attached := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, parsePolicy(t, "shop", waypointTargetRefs)))
+		bySelector := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m,
 			parsePolicy(t, "shop", cartSelector+", "+webNamespaceSourceRulesYAML)))
 		if attached != c.attached || bySelector != c.bySelector {
 			t.Errorf("%+v: %q and %q", c, attached, bySelector)
@@ -234,7 +234,7 @@ func TestBypassableWaypointIsReported(t *testing.T) {
 			want = "around-waypoint"
 		}
 		for _, target := range []string{cartTargetRefs, waypointTargetRefs} {
-			if got := formatPitfalls(queryEnforcement(t, m, in("shop", target))); got != want {
+			if got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, in("shop", target))); got != want {
 				t.Errorf("%s, %s: %q, want %q", name, target, got, want)
 			}
 		}
@@ -281,7 +281,7 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 	} {
 		m := newShopMesh("cart")
 		m.Version, m.Workloads[0].Mode = c.version, c.mode
-		if got := formatPitfalls(queryEnforcement(t, m, c.policy)); got != c.want {
+		if got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, c.policy)); got != c.want {
 			t.Errorf("%v, %v %v: %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
 		}
 	}
@@ -291,7 +291,7 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 // blocks connections from the waypoint to the selected pods. There must be no
 // warning if other policies allow the waypoint to connect to each of those
 // pods.
-func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
+func TestNoBlockedWaypointWarningIfAnotherPolicyAllowsIt(t *testing.T) {
 	cart, db := parsePolicy(t, "shop", cartSelector+", "+waypointSourceRulesYAML),
 		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+waypointSourceRulesYAML)
 	for name, c := range map[string]struct {
@@ -307,7 +307,7 @@ func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 	} {
 		m := newShopMesh("cart", "db")
 		m.Policies = c.policies
-		got := formatPitfalls(queryEnforcement(t, m,
+		got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m,
 			parsePolicy(t, "shop", `selector: {matchLabels: {team: shop}}, `+webNamespaceSourceRulesYAML)))
 		if strings.Contains(got, "waypoint-denied") != c.denied {
 			t.Errorf("%s: %q", name, got)
@@ -333,7 +333,7 @@ func TestPitfallTextAbbreviatesServiceList(t *testing.T) {
 		{backwards, `selector: {matchLabels: {team: shop}}, rules: [{}]`, four + "goes through"},
 		{wide, `rules: [{}]`, four + "and 2 more goes through"},
 	} {
-		if e := queryEnforcement(t, c.mesh, parsePolicy(t, "shop", c.fields)); len(e.Traps) != 1 ||
+		if e := analyzeWherePolicyIsEnforced(t, c.mesh, parsePolicy(t, "shop", c.fields)); len(e.Traps) != 1 ||
 			!strings.HasPrefix(e.Traps[0].Text, c.want) {
 			t.Errorf("%s:\n%swant %s", c.fields, formatEnforcement(e), c.want)
 		}
@@ -349,7 +349,7 @@ func TestPolicyWarningsListAtMostFourServices(t *testing.T) {
 	for i := 1; i < len(m.Services); i++ {
 		m.Services[i].Ports = []Port{{3306, false}}
 	}
-	e := queryEnforcement(t, m,
+	e := analyzeWherePolicyIsEnforced(t, m,
 		parsePolicy(t, "shop", waypointTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
 	if len(e.Traps) != 8 {
 		t.Fatal(formatEnforcement(e))

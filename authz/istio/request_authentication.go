@@ -128,8 +128,8 @@ func (o *RequestAuthentication) ruleErrors(t *Target) []error {
 // contains it and its field path in that object.
 type jwtRuleWithSourceResource struct {
 	*securityv1beta1.JWTRule
-	owner     *RequestAuthentication
-	fieldPath string
+	parentResource *RequestAuthentication
+	fieldPath      string
 }
 
 // jwtRulesSortedByIssuer returns the JWT rules of the given
@@ -176,7 +176,7 @@ func (a *Authentication) buildConfig(rules []jwtRuleWithSourceResource, t *Targe
 	for i, r := range rules {
 		p, err := a.buildProvider(r, t)
 		if err != nil {
-			return r.owner.wrapError(fmt.Errorf("%s.%w", r.fieldPath, err))
+			return r.parentResource.wrapError(fmt.Errorf("%s.%w", r.fieldPath, err))
 		}
 		name := "origins-" + strconv.Itoa(i)
 		config.Providers[name] = p
@@ -269,7 +269,7 @@ func (c *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule, 
 		c.addError(path+".spaceDelimitedClaims",
 			fmt.Errorf("not supported by istiod %s; requires 1.28 or later", c.version))
 	}
-	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !c.version.supportsRequiredTokens() {
+	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !c.version.canRequireJWT() {
 		c.addError(path+".presence", fmt.Errorf("not supported by istiod %s; requires 1.32 or later", c.version))
 	}
 	if unvalidated {

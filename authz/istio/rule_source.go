@@ -52,7 +52,7 @@ func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []
 			fieldPath: path + ".remoteIpBlocks", values: s.GetRemoteIpBlocks(), notValues: s.GetNotRemoteIpBlocks(),
 			buildValueMatcher: remoteIPPrincipal,
 		},
-		t.sourceIPField(ruleField[*rbacv3.Principal]{
+		t.withSourceIPConverter(ruleField[*rbacv3.Principal]{
 			fieldPath: path + ".ipBlocks", values: s.GetIpBlocks(), notValues: s.GetNotIpBlocks(),
 		}),
 	}
@@ -68,7 +68,7 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	f = ruleField[*rbacv3.Principal]{fieldPath: path, values: c.GetValues(), notValues: c.GetNotValues()}
 	switch key := c.GetKey(); {
 	case key == "source.ip":
-		f = t.sourceIPField(f)
+		f = t.withSourceIPConverter(f)
 	case key == "remote.ip":
 		f.buildValueMatcher = remoteIPPrincipal
 	case key == "source.namespace":
@@ -88,7 +88,7 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	case key == "request.auth.presenter":
 		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedJWTClaimPath("azp"))
 	case strings.HasPrefix(key, "request.headers"):
-		f.httpOnly, f.buildValueMatcher = true, t.headerPrincipalBuilder(strings.TrimPrefix(key, "request.headers"))
+		f.httpOnly, f.buildValueMatcher = true, t.newHeaderToPrincipalFunc(strings.TrimPrefix(key, "request.headers"))
 	case strings.HasPrefix(key, "request.auth.claims"):
 		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(func() ([]string, error) {
 			return parseClaimPath(strings.TrimPrefix(key, "request.auth.claims"))
@@ -102,7 +102,7 @@ func (t *ruleTranslator) translatePrincipalCondition(
 // headerPrincipalBuilder returns a function that builds an Envoy RBAC principal
 // matching one value of a request header. The argument is the header name in
 // square brackets, as in request.headers[name].
-func (t *ruleTranslator) headerPrincipalBuilder(bracketed string) func(string) (*rbacv3.Principal, error) {
+func (t *ruleTranslator) newHeaderToPrincipalFunc(bracketed string) func(string) (*rbacv3.Principal, error) {
 	return func(v string) (*rbacv3.Principal, error) {
 		name, err := trimEnclosingSquareBrackets(bracketed)
 		if err != nil {
@@ -111,7 +111,7 @@ func (t *ruleTranslator) headerPrincipalBuilder(bracketed string) func(string) (
 		m := headerMatcher(name, v)
 		switch strings.ToLower(name) {
 		case "host", ":authority": // Envoy treats these as the same header
-			if t.target.Version.matchesHostHeaderIgnoringCase() {
+			if t.target.Version.ignoresCaseOfHostHeader() {
 				m = withIgnoreCase(m)
 			}
 		case ":method":
@@ -203,7 +203,7 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 		return peerIdentityPrincipal(regexMatcher(".+"))
 	case strings.HasPrefix(v, "*"):
 		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" +
-			t.policyValueAsRegex(v[1:], t.target.Version.escapesNamespaceAndPrincipalRegex(),
+			t.policyValueAsRegex(v[1:], t.target.Version.escapesIdentitiesInRegex(),
 				releasesEscapingNamesInRegex)))
 	case strings.HasSuffix(v, "*"):
 		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v[:len(v)-1]))
@@ -214,7 +214,7 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 func (t *ruleTranslator) namespacePrincipal(v string) (*rbacv3.Principal, error) {
 	parts := strings.Split(v, "*")
 	for i := range parts {
-		parts[i] = t.policyValueAsRegex(parts[i], t.target.Version.escapesNamespaceAndPrincipalRegex(),
+		parts[i] = t.policyValueAsRegex(parts[i], t.target.Version.escapesIdentitiesInRegex(),
 			releasesEscapingNamesInRegex)
 	}
 	return peerIdentityPrincipal(regexMatcher(".*/ns/" + strings.Join(parts, ".*") + "/.*"))
@@ -231,8 +231,8 @@ func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, e
 	if !ok {
 		ns, sa = t.policyNamespace, v
 	}
-	ns = t.policyValueAsRegex(ns, t.target.Version.regexEscapesServiceAccountNames(), releasesEscapingServiceAccounts)
-	sa = t.policyValueAsRegex(sa, t.target.Version.regexEscapesServiceAccountNames(), releasesEscapingServiceAccounts)
+	ns = t.policyValueAsRegex(ns, t.target.Version.escapesServiceAccountsInRegex(), releasesEscapingServiceAccounts)
+	sa = t.policyValueAsRegex(sa, t.target.Version.escapesServiceAccountsInRegex(), releasesEscapingServiceAccounts)
 	return peerIdentityPrincipal(regexMatcher("spiffe://.+/ns/" + ns + "/(.+/|)sa/" + sa + "(/.+)?"))
 }
 
@@ -298,7 +298,7 @@ func jwtPrincipal(values []string) (*rbacv3.Principal, error) {
 	if len(out) == 1 {
 		return out[0], nil
 	}
-	return orPrincipals(out), nil
+	return joinPrincipalsWithOr(out), nil
 }
 
 // claimValueMatcher returns a matcher for a claim that is one of values, or a

@@ -17,11 +17,11 @@ import (
 // Conditions ("when") are appended to every permission or to every principal,
 // depending on their attribute.
 type ruleTranslator struct {
-	target                      *Target
-	policyNamespace             string
-	isAllowPolicy               bool
-	reasonsIstiodDropsRuleParts []string // one for each part that istiod drops
-	overlyBroadValueNotes       []string // values that match more than intended
+	target                 *Target
+	policyNamespace        string
+	isAllowPolicy          bool
+	reasonsForDroppedParts []string // one for each part that istiod drops
+	overlyBroadValueNotes  []string // values that match more than intended
 }
 
 // A ruleField holds one field of an AuthorizationPolicy rule together with its
@@ -98,7 +98,7 @@ func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, e
 	}
 	for i, from := range froms {
 		parts, err := fieldMatchers(t, append(t.sourceFields(fmt.Sprintf("from[%d].source", i), from.GetSource()),
-			principals...), orPrincipals, notPrincipal)
+			principals...), joinPrincipalsWithOr, notPrincipal)
 		if err != nil {
 			return nil, err
 		}
@@ -134,7 +134,7 @@ func (t *ruleTranslator) translateWhenConditions(
 }
 
 func (t *ruleTranslator) dropRule(reason string) error {
-	t.reasonsIstiodDropsRuleParts = append(t.reasonsIstiodDropsRuleParts, reason+": the rule is ignored")
+	t.reasonsForDroppedParts = append(t.reasonsForDroppedParts, reason+": the rule is ignored")
 	return errIstiodDropsRule
 }
 
@@ -151,11 +151,11 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 		f := &fields[i]
 		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
 			if t.isAllowPolicy {
-				t.reasonsIstiodDropsRuleParts = append(t.reasonsIstiodDropsRuleParts,
+				t.reasonsForDroppedParts = append(t.reasonsForDroppedParts,
 					f.fieldPath+" applies only to HTTP, so on a TCP port the rule allows nothing")
 				return nil, errIstiodDropsRule
 			}
-			t.reasonsIstiodDropsRuleParts = append(t.reasonsIstiodDropsRuleParts,
+			t.reasonsForDroppedParts = append(t.reasonsForDroppedParts,
 				f.fieldPath+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
@@ -167,12 +167,12 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 			out = append(out, parts...)
 			continue
 		}
-		values, err := f.valuesMatcher(t, f.values, or)
+		values, err := f.buildMatcherForAnyValue(t, f.values, or)
 		if err != nil {
 			return nil, err
 		}
 		out = append(out, values...)
-		values, err = f.valuesMatcher(t, f.notValues, or)
+		values, err = f.buildMatcherForAnyValue(t, f.notValues, or)
 		if err != nil {
 			return nil, err
 		}
@@ -187,7 +187,7 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 // succeeds if any value matches. The list is either f.values or f.notValues.
 // The matcher is returned as a one-element slice. Invalid values are dropped,
 // and the slice is empty if no values remain.
-func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func([]M) M) ([]M, error) {
+func (f *ruleField[M]) buildMatcherForAnyValue(t *ruleTranslator, values []string, or func([]M) M) ([]M, error) {
 	if len(values) == 0 {
 		return nil, nil
 	}
@@ -225,7 +225,7 @@ func (t *ruleTranslator) recordDroppedValue(path string, err error) error {
 	if t.isAllowPolicy {
 		return t.dropRule(fmt.Sprintf("%s: %v", path, err))
 	}
-	t.reasonsIstiodDropsRuleParts = append(t.reasonsIstiodDropsRuleParts,
+	t.reasonsForDroppedParts = append(t.reasonsForDroppedParts,
 		fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
 	return nil
 }
@@ -246,7 +246,7 @@ func notPermission(p *rbacv3.Permission) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: p}}
 }
 
-func orPrincipals(l []*rbacv3.Principal) *rbacv3.Principal {
+func joinPrincipalsWithOr(l []*rbacv3.Principal) *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: l}}}
 }
 

@@ -15,9 +15,9 @@ import (
 // filter state. The peer of the inner connection is not useful, because it is
 // the proxy itself. Older istiod releases test that peer nevertheless, and
 // sourceIPField does the same for them.
-func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
-	if t.target.Version.usesHBONEClientAsSourceIP() {
-		f.buildFieldMatchers = t.rbacPrincipalsForHBONEClientIP
+func (t *ruleTranslator) withSourceIPConverter(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
+	if t.target.Version.readsSourceIPFromHBONEPeer() {
+		f.buildFieldMatchers = t.buildHBONEClientIPMatchers
 	} else {
 		f.buildValueMatcher = directRemoteIPPrincipal
 	}
@@ -41,7 +41,7 @@ func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {
 // fail closed in that case. An ALLOW rule tests "the address is in the ranges",
 // which is then false. Other rules test "not (the address is outside the
 // ranges)", which is then true.
-func (t *ruleTranslator) rbacPrincipalsForHBONEClientIP(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
+func (t *ruleTranslator) buildHBONEClientIPMatchers(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
 	var out []*rbacv3.Principal
 	for _, side := range []struct {
 		values []string

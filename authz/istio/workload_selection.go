@@ -42,7 +42,7 @@ func (t *Target) isZtunnel() bool { return t.Workload != nil && t.Workload.Mode 
 
 // workloadExclusionReason returns the reason why p, a policy in namespace, does
 // not apply to the proxy of t.Workload. It returns "" if the policy applies.
-func (t *Target) workloadExclusionReason(namespace string, p policyWithSelectorOrTargetRefs) string {
+func (t *Target) explainWhyPolicySkipsWorkload(namespace string, p policyWithSelectorOrTargetRefs) string {
 	switch {
 	case len(targetRefs(p)) > 0:
 		return "has targetRefs, so only waypoints and gateways enforce it"
@@ -56,7 +56,7 @@ func (t *Target) workloadExclusionReason(namespace string, p policyWithSelectorO
 
 // reasonPolicyNotSentToZtunnel returns the reason why istiod does not send p to
 // ztunnel. It returns "" if istiod sends it, or if the target is not a ztunnel.
-func (t *Target) reasonPolicyNotSentToZtunnel(p *Policy) string {
+func (t *Target) explainWhyNotSentToZtunnel(p *Policy) string {
 	if !t.isZtunnel() {
 		return ""
 	}
@@ -75,14 +75,14 @@ func (t *Target) reasonPolicyNotSentToZtunnel(p *Policy) string {
 // r, reason names them.
 func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
 	e := analyzeRuleForZtunnel(r, allow)
-	if lost := slices.Concat(e.unsupportedL7Fields, e.fieldsIstiodSilentlyDrops); len(lost) > 0 {
+	if lost := slices.Concat(e.unsupportedL7Fields, e.silentlyDroppedFields); len(lost) > 0 {
 		reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") +
 			", so the rule is enforced without that condition"
-		if e.matchesNoConnection {
+		if e.ruleNeverMatches {
 			reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule matches nothing"
 		}
 	}
-	if e.matchesNoConnection || r == nil {
+	if e.ruleNeverMatches || r == nil {
 		return nil, reason
 	}
 	reduced = &securityv1beta1.Rule{When: r.GetWhen()}

@@ -18,20 +18,20 @@ import (
 
 // A ztunnelRuleCompatibility describes how a rule changes when istiod converts
 // it for ztunnel.
-type ztunnelRuleCompatibility struct {
+type ztunnelRuleConversionResult struct {
 	// unsupportedL7Fields lists the fields that require HTTP. istiod drops an
 	// ALLOW rule that has any.
 	unsupportedL7Fields []string
 	// fieldsIstiodSilentlyDrops lists the fields that istiod drops without a
 	// warning.
-	fieldsIstiodSilentlyDrops []string
+	silentlyDroppedFields []string
 	// matchesNoConnection reports whether the remainder of the rule matches no
 	// connection.
-	matchesNoConnection bool
+	ruleNeverMatches bool
 }
 
-func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleCompatibility {
-	var e ztunnelRuleCompatibility
+func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleConversionResult {
+	var e ztunnelRuleConversionResult
 	tos, froms := 0, 0
 	for i, to := range r.GetTo() {
 		o := to.GetOperation()
@@ -47,7 +47,7 @@ func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleCompa
 		e.unsupportedL7Fields = append(e.unsupportedL7Fields, nonEmptyFields(path,
 			append(jwtSourceFields(s), policyFieldNameAndValues{"remoteIpBlocks", s.GetRemoteIpBlocks()},
 				policyFieldNameAndValues{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
-		e.fieldsIstiodSilentlyDrops = append(e.fieldsIstiodSilentlyDrops,
+		e.silentlyDroppedFields = append(e.silentlyDroppedFields,
 			nonEmptyFields(path, []policyFieldNameAndValues{
 				{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
 			})...)
@@ -55,16 +55,16 @@ func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleCompa
 			froms++
 		}
 	}
-	e.matchesNoConnection = len(r.GetTo()) > 0 && tos == 0 || len(r.GetFrom()) > 0 && froms == 0
+	e.ruleNeverMatches = len(r.GetTo()) > 0 && tos == 0 || len(r.GetFrom()) > 0 && froms == 0
 	for i, w := range r.GetWhen() {
 		switch w.GetKey() {
 		case "source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port":
 		default:
 			e.unsupportedL7Fields = append(e.unsupportedL7Fields, fmt.Sprintf("when[%d]", i))
-			e.matchesNoConnection = true
+			e.ruleNeverMatches = true
 		}
 	}
-	e.matchesNoConnection = e.matchesNoConnection || allow && len(e.unsupportedL7Fields) > 0
+	e.ruleNeverMatches = e.ruleNeverMatches || allow && len(e.unsupportedL7Fields) > 0
 	return e
 }
 
@@ -188,7 +188,7 @@ func ruleMayMatchAnyOfPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 // assumed to succeed in an ALLOW rule and to fail in a DENY rule.
 func ruleMayMatchTrafficFromGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
 	ns, sa := g.namespaceAndServiceAccount()
-	client := peerSeenByZtunnel{ns, sa, namespace, allow}
+	client := ztunnelClientInfo{ns, sa, namespace, allow}
 	for _, w := range r.GetWhen() {
 		s := &securityv1beta1.Source{}
 		switch w.GetKey() {
@@ -201,25 +201,25 @@ func ruleMayMatchTrafficFromGateway(r *securityv1beta1.Rule, namespace string, g
 		default:
 			continue
 		}
-		if !client.matchesSource(s) {
+		if !client.matchesPolicyRuleSource(s) {
 			return false
 		}
 	}
 	return len(r.GetFrom()) == 0 || slices.ContainsFunc(r.GetFrom(), func(f *securityv1beta1.Rule_From) bool {
 		return len(nonEmptyFields("", sourceFieldsZtunnelSupports(f.GetSource()))) > 0 &&
-			client.matchesSource(f.GetSource())
+			client.matchesPolicyRuleSource(f.GetSource())
 	})
 }
 
 // A peerSeenByZtunnel is the client of a connection as ztunnel sees it.
-type peerSeenByZtunnel struct {
-	namespace, serviceAccount string
-	policyNamespace           string // default namespace for serviceAccounts
-	assumeInEveryIPBlock      bool
+type ztunnelClientInfo struct {
+	namespace, serviceAccount      string
+	defaultServiceAccountNamespace string // default namespace for serviceAccounts
+	assumeIPRangesMatch            bool
 }
 
-func (c peerSeenByZtunnel) matchesSource(s *securityv1beta1.Source) bool {
-	address := func(string) bool { return c.assumeInEveryIPBlock }
+func (c ztunnelClientInfo) matchesPolicyRuleSource(s *securityv1beta1.Source) bool {
+	address := func(string) bool { return c.assumeIPRangesMatch }
 	inNamespace := func(v string) bool { return matchesWildcard(v, c.namespace) }
 	for _, f := range []struct {
 		values, not []string
@@ -239,7 +239,7 @@ func (c peerSeenByZtunnel) matchesSource(s *securityv1beta1.Source) bool {
 
 // matchesPrincipal reports whether the principal v matches the client. It
 // ignores the trust domain, which is not known here and may have aliases.
-func (c peerSeenByZtunnel) matchesPrincipal(v string) bool {
+func (c ztunnelClientInfo) matchesPrincipal(v string) bool {
 	td, _, _ := strings.Cut(v, "/")
 	if td == "" || strings.Contains(td, "*") {
 		td = defaultTrustDomain
@@ -247,10 +247,10 @@ func (c peerSeenByZtunnel) matchesPrincipal(v string) bool {
 	return matchesWildcard(v, fmt.Sprintf("%s/ns/%s/sa/%s", td, c.namespace, c.serviceAccount))
 }
 
-func (c peerSeenByZtunnel) matchesServiceAccount(v string) bool {
+func (c ztunnelClientInfo) matchesServiceAccount(v string) bool {
 	ns, sa, ok := strings.Cut(v, "/")
 	if !ok {
-		ns, sa = c.policyNamespace, v
+		ns, sa = c.defaultServiceAccountNamespace, v
 	}
 	return ns == c.namespace && sa == c.serviceAccount
 }
@@ -271,7 +271,7 @@ func matchesWildcard(pattern, s string) bool {
 // malformed principals, and source IP addresses in a policy that a waypoint
 // enforces.
 func (e *policyEnforcementAnalyzer) reportRuleValuePitfalls() {
-	atWaypoint := slices.ContainsFunc(e.enforcersAndPitfalls.By, func(b EnforcedBy) bool {
+	atWaypoint := slices.ContainsFunc(e.analysisResult.By, func(b EnforcedBy) bool {
 		return b.Enforcer == ByWaypoint
 	})
 	for i, r := range e.policy.Spec.GetRules() {
@@ -292,7 +292,7 @@ func (e *policyEnforcementAnalyzer) reportRuleValuePitfalls() {
 			if e.isAllowPolicy() {
 				id = pitfallIPAllowAtWaypoint
 			}
-			e.addPitfall(id, path+fields[0], joinNames(fields))
+			e.addMisconfigurationWarning(id, path+fields[0], joinNames(fields))
 		}
 	}
 }
@@ -302,9 +302,9 @@ func (e *policyEnforcementAnalyzer) reportRuleValuePitfalls() {
 func (e *policyEnforcementAnalyzer) checkPrincipalFormat(field string, principals []string) {
 	for _, p := range principals {
 		if rest, ok := strings.CutPrefix(p, spiffePrefix); ok {
-			e.addPitfall(pitfallSPIFFEPrefixInPrincipal, field, p, rest)
+			e.addMisconfigurationWarning(pitfallSPIFFEPrefixInPrincipal, field, p, rest)
 		} else if _, err := netip.ParseAddr(p); err == nil {
-			e.addPitfall(pitfallAddressAsPrincipal, field, p)
+			e.addMisconfigurationWarning(pitfallAddressAsPrincipal, field, p)
 		}
 	}
 }

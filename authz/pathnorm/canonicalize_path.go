@@ -77,11 +77,11 @@ func canonicalize(path string) (string, bool) {
 			out = append(out, '/')
 			i++
 
-		case len(out) > 0 && out[len(out)-1] == '/' && leadingDotLen(path[i:]) > 0:
+		case len(out) > 0 && out[len(out)-1] == '/' && lenOfPlainOrEscapedDotPrefix(path[i:]) > 0:
 			// The segment starts with a dot, which may be escaped.
 			rest := path[i:]
-			one := leadingDotLen(rest)
-			two := leadingDotLen(rest[one:])
+			one := lenOfPlainOrEscapedDotPrefix(rest)
+			two := lenOfPlainOrEscapedDotPrefix(rest[one:])
 			switch {
 			case atSegmentEnd(rest[one:]): // ".": drop the segment and its slash
 				i += one
@@ -161,7 +161,7 @@ func escapeStrayPercent(out []byte, percentIndex int, rest string) []byte {
 
 // leadingDotLen returns the length of a leading "." or "%2e" in s, or 0 if
 // there is none.
-func leadingDotLen(s string) int {
+func lenOfPlainOrEscapedDotPrefix(s string) int {
 	switch {
 	case s != "" && s[0] == '.':
 		return 1

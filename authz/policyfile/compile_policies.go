@@ -18,7 +18,7 @@ import (
 func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 	set, err := manifest.Read(sources, manifest.Options{})
 	if err != nil {
-		return nil, hideConcreteErrorTypes(err)
+		return nil, toOpaqueError(err)
 	}
 	if len(set.FilterChains) > 0 {
 		return nil, errors.New("the files contain Envoy configuration instead of AuthorizationPolicy resources: " +
@@ -39,7 +39,7 @@ func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 	for _, t := range []istio.Target{target.Target, pods} {
 		rules, err := istio.Compile(set.IstioPolicies(), t)
 		if err != nil {
-			return nil, hideConcreteErrorTypes(set.AddSourceLocationsToErrors(err))
+			return nil, toOpaqueError(set.AddSourceLocationsToErrors(err))
 		}
 		for _, n := range rules.Notes {
 			o.logger().Info("policy is not enforced exactly as written", slog.String("policy", n.Namespace+"/"+n.Name),
@@ -47,7 +47,7 @@ func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 		}
 		part, err := rules.Chain()
 		if err != nil {
-			return nil, hideConcreteErrorTypes(err)
+			return nil, toOpaqueError(err)
 		}
 		chain = append(chain, part...)
 	}
@@ -153,7 +153,7 @@ func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (isti
 // hideConcreteErrorTypes returns an error with the same message as err but
 // without its concrete types, which are not part of the stable API. A joined
 // error stays a joined error.
-func hideConcreteErrorTypes(err error) error {
+func toOpaqueError(err error) error {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only the outermost list is split
 		var out []error
 		for _, inner := range joined.Unwrap() {

@@ -36,9 +36,9 @@ const (
 	webID   = "spiffe://cluster.local/ns/web/sa/x"
 )
 
-type emptyFilterState struct{}
+type stubFilterStateWithNoKeys struct{}
 
-func (emptyFilterState) FilterState(string) (string, bool) { return "", false }
+func (stubFilterStateWithNoKeys) FilterState(string) (string, bool) { return "", false }
 
 func TestPeerCertificateIsTheIdentity(t *testing.T) {
 	for _, rules := range []int{1, 200} { // large sets use an index
@@ -61,7 +61,7 @@ func TestPeerCertificateIsTheIdentity(t *testing.T) {
 		} {
 			r := &authz.Request{HTTP: true, Method: "GET", Path: "/", Peer: &authz.Peer{URISANs: c.uris}}
 			if rules > 1 {
-				r.FilterState = emptyFilterState{}
+				r.FilterState = stubFilterStateWithNoKeys{}
 			}
 			if a, b := noGuests.Decide(r).Allowed, onlyWeb.Decide(r).Allowed; a != c.allowed || b != c.allowed {
 				t.Errorf("%d rules, %v: allowed = %t by DENY and %t by ALLOW, want %t", rules, c.uris, a, b, c.allowed)

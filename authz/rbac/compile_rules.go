@@ -42,10 +42,10 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 // A httpOrNetworkFilterKind distinguishes the HTTP RBAC filter from the network
 // RBAC filter. Envoy rejects header rules in the network filter, which has no
 // access to headers.
-type httpOrNetworkFilterKind uint8
+type rbacFilterKind uint8
 
 const (
-	httpLayer httpOrNetworkFilterKind = iota
+	httpLayer rbacFilterKind = iota
 	networkLayer
 )
 
@@ -106,7 +106,7 @@ func (t *translatedRules) policyNames() []string {
 	return slices.Compact(names)
 }
 
-func translateRules(rules *rbacv3.RBAC, l httpOrNetworkFilterKind) (*translatedRules, error) {
+func translateRules(rules *rbacv3.RBAC, l rbacFilterKind) (*translatedRules, error) {
 	action, err := translateAction(rules.GetAction())
 	if err != nil {
 		return nil, wrapFieldError("action", err)
@@ -171,7 +171,7 @@ func translateAction(a rbacv3.RBAC_Action) (authz.Action, error) {
 	return 0, fmt.Errorf("unknown value %d", a)
 }
 
-func translatePolicy(p *rbacv3.Policy, l httpOrNetworkFilterKind) (authz.Policy, error) {
+func translatePolicy(p *rbacv3.Policy, l rbacFilterKind) (authz.Policy, error) {
 	switch {
 	case p.GetCondition() != nil:
 		return authz.Policy{}, unsupportedFieldError("condition", "CEL")
@@ -192,7 +192,7 @@ func translatePolicy(p *rbacv3.Policy, l httpOrNetworkFilterKind) (authz.Policy,
 // function compile. An error includes the given field name and the index of the
 // failing element.
 func translateClauseList[M any](
-	field string, list []M, l httpOrNetworkFilterKind, compile func(M, httpOrNetworkFilterKind) (authz.Clause, error),
+	field string, list []M, l rbacFilterKind, compile func(M, rbacFilterKind) (authz.Clause, error),
 ) ([]authz.Clause, error) {
 	clauses := make([]authz.Clause, 0, len(list))
 	for i, m := range list {

@@ -176,7 +176,7 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	}
 	f := &Filter{StatPrefix: config.GetStatPrefix(), DelayDeny: delay.AsDuration()}
 	f.setStatPrefixes("", config.GetShadowRulesStatPrefix())
-	if err := f.compilePolicySets(networkFilterRulesAndMatchers(config), networkLayer); err != nil {
+	if err := f.compilePolicySets(extractNetworkRBACPolicies(config), networkLayer); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -193,13 +193,13 @@ func httpFilterRulesAndMatchers(c *httpv3.RBAC) filterPolicyConfig {
 	return filterPolicyConfig{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
-func networkFilterRulesAndMatchers(c *networkv3.RBAC) filterPolicyConfig {
+func extractNetworkRBACPolicies(c *networkv3.RBAC) filterPolicyConfig {
 	return filterPolicyConfig{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
 // compilePolicySets compiles s and stores the enforced and shadow policy sets,
 // with their related settings, in f.
-func (f *Filter) compilePolicySets(s filterPolicyConfig, l httpOrNetworkFilterKind) error {
+func (f *Filter) compilePolicySets(s filterPolicyConfig, l rbacFilterKind) error {
 	enforced, err := f.translateRulesOrMatcherTree("", s.rules, s.matcher, l)
 	if err != nil {
 		return err
@@ -229,7 +229,7 @@ func (f *Filter) compilePolicySets(s filterPolicyConfig, l httpOrNetworkFilterKi
 // if both are nil. As in Envoy, a matcher tree takes precedence over rules. The
 // prefix is prepended to the field names in errors and notes.
 func (f *Filter) translateRulesOrMatcherTree(
-	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l httpOrNetworkFilterKind,
+	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l rbacFilterKind,
 ) (*translatedRules, error) {
 	if tree != nil {
 		if rules != nil {

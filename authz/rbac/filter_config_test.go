@@ -111,7 +111,7 @@ func TestFromHTTPPerRoute(t *testing.T) {
 	}
 	newer := &httpv3.RBACPerRoute{}
 	newer.ProtoReflect().SetUnknown(unknownFieldBytes)
-	if err := ignoreErrorIfFilterReturned(FromHTTPPerRoute(filter, newer)); !isUnknownFieldError(err) {
+	if err := errorOnlyIfFilterIsNil(FromHTTPPerRoute(filter, newer)); !isUnknownFieldError(err) {
 		t.Errorf("an override with a field that is not known: %v", err)
 	}
 	const ports = `{"rbac": {"matcher": {"matcher_tree": {"input": {"name": "i", "typed_config": {
@@ -148,9 +148,9 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 	const anyone = `"principals": [{"any": true}]`
 	const header = `{"policies": {"p": {"permissions": [{"not_rule": {"header": {"name": "a"}}}], ` + anyone + `}}}`
 	for name, err := range map[string]error{
-		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      ignoreErrorIfFilterReturned(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
-		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        ignoreErrorIfFilterReturned(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
-		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: ignoreErrorIfFilterReturned(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
+		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
+		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
+		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
 	} {
 		if err == nil || err.Error() != name {
 			t.Errorf("%v, want %s", err, name)
@@ -161,7 +161,7 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 	}
 }
 
-func ignoreErrorIfFilterReturned(f *Filter, err error) error {
+func errorOnlyIfFilterIsNil(f *Filter, err error) error {
 	if f != nil {
 		// An error must not be accompanied by a filter that could be used by
 		// mistake.
@@ -173,7 +173,7 @@ func ignoreErrorIfFilterReturned(f *Filter, err error) error {
 // TestUnknownFieldsAreRejected verifies that an unknown field is rejected at
 // any depth, including inside extensions, because a field from a newer API may
 // be a condition.
-func TestUnknownFieldsAreRejected(t *testing.T) {
+func TestUnknownProtoFieldsAreRejectedAtAnyDepth(t *testing.T) {
 	rules := parseJSON(t, &rbacv3.RBAC{},
 		`{"policies": {"p": {"permissions": [{"any": true}], "principals": [{"and_ids": {"ids": [
 		{"filter_state": {"key": "k", "string_match": {"exact": "x"}}}]}}]}}}`)
@@ -268,10 +268,10 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 // TestPolicySetCompileErrorsAreReturned verifies that errors that only package
 // authz detects are also returned, for both enforced and shadow rules.
 func TestPolicySetCompileErrorsAreReturned(t *testing.T) {
-	nameless := matcherYAMLThatAllowsIf(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`,
+	nameless := buildAllowMatcherYAML(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`,
 		`value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {
-		if err := ignoreErrorIfFilterReturned(compileConfigSection(t, fixtureSection{"http filter:\n",
+		if err := errorOnlyIfFilterIsNil(compileConfigSection(t, fixtureSection{"http filter:\n",
 			field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
 			t.Errorf("%s: %v", field, err)
 		}

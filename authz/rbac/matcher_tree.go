@@ -35,12 +35,12 @@ const maxMatcherDepth = 100
 // allowed only if every reading of it would be allowed: under any one reading,
 // the allowing rule still matches and no earlier denying rule does.
 type matcherTreeFlattener struct {
-	layer          httpOrNetworkFilterKind
+	filterKind     rbacFilterKind
 	flattenedRules *translatedRules
 }
 
-func translateMatcherTree(m *matcherv3.Matcher, l httpOrNetworkFilterKind) (*translatedRules, error) {
-	t := &matcherTreeFlattener{layer: l, flattenedRules: &translatedRules{isMatcherTree: true}}
+func translateMatcherTree(m *matcherv3.Matcher, l rbacFilterKind) (*translatedRules, error) {
+	t := &matcherTreeFlattener{filterKind: l, flattenedRules: &translatedRules{isMatcherTree: true}}
 	if err := t.addMatcher(m, nil, 0); err != nil {
 		return nil, err
 	}
@@ -81,8 +81,8 @@ func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, 
 		if err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].predicate", i), err)
 		}
-		t.denyIfInputUnavailable(path, p.dataNotAvailableCondition)
-		if err := t.appendRulesForBranch(fm.GetOnMatch(), concatClauses(path, p.matchClause), depth); err != nil {
+		t.addDenyRuleForMissingInput(path, p.clauseForMissingInput)
+		if err := t.appendRulesForBranch(fm.GetOnMatch(), copyAndAppendClauses(path, p.matchClause), depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].on_match", i), err)
 		}
 	}
@@ -100,10 +100,10 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 	}
 	// Envoy accepts a non-string input here, but then never finds an entry in
 	// the map.
-	if in.clauseMatchingPattern == nil {
+	if in.buildPatternMatchClause == nil {
 		return wrapFieldError("input", fmt.Errorf("%w in a match map (the input is not a string)", errNotSupported))
 	}
-	t.denyIfInputUnavailable(path, in.dataNotAvailableCondition)
+	t.addDenyRuleForMissingInput(path, in.clauseForMissingInput)
 	switch kind := m.GetTreeType().(type) {
 	case *matcherv3.Matcher_MatcherTree_ExactMatchMap:
 		// At most one entry matches, so the order is irrelevant. If a header
@@ -111,7 +111,7 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 		// not match certainly.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
 			if err := t.appendRulesForBranch(kind.ExactMatchMap.GetMap()[key],
-				concatClauses(path, in.clauseMatchingExactValue(key)),
+				copyAndAppendClauses(path, in.buildExactMatchClause(key)),
 				depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("exact_match_map.map[%q]", key), err)
 			}
@@ -122,7 +122,7 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 		// prefixes that they start with.
 		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
 			if err := t.appendRulesForBranch(kind.PrefixMatchMap.GetMap()[key],
-				concatClauses(path, in.clauseMatchingPattern(authz.Prefix(key))), depth); err != nil {
+				copyAndAppendClauses(path, in.buildPatternMatchClause(authz.Prefix(key))), depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("prefix_match_map.map[%q]", key), err)
 			}
 		}
@@ -179,9 +179,9 @@ func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionCon
 // The clause unavailable matches the requests that lack the attribute; if it is
 // nil, no rule is added. The argument path lists the conditions for reaching
 // the matcher from the root of the tree.
-func (t *matcherTreeFlattener) denyIfInputUnavailable(path []authz.Clause, unavailable authz.Clause) {
+func (t *matcherTreeFlattener) addDenyRuleForMissingInput(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
-		t.addRule(authz.Deny, "", concatClauses(path, unavailable))
+		t.addRule(authz.Deny, "", copyAndAppendClauses(path, unavailable))
 	}
 }
 
@@ -195,6 +195,6 @@ func (t *matcherTreeFlattener) addRule(action authz.Action, name string, path []
 // concatClauses returns a new slice with the conditions in path followed by the
 // additional conditions more. It copies path, because each branch of a matcher
 // tree extends it differently.
-func concatClauses(path []authz.Clause, more ...authz.Clause) []authz.Clause {
+func copyAndAppendClauses(path []authz.Clause, more ...authz.Clause) []authz.Clause {
 	return slices.Concat(path, more)
 }

@@ -65,10 +65,10 @@ func (t *matcherTreeFlattener) addIPMatcher(
 		return int(b.configuredPrefixLen) - int(a.configuredPrefixLen)
 	})
 	for k, r := range all {
-		guard := concatClauses(path, in.buildIPRangesClause(r.prefix))
+		guard := copyAndAppendClauses(path, in.buildCIDRMatchClause(r.prefix))
 		if m.GetRangeMatchers()[r.rangeMatcherIndex].GetExclusive() {
-			if before := cidrsOverlappingPrefix(all[:k], r.prefix); before != nil {
-				guard = append(guard, &authz.Not{Clause: in.buildIPRangesClause(before...)})
+			if before := findOverlappingCIDRs(all[:k], r.prefix); before != nil {
+				guard = append(guard, &authz.Not{Clause: in.buildCIDRMatchClause(before...)})
 			}
 		}
 		if err := t.appendRulesForBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard,
@@ -79,7 +79,7 @@ func (t *matcherTreeFlattener) addIPMatcher(
 	return nil
 }
 
-func cidrsOverlappingPrefix(all []ipMatcherRange, target netip.Prefix) []netip.Prefix {
+func findOverlappingCIDRs(all []ipMatcherRange, target netip.Prefix) []netip.Prefix {
 	var some []netip.Prefix
 	for _, r := range all {
 		if r.prefix.Overlaps(target) {
@@ -121,11 +121,11 @@ func (t *matcherTreeFlattener) addServerNameMatcher(
 		return len(b) - len(a)
 	})
 	for _, name := range names {
-		guard := concatClauses(path, in.clauseMatchingExactValue(name))
+		guard := copyAndAppendClauses(path, in.buildExactMatchClause(name))
 		if suffix, ok := strings.CutPrefix(name, "*"); ok {
-			guard = concatClauses(path, in.clauseMatchingPattern(authz.Suffix(suffix)))
+			guard = copyAndAppendClauses(path, in.buildPatternMatchClause(authz.Suffix(suffix)))
 			if suffix == "" {
-				guard = append(guard, &authz.Not{Clause: in.clauseMatchingExactValue("")})
+				guard = append(guard, &authz.Not{Clause: in.buildExactMatchClause("")})
 			}
 		}
 		if err := t.appendRulesForBranch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {

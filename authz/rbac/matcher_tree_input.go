@@ -22,20 +22,20 @@ type matcherTreeDataInput struct {
 	// clauseMatchingPattern returns a clause that matches if the attribute is
 	// present and matches the pattern. It is nil if the attribute is not a
 	// string.
-	clauseMatchingPattern func(authz.Pattern) authz.Clause
+	buildPatternMatchClause func(authz.Pattern) authz.Clause
 	// clauseMatchingExactValue returns a clause that matches if the attribute
 	// is present and equals the string.
-	clauseMatchingExactValue func(string) authz.Clause
+	buildExactMatchClause func(string) authz.Clause
 	// buildIPRangesClause returns a clause that matches if the attribute is
 	// present and is an IP address in one of the ranges.
-	buildIPRangesClause func(...netip.Prefix) authz.Clause
+	buildCIDRMatchClause func(...netip.Prefix) authz.Clause
 	// buildMetadataClause returns the clause for a metadata input matcher. It
 	// is nil for all inputs except dynamic metadata.
-	buildMetadataClause func(*metadatav3.Metadata) (authz.Clause, error)
+	buildMetadataMatchClause func(*metadatav3.Metadata) (authz.Clause, error)
 	// dataNotAvailableCondition matches the requests for which Envoy has no
 	// data for this input and aborts the search. It is nil if that never
 	// happens.
-	dataNotAvailableCondition authz.Clause
+	clauseForMissingInput authz.Clause
 }
 
 // translateInput determines which request attribute a matcher reads, such as a
@@ -54,7 +54,7 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 	var metadata networkv3.DynamicMetadataInput
 	switch {
 	case is(&header):
-		if t.layer == networkLayer {
+		if t.filterKind == networkLayer {
 			return nil, fmt.Errorf("%w (headers are not available in a network filter)", errNotSupported)
 		}
 		if err := unpackExtension(config, &header); err != nil {
@@ -64,7 +64,7 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 			return &authz.Header{Name: header.GetHeaderName(), Pattern: p, Joined: true}
 		}), nil
 	case is(&metadata):
-		if t.layer == networkLayer {
+		if t.filterKind == networkLayer {
 			return nil, fmt.Errorf("%w (Envoy does not support metadata in a network filter's matcher either)",
 				errNotSupported)
 		}
@@ -108,9 +108,9 @@ func (t *matcherTreeFlattener) translateInput(ext *corev3.TypedExtensionConfig) 
 // from that callback.
 func newStringAttributeDataInput(text func(authz.Pattern) authz.Clause) *matcherTreeDataInput {
 	return &matcherTreeDataInput{
-		clauseMatchingPattern:    text,
-		clauseMatchingExactValue: func(s string) authz.Clause { return text(authz.Exact(s)) },
-		buildIPRangesClause:      func(ranges ...netip.Prefix) authz.Clause { return text(authz.AddressIn(ranges...)) },
+		buildPatternMatchClause: text,
+		buildExactMatchClause:   func(s string) authz.Clause { return text(authz.Exact(s)) },
+		buildCIDRMatchClause:    func(ranges ...netip.Prefix) authz.Clause { return text(authz.AddressIn(ranges...)) },
 	}
 }
 
@@ -120,14 +120,14 @@ func newIPAddressMatcherInput(of authz.Address) *matcherTreeDataInput {
 	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return &authz.AddressText{Of: of, Pattern: p}
 	})
-	is := in.clauseMatchingExactValue
-	in.clauseMatchingExactValue = func(s string) authz.Clause {
+	is := in.buildExactMatchClause
+	in.buildExactMatchClause = func(s string) authz.Clause {
 		if addr, err := netip.ParseAddr(s); err == nil && addr.Zone() == "" && addr.String() == s {
 			return &authz.IP{Of: of, Range: netip.PrefixFrom(addr, addr.BitLen())}
 		}
 		return is(s)
 	}
-	in.buildIPRangesClause = func(ranges ...netip.Prefix) authz.Clause {
+	in.buildCIDRMatchClause = func(ranges ...netip.Prefix) authz.Clause {
 		var any authz.Or
 		for _, r := range ranges {
 			any = append(any, &authz.IP{Of: of, Range: r})
@@ -141,8 +141,8 @@ func destinationPortInput() *matcherTreeDataInput {
 	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return &authz.AddressText{Of: authz.DestinationIP, Port: true, Pattern: p}
 	})
-	is := in.clauseMatchingExactValue
-	in.clauseMatchingExactValue = func(s string) authz.Clause {
+	is := in.buildExactMatchClause
+	in.buildExactMatchClause = func(s string) authz.Clause {
 		if port, err := strconv.ParseUint(s, 10, 16); err == nil && strconv.FormatUint(port, 10) == s {
 			return &authz.DestinationPort{From: uint32(port), To: uint32(port) + 1}
 		}
@@ -157,7 +157,7 @@ func serverNameInput() *matcherTreeDataInput {
 	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return authz.And{&authz.Not{Clause: &authz.ServerName{Pattern: authz.Exact("")}}, &authz.ServerName{Pattern: p}}
 	})
-	in.clauseMatchingExactValue = func(s string) authz.Clause {
+	in.buildExactMatchClause = func(s string) authz.Clause {
 		if s == "" {
 			return authz.Or{}
 		}
@@ -175,7 +175,7 @@ func certificateInput(names authz.CertificateNames) *matcherTreeDataInput {
 	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return &authz.Certificate{Names: names, Joined: true, Pattern: p}
 	})
-	in.dataNotAvailableCondition = &authz.Not{Clause: &authz.Authenticated{}}
+	in.clauseForMissingInput = &authz.Not{Clause: &authz.Authenticated{}}
 	return in
 }
 
@@ -192,7 +192,7 @@ func dynamicMetadataInput(m *networkv3.DynamicMetadataInput, err error) (*matche
 		}
 		path = append(path, key.Key)
 	}
-	return &matcherTreeDataInput{buildMetadataClause: func(test *metadatav3.Metadata) (authz.Clause, error) {
+	return &matcherTreeDataInput{buildMetadataMatchClause: func(test *metadatav3.Metadata) (authz.Clause, error) {
 		v, err := translateValueMatcher(test.GetValue())
 		return &authz.MetadataIs{Filter: m.GetFilter(), Path: path, Value: v, Invert: test.GetInvert()},
 			wrapFieldError("value", err)

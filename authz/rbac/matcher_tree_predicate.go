@@ -18,8 +18,8 @@ import (
 // a condition has three possible results: it matches, it does not match, or its
 // data is unavailable, which ends the whole search.
 type matcherTreePredicate struct {
-	matchClause               authz.Clause
-	dataNotAvailableCondition authz.Clause // nil if the data is always available
+	matchClause           authz.Clause
+	clauseForMissingInput authz.Clause // nil if the data is always available
 }
 
 // translatePredicate converts the predicate m of an xDS matcher list to policy
@@ -67,8 +67,8 @@ func andPredicate(parts []matcherTreePredicate) matcherTreePredicate {
 	var matches authz.And
 	var unavailable authz.Or
 	for _, p := range parts {
-		if p.dataNotAvailableCondition != nil {
-			unavailable = append(unavailable, authz.And(concatClauses(matches, p.dataNotAvailableCondition)))
+		if p.clauseForMissingInput != nil {
+			unavailable = append(unavailable, authz.And(copyAndAppendClauses(matches, p.clauseForMissingInput)))
 		}
 		matches = append(matches, p.matchClause)
 	}
@@ -79,8 +79,8 @@ func orPredicate(parts []matcherTreePredicate) matcherTreePredicate {
 	var matches, unavailable authz.Or
 	for _, p := range parts {
 		matches = append(matches, p.matchClause)
-		if p.dataNotAvailableCondition != nil {
-			unavailable = append(unavailable, p.dataNotAvailableCondition)
+		if p.clauseForMissingInput != nil {
+			unavailable = append(unavailable, p.clauseForMissingInput)
 		}
 	}
 	if unavailable == nil {
@@ -91,10 +91,10 @@ func orPredicate(parts []matcherTreePredicate) matcherTreePredicate {
 
 func notPredicate(p matcherTreePredicate) matcherTreePredicate {
 	matches := authz.Clause(&authz.Not{Clause: p.matchClause})
-	if p.dataNotAvailableCondition != nil {
-		matches = authz.And{matches, &authz.Not{Clause: p.dataNotAvailableCondition}}
+	if p.clauseForMissingInput != nil {
+		matches = authz.And{matches, &authz.Not{Clause: p.clauseForMissingInput}}
 	}
-	return matcherTreePredicate{matches, p.dataNotAvailableCondition}
+	return matcherTreePredicate{matches, p.clauseForMissingInput}
 }
 
 func newTreePredicate(matches authz.Clause, unavailable authz.Or) matcherTreePredicate {
@@ -112,25 +112,25 @@ func (t *matcherTreeFlattener) translateSinglePredicate(
 	if err != nil {
 		return matcherTreePredicate{}, wrapFieldError("input", err)
 	}
-	p := matcherTreePredicate{dataNotAvailableCondition: in.dataNotAvailableCondition}
+	p := matcherTreePredicate{clauseForMissingInput: in.clauseForMissingInput}
 	switch test := m.GetMatcher().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch:
 		// Envoy accepts a value_match on a non-string input, but it never
 		// matches.
-		if in.clauseMatchingPattern == nil {
+		if in.buildPatternMatchClause == nil {
 			return matcherTreePredicate{}, wrapFieldError("value_match",
 				fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
 		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok &&
 			!test.ValueMatch.GetIgnoreCase() {
-			p.matchClause = in.clauseMatchingExactValue(exact.Exact)
+			p.matchClause = in.buildExactMatchClause(exact.Exact)
 			return p, nil
 		}
 		pattern, err := translateXDSStringMatcher(test.ValueMatch)
 		if err != nil {
 			return matcherTreePredicate{}, wrapFieldError("value_match", err)
 		}
-		p.matchClause = in.clauseMatchingPattern(pattern)
+		p.matchClause = in.buildPatternMatchClause(pattern)
 		return p, nil
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch:
 		p.matchClause, err = translateInputMatcher(test.CustomMatch.GetTypedConfig(), in)
@@ -147,18 +147,18 @@ func translateInputMatcher(config *anypb.Any, in *matcherTreeDataInput) (authz.C
 	var addresses ipv3.Ip
 	var value metadatav3.Metadata
 	switch {
-	case config.MessageIs(&addresses) && in.clauseMatchingPattern != nil:
+	case config.MessageIs(&addresses) && in.buildPatternMatchClause != nil:
 		// stat_prefix only names an unused counter.
 		if err := unpackExtension(config, &addresses); err != nil {
 			return nil, err
 		}
 		ranges, err := parseCIDRs(addresses.GetCidrRanges())
-		return in.buildIPRangesClause(ranges...), wrapFieldError("cidr_ranges", err)
-	case config.MessageIs(&value) && in.buildMetadataClause != nil:
+		return in.buildCIDRMatchClause(ranges...), wrapFieldError("cidr_ranges", err)
+	case config.MessageIs(&value) && in.buildMetadataMatchClause != nil:
 		if err := unpackExtension(config, &value); err != nil {
 			return nil, err
 		}
-		return in.buildMetadataClause(&value)
+		return in.buildMetadataMatchClause(&value)
 	}
 	return nil, unknownExtensionError(config)
 }

@@ -52,8 +52,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 			u := w.randomAmbiguousRequest()
 			d := set.Decide(u.toAuthzRequest())
 			all := true
-			for _, p := range u.singleValuedInterpretations() {
-				name, action, result := p.evalMatcher(m)
+			for _, p := range u.expandToUnambiguousRequests() {
+				name, action, result := p.evaluateMatcherLikeEnvoy(m)
 				pass := result == resultMatch && action != rbacv3.RBAC_DENY
 				all = all && pass
 				// Only the reference traversal can represent a concrete request
@@ -79,7 +79,7 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 				t.Fatalf("seed %d: %+v: let pass by %q, which some reading does not allow\n%s", seed, u, d.Policy,
 					prototext.Format(m))
 			}
-			if len(u.singleValuedInterpretations()) > 1 {
+			if len(u.expandToUnambiguousRequests()) > 1 {
 				if d.Allowed {
 					uncertainAllowed++
 				} else if all {
@@ -231,12 +231,12 @@ func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_M
 
 // A requestWithoutRepeatedHeaders is a request in which every attribute has a
 // single value. A nil field is absent.
-type requestWithoutRepeatedHeaders struct {
+type unambiguousTestRequest struct {
 	headerX, headerY, sourceIP, sni, uriSANs *string
 	usesTLS                                  bool
 }
 
-func (p requestWithoutRepeatedHeaders) String() string {
+func (p unambiguousTestRequest) String() string {
 	show := func(s *string) string {
 		if s == nil {
 			return "-"
@@ -248,8 +248,8 @@ func (p requestWithoutRepeatedHeaders) String() string {
 		show(p.sni), show(p.uriSANs), p.usesTLS)
 }
 
-func (p requestWithoutRepeatedHeaders) toAuthzRequest() *authz.Request {
-	u := requestWithAmbiguousAttributes{usesTLS: p.usesTLS}
+func (p unambiguousTestRequest) toAuthzRequest() *authz.Request {
+	u := ambiguousTestRequest{usesTLS: p.usesTLS}
 	if p.headerX != nil {
 		u.headerXValues = []string{*p.headerX}
 	}
@@ -262,13 +262,13 @@ func (p requestWithoutRepeatedHeaders) toAuthzRequest() *authz.Request {
 
 // A requestWithAmbiguousAttributes is a request whose headers may have any
 // number of values and whose address may be unknown.
-type requestWithAmbiguousAttributes struct {
+type ambiguousTestRequest struct {
 	headerXValues, headerYValues []string
 	sourceIP, sni, uriSANs       *string
 	usesTLS                      bool
 }
 
-func (w matcherTreeGenerator) randomAmbiguousRequest() requestWithAmbiguousAttributes {
+func (w matcherTreeGenerator) randomAmbiguousRequest() ambiguousTestRequest {
 	header := func() []string {
 		var all []string
 		for range pickRandom(w, 0, 1, 1, 1, 2, 3) {
@@ -276,7 +276,7 @@ func (w matcherTreeGenerator) randomAmbiguousRequest() requestWithAmbiguousAttri
 		}
 		return all
 	}
-	u := requestWithAmbiguousAttributes{headerXValues: header(), headerYValues: header(), usesTLS: w.IntN(2) == 0}
+	u := ambiguousTestRequest{headerXValues: header(), headerYValues: header(), usesTLS: w.IntN(2) == 0}
 	if w.IntN(4) > 0 {
 		u.sourceIP = new(pickRandom(w, "10.1.0.1", "10.2.0.1", "2001:db8::1"))
 	}
@@ -289,7 +289,7 @@ func (w matcherTreeGenerator) randomAmbiguousRequest() requestWithAmbiguousAttri
 	return u
 }
 
-func (u requestWithAmbiguousAttributes) toAuthzRequest() *authz.Request {
+func (u ambiguousTestRequest) toAuthzRequest() *authz.Request {
 	r := &authz.Request{HTTP: true, Method: "GET", Headers: testHeaders{"x": u.headerXValues, "y": u.headerYValues}}
 	if u.sourceIP != nil {
 		r.RemoteIP = netip.MustParseAddr(*u.sourceIP)
@@ -310,7 +310,7 @@ func (u requestWithAmbiguousAttributes) toAuthzRequest() *authz.Request {
 // header and one source address. A repeated header contributes each of its
 // values and their comma-joined form. An unknown address contributes several
 // sample addresses, and also no address, which is how Envoy treats it.
-func (u requestWithAmbiguousAttributes) singleValuedInterpretations() []requestWithoutRepeatedHeaders {
+func (u ambiguousTestRequest) expandToUnambiguousRequests() []unambiguousTestRequest {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
 			return []*string{nil}
@@ -325,17 +325,17 @@ func (u requestWithAmbiguousAttributes) singleValuedInterpretations() []requestW
 	if u.sourceIP == nil {
 		sources = []*string{new("10.1.0.1"), new("10.2.0.1"), new("11.0.0.1"), nil}
 	}
-	var all []requestWithoutRepeatedHeaders
+	var all []unambiguousTestRequest
 	for _, x := range header(u.headerXValues) {
 		for _, y := range header(u.headerYValues) {
 			for _, source := range sources {
-				all = append(all, requestWithoutRepeatedHeaders{x, y, source, u.sni, u.uriSANs, u.usesTLS})
+				all = append(all, unambiguousTestRequest{x, y, source, u.sni, u.uriSANs, u.usesTLS})
 			}
 		}
 	}
 	// A single value equals the joined value.
 	if len(u.headerXValues) == 1 && len(u.headerYValues) <= 1 || len(u.headerXValues) == 0 {
-		all = slices.CompactFunc(all, func(a, b requestWithoutRepeatedHeaders) bool { return a.String() == b.String() })
+		all = slices.CompactFunc(all, func(a, b unambiguousTestRequest) bool { return a.String() == b.String() })
 	}
 	return all
 }
@@ -353,10 +353,10 @@ const (
 // traversal. It evaluates the tree m for the request p, and returns the name
 // and type (such as ALLOW) of the selected RBAC action. The result r
 // distinguishes a match, no match, and a request that lacks tested data.
-func (p requestWithoutRepeatedHeaders) evalMatcher(
+func (p unambiguousTestRequest) evaluateMatcherLikeEnvoy(
 	m *xdsmatcherv3.Matcher,
 ) (name string, action rbacv3.RBAC_Action, r matchResult) {
-	branches := p.matcherBranchesEnvoyWouldTry(m)
+	branches := p.findApplicableMatcherBranches(m)
 	if branches == nil {
 		return "", 0, resultInputUnavailable
 	}
@@ -365,7 +365,7 @@ func (p requestWithoutRepeatedHeaders) evalMatcher(
 			return "", 0, resultInputUnavailable
 		}
 		if inner := on.GetMatcher(); inner != nil {
-			if name, action, r = p.evalMatcher(inner); r != resultNoMatch {
+			if name, action, r = p.evaluateMatcherLikeEnvoy(inner); r != resultNoMatch {
 				return name, action, r
 			}
 			continue
@@ -386,7 +386,7 @@ func (p requestWithoutRepeatedHeaders) evalMatcher(
 // Two special results mean that p lacks a tested attribute. If m is a map
 // lookup, the whole result is nil. If m is a matcher list, the element for the
 // affected predicate is nil.
-func (p requestWithoutRepeatedHeaders) matcherBranchesEnvoyWouldTry(
+func (p unambiguousTestRequest) findApplicableMatcherBranches(
 	m *xdsmatcherv3.Matcher,
 ) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
@@ -399,7 +399,7 @@ func (p requestWithoutRepeatedHeaders) matcherBranchesEnvoyWouldTry(
 		}
 	}
 	if tree := m.GetMatcherTree(); tree != nil {
-		v, ok := p.inputValue(tree.GetInput())
+		v, ok := p.valueForMatcherInput(tree.GetInput())
 		if !ok {
 			return nil
 		}
@@ -470,7 +470,7 @@ func lookupMatchMapBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (a
 	return all
 }
 
-func (p requestWithoutRepeatedHeaders) evaluateMatcherPredicate(
+func (p unambiguousTestRequest) evaluateMatcherPredicate(
 	m *xdsmatcherv3.Matcher_MatcherList_Predicate,
 ) matchResult {
 	switch kind := m.GetMatchType().(type) {
@@ -500,7 +500,7 @@ func (p requestWithoutRepeatedHeaders) evaluateMatcherPredicate(
 		return worst
 	}
 	single := m.GetSinglePredicate()
-	v, ok := p.inputValue(single.GetInput())
+	v, ok := p.valueForMatcherInput(single.GetInput())
 	switch {
 	case !ok:
 		return resultInputUnavailable
@@ -531,7 +531,7 @@ func (p requestWithoutRepeatedHeaders) evaluateMatcherPredicate(
 // selects, such as a header or the source IP. The value is nil if the attribute
 // is absent, as for a missing header. The result ok is false if Envoy would
 // report the data as unavailable and stop evaluating the matcher tree.
-func (p requestWithoutRepeatedHeaders) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
+func (p unambiguousTestRequest) valueForMatcherInput(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
 	config, err := ext.GetTypedConfig().UnmarshalNew()
 	if err != nil {
 		panic(err)

@@ -24,7 +24,7 @@ func matcherTreeYAML(input, kind string) string {
 
 // matcherYAMLThatAllowsIf returns the YAML of a matcher that allows a request
 // if the given input satisfies the condition in the argument test.
-func matcherYAMLThatAllowsIf(input, test string) string {
+func buildAllowMatcherYAML(input, test string) string {
 	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input +
 		`}}, ` + test + `}}, on_match: ` + allowActionYAML + `}]}}`
 }
@@ -36,13 +36,13 @@ func ipMatcherYAML(branch string) string {
 		range_matchers: [{ranges: [{address_prefix: 10.0.0.0, prefix_len: 8}], on_match: ` + branch + `}]}}`
 }
 
-func matcherTreeFixtureSection(matcher string) fixtureSection {
+func newHTTPFilterFixtureForMatcher(matcher string) fixtureSection {
 	return fixtureSection{"http filter:\n", "{matcher: " + strings.Join(strings.Fields(matcher), " ") + "}"}
 }
 
 func compileMatcherTreeFilter(t *testing.T, matcher string) (*Filter, error) {
 	t.Helper()
-	return compileConfigSection(t, matcherTreeFixtureSection(matcher))
+	return compileConfigSection(t, newHTTPFilterFixtureForMatcher(matcher))
 }
 
 func TestMatcherDepthLimit(t *testing.T) {
@@ -100,14 +100,14 @@ func TestMatcherTreeExactValues(t *testing.T) {
 		// 80 in its lower 16 bits.
 		{networkInputTypePrefixYAML + "DestinationPortInput", `exact: "65616"`, false},
 	} {
-		f, err := compileMatcherTreeFilter(t, matcherYAMLThatAllowsIf(c.input, `value_match: {`+c.test+`}`))
+		f, err := compileMatcherTreeFilter(t, buildAllowMatcherYAML(c.input, `value_match: {`+c.test+`}`))
 		if err != nil || f.Enforced.Decide(request).Allowed != c.want {
 			t.Errorf("%s, %s: %v, want allowed %v", c.input, c.test, err, c.want)
 		}
 	}
 	// An exact port becomes a numeric test, so that explanations describe it as
 	// a port.
-	if got := destinationPortInput().clauseMatchingExactValue("8080"); !reflect.DeepEqual(got,
+	if got := destinationPortInput().buildExactMatchClause("8080"); !reflect.DeepEqual(got,
 		&authz.DestinationPort{From: 8080, To: 8081}) {
 		t.Errorf("%#v", got)
 	}

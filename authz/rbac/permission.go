@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-func translatePermission(p *rbacv3.Permission, l httpOrNetworkFilterKind) (authz.Clause, error) {
+func translatePermission(p *rbacv3.Permission, l rbacFilterKind) (authz.Clause, error) {
 	switch rule := p.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
 		parts, err := translateClauseList("and_rules.rules", rule.AndRules.GetRules(), l, translatePermission)
@@ -69,7 +69,7 @@ func translateMatchAny(set bool) (authz.Clause, error) {
 // by calling the function compile. Like Envoy, it rejects the matcher in a
 // network filter.
 func translateHTTPOnlyMatcher[M any](
-	field string, l httpOrNetworkFilterKind, m M, compile func(M) (authz.Clause, error),
+	field string, l rbacFilterKind, m M, compile func(M) (authz.Clause, error),
 ) (authz.Clause, error) {
 	if l == networkLayer {
 		return nil, unsupportedFieldError(field, "headers are not available in a network filter")

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-func translatePrincipal(p *rbacv3.Principal, l httpOrNetworkFilterKind) (authz.Clause, error) {
+func translatePrincipal(p *rbacv3.Principal, l rbacFilterKind) (authz.Clause, error) {
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
 		parts, err := translateClauseList("and_ids.ids", id.AndIds.GetIds(), l, translatePrincipal)
@@ -19,7 +19,7 @@ func translatePrincipal(p *rbacv3.Principal, l httpOrNetworkFilterKind) (authz.C
 		return authz.Or(parts), err
 	case *rbacv3.Principal_NotId:
 		inner, err := translatePrincipal(id.NotId, l)
-		if outside, ok := inner.(*authz.Not); ok && err == nil && isTunnelPeerMatcher(id.NotId) {
+		if outside, ok := inner.(*authz.Not); ok && err == nil && principalTestsHBONEClientIP(id.NotId) {
 			// In a DENY, istiod expresses "in these ranges" as "not outside
 			// these ranges".
 			return outside.Clause, nil
@@ -110,6 +110,6 @@ func toDirectRemoteIPClause(c *authz.FilterStateIP) authz.Clause {
 
 // isTunnelPeerMatcher reports whether p matches the address of the tunnel's
 // client in filter state.
-func isTunnelPeerMatcher(p *rbacv3.Principal) bool {
+func principalTestsHBONEClientIP(p *rbacv3.Principal) bool {
 	return p.GetFilterState().GetKey() == authz.PeerDirectRemoteIP && p.GetFilterState().GetAddressMatch() != nil
 }

@@ -56,7 +56,7 @@ var ignoredRBACProtoFields = map[string]string{
 // effect in some configurations. For example, the field rules is ignored if a
 // matcher is also set. The key is the field's full name, and the value
 // describes when it is ignored.
-var protoFieldsSometimesWithoutEffect = map[string]string{
+var conditionallyIgnoredRBACFields = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
 	"envoy.extensions.filters.http.rbac.v3.RBAC.rules":  "beside a matcher, which takes their place",
 	"envoy.config.rbac.v3.RBAC.policies":                "beside a matcher, which takes their place",
@@ -75,23 +75,23 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 	translated, rejected, enums := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, m := range fixtureMessages(t) {
 		was, wasErr := compileRBACToComparableValue(m)
-		for _, v := range copiesWithOneFieldCleared(m.ProtoReflect()) {
-			for _, value := range v.clearedEnumValues {
+		for _, v := range cloneProtoClearingEachField(m.ProtoReflect()) {
+			for _, value := range v.enumValuesOfClearedField {
 				enums[value] = true
 			}
-			is, err := compileRBACToComparableValue(v.modifiedMessage)
+			is, err := compileRBACToComparableValue(v.messageWithoutField)
 			switch {
 			case wasErr == nil && err == nil && reflect.DeepEqual(was, is):
-				if ignoredRBACProtoFields[v.fieldName] == "" &&
-					protoFieldsSometimesWithoutEffect[v.fieldName] == "" {
-					t.Errorf("%s is set in a fixture that means the same without it:\n%v", v.fieldName, m)
+				if ignoredRBACProtoFields[v.clearedFieldName] == "" &&
+					conditionallyIgnoredRBACFields[v.clearedFieldName] == "" {
+					t.Errorf("%s is set in a fixture that means the same without it:\n%v", v.clearedFieldName, m)
 				}
 			case wasErr == nil:
-				translated[v.fieldName] = true
+				translated[v.clearedFieldName] = true
 			case err == nil || err.Error() != wasErr.Error():
-				if name := v.fieldName[strings.LastIndex(v.fieldName, ".")+
+				if name := v.clearedFieldName[strings.LastIndex(v.clearedFieldName, ".")+
 					1:]; strings.Contains(wasErr.Error(), name) {
-					rejected[v.fieldName] = true
+					rejected[v.clearedFieldName] = true
 				}
 			}
 		}
@@ -177,7 +177,7 @@ func compileRBACToComparableValue(m proto.Message) (any, error) {
 	case *httpv3.RBAC:
 		s = httpFilterRulesAndMatchers(m)
 	case *networkv3.RBAC:
-		s, l = networkFilterRulesAndMatchers(m), networkLayer
+		s, l = extractNetworkRBACPolicies(m), networkLayer
 	}
 	enforced, err := f.translateRulesOrMatcherTree("", s.rules, s.matcher, l)
 	if err != nil {
@@ -192,54 +192,54 @@ func compileRBACToComparableValue(m proto.Message) (any, error) {
 
 // A protoWithOneFieldCleared is a copy of a message in which one field has been
 // cleared.
-type protoWithOneFieldCleared struct {
-	fieldName         string
-	modifiedMessage   proto.Message
-	clearedEnumValues []string // enum values that the field had
+type mutatedProtoCopy struct {
+	clearedFieldName         string
+	messageWithoutField      proto.Message
+	enumValuesOfClearedField []string // enum values that the field had
 }
 
 // copiesWithOneFieldCleared returns one copy of m for every field that is set
 // in it, at any depth. In each copy, that field is cleared.
-func copiesWithOneFieldCleared(m protoreflect.Message) []protoWithOneFieldCleared {
+func cloneProtoClearingEachField(m protoreflect.Message) []mutatedProtoCopy {
 	if packed, ok := m.Interface().(*anypb.Any); ok {
 		inner, err := packed.UnmarshalNew()
 		if err != nil {
 			panic(err)
 		}
-		var all []protoWithOneFieldCleared
-		for _, v := range copiesWithOneFieldCleared(inner.ProtoReflect()) {
-			repacked, err := anypb.New(v.modifiedMessage)
+		var all []mutatedProtoCopy
+		for _, v := range cloneProtoClearingEachField(inner.ProtoReflect()) {
+			repacked, err := anypb.New(v.messageWithoutField)
 			if err != nil {
 				panic(err)
 			}
-			all = append(all, protoWithOneFieldCleared{v.fieldName, repacked, v.clearedEnumValues})
+			all = append(all, mutatedProtoCopy{v.clearedFieldName, repacked, v.enumValuesOfClearedField})
 		}
 		return all
 	}
-	var all []protoWithOneFieldCleared
+	var all []mutatedProtoCopy
 	// with returns a copy of m in which set has replaced a nested message with
 	// its variant v.
 	with := func(
-		v protoWithOneFieldCleared, set func(of protoreflect.Message, part protoreflect.Value),
-	) protoWithOneFieldCleared {
+		v mutatedProtoCopy, set func(of protoreflect.Message, part protoreflect.Value),
+	) mutatedProtoCopy {
 		whole := proto.Clone(m.Interface())
-		set(whole.ProtoReflect(), protoreflect.ValueOfMessage(v.modifiedMessage.ProtoReflect()))
-		return protoWithOneFieldCleared{v.fieldName, whole, v.clearedEnumValues}
+		set(whole.ProtoReflect(), protoreflect.ValueOfMessage(v.messageWithoutField.ProtoReflect()))
+		return mutatedProtoCopy{v.clearedFieldName, whole, v.enumValuesOfClearedField}
 	}
 	m.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		less := proto.Clone(m.Interface())
 		less.ProtoReflect().Clear(field)
-		v := protoWithOneFieldCleared{fieldName: string(field.FullName()), modifiedMessage: less}
+		v := mutatedProtoCopy{clearedFieldName: string(field.FullName()), messageWithoutField: less}
 		if field.Enum() != nil {
 			if named := field.Enum().Values().ByNumber(value.Enum()); named != nil {
-				v.clearedEnumValues = []string{string(named.FullName())}
+				v.enumValuesOfClearedField = []string{string(named.FullName())}
 			}
 		}
 		all = append(all, v)
 		switch {
 		case field.IsMap() && field.MapValue().Message() != nil:
 			value.Map().Range(func(key protoreflect.MapKey, part protoreflect.Value) bool {
-				for _, v := range copiesWithOneFieldCleared(part.Message()) {
+				for _, v := range cloneProtoClearingEachField(part.Message()) {
 					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) {
 						of.Mutable(field).Map().Set(key, part)
 					}))
@@ -249,14 +249,14 @@ func copiesWithOneFieldCleared(m protoreflect.Message) []protoWithOneFieldCleare
 		case field.IsMap() || field.Message() == nil:
 		case field.IsList():
 			for i := range value.List().Len() {
-				for _, v := range copiesWithOneFieldCleared(value.List().Get(i).Message()) {
+				for _, v := range cloneProtoClearingEachField(value.List().Get(i).Message()) {
 					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) {
 						of.Mutable(field).List().Set(i, part)
 					}))
 				}
 			}
 		default:
-			for _, v := range copiesWithOneFieldCleared(value.Message()) {
+			for _, v := range cloneProtoClearingEachField(value.Message()) {
 				all = append(all,
 					with(v, func(of protoreflect.Message, part protoreflect.Value) { of.Set(field, part) }))
 			}

@@ -17,7 +17,7 @@ func rejectUnknownFields(m proto.Message) error {
 }
 
 func findUnknownField(m protoreflect.Message) error {
-	if rules, ok := m.Interface().(*rbacv3.RBAC); ok && surelyHasNoUnknownProtoFields(rules) {
+	if rules, ok := m.Interface().(*rbacv3.RBAC); ok && passesFastUnknownFieldCheck(rules) {
 		return nil
 	}
 	if unknown := m.GetUnknown(); len(unknown) > 0 {

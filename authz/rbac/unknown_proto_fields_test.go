@@ -38,14 +38,14 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 		{"network filter:\n", `rules: {}`},
 		{"rules:\n", `audit_logging_options: {logger_configs: [{audit_logger: {name: l,
           typed_config: {"@type": envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog}}}]}`},
-		matcherTreeFixtureSection(matcherTreeYAML(headerMatchInputYAML, ipMatcherYAML(allowActionYAML))),
-		matcherTreeFixtureSection(matcherTreeYAML(networkInputTypePrefixYAML+`FilterStateInput, key: k`,
+		newHTTPFilterFixtureForMatcher(matcherTreeYAML(headerMatchInputYAML, ipMatcherYAML(allowActionYAML))),
+		newHTTPFilterFixtureForMatcher(matcherTreeYAML(networkInputTypePrefixYAML+`FilterStateInput, key: k`,
 			`custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.ServerNameMatcher,
 			domain_matchers: [{domains: [a], on_match: `+allowActionYAML+`}]}}`)),
-		matcherTreeFixtureSection(matcherYAMLThatAllowsIf(networkInputTypePrefixYAML+`SourceIPInput`,
+		newHTTPFilterFixtureForMatcher(buildAllowMatcherYAML(networkInputTypePrefixYAML+`SourceIPInput`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`ip.v3.Ip, stat_prefix: s, cidr_ranges: [{address_prefix: 10.0.0.1}]}}`)),
-		matcherTreeFixtureSection(matcherYAMLThatAllowsIf(networkInputTypePrefixYAML+
+		newHTTPFilterFixtureForMatcher(buildAllowMatcherYAML(networkInputTypePrefixYAML+
 			`DynamicMetadataInput, filter: f, path: [{key: k}]`,
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`metadata.v3.Metadata, value: {bool_match: true}}}`)),

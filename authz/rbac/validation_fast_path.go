@@ -20,7 +20,7 @@ import (
 // Each function below must cover every message-typed field of its message.
 // TestUnknownFieldCheckCoversAllNestedRBACMessages fails if the API gains
 // another one.
-func surelyHasNoUnknownProtoFields(rules *rbacv3.RBAC) bool {
+func passesFastUnknownFieldCheck(rules *rbacv3.RBAC) bool {
 	if !hasNoUnknownFields(rules) || rules.GetAuditLoggingOptions() != nil {
 		return false
 	}
@@ -62,7 +62,7 @@ var errNeedsFullProtoValidation = errors.New("not surely valid")
 func policyHasOnlyKnownFields(p *rbacv3.Policy) bool {
 	return p != nil && hasNoUnknownFields(p) && p.GetCondition() == nil && p.GetCheckedCondition() == nil &&
 		p.GetCelConfig() == nil &&
-		allSatisfy(p.GetPermissions(), permissionHasOnlyKnownFields) &&
+		allSatisfy(p.GetPermissions(), permissionHasNoUnknownFields) &&
 		allSatisfy(p.GetPrincipals(), principalHasOnlyKnownFields)
 }
 
@@ -79,19 +79,19 @@ func allSatisfy[M any](list []M, known func(M) bool) bool {
 	return true
 }
 
-func permissionHasOnlyKnownFields(p *rbacv3.Permission) bool {
+func permissionHasNoUnknownFields(p *rbacv3.Permission) bool {
 	if p == nil || !hasNoUnknownFields(p) {
 		return false
 	}
 	switch rule := p.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
 		return rule.AndRules != nil && hasNoUnknownFields(rule.AndRules) &&
-			allSatisfy(rule.AndRules.GetRules(), permissionHasOnlyKnownFields)
+			allSatisfy(rule.AndRules.GetRules(), permissionHasNoUnknownFields)
 	case *rbacv3.Permission_OrRules:
 		return rule.OrRules != nil && hasNoUnknownFields(rule.OrRules) &&
-			allSatisfy(rule.OrRules.GetRules(), permissionHasOnlyKnownFields)
+			allSatisfy(rule.OrRules.GetRules(), permissionHasNoUnknownFields)
 	case *rbacv3.Permission_NotRule:
-		return permissionHasOnlyKnownFields(rule.NotRule)
+		return permissionHasNoUnknownFields(rule.NotRule)
 	case *rbacv3.Permission_Any, *rbacv3.Permission_DestinationPort:
 		return true
 	case *rbacv3.Permission_Header:

@@ -48,7 +48,7 @@ func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 
 // TestFastCheckFindsUnknownFields verifies that an unknown field is detected in
 // every message that surelyHasNoUnknownProtoFields traverses.
-func TestFastCheckFindsUnknownFields(t *testing.T) {
+func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {
 		"permissions": [{"and_rules": {"rules": [
 			{"or_rules": {"rules": [{"header": {"name": ":method", "string_match": {"exact": "GET"}}}, {"header": {"name": "x"}}]}},
@@ -56,7 +56,7 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 		"principals": [{"and_ids": {"ids": [
 			{"or_ids": {"ids": [{"filter_state": {"key": "k", "string_match": {"prefix": "x"}}}, {"url_path": {"path": {"suffix": "a"}}}]}},
 			{"not_id": {"header": {"name": "x", "string_match": {"contains": "GET"}}}}, {"any": true}]}}]}}}`)
-	if !surelyHasNoUnknownProtoFields(rules) || !isValidProtoWithoutReflection(rules) {
+	if !passesFastUnknownFieldCheck(rules) || !isValidProtoWithoutReflection(rules) {
 		t.Fatal("surelyHasNoUnknownProtoFields gives up at what istiod writes")
 	}
 	for name, invalid := range map[string]*rbacv3.RBAC{
@@ -76,7 +76,7 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 	forEachMessage(rules.ProtoReflect(), func(m protoreflect.Message) {
 		n++
 		m.SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 77, protowire.VarintType), 1))
-		if surelyHasNoUnknownProtoFields(rules) || isValidProtoWithoutReflection(rules) {
+		if passesFastUnknownFieldCheck(rules) || isValidProtoWithoutReflection(rules) {
 			t.Errorf("an unknown field in %s is not found", m.Descriptor().FullName())
 		}
 		if _, err := Compile(rules); err == nil {

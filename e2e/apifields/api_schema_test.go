@@ -21,12 +21,12 @@ type apiSchema map[string]map[string]string
 
 // specProtoNameByResourceKind maps each kind of resource to the message of its
 // spec.
-type specProtoNameByResourceKind map[string]string
+type kindToProtoMessageName map[string]string
 
 // loadAPI returns the fields of the Istio and Gateway API messages, and the
 // name of the spec message for each kind of resource.
-func loadAPI() (apiSchema, specProtoNameByResourceKind) {
-	a, r := apiSchema{}, specProtoNameByResourceKind{}
+func loadAPI() (apiSchema, kindToProtoMessageName) {
+	a, r := apiSchema{}, kindToProtoMessageName{}
 	for _, m := range []proto.Message{
 		&networking.VirtualService{}, &networking.DestinationRule{}, &networking.ServiceEntry{},
 		&networking.WorkloadEntry{},

@@ -42,7 +42,7 @@ func TestCoverageTableListsEveryAPIField(t *testing.T) {
 			}
 			switch r.coverageClass {
 			case "fixture":
-				if !fieldsOfFixture(t, a, kinds, r.text)[field] {
+				if !collectAPIFieldsUsedByFixture(t, a, kinds, r.text)[field] {
 					t.Errorf("fields.txt:%d: fixture %s does not set %s", r.lineNumber, r.text, field)
 				}
 			case "test":
@@ -95,7 +95,7 @@ var (
 
 // fieldsOfFixture returns the Istio and Gateway API fields that are used in the
 // manifests of the named test fixture.
-func fieldsOfFixture(t *testing.T, a apiSchema, kinds specProtoNameByResourceKind, name string) map[string]bool {
+func collectAPIFieldsUsedByFixture(t *testing.T, a apiSchema, kinds kindToProtoMessageName, name string) map[string]bool {
 	found := map[string]bool{}
 	for _, section := range sectionLineRegexp.Split(mustReadFile(t, "../fake/testdata/"+name+".txt"), -1)[1:] {
 		title, text, _ := strings.Cut(section, "\n")

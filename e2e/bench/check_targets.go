@@ -9,7 +9,7 @@ import (
 // TargetToleranceFraction is the fraction by which a benchmark result may miss
 // its performance target when the check allows slack. Short runs use this
 // tolerance because they may take place on any machine.
-const TargetToleranceFraction = 1.0 / 3
+const AllowedTargetMissFraction = 1.0 / 3
 
 // A TargetOutcome is a [PerformanceTarget] together with its measured value.
 type TargetOutcome struct {
@@ -36,7 +36,7 @@ type TargetOutcome struct {
 func (r *Report) EvaluateTargets() []TargetOutcome {
 	var outcomes []TargetOutcome
 	for _, t := range PerformanceTargets() {
-		o := TargetOutcome{PerformanceTarget: t, Saturated: r.saturationInvalidates(t, ProxyWaypoint)}
+		o := TargetOutcome{PerformanceTarget: t, Saturated: r.isLatencyInvalidDueToOverload(t, ProxyWaypoint)}
 		o.WaypointMeasurement, o.HasMeasurement = r.targetValue(t, ProxyWaypoint)
 		if t.RelativeToEnvoy {
 			o.FloorMeasurement, _ = r.targetValue(t, ProxyHAProxy)
@@ -44,9 +44,9 @@ func (r *Report) EvaluateTargets() []TargetOutcome {
 			o.EnvoyMeasurement, _ = r.targetValue(t, ProxyEnvoy)
 		}
 		if v := o.WaypointMeasurement; o.HasMeasurement && t.HigherIsBetter {
-			o.TargetMet, o.MetWithinTolerance = v >= t.Limit, v >= t.Limit/(1+TargetToleranceFraction)
+			o.TargetMet, o.MetWithinTolerance = v >= t.Limit, v >= t.Limit/(1+AllowedTargetMissFraction)
 		} else if o.HasMeasurement {
-			o.TargetMet, o.MetWithinTolerance = v <= t.Limit, v <= t.Limit*(1+TargetToleranceFraction)
+			o.TargetMet, o.MetWithinTolerance = v <= t.Limit, v <= t.Limit*(1+AllowedTargetMissFraction)
 		}
 		outcomes = append(outcomes, o)
 	}
@@ -55,7 +55,7 @@ func (r *Report) EvaluateTargets() []TargetOutcome {
 
 // targetValue returns the named proxy's value for t, or false if it has none.
 func (r *Report) targetValue(t PerformanceTarget, proxyName string) (float64, bool) {
-	if r.saturationInvalidates(t, proxyName) {
+	if r.isLatencyInvalidDueToOverload(t, proxyName) {
 		return 0, false
 	}
 	return t.computeValue(r, proxyName)
@@ -63,9 +63,9 @@ func (r *Report) targetValue(t PerformanceTarget, proxyName string) (float64, bo
 
 // saturationInvalidates reports whether t is a latency target whose value for
 // the named proxy would depend on a saturated proxy.
-func (r *Report) saturationInvalidates(t PerformanceTarget, proxyName string) bool {
+func (r *Report) isLatencyInvalidDueToOverload(t PerformanceTarget, proxyName string) bool {
 	return t.NeedsSustainedRate && slices.ContainsFunc(t.ScenarioNames, func(scenarioName string) bool {
-		return r.saturated(scenarioName, proxyName) || t.RelativeToEnvoy && r.saturated(scenarioName, ProxyEnvoy)
+		return r.wasProxyOverloaded(scenarioName, proxyName) || t.RelativeToEnvoy && r.wasProxyOverloaded(scenarioName, ProxyEnvoy)
 	})
 }
 

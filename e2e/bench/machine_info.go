@@ -50,7 +50,7 @@ func DescribeCurrentMachine() Machine {
 
 // describeLoad returns a sentence that explains the load average. A machine
 // counts as quiet if other processes used at most a quarter of its CPUs.
-func (m Machine) describeLoad() string {
+func (m Machine) describeLoadAverage() string {
 	load, err := strconv.ParseFloat(m.LoadAverage, 64)
 	if err != nil {
 		return "Its load before the run is unknown."

@@ -148,10 +148,10 @@ type scenarioRun struct {
 	proxyCPUs                   []int // the proxy's CPUs; empty means all
 	sharesCPUsWithLoadGenerator bool  // the load also runs on some of proxyCPUs
 	proxy                       proxyproc.Proxy
-	isRelay                     bool // see [proxyproc.ProxyKind.IsRelay]
+	proxyOnlyCopiesBytes        bool // see [proxyproc.ProxyKind.IsRelay]
 	target                      load.Target
 	request                     *load.Request
-	conns                       []*load.Conn
+	conns                       []*load.HBONEConn
 	sample                      *Sample
 
 	startUsage, endUsage    resourceUsage
@@ -174,8 +174,8 @@ func (l *Lab) Measure(ctx context.Context, kind proxyproc.ProxyKind, scenario Sc
 	if !scenario.AppliesTo(kind) {
 		return nil, &SkipError{Scenario: scenario.Name, ProxyName: kind.Name, Reason: "the scenario needs a waypoint"}
 	}
-	if scenario.measureOverride != nil {
-		return scenario.measureOverride(ctx, l, kind, scenario)
+	if scenario.customMeasureFunc != nil {
+		return scenario.customMeasureFunc(ctx, l, kind, scenario)
 	}
 	return l.measureOnCPUs(ctx, kind, scenario, l.ProxyCPUs, false)
 }
@@ -205,7 +205,7 @@ func (l *Lab) measureOnCPUs(
 		Host:             "helloworld:8080",
 		LocalAddr:        &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
 	}
-	if kind.IsRelay {
+	if kind.OnlyCopiesBytes {
 		target.ConnectAuthority = netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String()
 	}
 	get := defaultRequest(target)
@@ -214,13 +214,13 @@ func (l *Lab) measureOnCPUs(
 			return nil, err
 		}
 	}
-	if scenario.addHTTPFilter != nil {
+	if scenario.setUpExtraHTTPFilter != nil {
 		e := filterSetup{
 			isEnvoy: kind.IsEnvoy, config: &c, target: target, request: get, backend: b,
 			extProcAddr: netip.AddrPortFrom(l.loopbackAddr(5), 0),
 		}
 		defer e.close()
-		if err := scenario.addHTTPFilter(ctx, &e); err != nil {
+		if err := scenario.setUpExtraHTTPFilter(ctx, &e); err != nil {
 			return nil, err
 		}
 	}
@@ -237,7 +237,7 @@ func (l *Lab) measureOnCPUs(
 	}
 	proxy, err := kind.Start(ctx, setup)
 	if err != nil {
-		return nil, errors.Join(err, sinks.proxyStdoutAsError())
+		return nil, errors.Join(err, sinks.newErrorQuotingProxyOutput())
 	}
 	defer func() {
 		if stopErr := proxy.Stop(); stopErr != nil {
@@ -253,7 +253,7 @@ func (l *Lab) measureOnCPUs(
 	}
 	run := &scenarioRun{
 		lab: l, proxyCPUs: cpus, sharesCPUsWithLoadGenerator: sharedWithLoad, proxy: proxy,
-		isRelay: kind.IsRelay, target: target, request: get,
+		proxyOnlyCopiesBytes: kind.OnlyCopiesBytes, target: target, request: get,
 		sample: &Sample{
 			Scenario: scenario.Name, ProxyName: kind.Name, StartTime: time.Now().UTC(),
 			OfferedRate: scenario.OfferedRate, ProxyCPUCount: len(cpus),
@@ -262,7 +262,7 @@ func (l *Lab) measureOnCPUs(
 	defer func() { load.CloseAll(run.conns) }()
 	if err := run.warmUp(ctx, scenario.warmUp); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s failed the warm-up checks: %w\n%s", kind.Name, err, proxy.Log()),
-			sinks.proxyStdoutAsError())
+			sinks.newErrorQuotingProxyOutput())
 	}
 	runtime.GC() // collect setup garbage before the run
 	err = scenario.runLoad(ctx, run)

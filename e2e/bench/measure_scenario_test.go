@@ -30,7 +30,7 @@ func TestScenariosWithEnvoy(t *testing.T) {
 			{Name: "churn", runLoad: tunnelChurnLoad(1, 5)},
 			{Name: "bodies", runLoad: downloadLoop(1, 2, 1<<20)},
 			{Name: "downloads", runLoad: concurrentDownloads(2, 5_000_000, 0)},
-			{Name: "fresh", runLoad: connectionChurnLoad(2)},
+			{Name: "fresh", runLoad: newConnectionChurnWorkload(2)},
 			{
 				Name: "uploads", Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 				runLoad: uploadLoop(1, 2, 1<<20),
@@ -38,7 +38,7 @@ func TestScenariosWithEnvoy(t *testing.T) {
 		})
 	for _, scenario := range scenarios {
 		t.Run(scenario.Name, func(t *testing.T) {
-			s := measureBriefly(t, lab, proxyproc.Envoy(""), scenario)
+			s := runShortMeasurement(t, lab, proxyproc.Envoy(""), scenario)
 			if big := scenario.Name == "bodies" || scenario.Name == "downloads" ||
 				scenario.Name == "uploads"; big != (s.GigabitsPerSecond > 0) {
 				t.Errorf("got %v Gbit/s; want a value only for large bodies", s.GigabitsPerSecond)
@@ -68,7 +68,7 @@ func TestScenariosWithHAProxy(t *testing.T) {
 	}
 	relay := proxyproc.HAProxyRelay(binary)
 	for _, scenario := range scenarios {
-		t.Run(scenario.Name, func(t *testing.T) { measureBriefly(t, lab, relay, scenario) })
+		t.Run(scenario.Name, func(t *testing.T) { runShortMeasurement(t, lab, relay, scenario) })
 	}
 	var skip *SkipError
 	if _, err := lab.Measure(t.Context(), relay, jwtScenarios()[0]); !errors.As(err, &skip) {
@@ -78,7 +78,7 @@ func TestScenariosWithHAProxy(t *testing.T) {
 
 // measureBriefly measures the scenario for a fraction of a second, or longer on
 // a busy machine, and verifies that the sample has the common fields.
-func measureBriefly(t *testing.T, lab *Lab, kind proxyproc.ProxyKind, scenario Scenario) *Sample {
+func runShortMeasurement(t *testing.T, lab *Lab, kind proxyproc.ProxyKind, scenario Scenario) *Sample {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

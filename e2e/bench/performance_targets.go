@@ -25,12 +25,12 @@ type PerformanceTarget struct {
 	// be checked in a short run.
 	NotEnforcedWithSlack bool
 
-	computeValue targetValueFunc
+	computeValue computeTargetMetricFunc
 }
 
 // A targetValueFunc computes the value of a performance target for the named
 // proxy. It returns false if the report lacks the necessary samples.
-type targetValueFunc func(r *Report, proxyName string) (float64, bool)
+type computeTargetMetricFunc func(r *Report, proxyName string) (float64, bool)
 
 // These are the values of [PerformanceTarget.Unit].
 const (
@@ -46,16 +46,16 @@ const (
 // them.
 func PerformanceTargets() []PerformanceTarget {
 	return []PerformanceTarget{
-		envoyRatioTarget("CPU per request, one request at a time", "1x1", cpuMicros, 0.25),
-		envoyRatioTarget("CPU per request, 2,000 requests/s", ScenarioSmallRequests, cpuMicros, 0.25),
-		envoyRatioTarget("CPU per request, 5,000 requests/s", "open-5000", cpuMicros, 0.30),
-		envoyRatioTarget("CPU per TCP message, 5,000 messages/s", "l4-5000", cpuMicros, 0.35),
-		envoyRatioTarget("CPU per request, 1 MiB bodies", "bodies-1MiB", cpuMicros, 0.55),
-		envoyRatioTarget("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, cpuMicros, 0.08),
-		envoyRatioTarget("CPU per request, 100 concurrent requests", "2x50", cpuMicros, 1.0/8),
-		envoyRatioTarget("CPU per unary gRPC call", ScenarioGRPC, cpuMicros, 1.0/6),
-		envoyRatioTarget("CPU per request, each with a new tunnel", "churn", cpuMicros, 1.0/6),
-		envoyRatioTarget("CPU per request with a repeated RS256 token", ScenarioJWT, cpuMicros, 1.0/5),
+		newTargetRelativeToEnvoy("CPU per request, one request at a time", "1x1", cpuMicros, 0.25),
+		newTargetRelativeToEnvoy("CPU per request, 2,000 requests/s", ScenarioSmallRequests, cpuMicros, 0.25),
+		newTargetRelativeToEnvoy("CPU per request, 5,000 requests/s", "open-5000", cpuMicros, 0.30),
+		newTargetRelativeToEnvoy("CPU per TCP message, 5,000 messages/s", "l4-5000", cpuMicros, 0.35),
+		newTargetRelativeToEnvoy("CPU per request, 1 MiB bodies", "bodies-1MiB", cpuMicros, 0.55),
+		newTargetRelativeToEnvoy("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, cpuMicros, 0.08),
+		newTargetRelativeToEnvoy("CPU per request, 100 concurrent requests", "2x50", cpuMicros, 1.0/8),
+		newTargetRelativeToEnvoy("CPU per unary gRPC call", ScenarioGRPC, cpuMicros, 1.0/6),
+		newTargetRelativeToEnvoy("CPU per request, each with a new tunnel", "churn", cpuMicros, 1.0/6),
+		newTargetRelativeToEnvoy("CPU per request with a repeated RS256 token", ScenarioJWT, cpuMicros, 1.0/5),
 		{
 			Description:   "Extra CPU per request with 10,000 policies instead of 1",
 			ScenarioNames: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
@@ -66,7 +66,7 @@ func PerformanceTargets() []PerformanceTarget {
 			// and tracing.
 			Description:   "CPU with metrics, access logs and 1% tracing, relative to no telemetry",
 			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn}, Unit: UnitRatio, Limit: 1.25,
-			computeValue: scenarioRatio(ScenarioTelemetryOn, ScenarioTelemetryOff, cpuMicros),
+			computeValue: newRatioToBaselineFunc(ScenarioTelemetryOn, ScenarioTelemetryOff, cpuMicros),
 		},
 		{
 			// This is the highest rate of the series that Envoy sustains on one
@@ -81,7 +81,7 @@ func PerformanceTargets() []PerformanceTarget {
 			Description:   "P99 latency with ten stalled downloads on the connection, relative to none",
 			ScenarioNames: []string{ScenarioSmallRequests, ScenarioStalledDownloads},
 			Unit:          UnitRatio, Limit: 2, NeedsSustainedRate: true,
-			computeValue: scenarioRatio(ScenarioStalledDownloads, ScenarioSmallRequests, p99Millis),
+			computeValue: newRatioToBaselineFunc(ScenarioStalledDownloads, ScenarioSmallRequests, p99Millis),
 		},
 		{
 			Description:   "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
@@ -90,28 +90,28 @@ func PerformanceTargets() []PerformanceTarget {
 		},
 		// The limit allows for flow-control windows that must grow twice, once
 		// on each side of the proxy.
-		maximumTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
-			ScenarioHighLatencyUpload, transferSlowdown, 1.5, UnitRatio),
-		maximumTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
-			ScenarioHighLatencyDownload, transferSlowdown, 1.5, UnitRatio),
-		maximumTarget("Resident memory when idle", ScenarioNoTraffic, memoryMB, 30, UnitMegabytes),
-		maximumTarget("Anonymous memory when idle", ScenarioNoTraffic, anonymousMiB, 15, UnitMebibytes),
-		maximumTarget("Resident memory with 9,900 idle tunnels", ScenarioIdleTunnels, memoryMB, 100, UnitMegabytes),
-		maximumTarget("Peak memory with eight 150 MB downloads", "downloads", memoryMB, 100, UnitMegabytes),
-		maximumTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", memoryMB, 100, UnitMegabytes),
-		envoyRatioTarget("Startup time with 10,000 services", ScenarioManyServices, startupSeconds, 1.0/5),
-		envoyRatioTarget("Resident memory with 10,000 services", ScenarioManyServices, memoryMB, 1.0/4),
-		maximumTarget("Time to apply an endpoint change with 10,000 services",
-			ScenarioManyServices, endpointUpdateMillis, 5, UnitMillis),
-		maximumTarget("Time to add a service to 10,000 services",
-			ScenarioManyServices, newServiceMillis, 100, UnitMillis),
-		maximumTarget("Allocations per HTTP/1.1 request", Scenario4Conns99Tunnels, allocations, 2, UnitPerReq),
+		newUpperLimitTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
+			ScenarioHighLatencyUpload, transferTimeRelativeToNoProxy, 1.5, UnitRatio),
+		newUpperLimitTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
+			ScenarioHighLatencyDownload, transferTimeRelativeToNoProxy, 1.5, UnitRatio),
+		newUpperLimitTarget("Resident memory when idle", ScenarioNoTraffic, memoryMB, 30, UnitMegabytes),
+		newUpperLimitTarget("Anonymous memory when idle", ScenarioNoTraffic, anonymousMemoryMiB, 15, UnitMebibytes),
+		newUpperLimitTarget("Resident memory with 9,900 idle tunnels", ScenarioIdleTunnels, memoryMB, 100, UnitMegabytes),
+		newUpperLimitTarget("Peak memory with eight 150 MB downloads", "downloads", memoryMB, 100, UnitMegabytes),
+		newUpperLimitTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", memoryMB, 100, UnitMegabytes),
+		newTargetRelativeToEnvoy("Startup time with 10,000 services", ScenarioManyServices, startupSeconds, 1.0/5),
+		newTargetRelativeToEnvoy("Resident memory with 10,000 services", ScenarioManyServices, memoryMB, 1.0/4),
+		newUpperLimitTarget("Time to apply an endpoint change with 10,000 services",
+			ScenarioManyServices, millisToApplyEndpointUpdate, 5, UnitMillis),
+		newUpperLimitTarget("Time to add a service to 10,000 services",
+			ScenarioManyServices, millisToApplyNewService, 100, UnitMillis),
+		newUpperLimitTarget("Allocations per HTTP/1.1 request", Scenario4Conns99Tunnels, allocationsPerRequest, 2, UnitPerReq),
 	}
 }
 
 // envoyRatioTarget returns a target that limits m to a fraction of Envoy's
 // value.
-func envoyRatioTarget(description, scenarioName string, m metric, limit float64) PerformanceTarget {
+func newTargetRelativeToEnvoy(description, scenarioName string, m metric, limit float64) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: limit,
 		RelativeToEnvoy: true, computeValue: ratioToEnvoy(scenarioName, m),
@@ -119,7 +119,7 @@ func envoyRatioTarget(description, scenarioName string, m metric, limit float64)
 }
 
 // maximumTarget returns a target that limits the median of m.
-func maximumTarget(description, scenarioName string, m metric, limit float64, unit string) PerformanceTarget {
+func newUpperLimitTarget(description, scenarioName string, m metric, limit float64, unit string) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: unit, Limit: limit,
 		computeValue: medianValue(scenarioName, m),
@@ -127,7 +127,7 @@ func maximumTarget(description, scenarioName string, m metric, limit float64, un
 }
 
 // medianValue computes the median of m over the rounds of a scenario.
-func medianValue(scenarioName string, m metric) targetValueFunc {
+func medianValue(scenarioName string, m metric) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
 		v := r.median(scenarioName, proxyName, m)
 		return v, v > 0
@@ -135,16 +135,16 @@ func medianValue(scenarioName string, m metric) targetValueFunc {
 }
 
 // ratioToEnvoy computes a proxy's value of m divided by Envoy's.
-func ratioToEnvoy(scenarioName string, m metric) targetValueFunc {
+func ratioToEnvoy(scenarioName string, m metric) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
-		v := r.proxyRatio(scenarioName, proxyName, ProxyEnvoy, m)
+		v := r.metricRatioBetweenProxies(scenarioName, proxyName, ProxyEnvoy, m)
 		return v, v > 0
 	}
 }
 
 // scenarioRatio computes a proxy's value of m in one scenario divided by its
 // value in a baseline scenario.
-func scenarioRatio(scenarioName, baselineName string, m metric) targetValueFunc {
+func newRatioToBaselineFunc(scenarioName, baselineName string, m metric) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
 		v := medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(baselineName, proxyName), m)
 		return v, v > 0
@@ -154,7 +154,7 @@ func scenarioRatio(scenarioName, baselineName string, m metric) targetValueFunc 
 // extraCPUPerRequest computes how many more microseconds of CPU time a request
 // costs in one scenario than in a baseline scenario. The result can be
 // negative.
-func extraCPUPerRequest(scenarioName, baselineName string) targetValueFunc {
+func extraCPUPerRequest(scenarioName, baselineName string) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
 		samples, baseline := r.samplesOf(scenarioName, proxyName), r.samplesOf(baselineName, proxyName)
 		extra := medianOfPairedRounds(samples, baseline, func(a, b *Sample) float64 {

@@ -38,7 +38,7 @@ circle { fill: currentColor; stroke: currentColor; stroke-width: 2 } circle.satu
 
 // HasChart reports whether the report has samples for [Report.WriteChart].
 func (r *Report) HasChart() bool {
-	return slices.ContainsFunc(rateScenarios(), func(s Scenario) bool {
+	return slices.ContainsFunc(fixedRequestRateScenarios(), func(s Scenario) bool {
 		return r.RoundCount(s.Name, ProxyWaypoint) > 0
 	})
 }
@@ -63,8 +63,8 @@ func (r *Report) WriteChart(w io.Writer) error {
 			`<text x="38" y="4">%s</text></g>`+"\n",
 			proxyName, chartPanelWidth+(2*i-len(proxies))*legendEntryWidth/2, label)
 	}
-	r.writeChartPanel(&b, 0, "CPU per request (µs)", quantity{metric: cpuMicros}, proxies)
-	r.writeChartPanel(&b, chartPanelWidth, "P99 latency (ms)", latency(p99Millis), proxies)
+	r.writeChartPanel(&b, 0, "CPU per request (µs)", printableMetric{valueFromSample: cpuMicros}, proxies)
+	r.writeChartPanel(&b, chartPanelWidth, "P99 latency (ms)", newPrintableLatency(p99Millis), proxies)
 	b.WriteString("</svg>\n")
 	_, err := io.WriteString(w, b.String())
 	return err
@@ -72,20 +72,20 @@ func (r *Report) WriteChart(w io.Writer) error {
 
 // A chartPoint is one proxy's result at one request rate.
 type chartPoint struct {
-	rate      int
-	value     float64
-	saturated bool
+	rate            int
+	value           float64
+	proxyOverloaded bool
 }
 
 // chartSeries returns the points to draw for a proxy, and the rates at which it
 // was saturated.
-func (r *Report) chartSeries(proxyName string, q quantity) (points []chartPoint, saturatedRates []string) {
-	for _, s := range rateScenarios() {
-		p := chartPoint{s.OfferedRate, r.median(s.Name, proxyName, q.metric), r.saturated(s.Name, proxyName)}
-		if p.saturated {
+func (r *Report) chartSeries(proxyName string, q printableMetric) (points []chartPoint, saturatedRates []string) {
+	for _, s := range fixedRequestRateScenarios() {
+		p := chartPoint{s.OfferedRate, r.median(s.Name, proxyName, q.valueFromSample), r.wasProxyOverloaded(s.Name, proxyName)}
+		if p.proxyOverloaded {
 			saturatedRates = append(saturatedRates, formatThousands(p.rate))
 		}
-		if p.value > 0 && (!q.isLatency || !p.saturated) {
+		if p.value > 0 && (!q.hideIfProxyOverloaded || !p.proxyOverloaded) {
 			points = append(points, p)
 		}
 	}
@@ -94,7 +94,7 @@ func (r *Report) chartSeries(proxyName string, q quantity) (points []chartPoint,
 
 // writeChartPanel draws q for each of the proxies in a panel whose left edge is
 // at the x coordinate left.
-func (r *Report) writeChartPanel(b *strings.Builder, left int, title string, q quantity, proxies []string) {
+func (r *Report) writeChartPanel(b *strings.Builder, left int, title string, q printableMetric, proxies []string) {
 	highest := 0.0
 	for _, proxyName := range proxies {
 		points, _ := r.chartSeries(proxyName, q)
@@ -102,11 +102,11 @@ func (r *Report) writeChartPanel(b *strings.Builder, left int, title string, q q
 			highest = max(highest, p.value)
 		}
 	}
-	step := axisStep(highest)
+	step := chooseGridLineSpacing(highest)
 	// The headroom above the highest point is for the notes about saturation.
 	stepCount := int(1.15*highest/step) + 1
 	decimals := max(0, -int(math.Floor(math.Log10(step))))
-	scenarios := rateScenarios()
+	scenarios := fixedRequestRateScenarios()
 	minRate, maxRate := float64(scenarios[0].OfferedRate), float64(scenarios[len(scenarios)-1].OfferedRate)
 	x := func(rate int) float64 {
 		return plotInset + (plotWidth-2*plotInset)*math.Log(float64(rate)/minRate)/math.Log(maxRate/minRate)
@@ -133,7 +133,7 @@ func (r *Report) writeChartPanel(b *strings.Builder, left int, title string, q q
 		for _, p := range points {
 			coordinates = append(coordinates, fmt.Sprintf("%.1f,%.1f", x(p.rate), y(p.value)))
 			class := ""
-			if p.saturated {
+			if p.proxyOverloaded {
 				class = ` class="saturated"`
 			}
 			fmt.Fprintf(&markers, `<circle%s cx="%.1f" cy="%.1f" r="3.5"/>`, class, x(p.rate), y(p.value))
@@ -152,7 +152,7 @@ func (r *Report) writeChartPanel(b *strings.Builder, left int, title string, q q
 
 // axisStep returns a round distance between grid lines that divides an axis
 // from 0 to highest into at most five steps.
-func axisStep(highest float64) float64 {
+func chooseGridLineSpacing(highest float64) float64 {
 	if highest <= 0 {
 		return 1
 	}

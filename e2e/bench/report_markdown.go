@@ -27,7 +27,7 @@ floor is HAProxy as a plain TLS relay for the same bytes, which shows what the k
 	}
 	r.writeHeadlineTable(&b)
 	b.WriteString("\nA ratio is gowaypoint's value divided by the other proxy's. Lower is better, except for throughput.\n")
-	r.writeMethod(&b)
+	r.writeMethodologySection(&b)
 	r.writeTargetTable(&b)
 	r.writeResultTables(&b)
 	r.writeCostScalingTable(&b)
@@ -37,27 +37,27 @@ floor is HAProxy as a plain TLS relay for the same bytes, which shows what the k
 }
 
 // A headline is one row of the table at the top of the report.
-type headline struct {
+type summaryTableRow struct {
 	label, measurement, scenarioName string
-	quantity                         quantity
-	unit                             string
+	metricAndFormat                  printableMetric
+	unitLabel                        string
 }
 
 // headlines returns the rows of the table at the top of the report. README.md
 // repeats the first columns of some of them.
-func headlines() []headline {
+func summaryTableRows() []summaryTableRow {
 	const fullLoad, lowLoad = "Full load, 396 concurrent requests", "Low load, 2,000 requests/s"
 	const cpuPerRequest = "CPU per request"
-	cpu, memory := quantity{metric: cpuMicros, decimals: 1}, quantity{metric: memoryMB, decimals: 1}
-	return []headline{
-		{fullLoad, "Throughput", Scenario4Conns99Tunnels, quantity{metric: requestsPerSecond}, "requests/s"},
+	cpu, memory := printableMetric{valueFromSample: cpuMicros, decimalPlaces: 1}, printableMetric{valueFromSample: memoryMB, decimalPlaces: 1}
+	return []summaryTableRow{
+		{fullLoad, "Throughput", Scenario4Conns99Tunnels, printableMetric{valueFromSample: requestsPerSecond}, "requests/s"},
 		{fullLoad, cpuPerRequest, Scenario4Conns99Tunnels, cpu, "µs"},
 		{lowLoad, cpuPerRequest, ScenarioSmallRequests, cpu, "µs"},
-		{lowLoad, "P50 latency", ScenarioSmallRequests, latency(p50Millis), "ms"},
-		{"2,000 requests/s on 400 tunnels", "P99 latency", "open-2000", latency(p99Millis), "ms"},
+		{lowLoad, "P50 latency", ScenarioSmallRequests, newPrintableLatency(p50Millis), "ms"},
+		{"2,000 requests/s on 400 tunnels", "P99 latency", "open-2000", newPrintableLatency(p99Millis), "ms"},
 		{"100 requests/s on 400 tunnels", cpuPerRequest, "open-100", cpu, "µs"},
-		{"1 MiB responses", cpuPerRequest, "bodies-1MiB", quantity{metric: cpuMicros}, "µs"},
-		{"400 idle tunnels", "CPU per second", ScenarioIdleCPU, quantity{metric: cpuMicros}, "µs"},
+		{"1 MiB responses", cpuPerRequest, "bodies-1MiB", printableMetric{valueFromSample: cpuMicros}, "µs"},
+		{"400 idle tunnels", "CPU per second", ScenarioIdleCPU, printableMetric{valueFromSample: cpuMicros}, "µs"},
 		{"Idle", "Memory", ScenarioNoTraffic, memory, "MB"},
 		{"9,900 idle client connections", "Memory", ScenarioIdleTunnels, memory, "MB"},
 		{"10,000 Services", "Memory", ScenarioManyServices, memory, "MB"},
@@ -70,24 +70,24 @@ func (r *Report) writeHeadlineTable(b *strings.Builder) {
 	writeTableRow(b, "Scenario", "Measurement", "gowaypoint", envoy, "HAProxy floor", "Ratio to Envoy",
 		"Ratio to floor", "Name")
 	b.WriteString("|---|---|--:|--:|--:|--:|--:|---|\n")
-	for _, h := range headlines() {
+	for _, h := range summaryTableRows() {
 		if r.RoundCount(h.scenarioName, ProxyWaypoint) == 0 {
 			continue
 		}
 		cells := []string{h.label, h.measurement}
 		for _, proxyName := range []string{ProxyWaypoint, ProxyEnvoy, ProxyHAProxy} {
-			text := r.formatMedian(h.scenarioName, proxyName, h.quantity)
+			text := r.formatMedian(h.scenarioName, proxyName, h.metricAndFormat)
 			if text != noValue && text != saturatedValue {
-				text += " " + h.unit
+				text += " " + h.unitLabel
 			}
 			cells = append(cells, text)
 		}
-		writeTableRow(b, append(cells, r.formatRatio(h.scenarioName, ProxyEnvoy, h.quantity),
-			r.formatRatio(h.scenarioName, ProxyHAProxy, h.quantity), "`"+h.scenarioName+"`")...)
+		writeTableRow(b, append(cells, r.formatRatio(h.scenarioName, ProxyEnvoy, h.metricAndFormat),
+			r.formatRatio(h.scenarioName, ProxyHAProxy, h.metricAndFormat), "`"+h.scenarioName+"`")...)
 	}
 }
 
-func (r *Report) writeMethod(b *strings.Builder) {
+func (r *Report) writeMethodologySection(b *strings.Builder) {
 	m := r.Machine
 	software := fmt.Sprintf("Linux %s, %s, Envoy %s", m.Kernel, m.GoVersion, m.EnvoyVersion)
 	if m.HAProxyVersion != "" {
@@ -120,7 +120,7 @@ reference and not a strict minimum: a proxy with a different TLS library or I/O 
 - A proxy sustains a rate if it completes at least %d%% of the requests and uses less than %d%% of its CPU. Otherwise it
   is **saturated**. Its latency then measures its queue, so the report shows neither the latency nor a ratio.
 - Memory is the resident set size (RSS), or its peak in scenarios that measure body throughput.
-`, r.Command, m.StartTime.Format("2006-01-02"), m.CPUs, m.CPUModel, software, m.describeLoad(),
+`, r.Command, m.StartTime.Format("2006-01-02"), m.CPUs, m.CPUModel, software, m.describeLoadAverage(),
 		describeCPUs(m.ProxyCPUs), describeCPUs(m.LoadGeneratorCPUs), r.MeasureSeconds, r.WarmupSeconds,
 		r.describeRounds(), minSustainedRatePercent, saturatedCPUPercent)
 }

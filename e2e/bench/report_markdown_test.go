@@ -71,7 +71,7 @@ func TestWriteMarkdown(t *testing.T) {
 	}
 }
 
-func TestSaturationVoidsLatencyRatios(t *testing.T) {
+func TestLatencyRatioIsOmittedIfProxyIsOverloaded(t *testing.T) {
 	for _, proxyName := range []string{ProxyEnvoy, ProxyWaypoint} {
 		r := newExampleReport()
 		r.samplesOf("open-2000", proxyName)[0].RequestsPerSec = 1900
@@ -131,8 +131,8 @@ func TestWriteChart(t *testing.T) {
 	}
 }
 
-func TestHeadlinesHaveScenarios(t *testing.T) {
-	for _, h := range headlines() {
+func TestSummaryTableRowsUseDefaultScenarios(t *testing.T) {
+	for _, h := range summaryTableRows() {
 		if scenarios, err := SelectScenarios(h.scenarioName, ""); err != nil || scenarios[0].OnlyInFullSuite {
 			t.Errorf("%s is not in the usual set (error %v)", h.scenarioName, err)
 		}

@@ -25,10 +25,10 @@ type Report struct {
 	WarmupSeconds  float64  `json:"warmup_seconds,omitempty"`
 	ProxyNames     []string `json:"subjects"`
 	// ReferenceProxy is the proxy that the ratios in Summary refer to.
-	ReferenceProxy string        `json:"reference"`
-	Samples        []*Sample     `json:"samples"`
-	Summary        []Summary     `json:"summary"`
-	CostScaling    []CostScaling `json:"growth,omitempty"`
+	ReferenceProxy     string              `json:"reference"`
+	Samples            []*Sample           `json:"samples"`
+	Summary            []Summary           `json:"summary"`
+	ScalabilityResults []ScalabilityResult `json:"growth,omitempty"`
 	// SkippedScenarios lists the requested scenarios that could not be
 	// measured, each with its reason.
 	SkippedScenarios []*SkipError `json:"left_out,omitempty"`
@@ -53,11 +53,11 @@ type Summary struct {
 	// that measure body throughput.
 	MemoryRatioToReference float64 `json:"memory_ratio,omitempty"`
 	// CPURatioToFloor is the CPU time relative to that of the HAProxy relay.
-	CPURatioToFloor float64 `json:"cpu_ratio_to_floor,omitempty"`
+	CPURatioToHAProxy float64 `json:"cpu_ratio_to_floor,omitempty"`
 }
 
 // IsEmpty reports whether r has no results.
-func (r *Report) IsEmpty() bool { return len(r.Samples) == 0 && len(r.CostScaling) == 0 }
+func (r *Report) IsEmpty() bool { return len(r.Samples) == 0 && len(r.ScalabilityResults) == 0 }
 
 // AddSample adds s as the next round of its scenario and proxy.
 func (r *Report) AddSample(s *Sample) {
@@ -78,8 +78,8 @@ func (r *Report) Merge(later *Report) {
 	for _, e := range later.SkippedScenarios {
 		r.RecordSkip(e)
 	}
-	if len(later.CostScaling) > 0 {
-		r.CostScaling = later.CostScaling
+	if len(later.ScalabilityResults) > 0 {
+		r.ScalabilityResults = later.ScalabilityResults
 	}
 }
 
@@ -113,15 +113,15 @@ func (r *Report) Summarize() {
 			Scenario: scenario, ProxyName: proxy, RoundCount: len(samples), MedianSample: medianSample(samples),
 		}
 		if proxy != reference {
-			s.CPURatioToReference = r.proxyRatio(scenario, proxy, reference, cpuMicros)
-			s.RequestRateRatio = r.proxyRatio(scenario, proxy, reference, requestsPerSecond)
-			s.MemoryRatioToReference = r.proxyRatio(scenario, proxy, reference, memoryMB)
-			if first.OfferedRate > 0 && !r.saturated(scenario, proxy) && !r.saturated(scenario, reference) {
-				s.P99LatencyRatio = r.proxyRatio(scenario, proxy, reference, p99Millis)
+			s.CPURatioToReference = r.metricRatioBetweenProxies(scenario, proxy, reference, cpuMicros)
+			s.RequestRateRatio = r.metricRatioBetweenProxies(scenario, proxy, reference, requestsPerSecond)
+			s.MemoryRatioToReference = r.metricRatioBetweenProxies(scenario, proxy, reference, memoryMB)
+			if first.OfferedRate > 0 && !r.wasProxyOverloaded(scenario, proxy) && !r.wasProxyOverloaded(scenario, reference) {
+				s.P99LatencyRatio = r.metricRatioBetweenProxies(scenario, proxy, reference, p99Millis)
 			}
 		}
 		if proxy != ProxyHAProxy {
-			s.CPURatioToFloor = r.proxyRatio(scenario, proxy, ProxyHAProxy, cpuMicros)
+			s.CPURatioToHAProxy = r.metricRatioBetweenProxies(scenario, proxy, ProxyHAProxy, cpuMicros)
 		}
 		r.Summary = append(r.Summary, s)
 	}
@@ -136,19 +136,19 @@ func (r *Report) median(scenarioName, proxyName string, m metric) float64 {
 
 // proxyRatio returns the named proxy's value of m divided by that of
 // otherProxy, or 0 if either was not measured.
-func (r *Report) proxyRatio(scenarioName, proxyName, otherProxy string, m metric) float64 {
+func (r *Report) metricRatioBetweenProxies(scenarioName, proxyName, otherProxy string, m metric) float64 {
 	return medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(scenarioName, otherProxy), m)
 }
 
 // saturated applies [Sample.Saturated] to the medians of one scenario and
 // proxy.
-func (r *Report) saturated(scenarioName, proxyName string) bool {
+func (r *Report) wasProxyOverloaded(scenarioName, proxyName string) bool {
 	samples := r.samplesOf(scenarioName, proxyName)
 	if len(samples) == 0 {
 		return false
 	}
 	m := medianSample(samples)
-	return m.Saturated()
+	return m.IsProxyOverloaded()
 }
 
 // medianRatio returns the median of the per-round ratios of m in a to m in b.

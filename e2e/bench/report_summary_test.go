@@ -119,17 +119,17 @@ func TestTargetsHaveScenarios(t *testing.T) {
 	}
 }
 
-func TestRoundsArePairedWithASingleReferenceSample(t *testing.T) {
+func TestRatioUsesAllRoundsWhenEnvoyRanOnlyOnce(t *testing.T) {
 	r := &Report{Samples: []*Sample{
 		newSample("a", ProxyEnvoy, 100, 0, 0), newSample("a", ProxyWaypoint, 90, 0, 0),
 		newSample("a", ProxyWaypoint, 20, 0, 0), newSample("a", ProxyWaypoint, 10, 0, 0),
 	}}
-	if got := r.proxyRatio("a", ProxyWaypoint, ProxyEnvoy, cpuMicros); got != 0.2 {
+	if got := r.metricRatioBetweenProxies("a", ProxyWaypoint, ProxyEnvoy, cpuMicros); got != 0.2 {
 		t.Errorf("got ratio %v, want the median of all three rounds, 0.2", got)
 	}
 }
 
-func TestSaturated(t *testing.T) {
+func TestSampleIsSaturatedAtLowThroughputOrHighCPU(t *testing.T) {
 	for name, c := range map[string]struct {
 		sample Sample
 		want   bool
@@ -140,13 +140,13 @@ func TestSaturated(t *testing.T) {
 		"two CPUs":           {Sample{OfferedRate: 1000, RequestsPerSec: 1000, ProxyCPUPercent: 150, ProxyCPUCount: 2}, false},
 		"closed loop":        {Sample{RequestsPerSec: 1000, ProxyCPUPercent: 100}, false},
 	} {
-		if got := c.sample.Saturated(); got != c.want {
+		if got := c.sample.IsProxyOverloaded(); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }
 
-func TestOnlySlowAndSupplementaryScenariosRunOnce(t *testing.T) {
+func TestWhichScenariosRunForOnlyOneRound(t *testing.T) {
 	scenarios, err := SelectScenarios("4x99,50x8,idle-cpu,services-10000", "")
 	if err != nil {
 		t.Fatal(err)

@@ -14,15 +14,17 @@ const (
 )
 
 // A quantity is a metric together with the rules for printing it.
-type quantity struct {
-	metric   metric
-	decimals int
+type printableMetric struct {
+	valueFromSample metric
+	decimalPlaces   int
 	// isLatency hides the values of a saturated proxy.
-	isLatency bool
+	hideIfProxyOverloaded bool
 }
 
 // latency returns the quantity for a latency metric in milliseconds.
-func latency(m metric) quantity { return quantity{metric: m, decimals: 2, isLatency: true} }
+func newPrintableLatency(m metric) printableMetric {
+	return printableMetric{valueFromSample: m, decimalPlaces: 2, hideIfProxyOverloaded: true}
+}
 
 // A resultTable is one table of the report's full results. It has a row for
 // each scenario whose samples match its filter.
@@ -40,11 +42,11 @@ type resultColumn struct {
 
 func (r *Report) resultTables() []resultTable {
 	values := func(header string, m metric, decimals int) resultColumn {
-		return r.valueColumn(header, quantity{metric: m, decimals: decimals})
+		return r.valueColumn(header, printableMetric{valueFromSample: m, decimalPlaces: decimals})
 	}
-	cpuToEnvoy := r.ratioColumn("CPU ratio to Envoy", ProxyEnvoy, quantity{metric: cpuMicros})
-	cpuToFloor := r.ratioColumn("CPU ratio to floor", ProxyHAProxy, quantity{metric: cpuMicros})
-	memory, anonymous := values("Memory (MB)", memoryMB, 1), values("Anonymous memory (MB)", anonymousMB, 1)
+	cpuToEnvoy := r.ratioColumn("CPU ratio to Envoy", ProxyEnvoy, printableMetric{valueFromSample: cpuMicros})
+	cpuToFloor := r.ratioColumn("CPU ratio to floor", ProxyHAProxy, printableMetric{valueFromSample: cpuMicros})
+	memory, anonymous := values("Memory (MB)", memoryMB, 1), values("Anonymous memory (MB)", anonymousMemoryMB, 1)
 	return []resultTable{
 		{
 			"Requests", "Context switches and allocations are per request. Allocations are counted only for gowaypoint, " +
@@ -53,17 +55,17 @@ func (r *Report) resultTables() []resultTable {
 			[]resultColumn{
 				values("CPU per request (µs)", cpuMicros, 1), cpuToEnvoy, cpuToFloor,
 				values("Requests/s", requestsPerSecond, 0), values("Context switches", contextSwitches, 2),
-				values("Allocations", allocations, 2), memory,
+				values("Allocations", allocationsPerRequest, 2), memory,
 			},
 		},
 		{
 			"Latency", "Only open loops are listed, because in a closed loop each proxy runs at a different rate.",
 			func(s *Sample) bool { return s.OfferedRate > 0 },
 			[]resultColumn{
-				r.valueColumn("P50 (ms)", latency(p50Millis)), r.valueColumn("P99 (ms)", latency(p99Millis)),
-				r.valueColumn("P99.9 (ms)", latency(p999Millis)),
-				r.ratioColumn("P99 ratio to Envoy", ProxyEnvoy, latency(p99Millis)),
-				r.ratioColumn("P99 ratio to floor", ProxyHAProxy, latency(p99Millis)),
+				r.valueColumn("P50 (ms)", newPrintableLatency(p50Millis)), r.valueColumn("P99 (ms)", newPrintableLatency(p99Millis)),
+				r.valueColumn("P99.9 (ms)", newPrintableLatency(p999Millis)),
+				r.ratioColumn("P99 ratio to Envoy", ProxyEnvoy, newPrintableLatency(p99Millis)),
+				r.ratioColumn("P99 ratio to floor", ProxyHAProxy, newPrintableLatency(p99Millis)),
 			},
 		},
 		{
@@ -79,7 +81,7 @@ func (r *Report) resultTables() []resultTable {
 			func(s *Sample) bool { return s.HighLatencyTransferSeconds > 0 },
 			[]resultColumn{
 				values("Transfer time (s)", transferSeconds, 2),
-				values("Without a waypoint (s)", directTransferSeconds, 2), memory,
+				values("Without a waypoint (s)", transferSecondsWithoutProxy, 2), memory,
 			},
 		},
 		{
@@ -89,15 +91,15 @@ func (r *Report) resultTables() []resultTable {
 			},
 			[]resultColumn{
 				values("CPU per second (µs)", cpuMicros, 0), cpuToEnvoy, cpuToFloor,
-				values("Wake-ups per second", idleWakeupsPerSecond, 1), memory, anonymous,
+				values("Wake-ups per second", wakeupsPerSecondWhileIdle, 1), memory, anonymous,
 			},
 		},
 		{
 			"Configuration", "",
 			func(s *Sample) bool { return s.TimeToReadySeconds > 0 },
 			[]resultColumn{
-				values("Startup (s)", startupSeconds, 2), values("Endpoint change (ms)", endpointUpdateMillis, 1),
-				values("New service (ms)", newServiceMillis, 0), memory, anonymous,
+				values("Startup (s)", startupSeconds, 2), values("Endpoint change (ms)", millisToApplyEndpointUpdate, 1),
+				values("New service (ms)", millisToApplyNewService, 0), memory, anonymous,
 			},
 		},
 	}
@@ -142,7 +144,7 @@ func (r *Report) writeResultTables(b *strings.Builder) {
 
 // valueColumn returns a column whose cells list the median of q for each proxy.
 // Missing values at the end of a cell are omitted.
-func (r *Report) valueColumn(header string, q quantity) resultColumn {
+func (r *Report) valueColumn(header string, q printableMetric) resultColumn {
 	return resultColumn{header, func(scenarioName string) string {
 		var values []string
 		for _, proxyName := range r.reportedProxies() {
@@ -156,29 +158,29 @@ func (r *Report) valueColumn(header string, q quantity) resultColumn {
 }
 
 // ratioColumn returns a column with gowaypoint's ratio to the proxy otherProxy.
-func (r *Report) ratioColumn(header, otherProxy string, q quantity) resultColumn {
+func (r *Report) ratioColumn(header, otherProxy string, q printableMetric) resultColumn {
 	return resultColumn{header, func(scenarioName string) string { return r.formatRatio(scenarioName, otherProxy, q) }}
 }
 
 // formatMedian formats the median of q for one scenario and proxy.
-func (r *Report) formatMedian(scenarioName, proxyName string, q quantity) string {
-	v := r.median(scenarioName, proxyName, q.metric)
+func (r *Report) formatMedian(scenarioName, proxyName string, q printableMetric) string {
+	v := r.median(scenarioName, proxyName, q.valueFromSample)
 	switch {
-	case q.isLatency && r.saturated(scenarioName, proxyName):
+	case q.hideIfProxyOverloaded && r.wasProxyOverloaded(scenarioName, proxyName):
 		return saturatedValue
 	case v == 0:
 		return noValue
 	}
-	return formatNumber(v, q.decimals)
+	return formatNumber(v, q.decimalPlaces)
 }
 
 // formatRatio formats gowaypoint's value of q divided by that of otherProxy.
-func (r *Report) formatRatio(scenarioName, otherProxy string, q quantity) string {
-	v := r.proxyRatio(scenarioName, ProxyWaypoint, otherProxy, q.metric)
+func (r *Report) formatRatio(scenarioName, otherProxy string, q printableMetric) string {
+	v := r.metricRatioBetweenProxies(scenarioName, ProxyWaypoint, otherProxy, q.valueFromSample)
 	switch {
 	case v == 0:
 		return noValue
-	case q.isLatency && (r.saturated(scenarioName, ProxyWaypoint) || r.saturated(scenarioName, otherProxy)):
+	case q.hideIfProxyOverloaded && (r.wasProxyOverloaded(scenarioName, ProxyWaypoint) || r.wasProxyOverloaded(scenarioName, otherProxy)):
 		return saturatedValue
 	case v < 0.2: // two decimals would be too coarse
 		return formatNumber(v, 3)

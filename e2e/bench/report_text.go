@@ -34,32 +34,32 @@ func (r *Report) WriteTextTable(w io.Writer) error {
 
 // A textCell is one cell of the plain-text table, with the header of its
 // column.
-type textCell struct{ header, text string }
+type plainTextTableCell struct{ header, text string }
 
-func textTableCells(s Summary) []textCell {
+func textTableCells(s Summary) []plainTextTableCell {
 	m := &s.MedianSample
-	number := func(header string, decimals int, v float64) textCell {
+	number := func(header string, decimals int, v float64) plainTextTableCell {
 		if v == 0 {
-			return textCell{header, noValue}
+			return plainTextTableCell{header, noValue}
 		}
-		return textCell{header, fmt.Sprintf("%.*f", decimals, v)}
+		return plainTextTableCell{header, fmt.Sprintf("%.*f", decimals, v)}
 	}
-	millis := func(header string, v float64) textCell {
-		if m.Saturated() {
-			return textCell{header, saturatedValue}
+	millis := func(header string, v float64) plainTextTableCell {
+		if m.IsProxyOverloaded() {
+			return plainTextTableCell{header, saturatedValue}
 		}
 		return number(header, 3, v)
 	}
-	return []textCell{
+	return []plainTextTableCell{
 		{"scenario", s.Scenario}, {"proxy", s.ProxyName},
 		number("µs/request", 2, m.CPUMicrosPerReq), number("ratio", 3, s.CPURatioToReference),
-		number("to floor", 2, s.CPURatioToFloor), number("switches", 2, m.ContextSwitchesPerReq),
+		number("to floor", 2, s.CPURatioToHAProxy), number("switches", 2, m.ContextSwitchesPerReq),
 		number("idle µs/s", 0, m.IdleCPUMicrosPerSec), number("wake-ups/s", 1, m.IdleWakeupsPerSec),
 		number("requests/s", 0, m.RequestsPerSec), number("ratio", 2, s.RequestRateRatio),
 		millis("p50 ms", p50Millis(m)), millis("p99 ms", p99Millis(m)), number("ratio", 3, s.P99LatencyRatio),
 		millis("p99.9 ms", p999Millis(m)), number("allocs", 2, m.AllocsPerReq),
 		number("Gb/s", 2, m.GigabitsPerSecond), number("µs/MB", 0, m.CPUMicrosPerMegabyte),
-		number("RSS MB", 1, float64(m.Memory.ResidentBytes)/1e6), number("anon MB", 1, anonymousMB(m)),
+		number("RSS MB", 1, float64(m.Memory.ResidentBytes)/1e6), number("anon MB", 1, anonymousMemoryMB(m)),
 		number("peak MB", 1, float64(m.Memory.PeakResidentBytes)/1e6),
 		number("memory ratio", 3, s.MemoryRatioToReference),
 		number("proxy %", 0, m.ProxyCPUPercent), number("load %", 0, m.LoadGeneratorCPUPercent),

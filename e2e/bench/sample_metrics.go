@@ -20,27 +20,27 @@ func memoryMB(s *Sample) float64 {
 
 // transferSlowdown returns the time of a transfer over a high-latency link,
 // divided by the time of the same transfer without a proxy.
-func transferSlowdown(s *Sample) float64 {
+func transferTimeRelativeToNoProxy(s *Sample) float64 {
 	return ratio(s.HighLatencyTransferSeconds, s.TransferWithoutProxySeconds)
 }
 
-func anonymousMB(s *Sample) float64           { return float64(s.Memory.AnonymousBytes) / 1e6 }
-func anonymousMiB(s *Sample) float64          { return float64(s.Memory.AnonymousBytes) / (1 << 20) }
-func requestsPerSecond(s *Sample) float64     { return s.RequestsPerSec }
-func contextSwitches(s *Sample) float64       { return s.ContextSwitchesPerReq }
-func allocations(s *Sample) float64           { return s.AllocsPerReq }
-func p50Millis(s *Sample) float64             { return s.P50Micros / 1000 }
-func p99Millis(s *Sample) float64             { return s.P99Micros / 1000 }
-func p999Millis(s *Sample) float64            { return s.P999Micros / 1000 }
-func gigabitsPerSecond(s *Sample) float64     { return s.GigabitsPerSecond }
-func cpuMicrosPerMegabyte(s *Sample) float64  { return s.CPUMicrosPerMegabyte }
-func idleWakeupsPerSecond(s *Sample) float64  { return s.IdleWakeupsPerSec }
-func twoCoreSpeedup(s *Sample) float64        { return s.TwoCoreSpeedup }
-func transferSeconds(s *Sample) float64       { return s.HighLatencyTransferSeconds }
-func directTransferSeconds(s *Sample) float64 { return s.TransferWithoutProxySeconds }
-func startupSeconds(s *Sample) float64        { return s.TimeToReadySeconds }
-func endpointUpdateMillis(s *Sample) float64  { return s.EndpointUpdateLatencyMillis }
-func newServiceMillis(s *Sample) float64      { return s.NewServiceLatencyMillis }
+func anonymousMemoryMB(s *Sample) float64           { return float64(s.Memory.AnonymousBytes) / 1e6 }
+func anonymousMemoryMiB(s *Sample) float64          { return float64(s.Memory.AnonymousBytes) / (1 << 20) }
+func requestsPerSecond(s *Sample) float64           { return s.RequestsPerSec }
+func contextSwitches(s *Sample) float64             { return s.ContextSwitchesPerReq }
+func allocationsPerRequest(s *Sample) float64       { return s.AllocsPerReq }
+func p50Millis(s *Sample) float64                   { return s.P50Micros / 1000 }
+func p99Millis(s *Sample) float64                   { return s.P99Micros / 1000 }
+func p999Millis(s *Sample) float64                  { return s.P999Micros / 1000 }
+func gigabitsPerSecond(s *Sample) float64           { return s.GigabitsPerSecond }
+func cpuMicrosPerMegabyte(s *Sample) float64        { return s.CPUMicrosPerMegabyte }
+func wakeupsPerSecondWhileIdle(s *Sample) float64   { return s.IdleWakeupsPerSec }
+func twoCoreSpeedup(s *Sample) float64              { return s.TwoCoreSpeedup }
+func transferSeconds(s *Sample) float64             { return s.HighLatencyTransferSeconds }
+func transferSecondsWithoutProxy(s *Sample) float64 { return s.TransferWithoutProxySeconds }
+func startupSeconds(s *Sample) float64              { return s.TimeToReadySeconds }
+func millisToApplyEndpointUpdate(s *Sample) float64 { return s.EndpointUpdateLatencyMillis }
+func millisToApplyNewService(s *Sample) float64     { return s.NewServiceLatencyMillis }
 
 // A proxy sustains a request rate if it stays within both of these limits.
 const (
@@ -56,7 +56,7 @@ const (
 // loop: it completed less than 98% of the offered requests, or it used at least
 // 90% of its CPUs. The latency of a saturated proxy measures its queue and is
 // not comparable. Saturated returns false for all other kinds of load.
-func (s *Sample) Saturated() bool {
+func (s *Sample) IsProxyOverloaded() bool {
 	return s.OfferedRate > 0 && (100*s.RequestsPerSec < minSustainedRatePercent*float64(s.OfferedRate) ||
 		s.ProxyCPUPercent >= saturatedCPUPercent*float64(max(s.ProxyCPUCount, 1)))
 }

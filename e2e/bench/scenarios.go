@@ -30,7 +30,7 @@ type Scenario struct {
 	// request.
 	UseJWT bool
 	// addHTTPFilter, if non-nil, adds an HTTP filter before the router.
-	addHTTPFilter func(context.Context, *filterSetup) error
+	setUpExtraHTTPFilter func(context.Context, *filterSetup) error
 	// OnlyInFullSuite marks a supplementary scenario, which no target depends
 	// on. It runs only in the full set or when it is selected by name.
 	OnlyInFullSuite bool
@@ -53,11 +53,13 @@ type Scenario struct {
 	runLoad func(context.Context, *scenarioRun) error
 	// measureOverride, if non-nil, takes over the whole measurement. It is for
 	// scenarios that need a different mesh or more than one proxy process.
-	measureOverride func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
+	customMeasureFunc func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
 }
 
 // AppliesTo reports whether the scenario is meaningful for the kind of proxy.
-func (s Scenario) AppliesTo(kind proxyproc.ProxyKind) bool { return s.HasFloor || !kind.IsRelay }
+func (s Scenario) AppliesTo(kind proxyproc.ProxyKind) bool {
+	return s.HasFloor || !kind.OnlyCopiesBytes
+}
 
 // RunsOnce reports whether a run of a whole set measures the scenario with the
 // kind of proxy in the first round only, to save time.
@@ -102,15 +104,15 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", OnlyInFullSuite: true,
-			runLoad: connectionChurnLoad(8),
+			runLoad: newConnectionChurnWorkload(8),
 		},
 		{
 			Name: ScenarioNoTraffic, Description: "one service and no traffic", InShortSuite: true,
-			slowWithEnvoy: true, runLoad: idleTunnelLoad(0, 0),
+			slowWithEnvoy: true, runLoad: newIdleTunnelWorkload(0, 0),
 		},
 		{
 			Name: ScenarioIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle",
-			InShortSuite: true, slowWithEnvoy: true, runLoad: idleTunnelLoad(100, 99),
+			InShortSuite: true, slowWithEnvoy: true, runLoad: newIdleTunnelWorkload(100, 99),
 		},
 		{
 			Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
@@ -155,7 +157,7 @@ func Scenarios() []Scenario {
 			slowWithEnvoy:   n == 10_000, runLoad: closedLoopLoad(2, 50),
 		})
 	}
-	return slices.Concat(scenarios, rateScenarios(), idleCPUScenarios(), http2Scenarios(), fairnessScenarios(),
+	return slices.Concat(scenarios, fixedRequestRateScenarios(), idleCPUScenarios(), http2Scenarios(), fairnessScenarios(),
 		tcpScenarios(), telemetryScenarios(), wrkScenarios(), cpuScalingScenarios(),
 		manyServicesScenarios(), jwtScenarios(), filterScenarios(), highLatencyScenarios())
 }

@@ -15,7 +15,7 @@ import (
 // cpuBoundPolicyCount is the number of path template policies for which
 // gowaypoint needs about 100 µs per decision. The proxy then dominates the CPU
 // usage, even if it shares a CPU with the load generator and the backend.
-const cpuBoundPolicyCount = 1500
+const numPoliciesToMakeProxyCPUBound = 1500
 
 // cpuScalingScenarios returns the benchmark scenario that loads a single HBONE
 // connection, first with the proxy on one CPU and then on two.
@@ -23,15 +23,15 @@ func cpuScalingScenarios() []Scenario {
 	return []Scenario{{
 		Name: ScenarioTwoCoreScaling,
 		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %s path template policies that "+
-			"cannot be indexed", formatThousands(cpuBoundPolicyCount)),
-		InShortSuite: true, measureOverride: measureTwoCoreSpeedup,
-		Policy: testmesh.AllowPolicyOptions{PolicyCount: cpuBoundPolicyCount, UsePathTemplates: true},
+			"cannot be indexed", formatThousands(numPoliciesToMakeProxyCPUBound)),
+		InShortSuite: true, customMeasureFunc: measureTwoCoreSpeedup,
+		Policy: testmesh.AllowPolicyOptions{PolicyCount: numPoliciesToMakeProxyCPUBound, UsePathTemplates: true},
 		runLoad: func(ctx context.Context, s *scenarioRun) error {
 			cs, err := s.dial(ctx, 1)
 			if err != nil {
 				return err
 			}
-			r := s.target.NewGetRequest(testmesh.PathAlmostMatchingAllTemplates, backend.DefaultBodyLength)
+			r := s.target.NewGetRequest(testmesh.NearMissPathForURITemplates, backend.DefaultBodyLength)
 			ts, err := load.OpenTunnels(ctx, cs, 99, r)
 			if err != nil {
 				return err
@@ -45,7 +45,7 @@ func cpuScalingScenarios() []Scenario {
 // and then on two, one of which may be shared with the load generator. It
 // returns the two-CPU sample, with TwoCoreSpeedup set.
 func measureTwoCoreSpeedup(ctx context.Context, l *Lab, kind proxyproc.ProxyKind, scenario Scenario) (*Sample, error) {
-	one, two, ok := l.chooseOneAndTwoCoreCPUs()
+	one, two, ok := l.chooseCPUsForScalingTest()
 	if !ok {
 		return nil, &SkipError{Scenario: scenario.Name, ProxyName: kind.Name, Reason: "the machine has only one CPU"}
 	}
@@ -65,7 +65,7 @@ func measureTwoCoreSpeedup(ctx context.Context, l *Lab, kind proxyproc.ProxyKind
 // two-core run. The first CPU is one of the proxy's. The second is another of
 // the proxy's or, if it has no other, the machine's highest-numbered remaining
 // CPU. ok is false if there is no second CPU.
-func (l *Lab) chooseOneAndTwoCoreCPUs() (one, two []int, ok bool) {
+func (l *Lab) chooseCPUsForScalingTest() (one, two []int, ok bool) {
 	proxyCPUs := l.ProxyCPUs
 	if len(proxyCPUs) == 0 {
 		proxyCPUs = []int{runtime.NumCPU() - 1}

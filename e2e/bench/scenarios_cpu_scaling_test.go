@@ -9,7 +9,7 @@ import (
 func TestChooseScalingCPUs(t *testing.T) {
 	last := runtime.NumCPU() - 1
 	if last == 0 {
-		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).chooseOneAndTwoCoreCPUs(); ok {
+		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).chooseCPUsForScalingTest(); ok {
 			t.Error("got two CPUs on a machine that has one")
 		}
 		return
@@ -20,7 +20,7 @@ func TestChooseScalingCPUs(t *testing.T) {
 		{[]int{1, 0, 2}, []int{1}, []int{1, 0}}, // both are taken from ProxyCPUs
 		{nil, []int{last}, []int{last, last - 1}},
 	} {
-		one, two, ok := (&Lab{ProxyCPUs: c.own}).chooseOneAndTwoCoreCPUs()
+		one, two, ok := (&Lab{ProxyCPUs: c.own}).chooseCPUsForScalingTest()
 		if !ok || !slices.Equal(one, c.one) || !slices.Equal(two, c.two) {
 			t.Errorf("%v: %v and %v, want %v and %v", c.own, one, two, c.one, c.two)
 		}

@@ -67,7 +67,7 @@ func smallRequestsDuringDownloads(
 			return err
 		}
 		s.conns = append(s.conns, c)
-		ts, err := load.OpenTunnels(ctx, []*load.Conn{c}, smallRequestTunnels, s.request)
+		ts, err := load.OpenTunnels(ctx, []*load.HBONEConn{c}, smallRequestTunnels, s.request)
 		if err != nil {
 			return err
 		}

@@ -31,33 +31,33 @@ import (
 func filterScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:          "lua-2x50",
-			Description:   "like 2x50, with a Lua script that reads one request header and sets another",
-			addHTTPFilter: addLuaFilter, runLoad: closedLoopLoad(2, 50),
+			Name:                 "lua-2x50",
+			Description:          "like 2x50, with a Lua script that reads one request header and sets another",
+			setUpExtraHTTPFilter: addLuaFilter, runLoad: closedLoopLoad(2, 50),
 		},
 		{
 			Name:        "buffer-2x50",
 			Description: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
-			Policy:      testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, addHTTPFilter: addBufferFilter,
+			Policy:      testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, setUpExtraHTTPFilter: addBufferFilter,
 			warmUp:  warmUpBufferFilter,
 			runLoad: closedLoopLoad(2, 50),
 		},
 		{
-			Name:          "ext-proc-2x50",
-			Description:   "like 2x50, with an external processor (ext_proc) that adds a request header",
-			addHTTPFilter: addExtProcFilter, runLoad: closedLoopLoad(2, 50),
+			Name:                 "ext-proc-2x50",
+			Description:          "like 2x50, with an external processor (ext_proc) that adds a request header",
+			setUpExtraHTTPFilter: addExtProcFilter, runLoad: closedLoopLoad(2, 50),
 		},
 		{
 			Name: "wasm-2x50",
 			Description: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees " +
 				"the response",
-			addHTTPFilter: addWasmFilter, runLoad: closedLoopLoad(2, 50),
+			setUpExtraHTTPFilter: addWasmFilter, runLoad: closedLoopLoad(2, 50),
 		},
 		{
 			Name: "ratelimit-2x50",
 			Description: "like 2x50, with the built-in total and per-client rate limits; Envoy runs " +
 				"local_ratelimit with a total limit only",
-			addHTTPFilter: addRateLimitFilter, runLoad: closedLoopLoad(2, 50),
+			setUpExtraHTTPFilter: addRateLimitFilter, runLoad: closedLoopLoad(2, 50),
 		},
 	}
 }

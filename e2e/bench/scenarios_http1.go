@@ -20,7 +20,7 @@ func (s *scenarioRun) openTunnels(ctx context.Context, conns, tunnelsPerConn int
 	return load.OpenTunnels(ctx, cs, tunnelsPerConn, s.request)
 }
 
-func (s *scenarioRun) dial(ctx context.Context, n int) ([]*load.Conn, error) {
+func (s *scenarioRun) dial(ctx context.Context, n int) ([]*load.HBONEConn, error) {
 	cs, err := load.DialAll(ctx, s.target, n)
 	s.conns = append(s.conns, cs...)
 	return cs, err
@@ -46,7 +46,7 @@ func tunnelChurnLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioR
 	}
 }
 
-func connectionChurnLoad(concurrency int) func(context.Context, *scenarioRun) error {
+func newConnectionChurnWorkload(concurrency int) func(context.Context, *scenarioRun) error {
 	return func(ctx context.Context, s *scenarioRun) error {
 		return s.recordResult(load.RunConnectionChurn(ctx, s.target, concurrency, s.request, s.measurementWindow()))
 	}
@@ -57,7 +57,7 @@ func connectionChurnLoad(concurrency int) func(context.Context, *scenarioRun) er
 // both proxies release pages with a delay.
 const memorySettleTime = 5 * time.Second
 
-func idleTunnelLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun) error {
+func newIdleTunnelWorkload(conns, tunnelsPerConn int) func(context.Context, *scenarioRun) error {
 	return func(ctx context.Context, s *scenarioRun) error {
 		ts, err := s.openTunnels(ctx, conns, tunnelsPerConn)
 		if err != nil {

@@ -17,7 +17,7 @@ const (
 
 // rateScenarios returns the open-loop scenarios that the report's chart shows,
 // in order of increasing request rate.
-func rateScenarios() []Scenario {
+func fixedRequestRateScenarios() []Scenario {
 	var scenarios []Scenario
 	for _, rate := range []int{100, 500, 1000, 2000, 5000} {
 		scenarios = append(scenarios, Scenario{

@@ -50,7 +50,7 @@ func manyServicesScenarios() []Scenario {
 			Name:            "services-" + strconv.Itoa(n),
 			Description:     fmt.Sprintf("startup, memory and configuration updates with services (%s in all)", formatThousands(n)),
 			OnlyInFullSuite: n != 10_000, slowWithEnvoy: true,
-			measureOverride: func(ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario) (*Sample, error) {
+			customMeasureFunc: func(ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario) (*Sample, error) {
 				return l.measureManyServices(ctx, kind, s, n)
 			},
 		})
@@ -68,16 +68,16 @@ const (
 
 // A manyServicesMeasurement holds the state of one measurement with many
 // services.
-type manyServicesMeasurement struct {
+type largeMeshBenchmark struct {
 	lab          *Lab
 	resources    *testmesh.ServiceXDSGenerator
 	controlPlane *testmesh.ControlPlane
 	// podAddrs holds the backend addresses of the services that receive
 	// requests. The pods of all other services do not exist.
-	podAddrs     [2]netip.Addr
-	backends     [2]*backend.Server
-	serviceCount int
-	clientTarget load.Target
+	runningBackendIPs [2]netip.Addr
+	backends          [2]*backend.Server
+	serviceCount      int
+	clientTarget      load.Target
 }
 
 func (l *Lab) measureManyServices(
@@ -88,10 +88,10 @@ func (l *Lab) measureManyServices(
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	m := &manyServicesMeasurement{
-		lab: l, serviceCount: n, podAddrs: [2]netip.Addr{l.loopbackAddr(2), l.loopbackAddr(4)},
+	m := &largeMeshBenchmark{
+		lab: l, serviceCount: n, runningBackendIPs: [2]netip.Addr{l.loopbackAddr(2), l.loopbackAddr(4)},
 	}
-	for i, pod := range m.podAddrs {
+	for i, pod := range m.runningBackendIPs {
 		m.backends[i], err = backend.Start(netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
 			netip.AddrPortFrom(pod, testmesh.ServicePort).String(),
 			l.podIdentity.TLSConfig(l.waypointIdentity.SPIFFE))
@@ -101,10 +101,10 @@ func (l *Lab) measureManyServices(
 		defer m.backends[i].Close()
 	}
 	config := testmesh.Config{
-		ListenIP: l.loopbackAddr(3), PodIP: m.podAddrs[0], VIP: testmesh.ServiceVIP(0), Policy: scenario.Policy,
+		ListenIP: l.loopbackAddr(3), PodIP: m.runningBackendIPs[0], VIP: testmesh.ServiceVIP(0), Policy: scenario.Policy,
 	}
 	m.resources, err = testmesh.MultiServiceWaypointConfig{
-		Config: config, ServiceCount: n, PodAddr: m.podAddr, ForStockEnvoy: kind.IsEnvoy,
+		Config: config, ServiceCount: n, PodAddr: m.podIPForService, OmitIstioExtensions: kind.IsEnvoy,
 	}.Resources()
 	if err != nil {
 		return nil, err
@@ -148,22 +148,22 @@ func logTail(s string) string { return s[max(0, len(s)-4096):] }
 // podAddr returns the pod address of service i. Only the services that receive
 // requests, which are the last one and those added later, have a running
 // backend.
-func (m *manyServicesMeasurement) podAddr(i int) netip.Addr {
+func (m *largeMeshBenchmark) podIPForService(i int) netip.Addr {
 	if i >= m.serviceCount-1 {
-		return m.podAddrs[0]
+		return m.runningBackendIPs[0]
 	}
 	// Truncation is intended.
 	return netip.AddrFrom4([4]byte{10, 128 | byte(i>>16&127), byte(i >> 8), byte(i)})
 }
 
-func (m *manyServicesMeasurement) serviceTarget(i int) load.Target {
+func (m *largeMeshBenchmark) loadTargetForService(i int) load.Target {
 	t := m.clientTarget
 	t.ConnectAuthority = netip.AddrPortFrom(testmesh.ServiceVIP(i), testmesh.ServicePort).String()
 	t.Host = testmesh.ServiceName(i) + ":8080"
 	return t
 }
 
-func (m *manyServicesMeasurement) run(
+func (m *largeMeshBenchmark) run(
 	ctx context.Context, proxy proxyproc.Proxy, sample *Sample, began time.Time,
 ) error {
 	if err := m.waitForService(ctx, m.serviceCount-1); err != nil {
@@ -190,7 +190,7 @@ func (m *manyServicesMeasurement) run(
 		return fmt.Errorf("changing an endpoint: %w", err)
 	}
 	var profiling sync.WaitGroup // idle unless profiling is enabled
-	profiling.Go(func() { m.lab.saveProfile(proxy, sample, "profile", addedServiceCount*m.serviceAddInterval()) })
+	profiling.Go(func() { m.lab.saveProfile(proxy, sample, "profile", addedServiceCount*m.pauseBetweenAddingServices()) })
 	service, err := m.timeServiceAdditions(ctx)
 	profiling.Wait()
 	if err != nil {
@@ -202,7 +202,7 @@ func (m *manyServicesMeasurement) run(
 	return m.checkNoNACK()
 }
 
-func (m *manyServicesMeasurement) checkNoNACK() error {
+func (m *largeMeshBenchmark) checkNoNACK() error {
 	select {
 	case nack := <-m.controlPlane.NACKs:
 		return fmt.Errorf("the proxy rejected the configuration: %s", nack)
@@ -218,8 +218,8 @@ func medianMillis(ds []time.Duration) float64 {
 
 // waitForService opens a new connection and sends requests to service i until
 // one succeeds or ctx is done.
-func (m *manyServicesMeasurement) waitForService(ctx context.Context, i int) error {
-	t := m.serviceTarget(i)
+func (m *largeMeshBenchmark) waitForService(ctx context.Context, i int) error {
+	t := m.loadTargetForService(i)
 	c, err := load.Dial(ctx, t)
 	if err != nil {
 		return err
@@ -240,7 +240,7 @@ func (m *manyServicesMeasurement) waitForService(ctx context.Context, i int) err
 }
 
 // sendRequestInNewTunnel opens a tunnel on c, sends r through it and closes it.
-func sendRequestInNewTunnel(c *load.Conn, r *load.Request) error {
+func sendRequestInNewTunnel(c *load.HBONEConn, r *load.Request) error {
 	t, err := c.OpenTunnel()
 	if err != nil {
 		return err
@@ -250,9 +250,9 @@ func sendRequestInNewTunnel(c *load.Conn, r *load.Request) error {
 
 // timeEndpointUpdates repeatedly moves the last service between the two pods
 // and returns the time that each change took to apply.
-func (m *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]time.Duration, error) {
+func (m *largeMeshBenchmark) timeEndpointUpdates(ctx context.Context) ([]time.Duration, error) {
 	last := m.serviceCount - 1
-	t := m.serviceTarget(last)
+	t := m.loadTargetForService(last)
 	c, err := load.Dial(ctx, t)
 	if err != nil {
 		return nil, err
@@ -268,7 +268,7 @@ func (m *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]ti
 	// the second backend.
 	for n := range endpointChangeCount + 2 {
 		to := (n + 1) % 2
-		e, err := m.resources.Endpoints(last, m.podAddrs[to])
+		e, err := m.resources.Endpoints(last, m.runningBackendIPs[to])
 		if err != nil {
 			return nil, err
 		}
@@ -296,13 +296,13 @@ func (m *manyServicesMeasurement) timeEndpointUpdates(ctx context.Context) ([]ti
 // serviceAddInterval returns the pause between service additions. istiod waits
 // at least 100 ms. Larger configurations get up to a second, so that the work
 // left over from one change is not attributed to the next.
-func (m *manyServicesMeasurement) serviceAddInterval() time.Duration {
+func (m *largeMeshBenchmark) pauseBetweenAddingServices() time.Duration {
 	return max(100*time.Millisecond, time.Duration(m.serviceCount)*100*time.Microsecond)
 }
 
 // timeServiceAdditions adds services one at a time and returns, for each, the
 // time from the push to the first response.
-func (m *manyServicesMeasurement) timeServiceAdditions(ctx context.Context) ([]time.Duration, error) {
+func (m *largeMeshBenchmark) timeServiceAdditions(ctx context.Context) ([]time.Duration, error) {
 	var durations []time.Duration
 	deadline := time.Now().Add(serviceAddTimeLimit)
 	for i := m.serviceCount; i < m.serviceCount+addedServiceCount && time.Now().Before(deadline); i++ {
@@ -319,7 +319,7 @@ func (m *manyServicesMeasurement) timeServiceAdditions(ctx context.Context) ([]t
 			return nil, err
 		}
 		durations = append(durations, time.Since(began))
-		time.Sleep(m.serviceAddInterval())
+		time.Sleep(m.pauseBetweenAddingServices())
 	}
 	return durations, nil
 }

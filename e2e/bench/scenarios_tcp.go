@@ -58,7 +58,7 @@ func warmUpTCP(s *scenarioRun, t *load.Tunnel) error {
 			return err
 		}
 	}
-	if err := t.Close(); err != nil || s.isRelay {
+	if err := t.Close(); err != nil || s.proxyOnlyCopiesBytes {
 		return err
 	}
 	target := s.target

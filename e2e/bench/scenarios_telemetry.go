@@ -90,11 +90,11 @@ func (t *telemetrySinks) close() {
 // proxyStdoutAsError returns the beginning of the proxy's standard output as an
 // error, for use in diagnostics. It returns nil if standard output went to the
 // proxy's log.
-func (t *telemetrySinks) proxyStdoutAsError() error {
+func (t *telemetrySinks) newErrorQuotingProxyOutput() error {
 	if t.accessLogLineCounter == nil {
 		return nil
 	}
-	return errors.New(t.accessLogLineCounter.InitialOutput())
+	return errors.New(t.accessLogLineCounter.FirstBytesReceived())
 }
 
 // telemetryFlushTimeout is how long to wait for the last log lines and spans.

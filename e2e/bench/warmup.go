@@ -37,7 +37,7 @@ func warmUpHTTP1(s *scenarioRun, t *load.Tunnel) error {
 			return err
 		}
 	}
-	if s.isRelay {
+	if s.proxyOnlyCopiesBytes {
 		return t.Close() // a relay has no policy to verify
 	}
 	return errors.Join(t.Do(s.target.NewDeniedPostRequest("/")), t.Close())

@@ -17,7 +17,7 @@ import (
 // failingServicesResponses returns the admin responses, by path, of a waypoint
 // with 60 services. 40 services fail with the same cause, and one fails with a
 // different cause.
-func failingServicesResponses(t *testing.T) map[string]string {
+func fakeAdminResponsesWithFailures(t *testing.T) map[string]string {
 	t.Helper()
 	type fields map[string]any
 	at := time.Now()
@@ -67,7 +67,7 @@ func failingServicesResponses(t *testing.T) map[string]string {
 // failure cause, however many services are affected, and that the service list
 // starts on the first screen.
 func TestFailuresAreGroupedByCause(t *testing.T) {
-	address := stubAdminResponses(t, startDemo(t), failingServicesResponses(t))
+	address := stubAdminResponses(t, startDemo(t), fakeAdminResponsesWithFailures(t))
 	ctx, scriptErrors := startBrowser(t)
 	const overflowScript = `document.documentElement.scrollWidth - document.documentElement.clientWidth`
 	for _, c := range []struct {
@@ -108,7 +108,7 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 // endpoint that fails to load, and that a failed or incomplete response does
 // not break the rest of the page.
 func TestUIToleratesMissingAdminData(t *testing.T) {
-	responses := failingServicesResponses(t)
+	responses := fakeAdminResponsesWithFailures(t)
 	responses["/census"], responses["/certs"] = "", `{}`
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(stubAdminResponses(t, startDemo(t), responses)))

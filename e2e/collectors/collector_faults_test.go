@@ -18,7 +18,7 @@ import (
 // longTimeoutProviders configures tracing providers with a timeout of one
 // minute. That is longer than any test, so a request that blocked on its
 // collector would be noticed.
-const longTimeoutProviders = `
+const tracingConfigWithLongTimeout = `
 extensionProviders:
 - name: zipkin
   zipkin: {service: zipkin.obs.svc.cluster.local, port: 9411, timeout: 60s}
@@ -81,7 +81,7 @@ func TestRequestsSurviveCollectorFaults(t *testing.T) {
 		}
 	}
 	m := fake.Start(t, fake.Options{
-		Manifests: collectorManifests + telemetry, MeshConfig: longTimeoutProviders, Images: images,
+		Manifests: collectorManifests + telemetry, MeshConfig: tracingConfigWithLongTimeout, Images: images,
 	})
 	// The unresponsive collectors run last. The spans queued for them would
 	// otherwise be counted in the later cases.

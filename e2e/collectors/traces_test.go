@@ -54,15 +54,15 @@ status: {podIP: POD}
 
 // A tracingInstrumentation instruments a client and a backend with the
 // libraries of one tracing system.
-type tracingInstrumentation struct {
+type tracingLibraryAdapter struct {
 	wrapTransport func(http.RoundTripper) http.RoundTripper
 	wrapHandler   func(http.Handler) http.Handler
 	// startTrace starts a trace. The end function ends its root span, which the
 	// library then exports.
-	startTrace func() (ctx context.Context, id pcommon.TraceID, end func())
+	startRootSpan func() (ctx context.Context, id pcommon.TraceID, end func())
 }
 
-func newOpenTelemetryApp(t *testing.T, c *collector) tracingInstrumentation {
+func newOpenTelemetryApp(t *testing.T, c *collector) tracingLibraryAdapter {
 	provider := func(name string) *sdktrace.TracerProvider {
 		exporter, err := otlptracegrpc.New(t.Context(), otlptracegrpc.WithEndpoint(c.otlpGRPCAddr),
 			otlptracegrpc.WithInsecure())
@@ -72,21 +72,21 @@ func newOpenTelemetryApp(t *testing.T, c *collector) tracingInstrumentation {
 	}
 	client, backend := provider("client"), provider("backend")
 	w3c := otelhttp.WithPropagators(propagation.TraceContext{})
-	return tracingInstrumentation{
+	return tracingLibraryAdapter{
 		wrapTransport: func(rt http.RoundTripper) http.RoundTripper {
 			return otelhttp.NewTransport(rt, otelhttp.WithTracerProvider(client), w3c)
 		},
 		wrapHandler: func(h http.Handler) http.Handler {
 			return otelhttp.NewHandler(h, "serve", otelhttp.WithTracerProvider(backend), w3c)
 		},
-		startTrace: func() (context.Context, pcommon.TraceID, func()) {
+		startRootSpan: func() (context.Context, pcommon.TraceID, func()) {
 			ctx, s := client.Tracer("test").Start(t.Context(), "test", trace.WithNewRoot())
 			return ctx, pcommon.TraceID(s.SpanContext().TraceID()), func() { s.End() }
 		},
 	}
 }
 
-func newZipkinApp(t *testing.T, c *collector) tracingInstrumentation {
+func newZipkinApp(t *testing.T, c *collector) tracingLibraryAdapter {
 	tracer := func(name string) *zipkingo.Tracer {
 		reporter := zipkinreporter.NewReporter("http://"+c.zipkinAddr+"/api/v2/spans", zipkinreporter.BatchSize(1))
 		t.Cleanup(func() { _ = reporter.Close() }) // unsent spans are no longer needed
@@ -98,14 +98,14 @@ func newZipkinApp(t *testing.T, c *collector) tracingInstrumentation {
 		return tr
 	}
 	client, backend := tracer("client"), tracer("backend")
-	return tracingInstrumentation{
+	return tracingLibraryAdapter{
 		wrapTransport: func(rt http.RoundTripper) http.RoundTripper {
 			tr, err := zipkinhttp.NewTransport(client, zipkinhttp.RoundTripper(rt))
 			testutil.NoError(t, err)
 			return tr
 		},
 		wrapHandler: func(h http.Handler) http.Handler { return zipkinhttp.NewServerMiddleware(backend)(h) },
-		startTrace: func() (context.Context, pcommon.TraceID, func()) {
+		startRootSpan: func() (context.Context, pcommon.TraceID, func()) {
 			s := client.StartSpan("test")
 			var id pcommon.TraceID
 			tid := s.Context().TraceID
@@ -173,10 +173,10 @@ func TestClientWaypointAndBackendSpansShareOneTrace(t *testing.T) {
 // checkTrace sends a request within a new trace and checks the four resulting
 // spans: those of the test, the client, the waypoint and the backend.
 func checkTrace(
-	t *testing.T, m *fake.Mesh, c *collector, app tracingInstrumentation, authority, name, path string, status int,
+	t *testing.T, m *fake.Mesh, c *collector, app tracingLibraryAdapter, authority, name, path string, status int,
 ) {
 	t.Helper()
-	ctx, id, end := app.startTrace()
+	ctx, id, end := app.startRootSpan()
 	client := m.ClientPod("sleep").HTTPClient(authority, false)
 	client.Transport = app.wrapTransport(client.Transport)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+name+path, nil)

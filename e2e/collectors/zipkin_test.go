@@ -62,7 +62,7 @@ func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 		return json.NewDecoder(resp.Body).Decode(into)
 	}
 	for path, status := range map[string]int{"/hello": http.StatusOK, "/broken": http.StatusServiceUnavailable} {
-		ctx, id, end := app.startTrace()
+		ctx, id, end := app.startRootSpan()
 		client := m.ClientPod("sleep").HTTPClient("10.96.8.1:80", false)
 		client.Transport = app.wrapTransport(client.Transport)
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://shop"+path, nil)

@@ -13,10 +13,10 @@ import (
 // how the waypoint must report them. It holds a mesh, the manifests to apply
 // once the mesh is running, and the expected failures.
 type failureTable struct {
-	meshConfig, manifests        string
-	manifestsToApplyOnceMeshRuns string
-	dnsRecords                   map[string][]string
-	cases                        []failureCase
+	meshConfig, manifests   string
+	yamlToApplyAfterStartup string
+	dnsRecords              map[string][]string
+	cases                   []failureCase
 }
 
 // A failureCase describes one kind of failure:
@@ -61,7 +61,7 @@ func readFailureTable(t *testing.T, path string) (f failureTable) {
 		case "manifests":
 			f.manifests = body
 		case "apply":
-			f.manifestsToApplyOnceMeshRuns = body
+			f.yamlToApplyAfterStartup = body
 		case "names":
 			f.dnsRecords = map[string][]string{}
 			for line := range strings.Lines(body) {

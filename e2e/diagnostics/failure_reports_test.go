@@ -66,12 +66,12 @@ func TestFailureCauseIsReportedConsistently(t *testing.T) {
 				LogHandler: slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}),
 			})
 			w := &meshWithDiagnostics{m, log, startAdmin(t, m.Waypoint)}
-			if f.manifestsToApplyOnceMeshRuns != "" {
-				m.Istiod.Apply(f.manifestsToApplyOnceMeshRuns)
+			if f.yamlToApplyAfterStartup != "" {
+				m.Istiod.Apply(f.yamlToApplyAfterStartup)
 			}
 			for _, r := range f.cases {
 				t.Run(r.String(), func(t *testing.T) {
-					live := w.watchFailedRequests(t)
+					live := w.streamFailedRequestsFromTap(t)
 					for _, line := range r.requestLines {
 						m.RunFixtureLine(t, requestReplacer.Replace(line))
 					}
@@ -121,7 +121,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 		})
 	case r.applicationStatus != "":
 		logged, series = `application responded.* status=`+r.applicationStatus+" ", "istio_requests_total{"
-		shown = slices.ContainsFunc(top.Backend404And429ResponseCounts, func(c diagnosis.FailureCount) bool {
+		shown = slices.ContainsFunc(top.ClientErrorsFromBackends, func(c diagnosis.FailureCount) bool {
 			return matchesRow(c.Reason, c.TroubleshootingHint)
 		})
 		// Istio's metric has no response flag for a status that the application
@@ -132,7 +132,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 		}), "")
 	default:
 		logged, series = "problem="+r.wantConfigProblem+" ", `waypoint_problems{problem="`+r.wantConfigProblem+`"}`
-		for _, p := range top.Problems {
+		for _, p := range top.OngoingProxyProblems {
 			shown = shown || string(p.Kind) == r.wantConfigProblem && matchesRow(p.Reason, p.Hint)
 		}
 	}
@@ -144,7 +144,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	}
 	if !shown {
 		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.FailureCounts,
-			top.PolicyDecisionCounts, top.Problems)
+			top.PolicyDecisionCounts, top.OngoingProxyProblems)
 	}
 	if !hasNonzeroSeries(metrics, series) {
 		return fmt.Errorf("%s is not above 0", series)

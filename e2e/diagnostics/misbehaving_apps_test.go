@@ -35,7 +35,7 @@ var misbehavingPodApps = map[string]fake.Image{
 	"twice-chunked": fixedReplyPodApp(
 		"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
 	"one-request": closeOnSecondRequest,
-	"endless": replyAndStayOpenPodApp(
+	"endless": newAppThatRepliesWithoutClosing(
 		"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n3\r\nhi\n\r\n"),
 	"cut": fixedReplyPodApp("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
 }
@@ -76,7 +76,7 @@ func closeOnSecondRequest(_ *fake.Pod, l net.Listener) {
 
 // replyAndStayOpenPodApp returns an application that sends text after a request
 // and then keeps the connection open.
-func replyAndStayOpenPodApp(text string) fake.Image {
+func newAppThatRepliesWithoutClosing(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		serveEachConn(l, func(c net.Conn) {
 			if _, err := c.Read(make([]byte, 4096)); err == nil {

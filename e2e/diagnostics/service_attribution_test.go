@@ -28,7 +28,7 @@ func bearerTokenHeader(claims string) string {
 // watchFailedRequests returns a channel of the failed requests that the
 // waypoint's tap reports. It also starts the /top statistics, which are
 // collected only while they are being viewed.
-func (w *meshWithDiagnostics) watchFailedRequests(t *testing.T) <-chan *tap.Request {
+func (w *meshWithDiagnostics) streamFailedRequestsFromTap(t *testing.T) <-chan *tap.Request {
 	t.Helper()
 	w.httpGet(w.admin.AdminAddr().String(), "/top")
 	watcher, err := w.mesh.Waypoint.LiveRequestTap().Watch(tap.Filter{Status: "failed"})

@@ -26,10 +26,10 @@ const (
 // Envoy have different outcomes, and for which the difference is not one of the
 // documented, deliberate ones.
 type MismatchWithEnvoy struct {
-	PolicySet   *pair.FilterChainPolicies
-	Request     *pair.Request
-	ConnSpec    *pair.ClientConnSettings
-	Description string
+	PolicySet          *pair.FilterChainPolicies
+	Request            *pair.Request
+	ClientConnSettings *pair.ClientConnSettings
+	Description        string
 }
 
 // A Report holds the statistics and failures from comparing the decisions of
@@ -137,10 +137,10 @@ func generatePolicySets(
 				return nil, nil, fmt.Errorf("seed %d, load %d, set %d: %w", seed, load, i, err)
 			}
 		}
-		s.GeneratorNameAndRandomSeed = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
+		s.GeneratedBy = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
 		c, err := s.Compile()
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s: %w", s.GeneratorNameAndRandomSeed, err)
+			return nil, nil, fmt.Errorf("%s: %w", s.GeneratedBy, err)
 		}
 		sets, compiled = append(sets, s), append(compiled, c)
 	}
@@ -160,7 +160,7 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 	for i, s := range sets {
 		for _, request := range w.RandomRequests(s, requestsPerPolicySet) {
 			k := w.IntN(connsPerBatch)
-			queries[k] = append(queries[k], reference.Query{LoadedPolicySetIndex: i, Request: request})
+			queries[k] = append(queries[k], reference.Query{IndexOfPolicySetToUse: i, Request: request})
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -169,7 +169,7 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 		port := e.Port(c.Listener)
 		group.Go(func() error {
 			return e.RunQueries(ctx, c, queries[k], func(q reference.Query, reply *reference.Reply) {
-				r.compareEnvoyReply(c, port, sets[q.LoadedPolicySetIndex], compiled[q.LoadedPolicySetIndex],
+				r.compareEnvoyReply(c, port, sets[q.IndexOfPolicySetToUse], compiled[q.IndexOfPolicySetToUse],
 					q.Request, reply)
 			})
 		})
@@ -187,7 +187,7 @@ func (r *Report) compareEnvoyReply(
 	fail := func(description string) { r.recordFailure(s, request, c, description) }
 	view, ok := request.ToAuthzRequest(c, port)
 	if reason := reply.MalformedReason(); reason != "" {
-		r.runHoldingMutex(func() { r.MalformedRequestCountByReason[reason]++ })
+		r.withLock(func() { r.MalformedRequestCountByReason[reason]++ })
 		return
 	}
 	if !ok {
@@ -214,17 +214,17 @@ func (r *Report) recordComparison(
 	envoy pair.RBACFilterChainResult,
 ) {
 	explain := false
-	r.runHoldingMutex(func() { explain = r.ComparisonCount%8 == 0 })
+	r.withLock(func() { explain = r.ComparisonCount%8 == 0 })
 	exceptions, difference := compareOutcomes(s, compiled, view, envoy, explain)
 	if difference != "" {
 		r.recordFailure(s, request, c, difference)
 	}
-	r.runHoldingMutex(func() {
+	r.withLock(func() {
 		r.ComparisonCount++
 		if !envoy.Allowed {
 			r.DeniedCount++
 		}
-		for _, f := range envoy.Filters {
+		for _, f := range envoy.OutcomePerFilter {
 			if f.MatchedPolicy != "" || f.ShadowPolicy != "" {
 				r.MatchedPolicyCount++
 				break
@@ -244,7 +244,7 @@ func (r *Report) recordComparison(
 func (r *Report) recordFailure(
 	s *pair.FilterChainPolicies, request *pair.Request, c *pair.ClientConnSettings, description string,
 ) {
-	r.runHoldingMutex(func() {
+	r.withLock(func() {
 		if r.FailureCount++; len(r.Failures) < maxReportedFailures &&
 			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].PolicySet != s) {
 			r.Failures = append(r.Failures, MismatchWithEnvoy{s, request, c, description})
@@ -252,7 +252,7 @@ func (r *Report) recordFailure(
 	})
 }
 
-func (r *Report) runHoldingMutex(f func()) {
+func (r *Report) withLock(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f()

@@ -17,10 +17,10 @@ import (
 
 // implementationsRejectingConfig identifies the implementations that reject a
 // configuration.
-type implementationsRejectingConfig uint8
+type configRejectedBy uint8
 
 const (
-	rejectedByNeither implementationsRejectingConfig = iota
+	rejectedByNeither configRejectedBy = iota
 	rejectedByBoth
 	rejectedByAuthzOnly // documented in package authz
 )
@@ -34,7 +34,7 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 	template := func(text string) string {
 		return `{"uri_template": {"name": "t", "typed_config": {"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "` + text + `"}}}`
 	}
-	for permission, want := range map[string]implementationsRejectingConfig{
+	for permission, want := range map[string]configRejectedBy{
 		regex(`a|b`): rejectedByNeither, regex(`(`): rejectedByBoth, regex(`\\x{ff}`): rejectedByNeither,
 		regex(`\\x{100}`): rejectedByBoth, regex(`a**`): rejectedByBoth, regex(`(?=a)`): rejectedByBoth,
 		regex(`a{1001}`): rejectedByBoth, regex(`\\pN`): rejectedByNeither, regex(`\\C`): rejectedByAuthzOnly,

@@ -97,7 +97,7 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 					},
 				}}}},
 			}
-			conn := plainConnSpecForListener(c.listener)
+			conn := newPlaintextConnSettings(c.listener)
 			request := &pair.Request{
 				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h", HeaderLines: c.lines,
 				FilterStateAddress: "::ffff:10.0.0.1",
@@ -125,7 +125,7 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 
 // plainConnSpecForListener returns a connection to the named listener, without
 // a PROXY header or a client certificate.
-func plainConnSpecForListener(listener string) *pair.ClientConnSettings {
+func newPlaintextConnSettings(listener string) *pair.ClientConnSettings {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	i := slices.IndexFunc(pair.EnvoyListeners, func(l pair.EnvoyListener) bool { return l.Name == listener })
 	c := &pair.ClientConnSettings{Listener: &pair.EnvoyListeners[i], Source: loopback, Destination: loopback}

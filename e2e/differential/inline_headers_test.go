@@ -47,7 +47,7 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 			})
 		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
 		queries = append(queries, reference.Query{
-			LoadedPolicySetIndex: i,
+			IndexOfPolicySetToUse: i,
 			Request: &pair.Request{
 				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h", HeaderLines: lines,
 			},
@@ -57,9 +57,9 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	if err := e.LoadPolicySets(ctx, sets); err != nil {
 		t.Fatal(err)
 	}
-	err := e.RunQueries(ctx, plainConnSpecForListener("base"), queries,
+	err := e.RunQueries(ctx, newPlaintextConnSettings("base"), queries,
 		func(q reference.Query, reply *reference.Reply) {
-			name := names[q.LoadedPolicySetIndex]
+			name := names[q.IndexOfPolicySetToUse]
 			if reason := reply.MalformedReason(); reason != "" {
 				t.Errorf("%s: %s", name, reason)
 				return

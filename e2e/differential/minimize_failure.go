@@ -14,7 +14,7 @@ import (
 func (f *MismatchWithEnvoy) Shrink(ctx context.Context, e *reference.Envoy) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {
-			i, description, err := firstCaseThatDiffersFromEnvoy(ctx, e, f.ConnSpec, candidates)
+			i, description, err := firstCaseThatDiffersFromEnvoy(ctx, e, f.ClientConnSettings, candidates)
 			if i >= 0 {
 				f.Description = description
 			}
@@ -36,7 +36,7 @@ func firstCaseThatDiffersFromEnvoy(
 			return -1, "", err
 		}
 		sets = append(sets, p.PolicySet)
-		queries = append(queries, reference.Query{LoadedPolicySetIndex: i, Request: p.Request})
+		queries = append(queries, reference.Query{IndexOfPolicySetToUse: i, Request: p.Request})
 	}
 	if err := e.LoadPolicySets(ctx, sets); err != nil {
 		return -1, "", err
@@ -44,10 +44,10 @@ func firstCaseThatDiffersFromEnvoy(
 	first, description := -1, ""
 	err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
 		r := newReport()
-		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.LoadedPolicySetIndex], compiled[q.LoadedPolicySetIndex],
+		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.IndexOfPolicySetToUse], compiled[q.IndexOfPolicySetToUse],
 			q.Request, reply)
 		if len(r.Failures) > 0 && first < 0 {
-			first, description = q.LoadedPolicySetIndex, r.Failures[0].Description
+			first, description = q.IndexOfPolicySetToUse, r.Failures[0].Description
 		}
 	})
 	return first, description, err
@@ -56,7 +56,7 @@ func firstCaseThatDiffersFromEnvoy(
 // FormatFixture returns the failure as a text fixture for authz/rbac.
 // listenPort is the port of the connection's listener.
 func (f *MismatchWithEnvoy) FormatFixture(listenPort uint16) string {
-	view, _ := f.Request.ToAuthzRequest(f.ConnSpec, listenPort)
+	view, _ := f.Request.ToAuthzRequest(f.ClientConnSettings, listenPort)
 	return formatFixture(f.PolicySet, f.Request, view)
 }
 
@@ -71,7 +71,7 @@ func (f *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 			for i, p := range candidates {
 				sets = append(sets, p.PolicySet)
 				sessions = append(sessions,
-					reference.TCPSession{PolicySetIndex: i, Conn: f.ConnSpec, Request: p.Request})
+					reference.TCPSession{PolicySetIndex: i, Conn: f.ClientConnSettings, Request: p.Request})
 			}
 			outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
 			if err != nil {
@@ -83,8 +83,8 @@ func (f *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 					return -1, err
 				}
 				r := newReport()
-				view, _ := p.Request.ToAuthzRequest(f.ConnSpec, 0)
-				if r.recordComparison(p.PolicySet, compiled, p.Request, f.ConnSpec, view,
+				view, _ := p.Request.ToAuthzRequest(f.ClientConnSettings, 0)
+				if r.recordComparison(p.PolicySet, compiled, p.Request, f.ClientConnSettings, view,
 					outcomes[i]); len(r.Failures) > 0 {
 					f.Description = r.Failures[0].Description
 					return i, nil

@@ -28,7 +28,7 @@ func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 		"\xe9", "\xc9", "é", "É", "日", "\xc6\x97\xa5", "k", "K", "s", "a", "\xb5", "\xff", "\xdf", "\xe5", "\xd7", "_",
 		"\xe9K", `\xE9`,
 	}
-	conn := plainConnSpecForListener("base")
+	conn := newPlaintextConnSettings("base")
 	for _, expr := range exprs {
 		text := &matcherv3.StringMatcher{
 			MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: expr}},

@@ -123,7 +123,7 @@ type fixtureRequest struct {
 // An expectedRequestOutcome is one assertion about the outcome of a request in
 // a test script. For example, pod=NAME asserts which pod received the request.
 type expectedRequestOutcome struct {
-	outcomeField     string // "status", "pod", "header NAME", etc.
+	propertyToCheck  string // "status", "pod", "header NAME", etc.
 	isSubstringMatch bool   // written with ~ instead of =
 	wantValue        string
 }
@@ -134,7 +134,7 @@ type expectedRequestOutcome struct {
 // envoyExpectation returns nil if both proxies must behave the same.
 func (r *fixtureRequest) envoyExpectation() (*expectedRequestOutcome, error) {
 	for _, e := range r.expectedOutcomes {
-		if e.outcomeField == "envoy" {
+		if e.propertyToCheck == "envoy" {
 			out, err := parseExpectation(e.wantValue)
 			return &out, err
 		}
@@ -298,20 +298,20 @@ func parseExpectation(w string) (expectedRequestOutcome, error) {
 	case err != nil:
 		return expectedRequestOutcome{}, err
 	case op == ":":
-		return expectedRequestOutcome{outcomeField: "header " + k, wantValue: v}, nil
+		return expectedRequestOutcome{propertyToCheck: "header " + k, wantValue: v}, nil
 	case op == "~" && strings.Contains(k, "-"): // Only header names have a hyphen.
-		return expectedRequestOutcome{outcomeField: "header " + k, isSubstringMatch: true, wantValue: v}, nil
+		return expectedRequestOutcome{propertyToCheck: "header " + k, isSubstringMatch: true, wantValue: v}, nil
 	case op == "~":
-		return expectedRequestOutcome{outcomeField: k, isSubstringMatch: true, wantValue: v}, nil
+		return expectedRequestOutcome{propertyToCheck: k, isSubstringMatch: true, wantValue: v}, nil
 	case k == "closed", k == "gave-up", k == "cut":
-		return expectedRequestOutcome{outcomeField: k, wantValue: "yes"}, nil
+		return expectedRequestOutcome{propertyToCheck: k, wantValue: "yes"}, nil
 	case op == "":
 		if _, err := strconv.Atoi(k); err != nil {
 			return expectedRequestOutcome{}, fmt.Errorf("%q is no outcome", w)
 		}
-		return expectedRequestOutcome{outcomeField: "status", wantValue: k}, nil
+		return expectedRequestOutcome{propertyToCheck: "status", wantValue: k}, nil
 	}
-	return expectedRequestOutcome{outcomeField: k, wantValue: v}, nil
+	return expectedRequestOutcome{propertyToCheck: k, wantValue: v}, nil
 }
 
 // parseKeyValueWord splits w, which has the form key=value, key~value,

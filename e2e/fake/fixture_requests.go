@@ -143,7 +143,7 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	b, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if err != nil &&
-		slices.ContainsFunc(r.expectedOutcomes, func(e expectedRequestOutcome) bool { return e.outcomeField == "cut" }) {
+		slices.ContainsFunc(r.expectedOutcomes, func(e expectedRequestOutcome) bool { return e.propertyToCheck == "cut" }) {
 		o.observedValuesByName["cut"], err = "yes", nil
 	}
 	if err != nil {
@@ -310,16 +310,16 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 	}
 	want := 1
 	for _, e := range r.expectationsForProxyUnderTest() {
-		if e.outcomeField == "recv" {
+		if e.propertyToCheck == "recv" {
 			want = max(1, len(strings.Split(e.wantValue, "|")[0]))
 		}
 	}
 	limit := 30 * time.Second
 	for _, e := range r.expectationsForProxyUnderTest() {
 		switch {
-		case e.outcomeField == "recv" && e.wantValue == "":
+		case e.propertyToCheck == "recv" && e.wantValue == "":
 			limit = 300 * time.Millisecond
-		case e.outcomeField == "recv" && strings.HasPrefix(e.wantValue, "|"):
+		case e.propertyToCheck == "recv" && strings.HasPrefix(e.wantValue, "|"):
 			// Receiving nothing is acceptable, so stop waiting before the
 			// waypoint's 15 s timeout for the first byte.
 			limit = 5 * time.Second

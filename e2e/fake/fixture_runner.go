@@ -31,7 +31,7 @@ type fixtureRunner struct {
 	accessLogChecks []accessLogCheck
 	// wantUnloggedRequestIDs lists the request IDs that must be absent from the
 	// access log once the expected lines have appeared.
-	wantUnloggedRequestIDs []string
+	requestIDsThatMustNotBeLogged []string
 	// unsupportedConfigSeen records the lines of the fixture's census section
 	// that have been observed.
 	unsupportedConfigSeen map[string]bool
@@ -268,26 +268,26 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 		}
 		seen[o.observedValuesByName["pod"]] = true
 		for _, e := range r.expectationsForProxyUnderTest() {
-			switch e.outcomeField {
+			switch e.propertyToCheck {
 			case "pods", "spread":
 			case "after", "within":
 				d, err := time.ParseDuration(e.wantValue)
-				if err != nil || (o.duration < d) == (e.outcomeField == "after") {
+				if err != nil || (o.duration < d) == (e.propertyToCheck == "after") {
 					problems = append(problems,
-						fmt.Sprintf("took %s, want %s %s (%v)", o.duration, e.outcomeField, e.wantValue, err))
+						fmt.Sprintf("took %s, want %s %s (%v)", o.duration, e.propertyToCheck, e.wantValue, err))
 				}
 			case "details":
 				logs = append(logs, accessLogCheck{r, o.requestID, "response_code_details", e})
 			case "unlogged":
-				x.wantUnloggedRequestIDs = append(x.wantUnloggedRequestIDs, o.requestID)
+				x.requestIDsThatMustNotBeLogged = append(x.requestIDsThatMustNotBeLogged, o.requestID)
 			case "flags":
 				logs = append(logs, accessLogCheck{r, o.requestID, "response_flags", e})
 			default:
-				if field, ok := strings.CutPrefix(e.outcomeField, "log."); ok {
+				if field, ok := strings.CutPrefix(e.propertyToCheck, "log."); ok {
 					logs = append(logs, accessLogCheck{r, o.requestID, field, e})
-				} else if got := o.observedValuesByName[strings.ToLower(e.outcomeField)]; !e.matches(got) {
+				} else if got := o.observedValuesByName[strings.ToLower(e.propertyToCheck)]; !e.matches(got) {
 					problems = append(problems,
-						fmt.Sprintf("%s is %q, want %q; all: %q", e.outcomeField, got, e.wantValue,
+						fmt.Sprintf("%s is %q, want %q; all: %q", e.propertyToCheck, got, e.wantValue,
 							o.observedValuesByName))
 				}
 			}
@@ -297,10 +297,10 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 		}
 	}
 	for _, e := range r.expectationsForProxyUnderTest() {
-		if e.outcomeField == "spread" && e.wantValue != fmt.Sprint(len(seen)) {
+		if e.propertyToCheck == "spread" && e.wantValue != fmt.Sprint(len(seen)) {
 			problems = append(problems, fmt.Sprintf("responses came from %d pods, want %s", len(seen), e.wantValue))
 		}
-		if e.outcomeField == "pods" {
+		if e.propertyToCheck == "pods" {
 			want := strings.Split(e.wantValue, ",")
 			slices.Sort(want)
 			var got []string
@@ -323,7 +323,7 @@ func (r *fixtureRequest) expectationsForProxyUnderTest() []expectedRequestOutcom
 		return []expectedRequestOutcome{*other}
 	}
 	return slices.DeleteFunc(slices.Clone(r.expectedOutcomes), func(e expectedRequestOutcome) bool {
-		return e.outcomeField == "envoy"
+		return e.propertyToCheck == "envoy"
 	})
 }
 
@@ -412,7 +412,7 @@ func (x *fixtureRunner) checkAccessLog() {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	for _, id := range x.wantUnloggedRequestIDs {
+	for _, id := range x.requestIDsThatMustNotBeLogged {
 		if l := lines[id]; l != nil {
 			x.t.Errorf("%s: this should not be in the access log: %v", x.fixture.path, l)
 		}

@@ -24,7 +24,7 @@ type authzPolicyFieldCase struct {
 	// matchesPeerOrForwardedIP specifies which address matchingValue covers
 	// when a gateway forwards a client's request: "peer" for the pod's address,
 	// or "client" for the address in x-forwarded-for.
-	matchesPeerOrForwardedIP string
+	addressMatchedBehindGateway string
 }
 
 const (
@@ -42,10 +42,10 @@ var policyAttributes = []authzPolicyFieldCase{
 	{name: "namespaces", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{name: "serviceAccounts", matchingValue: "[default/sleep]", nonMatchingValue: "[default/curl]"},
 	{name: "ipBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
-	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, matchesPeerOrForwardedIP: "peer"},
+	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, addressMatchedBehindGateway: "peer"},
 	{
 		name: "remoteIpBlocks", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
-		matchesPeerOrForwardedIP: "client",
+		addressMatchedBehindGateway: "client",
 	},
 	{name: "hosts", matchingValue: "[shop.example]", nonMatchingValue: "[other.example]", httpOnly: true},
 	{name: "ports", matchingValue: servicePorts, nonMatchingValue: `["70"]`},
@@ -61,10 +61,10 @@ var policyAttributes = []authzPolicyFieldCase{
 		nonMatchingValue: "[OTHER.example]", httpOnly: true,
 	},
 	{name: "source.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
-	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, matchesPeerOrForwardedIP: "peer"},
+	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, addressMatchedBehindGateway: "peer"},
 	{
 		name: "remote.ip", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
-		matchesPeerOrForwardedIP: "client",
+		addressMatchedBehindGateway: "client",
 	},
 	{name: "source.namespace", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{
@@ -78,7 +78,7 @@ var policyAttributes = []authzPolicyFieldCase{
 
 // ruleYAML returns a policy rule, as YAML, that matches the attribute against
 // value. If negated is true, the rule matches any other value.
-func (a *authzPolicyFieldCase) ruleYAML(value string, negated bool) string {
+func (a *authzPolicyFieldCase) buildPolicyRuleYAML(value string, negated bool) string {
 	name := a.name
 	switch {
 	case strings.Contains(name, "."):
@@ -108,15 +108,15 @@ var trafficKinds = []struct {
 
 // A serviceWithSingleFieldPolicy is a Service with a single policy on one
 // attribute.
-type serviceWithSingleFieldPolicy struct {
+type serviceTestingOnePolicyField struct {
 	authzPolicyFieldCase
 	// isDenyPolicy selects the action DENY. negated selects the not-form of the
 	// field. usesMatchingValue selects matchingValue over nonMatchingValue.
 	isDenyPolicy, usesNegatedField, usesMatchingValue bool
-	ip                                                string
+	serviceIP                                         string
 }
 
-func (g *serviceWithSingleFieldPolicy) String() string {
+func (g *serviceTestingOnePolicyField) String() string {
 	action, value := "ALLOW", g.nonMatchingValue
 	if g.isDenyPolicy {
 		action = "DENY"
@@ -124,21 +124,21 @@ func (g *serviceWithSingleFieldPolicy) String() string {
 	if g.usesMatchingValue {
 		value = g.matchingValue
 	}
-	return action + " " + g.ruleYAML(value, g.usesNegatedField)
+	return action + " " + g.buildPolicyRuleYAML(value, g.usesNegatedField)
 }
 
 // wantAllowed reports whether the service's policy should allow traffic of the
 // given kind.
-func (g *serviceWithSingleFieldPolicy) wantAllowed(kind string) bool {
+func (g *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool {
 	if g.httpOnly && (kind == "TCP" || kind == "TLS") {
 		// istiod drops an HTTP condition from a DENY policy, and the whole rule
 		// from an ALLOW policy.
 		return false
 	}
 	matches := g.usesMatchingValue && (!g.tlsOnly || kind == "TLS")
-	if behind := kind == "gateway"; g.matchesPeerOrForwardedIP == "client" ||
-		behind && g.matchesPeerOrForwardedIP == "peer" {
-		matches = matches && behind == (g.matchesPeerOrForwardedIP == "client")
+	if behind := kind == "gateway"; g.addressMatchedBehindGateway == "client" ||
+		behind && g.addressMatchedBehindGateway == "peer" {
+		matches = matches && behind == (g.addressMatchedBehindGateway == "client")
 		if g.isDenyPolicy && !g.usesNegatedField && g.usesMatchingValue && behind {
 			matches = true // a DENY policy matches both addresses
 		}
@@ -150,17 +150,17 @@ func (g *serviceWithSingleFieldPolicy) wantAllowed(kind string) bool {
 // attribute with every kind of traffic. Each service has one policy on one
 // attribute.
 func TestDecisionsForEveryPolicyAttribute(t *testing.T) {
-	var services []*serviceWithSingleFieldPolicy
+	var services []*serviceTestingOnePolicyField
 	var manifests []string
 	for _, a := range policyAttributes {
 		for form := range 8 {
-			g := &serviceWithSingleFieldPolicy{
+			g := &serviceTestingOnePolicyField{
 				authzPolicyFieldCase: a, isDenyPolicy: form&1 != 0, usesNegatedField: form&2 != 0,
 				usesMatchingValue: form&4 != 0,
 			}
 			n := len(services)
-			g.ip = fmt.Sprintf("10.97.%d.%d", n/200, n%200+1)
-			g.matchingValue = strings.ReplaceAll(g.matchingValue, "VIP", g.ip)
+			g.serviceIP = fmt.Sprintf("10.97.%d.%d", n/200, n%200+1)
+			g.matchingValue = strings.ReplaceAll(g.matchingValue, "VIP", g.serviceIP)
 			services = append(services, g)
 			action, rule, _ := strings.Cut(g.String(), " ")
 			manifests = append(manifests, fmt.Sprintf(`
@@ -183,7 +183,7 @@ spec:
   targetRefs: [{kind: Service, group: "", name: s%d}]
   action: %s
   rules: [%s]
-`, n, g.ip, n, n, action, rule))
+`, n, g.serviceIP, n, n, action, rule))
 		}
 	}
 	m := Start(t, Options{Manifests: strings.Join(manifests, "---")})
@@ -197,8 +197,8 @@ spec:
 			// connection that resets too many tunnels in a short time.
 			defer from.hbonePool.Close()
 			for _, g := range services {
-				passed, err := reachesApplication(from, fmt.Sprintf("%s:%d", g.ip, kind.port), kind.name, kind.h2)
-				if err != nil || passed != g.wantAllowed(kind.name) {
+				passed, err := checkTrafficReachesApp(from, fmt.Sprintf("%s:%d", g.serviceIP, kind.port), kind.name, kind.h2)
+				if err != nil || passed != g.shouldAllowTrafficKind(kind.name) {
 					t.Errorf("%s: passes: %v, want %v (%v)", g, passed, !passed, err)
 				}
 			}
@@ -208,7 +208,7 @@ spec:
 
 // reachesApplication sends traffic of the given kind to addr and reports
 // whether it reaches the application.
-func reachesApplication(from *Pod, addr, kind string, h2 bool) (bool, error) {
+func checkTrafficReachesApp(from *Pod, addr, kind string, h2 bool) (bool, error) {
 	if kind == "TCP" {
 		c, err := from.OpenTunnel(context.Background(), addr)
 		if err != nil {

@@ -46,10 +46,10 @@ func serveScriptedResponses(p *Pod, l net.Listener) {
 				header["Saw-"+k] = v
 			}
 		}
-		attemptsByRequestID.mu.Lock()
-		attemptsByRequestID.byID[r.Header.Get("X-Request-Id")]++
-		n := attemptsByRequestID.byID[r.Header.Get("X-Request-Id")]
-		attemptsByRequestID.mu.Unlock()
+		attemptCountByRequestID.mu.Lock()
+		attemptCountByRequestID.byID[r.Header.Get("X-Request-Id")]++
+		n := attemptCountByRequestID.byID[r.Header.Get("X-Request-Id")]
+		attemptCountByRequestID.mu.Unlock()
 		header.Set("X-Attempts", strconv.Itoa(n))
 		header.Set("X-Pod", p.Name)
 		header.Set("X-Path", r.RequestURI)

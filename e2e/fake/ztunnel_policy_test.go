@@ -74,7 +74,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, q := range testConnectionsToAuthorize() {
+		for _, q := range buildSampleConnections() {
 			r, err := q.ToAuthzRequest(pathnorm.None)
 			if err != nil {
 				t.Fatal(err)
@@ -93,7 +93,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 	}
 }
 
-func testConnectionsToAuthorize() []query.Query {
+func buildSampleConnections() []query.Query {
 	var out []query.Query
 	for _, source := range []string{
 		"", "cluster.local/ns/web/sa/front", "cluster.local/ns/shop/sa/waypoint", "old/ns/web/sa/front",

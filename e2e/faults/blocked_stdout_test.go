@@ -30,7 +30,7 @@ func TestBlockedStdoutDoesNotBlockWaypoint(t *testing.T) {
 	proxy := startWaypoint(t, binary, portalloc.ClaimLoopbackNetwork(t), writer)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := proxy.(proxyproc.GracefulTerminator).Terminate(ctx); err != nil {
+	if err := proxy.(proxyproc.ProxyWithGracefulShutdown).Terminate(ctx); err != nil {
 		t.Errorf("after SIGTERM: %v", err)
 	}
 }

@@ -14,12 +14,12 @@ import (
 )
 
 func init() {
-	faultyPeers["client"] = failingWaypointDependency{scenariosByMomentOfFailure: map[string]faultScenario{
+	faultSuitesByDependency["client"] = dependencyFaultSuite{scenariosByFaultTiming: map[string]faultScenario{
 		"TLS handshake": clientConnScenario(faultOnConnect),
 		"connection":    clientConnScenario(faultOnNextData),
-		"request headers": partialRequestScenario("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n",
+		"request headers": newFailMidRequestScenario("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n",
 			"y\x00\r\n\r\n"),
-		"request body": partialRequestScenario("POST / HTTP/1.1\r\nHost: "+
+		"request body": newFailMidRequestScenario("POST / HTTP/1.1\r\nHost: "+
 			"neighbour\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", "0\r\n\r\n", "zz\r\n"),
 		"reading a large response": runResponseReadScenario,
 	}}
@@ -54,7 +54,7 @@ func clientConnScenario(timing faultInjectionPhase) faultScenario {
 //   - It stops sending.
 //   - It sends the remainder of the request, rest, very slowly.
 //   - It sends the malformed bytes in invalid.
-func partialRequestScenario(prefix, rest, invalid string) faultScenario {
+func newFailMidRequestScenario(prefix, rest, invalid string) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
 		c, err := s.clientPool.Connect(t.Context(), serviceVIP("neighbour"))

@@ -16,18 +16,18 @@ import (
 )
 
 func init() {
-	maps.Copy(faultyPeers, map[string]failingWaypointDependency{
-		"istiod": {scenariosByMomentOfFailure: map[string]faultScenario{
+	maps.Copy(faultSuitesByDependency, map[string]dependencyFaultSuite{
+		"istiod": {scenariosByFaultTiming: map[string]faultScenario{
 			"configuration": runConfigPushScenario,
 			"first configuration": startupFaultScenario(meshOptions{},
 				func(s *faultTestMesh) *faultRelay { return s.istiodRelay }),
 		}},
-		"CA": {meshOptions: shortLivedCertOptions, scenariosByMomentOfFailure: map[string]faultScenario{
+		"CA": {meshOptions: shortLivedCertOptions, scenariosByFaultTiming: map[string]faultScenario{
 			"certificate": runCertRenewalScenario,
 			"first certificate": startupFaultScenario(shortLivedCertOptions,
 				func(s *faultTestMesh) *faultRelay { return s.caRelay }),
 		}},
-		"JWKS": {scenariosByMomentOfFailure: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
+		"JWKS": {scenariosByFaultTiming: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
 	})
 }
 
@@ -65,7 +65,7 @@ func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientO
 	testutil.NoError(t, err)
 	for began := time.Now(); sendRequest(s.clientPool, "pod", "/",
 		recoveryTimeout).statusCodeOrFailure != "503"; time.Sleep(20 * time.Millisecond) {
-		if time.Since(began) > recoveryTimeout+machineLoad.maxDelaySince(began) {
+		if time.Since(began) > recoveryTimeout+machineLoadMonitor.maxDelaySince(began) {
 			t.Fatal("a service without a pod goes on answering")
 		}
 	}
@@ -84,7 +84,7 @@ func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientO
 		_, err = s.controlPlane.Push([]*discoveryv3.Resource{with})
 		testutil.NoError(t, err)
 	}
-	o := worstClientOutcomeOverDuration(s.clientPool, "neighbour", controlPlaneFaultDuration)
+	o := sendRequestsAndReturnWorstResult(s.clientPool, "neighbour", controlPlaneFaultDuration)
 	testutil.NoError(t, s.istiodRelay.endFault())
 	testutil.NoError(t, waitForServiceWithin(applyTimeout, s.clientPool, "pod"))
 	return o
@@ -145,7 +145,7 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 		if now, o := serial(); now != last && o.statusCodeOrFailure == "200" {
 			return all
 		}
-		if time.Since(began) > certRenewalTime+recoveryTimeout+machineLoad.maxDelaySince(began) {
+		if time.Since(began) > certRenewalTime+recoveryTimeout+machineLoadMonitor.maxDelaySince(began) {
 			t.Error("no new certificate comes")
 			return all
 		}

@@ -56,7 +56,7 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 			if err != nil {
 				t.Errorf("cells.md: %s: %v", c, err)
 			}
-			if faultyPeers[c.faultyPeerName].scenariosByMomentOfFailure[c.phaseAtFault] == nil {
+			if faultSuitesByDependency[c.faultyPeerName].scenariosByFaultTiming[c.phaseAtFault] == nil {
 				t.Errorf("cells.md: %s: nobody tries that", c)
 			}
 			cells = append(cells, c)
@@ -65,8 +65,8 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 			t.Errorf("cells.md: %d columns in %s", len(row), line)
 		}
 	}
-	for partyName, all := range faultyPeers {
-		for place := range all.scenariosByMomentOfFailure {
+	for partyName, all := range faultSuitesByDependency {
+		for place := range all.scenariosByFaultTiming {
 			for _, fault := range allFaults {
 				if key := partyName + ": " + place + ": " + fault; rowCounts[key] != 1 {
 					t.Errorf("cells.md has %d rows for %s, want one: what comes of it, or why there is none",

@@ -17,9 +17,9 @@ import (
 // before.
 func TestFaultMatrix(t *testing.T) {
 	cells := readFaultMatrix(t)
-	machineLoad.Start(t)
+	machineLoadMonitor.Start(t)
 	t.Logf("%d cells", len(cells))
-	for partyName, p := range faultyPeers {
+	for partyName, p := range faultSuitesByDependency {
 		t.Run(partyName, func(t *testing.T) {
 			t.Parallel()
 			p.pods = append(p.pods, "neighbour")
@@ -31,9 +31,9 @@ func TestFaultMatrix(t *testing.T) {
 				stop(t)
 				s.checkNoLeaks(t, before)
 			})
-			for place, f := range p.scenariosByMomentOfFailure {
+			for place, f := range p.scenariosByFaultTiming {
 				t.Run(place, func(t *testing.T) {
-					if !p.runScenariosSequentially {
+					if !p.mustRunSequentially {
 						t.Parallel()
 					}
 					for _, c := range cells {
@@ -52,7 +52,7 @@ func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
 	began := time.Now()
 	o := f(t, s, c.faultKind)
 	t.Logf("%s: a client gets %s after %.1f s", c, o.statusCodeOrFailure, o.elapsed.Seconds())
-	if err := c.checkOutcome(o, machineLoad.maxDelaySince(began)); err != nil {
+	if err := c.checkOutcome(o, machineLoadMonitor.maxDelaySince(began)); err != nil {
 		t.Errorf("%s: %v", c, err)
 	}
 }
@@ -99,7 +99,7 @@ func (s *faultTestMesh) startUnaffectedServiceTraffic() func(t *testing.T) {
 			t.Errorf("of %d requests of neighbours, %d failed: %q", requests, len(failures),
 				failures[:min(len(failures), 5)])
 		}
-		if busy := machineLoad.maxDelaySince(first); slowest > immediateResponseThreshold+busy {
+		if busy := machineLoadMonitor.maxDelaySince(first); slowest > immediateResponseThreshold+busy {
 			t.Errorf("a neighbour waited for %s on a machine that held others up for %s", slowest, busy)
 		}
 	}

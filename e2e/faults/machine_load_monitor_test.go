@@ -10,15 +10,15 @@ import (
 // machineLoad measures the delay that other load on this machine causes. The
 // tests add that delay to their time limits, so that it is not blamed on the
 // waypoint.
-var machineLoad schedulingDelayMonitor
+var machineLoadMonitor schedulingDelayMonitor
 
 // A schedulingDelayMonitor also treats a slow start of a waypoint as a sign of
 // a busy machine.
 type schedulingDelayMonitor struct {
 	machineload.Monitor
 
-	mu                           sync.Mutex
-	worstWaypointStartupSlowdown time.Duration // worst waypoint startup time above normal
+	mu                  sync.Mutex
+	maxExtraStartupTime time.Duration // worst waypoint startup time above normal
 }
 
 // maxDelaySince returns the longest delay that machine load may have added to a
@@ -26,7 +26,7 @@ type schedulingDelayMonitor struct {
 func (m *schedulingDelayMonitor) maxDelaySince(began time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return max(m.worstWaypointStartupSlowdown, m.MaxDelaySince(began))
+	return max(m.maxExtraStartupTime, m.MaxDelaySince(began))
 }
 
 // normalStartupTime is an upper bound on the time that a waypoint takes to
@@ -35,8 +35,8 @@ const normalStartupTime = time.Second
 
 // recordStartup records how long a waypoint took to become ready without any
 // injected fault.
-func (m *schedulingDelayMonitor) recordStartup(took time.Duration) {
+func (m *schedulingDelayMonitor) recordWaypointStartupTime(took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.worstWaypointStartupSlowdown = max(m.worstWaypointStartupSlowdown, took-normalStartupTime)
+	m.maxExtraStartupTime = max(m.maxExtraStartupTime, took-normalStartupTime)
 }

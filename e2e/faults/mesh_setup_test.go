@@ -129,7 +129,7 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	s.proxy, err = proxyproc.Waypoint(binary).Start(ctx, setup)
 	testutil.NoError(t, err)
 	if o.beforeStart == nil {
-		machineLoad.recordStartup(time.Since(began))
+		machineLoadMonitor.recordWaypointStartupTime(time.Since(began))
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -148,10 +148,10 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 // assigned to test meshes, so that each faultTestMesh gets a different one. The
 // address range also depends on the process ID, and is above the range that the
 // benchmarks use.
-var loopbackNetworkCount atomic.Int32
+var numLoopbackSubnetsAssigned atomic.Int32
 
 func newLoopbackNetwork() string {
-	return fmt.Sprintf("127.%d.%d", 128+os.Getpid()%100, loopbackNetworkCount.Add(1))
+	return fmt.Sprintf("127.%d.%d", 128+os.Getpid()%100, numLoopbackSubnetsAssigned.Add(1))
 }
 
 func (s *faultTestMesh) startRelay(addr string, to func() (net.Conn, error)) *faultRelay {

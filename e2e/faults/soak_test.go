@@ -33,7 +33,7 @@ const loadCycleDuration = 3 * time.Second
 func TestSoak(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("GOWAYPOINT_SOAK"), "1m"))
 	testutil.NoError(t, err)
-	machineLoad.Start(t)
+	machineLoadMonitor.Start(t)
 	o := shortLivedCertOptions
 	o.pods = []string{
 		"neighbour", "pod", "limited", "long", "session", "bare", "asks-grpc", "authz-grpc", "traced-otlp", "otlp",
@@ -84,7 +84,7 @@ func TestSoak(t *testing.T) {
 		{"descriptors", 4, func(h resourceUsage) float64 { return float64(h.fileDescriptors) }},
 		{"bytes in use", 2 * maxMemoryGrowthBytes, func(h resourceUsage) float64 { return float64(h.memoryBytes) }},
 	} {
-		if n := estimateUsageGrowthByMedianSlope(samples, metric.metricOf); n > metric.maxGrowth {
+		if n := estimateResourceGrowth(samples, metric.metricOf); n > metric.maxGrowth {
 			t.Errorf("%.0f more %s than in the beginning; %.0f may be", n, metric.name, metric.maxGrowth)
 		}
 	}
@@ -165,7 +165,7 @@ func (s *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3.
 // last. The function metricOf extracts that quantity from a sample. The
 // estimate uses the median slope over all pairs of samples, so that isolated
 // spikes from in-flight work have no effect.
-func estimateUsageGrowthByMedianSlope(samples []resourceUsage, metricOf func(resourceUsage) float64) float64 {
+func estimateResourceGrowth(samples []resourceUsage, metricOf func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {
 		for j := range i {

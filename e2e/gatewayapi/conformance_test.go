@@ -85,7 +85,7 @@ func TestConformance(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests, outcomes := testsWithOutcomeRecording()
+	tests, outcomes := wrapTestsToRecordOutcomes()
 	s.Setup(t, tests)
 	installWaypoint(ctx, t, l, image)
 	if err := s.Run(t, tests); err != nil {
@@ -118,7 +118,7 @@ func TestConformance(t *testing.T) {
 // supported features. It also returns a map in which each test records its
 // outcome when it runs. The map is needed because the suite's report omits
 // tests that need a feature of another conformance profile.
-func testsWithOutcomeRecording() (tests []suite.ConformanceTest, outcomes map[string]string) {
+func wrapTestsToRecordOutcomes() (tests []suite.ConformanceTest, outcomes map[string]string) {
 	outcomes = map[string]string{}
 	for _, test := range meshtests.MeshConformanceTests {
 		if !sets.New(supportedFeatures()...).HasAll(test.Features...) ||

@@ -17,7 +17,7 @@ import (
 func TestSamplePoliciesUseEveryField(t *testing.T) {
 	set := map[string]bool{}
 	for _, e := range loadPolicyCorpus(t) {
-		if e.Spec != nil && !isRejectedByAllReleases(e) {
+		if e.Spec != nil && !isInvalidInEveryIstioRelease(e) {
 			collectSetFields(e.Spec.ProtoReflect(), set)
 		}
 	}
@@ -41,7 +41,7 @@ func TestSamplePoliciesUseEveryField(t *testing.T) {
 
 // protoFieldsIstiodRequiresEmpty lists the fields that istiod's validation
 // requires to be empty.
-var protoFieldsIstiodRequiresEmpty = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
+var fieldsForbiddenByIstiod = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
 
 // collectDeclaredFields adds the names of all fields and enum values of the
 // message m and its nested messages to the set names.
@@ -49,7 +49,7 @@ func collectDeclaredFields(m protoreflect.MessageDescriptor, names map[string]bo
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
 		name := string(f.FullName())
-		if names[name] || slices.Contains(protoFieldsIstiodRequiresEmpty, name) {
+		if names[name] || slices.Contains(fieldsForbiddenByIstiod, name) {
 			continue
 		}
 		names[name] = true
@@ -92,7 +92,7 @@ func collectSetFields(m protoreflect.Message, names map[string]bool) {
 }
 
 // policyValueWildcardForms lists the ways in which a value can use wildcards.
-var policyValueWildcardForms = []string{"exact", "prefix", "suffix", "any", "inside"}
+var wildcardMatchKinds = []string{"exact", "prefix", "suffix", "any", "inside"}
 
 func wildcardKind(v string) string {
 	switch {
@@ -155,7 +155,7 @@ func TestSamplePoliciesUseEveryWildcardKind(t *testing.T) {
 	}
 	for _, e := range loadPolicyCorpus(t) {
 		p, ok := e.Spec.(*securityv1beta1.AuthorizationPolicy)
-		if !ok || isRejectedByAllReleases(e) {
+		if !ok || isInvalidInEveryIstioRelease(e) {
 			continue
 		}
 		for _, r := range p.GetRules() {
@@ -190,7 +190,7 @@ func TestSamplePoliciesUseEveryWildcardKind(t *testing.T) {
 		names = append(names, f)
 	}
 	for _, name := range names {
-		want := policyValueWildcardForms
+		want := wildcardMatchKinds
 		if fewer, ok := allowedWildcardKindsByField[strings.TrimPrefix(name, "not_")]; ok {
 			want = fewer
 		}

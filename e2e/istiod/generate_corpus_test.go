@@ -346,7 +346,7 @@ func (f policyFieldTestCase) toYAML() string {
 
 // positiveAndNegatedFieldTemplates lists the formats for using a field in its
 // positive form, its negated form, or both.
-var positiveAndNegatedFieldTemplates = []struct{ name, format string }{
+var formatsForFieldAndItsNegation = []struct{ name, format string }{
 	{"", "%[1]s: %[3]s"},
 	{"-not", "%[2]s: %[3]s"},
 	{"-both", "%[1]s: %[3]s, %[2]s: %[3]s"},
@@ -373,7 +373,7 @@ func generatePolicyCorpus() map[string]string {
 		not := "not" + strings.ToUpper(f.field[:1]) + f.field[1:]
 		inner := map[string]string{"from": "source", "to": "operation"}[f.side]
 		for i, form := range f.forms {
-			for s, sign := range positiveAndNegatedFieldTemplates {
+			for s, sign := range formatsForFieldAndItsNegation {
 				if s == 2 && i%4 != 0 { // "-both" does not depend on the form
 					continue
 				}
@@ -387,7 +387,7 @@ func generatePolicyCorpus() map[string]string {
 		b := begin(c.about)
 		for k, key := range c.keys {
 			for i, form := range c.forms {
-				for s, sign := range positiveAndNegatedFieldTemplates {
+				for s, sign := range formatsForFieldAndItsNegation {
 					if s == 2 && i%4 != 0 {
 						continue
 					}

@@ -85,18 +85,18 @@ func singlePolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 	all := testMeshes(t)
 	var out []TestCase
 	for i, e := range entries {
-		in, at := all[:1], waypointFilterChains[:1]
+		in, at := all[:1], filterChainsUnderTest[:1]
 		if slices.ContainsFunc([]string{"principals", "principal", "domains", "domain", "custom", "names", "lines",
 			"targets", "structure", "invalid"},
 			func(s string) bool { return e.FileBaseName == s || strings.HasSuffix(e.FileBaseName, "-"+s) }) {
 			in = all
 		}
 		if strings.HasSuffix(e.FileBaseName, "targets") {
-			at = waypointFilterChains
+			at = filterChainsUnderTest
 		}
 		for _, m := range in {
 			for _, p := range at {
-				out = append(out, TestCase{PolicyCorpusIndexes: []int{i}, Mesh: m, Chain: p})
+				out = append(out, TestCase{IndexesOfAppliedPolicies: []int{i}, Mesh: m, Chain: p})
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func singlePolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 
 // isRejectedByAllReleases reports whether e is an object that every Istio
 // release rejects.
-func isRejectedByAllReleases(e *SamplePolicy) bool {
+func isInvalidInEveryIstioRelease(e *SamplePolicy) bool {
 	return strings.HasSuffix(e.FileBaseName, "invalid")
 }
 
@@ -115,8 +115,8 @@ func invalidPolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 	m := testMeshes(t)[0]
 	var out []TestCase
 	for i, e := range entries {
-		if isRejectedByAllReleases(e) || e.FileBaseName == "lines" {
-			out = append(out, TestCase{PolicyCorpusIndexes: []int{i}, Mesh: m, Chain: waypointFilterChains[0]})
+		if isInvalidInEveryIstioRelease(e) || e.FileBaseName == "lines" {
+			out = append(out, TestCase{IndexesOfAppliedPolicies: []int{i}, Mesh: m, Chain: filterChainsUnderTest[0]})
 		}
 	}
 	return out
@@ -131,12 +131,12 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 	var policies, custom, tokens []int
 	one := &testCaseBatch{policyCorpus: entries}
 	for i, e := range entries {
-		if isRejectedByAllReleases(e) {
+		if isInvalidInEveryIstioRelease(e) {
 			continue
 		}
 		if slices.ContainsFunc(all, func(m *MeshSettings) bool {
-			_, err := one.generateFiltersWithoutIstiod(&TestCase{PolicyCorpusIndexes: []int{i}, Mesh: m,
-				Chain: waypointFilterChains[0]},
+			_, err := one.generateFiltersWithoutIstiod(&TestCase{IndexesOfAppliedPolicies: []int{i}, Mesh: m,
+				Chain: filterChainsUnderTest[0]},
 				release.Version)
 			return err != nil
 		}) {
@@ -167,16 +167,16 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 			chosen[from[random.IntN(len(from))]] = true
 		}
 		q := TestCase{
-			Mesh: all[random.IntN(len(all))], Chain: waypointFilterChains[0],
+			Mesh: all[random.IntN(len(all))], Chain: filterChainsUnderTest[0],
 			MultipleAuthzProviders: random.IntN(2) == 0,
 		}
 		if random.IntN(4) == 0 {
-			q.Chain = waypointFilterChains[random.IntN(len(waypointFilterChains))]
+			q.Chain = filterChainsUnderTest[random.IntN(len(filterChainsUnderTest))]
 		}
 		for i := range chosen {
-			q.PolicyCorpusIndexes = append(q.PolicyCorpusIndexes, i)
+			q.IndexesOfAppliedPolicies = append(q.IndexesOfAppliedPolicies, i)
 		}
-		slices.Sort(q.PolicyCorpusIndexes)
+		slices.Sort(q.IndexesOfAppliedPolicies)
 		out = append(out, q)
 	}
 	return out
@@ -187,26 +187,26 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 // policy that package authz/istio accepts, it records the disagreement in
 // differences.
 func checkIstiodRejections(
-	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationDifferences,
+	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationMismatchesWithIstiod,
 ) {
 	t.Helper()
 	accepted := 0
 	for i, e := range q.policyCorpus {
 		reason, rejected := response.Refused[i]
 		switch {
-		case !rejected && isRejectedByAllReleases(e):
+		case !rejected && isInvalidInEveryIstioRelease(e):
 			t.Errorf("%s is taken by istiod, and should not be", e)
 		case !rejected && e.Kind == "AuthorizationPolicy":
 			accepted++
-		case rejected && !isRejectedByAllReleases(e) && e.FileBaseName != "lines" &&
+		case rejected && !isInvalidInEveryIstioRelease(e) && e.FileBaseName != "lines" &&
 			(release.modfile == "" || !usesFeatureOlderIstioRejects(e)):
 			t.Errorf("%s is refused by istiod, and should not be: %s", e, reason)
 		}
 		if !rejected {
 			continue
 		}
-		if _, err := q.generateFiltersWithoutIstiod(&TestCase{PolicyCorpusIndexes: []int{i}, Mesh: testMeshes(t)[0],
-			Chain: waypointFilterChains[0]},
+		if _, err := q.generateFiltersWithoutIstiod(&TestCase{IndexesOfAppliedPolicies: []int{i}, Mesh: testMeshes(t)[0],
+			Chain: filterChainsUnderTest[0]},
 			release.Version); err == nil {
 			differences.add("taken by us, though istiod refuses it", e.String(), reason)
 		}
@@ -237,13 +237,13 @@ func usesFeatureOlderIstioRejects(e *SamplePolicy) bool {
 // If authz/istio returns an error for a case, the disagreement is recorded in
 // differences. If differences is nil, the test fails instead.
 func compareFilterChains(
-	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationDifferences,
+	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationMismatchesWithIstiod,
 ) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0
 	for i := range q.cases {
 		c := &q.cases[i]
-		if slices.ContainsFunc(c.PolicyCorpusIndexes, func(e int) bool { return response.Refused[e] != "" }) {
+		if slices.ContainsFunc(c.IndexesOfAppliedPolicies, func(e int) bool { return response.Refused[e] != "" }) {
 			continue
 		}
 		if panicMsg := response.Chains[i].Panic; panicMsg != "" && q.skipValidation {

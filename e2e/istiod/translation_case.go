@@ -71,9 +71,9 @@ type WaypointFilterChainID struct {
 type TestCase struct {
 	// PolicyCorpusIndexes holds the corpus indexes of the objects in the
 	// cluster, oldest first.
-	PolicyCorpusIndexes []int
-	Mesh                *MeshSettings
-	Chain               *WaypointFilterChainID
+	IndexesOfAppliedPolicies []int
+	Mesh                     *MeshSettings
+	Chain                    *WaypointFilterChainID
 	// MultipleAuthzProviders is the feature flag
 	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS.
 	MultipleAuthzProviders bool
@@ -94,7 +94,7 @@ func (q *testCaseBatch) istiodRequest() *builder.Request {
 	}
 	for _, c := range q.cases {
 		out.Cases = append(out.Cases, builder.Case{
-			Objects: c.PolicyCorpusIndexes, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleAuthzProviders,
+			Objects: c.IndexesOfAppliedPolicies, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleAuthzProviders,
 			Gateway: c.Chain.Gateway, Service: c.Chain.Service,
 		})
 	}
@@ -149,7 +149,7 @@ func fetchJWKS(uri string) (string, error) {
 func (q *testCaseBatch) generateFiltersWithoutIstiod(c *TestCase, v istio.Version) (builder.Chain, error) {
 	var policies []istio.Policy
 	var tokens []istio.RequestAuthentication
-	for _, i := range c.PolicyCorpusIndexes {
+	for _, i := range c.IndexesOfAppliedPolicies {
 		e := q.policyCorpus[i]
 		if e.SpecErr != nil {
 			return builder.Chain{}, e.SpecErr
@@ -199,7 +199,7 @@ func marshalFilter(name string, config *anypb.Any) builder.Filter {
 // policyNames returns the names of the objects in the test case c.
 func (q *testCaseBatch) policyNames(c *TestCase) []string {
 	var out []string
-	for _, i := range c.PolicyCorpusIndexes {
+	for _, i := range c.IndexesOfAppliedPolicies {
 		out = append(out, q.policyCorpus[i].String())
 	}
 	return out
@@ -209,7 +209,7 @@ func (q *testCaseBatch) policyNames(c *TestCase) []string {
 // the names of the case's mesh and filter chain, and the YAML of its policies.
 func (q *testCaseBatch) describeCase(c *TestCase) string {
 	var texts []string
-	for _, i := range c.PolicyCorpusIndexes {
+	for _, i := range c.IndexesOfAppliedPolicies {
 		texts = append(texts, q.policyCorpus[i].YAML)
 	}
 	return fmt.Sprintf("mesh %q, %s, several providers %v:\n%s", c.Mesh.Name, c.Chain.Name, c.MultipleAuthzProviders,

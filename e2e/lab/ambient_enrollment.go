@@ -47,8 +47,8 @@ const (
 // is a function that returns the identities that have opened tunnels to the
 // pod.
 type ztunnelRegistry struct {
-	mu                         sync.Mutex
-	tunnelClientListersByPodIP map[string]func() ([]string, error)
+	mu                     sync.Mutex
+	listClientsFuncByPodIP map[string]func() ([]string, error)
 }
 
 // A PodMeshDialer opens connections into the mesh on behalf of a pod.
@@ -64,7 +64,7 @@ type PodMeshDialer interface {
 }
 
 // SPIFFE returns the SPIFFE ID of a service account.
-func SPIFFE(namespace, serviceAccount string) string {
+func FormatSPIFFEID(namespace, serviceAccount string) string {
 	return fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", trustDomain, namespace, serviceAccount)
 }
 
@@ -136,16 +136,16 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 func (z *ztunnelRegistry) put(ip string, peers func() ([]string, error)) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	if z.tunnelClientListersByPodIP == nil {
-		z.tunnelClientListersByPodIP = map[string]func() ([]string, error){}
+	if z.listClientsFuncByPodIP == nil {
+		z.listClientsFuncByPodIP = map[string]func() ([]string, error){}
 	}
-	z.tunnelClientListersByPodIP[ip] = peers
+	z.listClientsFuncByPodIP[ip] = peers
 }
 
 func (z *ztunnelRegistry) remove(ip string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	delete(z.tunnelClientListersByPodIP, ip)
+	delete(z.listClientsFuncByPodIP, ip)
 }
 
 // hasZtunnel reports whether the pod at ip has a ztunnel, which means that it
@@ -153,14 +153,14 @@ func (z *ztunnelRegistry) remove(ip string) {
 func (z *ztunnelRegistry) hasZtunnel(ip string) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	return z.tunnelClientListersByPodIP[ip] != nil
+	return z.listClientsFuncByPodIP[ip] != nil
 }
 
 // PeerIdentities returns the distinct identities that have opened tunnels to
 // the pod at ip.
 func (l *Lab) PeerIdentities(ip string) ([]string, error) {
 	l.ztunnels.mu.Lock()
-	peers := l.ztunnels.tunnelClientListersByPodIP[ip]
+	peers := l.ztunnels.listClientsFuncByPodIP[ip]
 	l.ztunnels.mu.Unlock()
 	if peers == nil {
 		return nil, fmt.Errorf("no ztunnel serves %s", ip)
@@ -184,7 +184,7 @@ func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount strin
 		Address: net.JoinHostPort(nodeIP, "15012"), ServerName: "istiod.istio-system.svc",
 		RootPEM: root, ClusterID: clusterID,
 	}
-	return ca.FetchIdentity(ctx, SPIFFE(namespace, serviceAccount), token, certificateTTL)
+	return ca.FetchIdentity(ctx, FormatSPIFFEID(namespace, serviceAccount), token, certificateTTL)
 }
 
 // createServiceAccountToken returns a service account token with the audience
@@ -203,8 +203,8 @@ func (l *Lab) createServiceAccountToken(ctx context.Context, namespace, serviceA
 // running pod, with that pod's identity. The connections go through the first
 // ready pod of the Service named waypoint.
 func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint string) (PodMeshDialer, error) {
-	return l.newMeshClient(ctx, namespace, pod, SPIFFE(namespace, waypoint),
-		l.firstEndpointResolver(namespace, waypoint))
+	return l.newMeshClient(ctx, namespace, pod, FormatSPIFFEID(namespace, waypoint),
+		l.newReadyPodIPResolver(namespace, waypoint))
 }
 
 // MeshRoutedClient returns a client that connects from a running pod with that
@@ -278,8 +278,8 @@ func (l *Lab) newMeshClient(
 func (l *Lab) NewWaypointTunnelPool(
 	ctx context.Context, namespace, serviceAccount, waypoint string,
 ) (*ztun.Pool, error) {
-	return l.newTunnelPool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint),
-		l.firstEndpointResolver(namespace, waypoint),
+	return l.newTunnelPool(ctx, namespace, serviceAccount, FormatSPIFFEID(namespace, waypoint),
+		l.newReadyPodIPResolver(namespace, waypoint),
 		func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		})
@@ -287,7 +287,7 @@ func (l *Lab) NewWaypointTunnelPool(
 
 // firstEndpointResolver returns a function that looks up the IP of a service's
 // first ready pod.
-func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Context) (string, error) {
+func (l *Lab) newReadyPodIPResolver(namespace, service string) func(context.Context) (string, error) {
 	return cacheResolvedAddress(func(ctx context.Context) (string, error) {
 		ips, err := l.ReadyPodIPs(ctx, namespace, service)
 		if err != nil {

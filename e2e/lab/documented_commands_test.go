@@ -49,7 +49,7 @@ var skippedDocCommands = map[string]string{
 // allowedExitErrorByCommand maps a documented command to the exit error that
 // the test tolerates. These commands use a nonzero exit status to report a
 // result, such as a denied request, rather than a failure.
-var allowedExitErrorByCommand = map[string]string{
+var toleratedExitStatusByCommand = map[string]string{
 	"waypoint preflight": "exit status 1", "waypoint authz ": "exit status 1",
 }
 
@@ -85,7 +85,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 		// This command switches back to Envoy, which the lab does not have, so
 		// run the other pages first.
 		if strings.HasSuffix(line, "proxyImage-") {
-			ran += s.runCommandsFromOtherDocs(ctx, t, dir, extractDocCommands(string(page)))
+			ran += s.runRemainingDocExamples(ctx, t, dir, extractDocCommands(string(page)))
 		}
 		command, want, _ := strings.Cut(line, "    # ")
 		ran += s.checkDocCommand(ctx, t, dir, command, want)
@@ -101,7 +101,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 // It must run after the commands of docs/getting-started/kubernetes.md, because
 // it uses the waypoint that they create. It skips that page. It also skips the
 // commands in guideCommands, which have already been run for that page.
-func (s *meshTest) runCommandsFromOtherDocs(
+func (s *meshTest) runRemainingDocExamples(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {
 	pages, err := filepath.Glob("../../docs/*/*.md")
@@ -175,7 +175,7 @@ func (s *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, comma
 	}
 	err := pollUntilSuccess(ctx, timeout, func() (err error) {
 		out, err = s.execDocCommand(ctx, dir, command)
-		for prefix, allowedErr := range allowedExitErrorByCommand {
+		for prefix, allowedErr := range toleratedExitStatusByCommand {
 			if err != nil && strings.Contains(command, prefix) && err.Error() == allowedErr {
 				err = nil
 			}

@@ -76,10 +76,10 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	localV2 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool {
 		return p.Labels["version"] == "v2"
 	})].Name
-	s.setPodServiceMembership(ctx, t, localV2, false)
-	t.Cleanup(func() { s.setPodServiceMembership(ctx, t, localV2, true) })
+	s.addOrRemovePodFromService(ctx, t, localV2, false)
+	t.Cleanup(func() { s.addOrRemovePodFromService(ctx, t, localV2, true) })
 	s.waitForBackendVersions(t, "v1", "v2") // v2 now runs only in the remote network
-	s.setPodServiceMembership(ctx, t, localV1, false)
+	s.addOrRemovePodFromService(ctx, t, localV1, false)
 	s.waitForBackendVersions(t, "v2")
 
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
@@ -96,15 +96,15 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 		t.Errorf("the principal that is allowed: %s", a)
 	}
 	if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
-		!slices.Equal(peers, []string{SPIFFE(testNamespace, waypointName)}) {
+		!slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, waypointName)}) {
 		t.Errorf("the pod there saw %q as its peers, want the waypoint alone (%v)", peers, err)
 	}
 
-	if peers := eastWest.PeerIdentities(); !slices.Contains(peers, SPIFFE(testNamespace, waypointName)) {
+	if peers := eastWest.PeerIdentities(); !slices.Contains(peers, FormatSPIFFEID(testNamespace, waypointName)) {
 		t.Errorf("the gateway saw %q as its peers, want the waypoint", peers)
 	}
 
-	s.setPodServiceMembership(ctx, t, localV1, true)
+	s.addOrRemovePodFromService(ctx, t, localV1, true)
 	s.waitForBackendVersions(t, "v1", "v2")
 }
 

@@ -59,7 +59,7 @@ func (l *Lab) redirectPodTrafficIntoMesh(sandbox *runner.Sandbox, identity *ztun
 		return nil, err
 	}
 	outbound := &ztun.Outbound{
-		Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.redirectBypassingDialer(sandbox),
+		Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.newDialFuncThatBypassesZtunnel(sandbox),
 	}
 	endOutbound, err := l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 	if err != nil {
@@ -83,14 +83,14 @@ func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error
 	}); err != nil {
 		return nil, err
 	}
-	outbound := &ztun.Outbound{Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.redirectBypassingDialer(sandbox)}
+	outbound := &ztun.Outbound{Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.newDialFuncThatBypassesZtunnel(sandbox)}
 	return l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 }
 
 // redirectBypassingDialer returns a dial function whose connections leave the
 // pod without being redirected. It translates a service address to an endpoint
 // address.
-func (l *Lab) redirectBypassingDialer(sandbox *runner.Sandbox) func(context.Context, string) (net.Conn, error) {
+func (l *Lab) newDialFuncThatBypassesZtunnel(sandbox *runner.Sandbox) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		to, err := netip.ParseAddrPort(address)
 		if err == nil {
@@ -99,7 +99,7 @@ func (l *Lab) redirectBypassingDialer(sandbox *runner.Sandbox) func(context.Cont
 		if err != nil {
 			return nil, err
 		}
-		return sandbox.DialWith(ctx, ztun.RedirectBypassingDialer(), to.String())
+		return sandbox.DialWith(ctx, ztun.NewDialerThatBypassesIptables(), to.String())
 	}
 }
 

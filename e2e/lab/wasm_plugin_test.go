@@ -29,7 +29,7 @@ import (
 // bookinfoServicesYAML defines the Bookinfo Services that Istio's tutorial on
 // Wasm plugins sends requests to. In this test, their endpoints are the
 // helloworld pods.
-const bookinfoServicesYAML = `
+const bookinfoServiceManifests = `
 apiVersion: v1
 kind: Service
 metadata: {name: productpage, namespace: default}
@@ -63,7 +63,7 @@ spec:
 // repository.
 func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	image := s.publishWasmPlugin(t)
-	s.applyManifestsWithCleanup(ctx, t, bookinfoServicesYAML)
+	s.applyManifestsWithCleanup(ctx, t, bookinfoServiceManifests)
 	// A ztunnel may learn of a new Service before the waypoint does. A request
 	// would then be logged as an error, and a later step checks the logs.
 	s.waitForServiceConfig(ctx, t, "productpage")
@@ -156,7 +156,7 @@ func (s *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, servi
 	}
 	eventually(t, time.Minute, func() error {
 		hop, err := s.ztunnelConfig.NextHop(netip.MustParseAddrPort(vip))
-		if err == nil && hop.PeerIdentity != SPIFFE(testNamespace, gateway) {
+		if err == nil && hop.PeerIdentity != FormatSPIFFEID(testNamespace, gateway) {
 			err = fmt.Errorf("%s is led to %s", service, hop.PeerIdentity)
 		}
 		return err

@@ -89,18 +89,18 @@ func fillDashboardVariables(expr string) string {
 // return data for a waypoint, or "" if it should return data. An expression has
 // no data if any of its selectors does not apply to waypoints. The exception is
 // `a or b`, which has no data only if both operands have none.
-func queryNoDataReason(expr string) (string, error) {
+func explainWhyQueryHasNoData(expr string) (string, error) {
 	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", expr, err)
 	}
-	return reasonPromQLExprHasNoData(e), nil
+	return explainWhyPromQLNodeHasNoData(e), nil
 }
 
-func reasonPromQLExprHasNoData(e parser.Node) string {
+func explainWhyPromQLNodeHasNoData(e parser.Node) string {
 	if b, ok := e.(*parser.BinaryExpr); ok && b.Op == parser.LOR {
-		if l := reasonPromQLExprHasNoData(b.LHS); l != "" {
-			if r := reasonPromQLExprHasNoData(b.RHS); r != "" {
+		if l := explainWhyPromQLNodeHasNoData(b.LHS); l != "" {
+			if r := explainWhyPromQLNodeHasNoData(b.RHS); r != "" {
 				return l
 			}
 		}
@@ -110,7 +110,7 @@ func reasonPromQLExprHasNoData(e parser.Node) string {
 		return reasonPromQLSelectorHasNoData(v)
 	}
 	for child := range parser.ChildrenIter(e) {
-		if reason := reasonPromQLExprHasNoData(child); reason != "" {
+		if reason := explainWhyPromQLNodeHasNoData(child); reason != "" {
 			return reason
 		}
 	}
@@ -203,7 +203,7 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 			withData, others := 0, map[string]int{}
 			for _, q := range queries {
 				expr := fillDashboardVariables(q.expr)
-				reason, err := queryNoDataReason(expr)
+				reason, err := explainWhyQueryHasNoData(expr)
 				testutil.NoError(t, err)
 				got := len(p.queryLabelSets(expr))
 				switch {

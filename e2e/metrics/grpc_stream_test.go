@@ -30,7 +30,7 @@ spec:
 // TestOpenStreamMessagesAreCounted verifies that the messages that a client
 // sends on a gRPC stream are counted while the stream is open, even if it is
 // then idle in both directions.
-func TestOpenStreamMessagesAreCounted(t *testing.T) {
+func TestGRPCMessagesAreCountedBeforeStreamCloses(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: grpcServiceYAML})
 	r, w := io.Pipe()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://echo-grpc/echo.Echo/Collect", r)

@@ -45,7 +45,7 @@ func startAdmin(t *testing.T, m *fake.Mesh) *admin.Server {
 	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
 	t.Cleanup(a.Close)
 	// Probe readiness as the kubelet does.
-	httpGet(t, "http://"+a.HealthAddr().String()+"/healthz/ready")
+	httpGet(t, "http://"+a.HealthListenerAddr().String()+"/healthz/ready")
 	return a
 }
 

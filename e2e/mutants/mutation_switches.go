@@ -19,7 +19,7 @@ import (
 // mutationSwitchHelperSource is the Go source of a file that is added to the
 // package under test. Its helpers enable one mutation at run time, so that all
 // mutations can share one test binary.
-const mutationSwitchHelperSource = `
+const injectedMutationHelperCode = `
 import (
 	mutantCmp "cmp"
 	mutantOS "os"
@@ -78,7 +78,7 @@ type codeInsertion struct {
 // codeToToggleAtRunTime returns the code to insert around the mutated syntax
 // node. With that code, the mutation takes effect only when mutation number n
 // is enabled at run time.
-func (f mutation) codeToToggleAtRunTime(n int) codeInsertion {
+func (f mutation) generateRuntimeToggleCode(n int) codeInsertion {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
 		from, to := f.file.tokenFile.Offset(whole.Pos()), f.file.tokenFile.Offset(whole.End())
@@ -197,7 +197,7 @@ func (f *sourceFile) sourceWithInsertions(wraps []codeInsertion) []byte {
 // The result files maps each file path to its rewritten source, and numbers
 // maps each mutation to its number. A mutation is omitted if it cannot be
 // selected at run time, as in a constant array length.
-func (s *sourcePackage) filesWithMutationSwitches(
+func (s *sourcePackage) instrumentFilesWithMutations(
 	mutations []mutation,
 ) (files map[string][]byte, numbers map[mutation]int, err error) {
 	numbers = map[mutation]int{}
@@ -207,14 +207,14 @@ func (s *sourcePackage) filesWithMutationSwitches(
 	for {
 		files = map[string][]byte{
 			filepath.Join(s.Dir,
-				"mutants.go"): fmt.Appendf(nil, "package "+s.typesPkg.Name()+mutationSwitchHelperSource,
+				"mutants.go"): fmt.Appendf(nil, "package "+s.typesPkg.Name()+injectedMutationHelperCode,
 				len(mutations)+1),
 		}
 		for _, file := range s.files {
 			var wraps []codeInsertion
 			for _, f := range listMutations(file) { // lists outer nodes first
 				if n := numbers[f]; n > 0 {
-					wraps = append(wraps, f.codeToToggleAtRunTime(n))
+					wraps = append(wraps, f.generateRuntimeToggleCode(n))
 				}
 			}
 			files[file.path] = file.sourceWithInsertions(wraps)

@@ -52,7 +52,7 @@ func TestEachMutationCanBeEnabledAtRunTime(t *testing.T) {
 			mutations = append(mutations, f)
 		}
 	}
-	files, numbers, err := s.filesWithMutationSwitches(mutations)
+	files, numbers, err := s.instrumentFilesWithMutations(mutations)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import "net/http"
 // after the case.
 type distributionCase struct {
 	name                 string
-	clusterSettings      jsonObject // settings of the cluster
+	envoyClusterConfig   jsonObject // settings of the cluster
 	endpoints            []string   // see backends.localities; the default is backend a
 	routeOverrides       jsonObject // replaces fields of the route
 	routeActionOverrides jsonObject // replaces fields of the route's action
@@ -25,7 +25,7 @@ type distributionCase struct {
 	want             expectedOutcomeFractions
 }
 
-func lbPolicy(name string) jsonObject { return jsonObject{"lb_policy": name} }
+func newClusterConfigWithLBPolicy(name string) jsonObject { return jsonObject{"lb_policy": name} }
 
 func localityWeightedPolicy(name string) jsonObject {
 	return jsonObject{"lb_policy": name, "common_lb_config": jsonObject{
@@ -33,7 +33,7 @@ func localityWeightedPolicy(name string) jsonObject {
 	}}
 }
 
-func withPanicThreshold(percent float64) jsonObject {
+func newClusterWithPanicThreshold(percent float64) jsonObject {
 	return jsonObject{
 		"lb_policy":        "LEAST_REQUEST",
 		"common_lb_config": jsonObject{"healthy_panic_threshold": jsonObject{"value": percent}},
@@ -50,7 +50,7 @@ func faultFilterConfig(settings jsonObject) jsonObject {
 }
 
 func testCases() []distributionCase {
-	least, robin, random := lbPolicy("LEAST_REQUEST"), lbPolicy("ROUND_ROBIN"), lbPolicy("RANDOM")
+	least, robin, random := newClusterConfigWithLBPolicy("LEAST_REQUEST"), newClusterConfigWithLBPolicy("ROUND_ROBIN"), newClusterConfigWithLBPolicy("RANDOM")
 	// A large ring keeps the error of the ring itself far below the tolerance.
 	ring := jsonObject{"lb_policy": "RING_HASH", "ring_hash_lb_config": jsonObject{"minimum_ring_size": 1 << 17}}
 	hashed := jsonObject{"hash_policy": []any{jsonObject{"header": jsonObject{"header_name": "x-request-id"}}}}
@@ -59,116 +59,116 @@ func testCases() []distributionCase {
 	busy := map[string]int{"a": 5}
 	zones, zoneShares := []string{"weight=3 a b*2", "weight=1 c*9"}, expectedOutcomeFractions{"a": 0.25, "b": 0.5, "c": 0.25}
 	return []distributionCase{
-		{name: "least-request", clusterSettings: least, endpoints: threeToOne, want: quarters},
+		{name: "least-request", envoyClusterConfig: least, endpoints: threeToOne, want: quarters},
 		{
-			name: "least-request-canary", clusterSettings: least, endpoints: []string{"a*95 b*5"},
+			name: "least-request-canary", envoyClusterConfig: least, endpoints: []string{"a*95 b*5"},
 			want: expectedOutcomeFractions{"a": 0.95, "b": 0.05},
 		},
 		{
-			name: "least-request-three", clusterSettings: least, endpoints: []string{"a*5 b*3 c*2"},
+			name: "least-request-three", envoyClusterConfig: least, endpoints: []string{"a*5 b*3 c*2"},
 			want: expectedOutcomeFractions{"a": 0.5, "b": 0.3, "c": 0.2},
 		},
 		// The effective weights are 3/(5+1) and 1.
 		{
-			name: "least-request-busy", clusterSettings: least, endpoints: threeToOne, activeRequestsByBackend: busy,
+			name: "least-request-busy", envoyClusterConfig: least, endpoints: threeToOne, activeRequestsByBackend: busy,
 			want: expectedOutcomeFractions{"a": 1.0 / 3, "b": 2.0 / 3},
 		},
 		{
-			name: "least-request-all-busy", clusterSettings: least, endpoints: threeToOne,
+			name: "least-request-all-busy", envoyClusterConfig: least, endpoints: threeToOne,
 			activeRequestsByBackend: map[string]int{"a": 9, "b": 9}, want: quarters,
 		},
 		// With equal weights, the busy endpoint wins only if it is drawn twice.
 		{
-			name: "least-request-equal-busy", clusterSettings: least, endpoints: []string{"a*2 b*2"},
+			name: "least-request-equal-busy", envoyClusterConfig: least, endpoints: []string{"a*2 b*2"},
 			activeRequestsByBackend: busy,
 			want:                    expectedOutcomeFractions{"a": 0.25, "b": 0.75},
 		},
-		{name: "round-robin", clusterSettings: robin, endpoints: threeToOne, want: quarters},
+		{name: "round-robin", envoyClusterConfig: robin, endpoints: threeToOne, want: quarters},
 		{
-			name: "round-robin-busy", clusterSettings: robin, endpoints: threeToOne,
+			name: "round-robin-busy", envoyClusterConfig: robin, endpoints: threeToOne,
 			activeRequestsByBackend: busy, want: quarters,
 		},
 		// RANDOM ignores endpoint weights.
-		{name: "random", clusterSettings: random, endpoints: threeToOne, want: halves},
+		{name: "random", envoyClusterConfig: random, endpoints: threeToOne, want: halves},
 		{
-			name: "random-busy", clusterSettings: random, endpoints: threeToOne,
+			name: "random-busy", envoyClusterConfig: random, endpoints: threeToOne,
 			activeRequestsByBackend: busy, want: halves,
 		},
-		{name: "ring-hash", clusterSettings: ring, endpoints: threeToOne, routeActionOverrides: hashed, want: quarters},
+		{name: "ring-hash", envoyClusterConfig: ring, endpoints: threeToOne, routeActionOverrides: hashed, want: quarters},
 		{
-			name: "ring-hash-busy-without-key", clusterSettings: ring, endpoints: threeToOne,
+			name: "ring-hash-busy-without-key", envoyClusterConfig: ring, endpoints: threeToOne,
 			activeRequestsByBackend: busy, want: quarters,
 		},
 		{
-			name: "maglev", clusterSettings: lbPolicy("MAGLEV"), endpoints: threeToOne,
+			name: "maglev", envoyClusterConfig: newClusterConfigWithLBPolicy("MAGLEV"), endpoints: threeToOne,
 			routeActionOverrides: hashed, want: quarters,
 		},
 		{
-			name: "maglev-busy-without-key", clusterSettings: lbPolicy("MAGLEV"), endpoints: threeToOne,
+			name: "maglev-busy-without-key", envoyClusterConfig: newClusterConfigWithLBPolicy("MAGLEV"), endpoints: threeToOne,
 			activeRequestsByBackend: busy, want: quarters,
 		},
 
 		{
-			name: "locality-least-request", clusterSettings: localityWeightedPolicy("LEAST_REQUEST"), endpoints: zones,
+			name: "locality-least-request", envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"), endpoints: zones,
 			want: zoneShares,
 		},
 		{
-			name: "locality-round-robin", clusterSettings: localityWeightedPolicy("ROUND_ROBIN"), endpoints: zones,
+			name: "locality-round-robin", envoyClusterConfig: localityWeightedPolicy("ROUND_ROBIN"), endpoints: zones,
 			want: zoneShares,
 		},
 		{
-			name: "locality-maglev", clusterSettings: localityWeightedPolicy("MAGLEV"), endpoints: zones,
+			name: "locality-maglev", envoyClusterConfig: localityWeightedPolicy("MAGLEV"), endpoints: zones,
 			routeActionOverrides: hashed,
 			want:                 zoneShares,
 		},
 		{
-			name: "locality-random", clusterSettings: localityWeightedPolicy("RANDOM"), endpoints: zones,
+			name: "locality-random", envoyClusterConfig: localityWeightedPolicy("RANDOM"), endpoints: zones,
 			want: expectedOutcomeFractions{"a": 0.375, "b": 0.375, "c": 0.25},
 		},
 		{
-			name: "locality-weights-unused", clusterSettings: least,
+			name: "locality-weights-unused", envoyClusterConfig: least,
 			endpoints: []string{"weight=3 a", "weight=1 b"}, want: halves,
 		},
 		// A locality's weight is multiplied by 1.4 times its healthy fraction.
 		{
-			name: "locality-unhealthy", clusterSettings: localityWeightedPolicy("LEAST_REQUEST"),
+			name: "locality-unhealthy", envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"),
 			endpoints: []string{"weight=1 a -b -c -d", "weight=1 e"},
 			want:      expectedOutcomeFractions{"a": 0.35 / 1.35, "e": 1 / 1.35},
 		},
 		{
-			name: "locality-draining", clusterSettings: localityWeightedPolicy("LEAST_REQUEST"),
+			name: "locality-draining", envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"),
 			endpoints: []string{"weight=1 a ~b ~c ~d", "weight=1 e"},
 			want:      expectedOutcomeFractions{"a": 0.5, "e": 0.5},
 		},
 
 		{
-			name: "priority-healthy", clusterSettings: withPanicThreshold(0),
+			name: "priority-healthy", envoyClusterConfig: newClusterWithPanicThreshold(0),
 			endpoints: []string{"a*3 b", "priority=1 c"}, want: quarters,
 		},
 		{
-			name: "priority-spills", clusterSettings: withPanicThreshold(0),
+			name: "priority-spills", envoyClusterConfig: newClusterWithPanicThreshold(0),
 			endpoints: []string{"a -b", "priority=1 c"},
 			want:      expectedOutcomeFractions{"a": 0.7, "c": 0.3},
 		},
 		{
-			name: "priority-draining", clusterSettings: withPanicThreshold(0),
+			name: "priority-draining", envoyClusterConfig: newClusterWithPanicThreshold(0),
 			endpoints: []string{"a ~b", "priority=1 c"},
 			want:      expectedOutcomeFractions{"a": 1},
 		},
 		{
-			name: "priority-all-short", clusterSettings: withPanicThreshold(0),
+			name: "priority-all-short", envoyClusterConfig: newClusterWithPanicThreshold(0),
 			endpoints: []string{"a -b -c", "priority=1 d -e -f"},
 			want:      expectedOutcomeFractions{"a": 0.5, "d": 0.5},
 		},
 		// No priority panics while the next one can accept the remaining
 		// traffic.
 		{
-			name: "panic-avoided", clusterSettings: withPanicThreshold(50),
+			name: "panic-avoided", envoyClusterConfig: newClusterWithPanicThreshold(50),
 			endpoints: []string{"a -b -c -d", "priority=1 e"},
 			want:      expectedOutcomeFractions{"a": 0.35, "e": 0.65},
 		},
 		{
-			name: "panic-everywhere", clusterSettings: withPanicThreshold(50),
+			name: "panic-everywhere", envoyClusterConfig: newClusterWithPanicThreshold(50),
 			endpoints: []string{"a -b -c", "priority=1 -d"},
 			want:      expectedOutcomeFractions{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
 		},

@@ -75,7 +75,7 @@ func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 	})
 	t.Run("mirrored requests", func(t *testing.T) {
 		lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
-			checkPercentageEventually(t, s, mirroredPercent, func() int {
+			waitForPercentageOfRequests(t, s, mirroredPercent, func() int {
 				return servers[s.Name].requestCount("b/mirror")
 			})
 		})
@@ -112,7 +112,7 @@ func addRoutesAndClustersForTestCases(s *sidebyside.ProxyUnderTest, r *testmesh.
 		if c.endpoints == nil {
 			c.endpoints = []string{"a"}
 		}
-		r.Clusters = append(r.Clusters, b.cluster(c.name, c.clusterSettings, c.endpoints...))
+		r.Clusters = append(r.Clusters, b.cluster(c.name, c.envoyClusterConfig, c.endpoints...))
 		addRoute(c.name, c.routeOverrides, c.routeActionOverrides)
 	}
 	for _, c := range slowStartCases {
@@ -223,7 +223,7 @@ func checkRequestPercentage(t *testing.T, s *sidebyside.ProxyUnderTest, percenta
 
 // checkPercentageEventually is like checkRequestPercentage but waits for events
 // that can occur after the response.
-func checkPercentageEventually(t *testing.T, s *sidebyside.ProxyUnderTest, percentage float64, count func() int) {
+func waitForPercentageOfRequests(t *testing.T, s *sidebyside.ProxyUnderTest, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase
 	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
@@ -241,7 +241,7 @@ func TestTCPConnectionsFollowWeights(t *testing.T) {
 		ServeTunnel:  func(*sidebyside.ProxyUnderTest, *sidebyside.Conn) {},
 		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			b := startBackends(t, s)
-			r.Clusters = append(r.Clusters, b.cluster("ab", lbPolicy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
+			r.Clusters = append(r.Clusters, b.cluster("ab", newClusterConfigWithLBPolicy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
 			r.ForEachJSONObject(func(o jsonObject) {
 				if o["stat_prefix"] == "tcp." {
 					delete(o, "rules") // The RBAC filter then allows all clients.

@@ -69,7 +69,7 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	defer withdrawal.Stop()
 	ending, cancel := context.WithTimeout(ctx, 2*defaultTimeout)
 	defer cancel()
-	if err := old.proxy.(proxyproc.GracefulTerminator).Terminate(ending); err != nil {
+	if err := old.proxy.(proxyproc.ProxyWithGracefulShutdown).Terminate(ending); err != nil {
 		t.Error(err)
 	}
 	awaitRequests()

@@ -62,10 +62,10 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			n := startEnvWithPortProtocol(t, waypointUnderTest(t), fmt.Sprint("127.11.", 70+i), tc.port,
-				lowMemoryPodStarter(t),
+				newStartFuncForLightweightPod(t),
 				removeRBACFilters, "GOMEMLIMIT=64MiB")
 			memory := watchMemory(t, n)
-			stopOtherClient := n.startSeparateIdentityClient(t)
+			stopOtherClient := n.startClientWithOtherIdentity(t)
 			testutil.NoError(t, tc.overload(n))
 			time.Sleep(3 * time.Second) // observe the steady state
 			requests, failed, worst := stopOtherClient()
@@ -86,7 +86,7 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 // tunnel, and every tenth request uses a new connection. The returned function
 // stops the client and returns its request count, its errors and its highest
 // latency.
-func (n *proxyTestEnv) startSeparateIdentityClient(
+func (n *proxyTestEnv) startClientWithOtherIdentity(
 	t *testing.T,
 ) (stop func() (requests int, failed []error, worst time.Duration)) {
 	t.Helper()
@@ -243,7 +243,7 @@ func sendRequestThatHangs(c message.TransportConn) {
 // lowMemoryPodStarter returns a function that starts a pod. To save memory, the
 // pod serves requests directly on its tunnels, without an HTTP server or a
 // socket per tunnel.
-func lowMemoryPodStarter(t *testing.T) func(string, *tls.Config) {
+func newStartFuncForLightweightPod(t *testing.T) func(string, *tls.Config) {
 	return func(addr string, config *tls.Config) {
 		l, err := net.Listen("tcp", addr)
 		testutil.NoError(t, err)

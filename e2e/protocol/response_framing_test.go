@@ -24,11 +24,11 @@ import (
 // connection open unless the case has a line ">.". After each case, another
 // client sends a different request and must receive its own response.
 var responseFramingCases = caseFile{path: "testdata/answers.txt", minCaseCount: 40,
-	encodeInput: func(t *testing.T, prose, path string) []byte {
-		return encodeHTTP1Case(t, strings.ReplaceAll(prose, podClosesConnMarker, ""), path)
+	encodeCaseToWireBytes: func(t *testing.T, prose, path string) []byte {
+		return encodeHTTP1Case(t, strings.ReplaceAll(prose, closeConnectionDirective, ""), path)
 	}}
 
-const podClosesConnMarker = "\n>."
+const closeConnectionDirective = "\n>."
 
 // TestUpstreamResponseFraming verifies that a pod's response either reaches the
 // client complete and unchanged or visibly fails. Extra bytes that the pod
@@ -96,7 +96,7 @@ func serveResponseCases(c net.Conn, cases []*rawHTTPCase) {
 			continue
 		}
 		_, _ = c.Write(cases[i].bytesToSend) // the proxy may have disconnected
-		if strings.Contains(cases[i].sourceText, podClosesConnMarker) {
+		if strings.Contains(cases[i].sourceText, closeConnectionDirective) {
 			return
 		}
 	}

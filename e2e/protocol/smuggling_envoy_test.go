@@ -22,7 +22,7 @@ func TestHTTP2ToHTTP1ComparedWithEnvoy(t *testing.T) {
 }
 
 func TestResponseFramingComparedWithEnvoy(t *testing.T) {
-	responseFramingCases.runResponseCases(t, envoyWithIstioRuntimeFlag(), "127.11.51",
+	responseFramingCases.runResponseCases(t, newEnvoyThatStripsURLFragments(), "127.11.51",
 		func(c *rawHTTPCase) *[]string { return &c.wantEnvoyResults })
 }
 
@@ -31,8 +31,8 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	x.parallelUnlessUpdatingGoldens(t)
 	intro, cases := x.readCases(t)
 	r := &recordingBackend{}
-	n := startProxyAndPod(t, envoyWithIstioRuntimeFlag(), network, r.serve)
-	for i, got := range sendCases(t, n, r, cases, x.sendAndDescribeResponses) {
+	n := startProxyAndPod(t, newEnvoyThatStripsURLFragments(), network, r.serve)
+	for i, got := range sendCases(t, n, r, cases, x.sendBytesAndSummarizeResponses) {
 		c := cases[i]
 		switch {
 		case matchesExpectedLines(got, c.wantEnvoyResults):
@@ -47,7 +47,7 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 			t.Errorf("%s: %d requests reach the pod through us, %d through Envoy", c.title, ours, theirs)
 		}
 	}
-	for _, problem := range r.framingAmbiguities() {
+	for _, problem := range r.findAmbiguouslyFramedRequests() {
 		t.Log("Envoy: ", problem)
 	}
 	if *update {
@@ -79,7 +79,7 @@ func matchesExpectedLines(got, want []string) bool {
 // one runtime flag from Istio's bootstrap (pkg/bootstrap/config.go), the only
 // one that matters to these tests. With that flag, Envoy strips a fragment from
 // the path instead of rejecting the request.
-func envoyWithIstioRuntimeFlag() proxyproc.ProxyKind {
+func newEnvoyThatStripsURLFragments() proxyproc.ProxyKind {
 	return proxyproc.ProxyKind{Name: "envoy",
 		Start: func(ctx context.Context, s proxyproc.ProxySetup) (proxyproc.Proxy, error) {
 			r, err := s.Config.GenerateXDSResources()

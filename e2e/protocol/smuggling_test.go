@@ -43,11 +43,11 @@ type caseFile struct {
 	path string
 	// encodeInput converts the ">" lines of a case into the bytes to send. The
 	// path argument is the unique path of the case, "/case-N/".
-	encodeInput func(t *testing.T, source, path string) []byte
+	encodeCaseToWireBytes func(t *testing.T, source, path string) []byte
 	// sendAndDescribeResponses sends b on c and returns the result lines for
 	// the responses.
-	sendAndDescribeResponses func(c *net.TCPConn, b []byte) []string
-	minCaseCount             int // a file with fewer cases fails the test
+	sendBytesAndSummarizeResponses func(c *net.TCPConn, b []byte) []string
+	minCaseCount                   int // a file with fewer cases fails the test
 }
 
 // smugglingCases holds raw HTTP/1.1 requests. An input line that starts with ">
@@ -64,7 +64,7 @@ func (x *caseFile) readCases(t *testing.T) (intro string, cases []*rawHTTPCase) 
 		source, results, _ := strings.Cut(part, "\n----\n")
 		c := &rawHTTPCase{sourceText: source}
 		c.title, _, _ = strings.Cut(source, "\n")
-		c.bytesToSend = x.encodeInput(t, source, requestPathForCase(i))
+		c.bytesToSend = x.encodeCaseToWireBytes(t, source, requestPathForCase(i))
 		for l := range strings.SplitSeq(results, "\n") {
 			if rest, ok := strings.CutPrefix(l, "ours: "); ok {
 				c.wantWaypointResults = append(c.wantWaypointResults, rest)
@@ -126,7 +126,7 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	intro, cases := x.readCases(t)
 	r := &recordingBackend{}
 	n := startProxyAndPod(t, waypointUnderTest(t), network, r.serve)
-	for i, got := range sendCases(t, n, r, cases, x.sendAndDescribeResponses) {
+	for i, got := range sendCases(t, n, r, cases, x.sendBytesAndSummarizeResponses) {
 		c := cases[i]
 		if *update {
 			c.wantWaypointResults = got
@@ -135,7 +135,7 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 				strings.Join(c.wantWaypointResults, "\n"))
 		}
 	}
-	for _, problem := range r.framingAmbiguities() {
+	for _, problem := range r.findAmbiguouslyFramedRequests() {
 		t.Error(problem)
 	}
 	if *update {
@@ -178,7 +178,7 @@ func sendCases(
 		})
 	}
 	all.Wait()
-	testutil.WaitFor(t, "the pod to record the truncated requests", func() bool { return r.unrecorded.Load() == 0 })
+	testutil.WaitFor(t, "the pod to record the truncated requests", func() bool { return r.numRequestsBeingRead.Load() == 0 })
 	out := make([][]string, len(cases))
 	for i := range cases {
 		out[i] = append(r.requestSummariesForPath(requestPathForCase(i)), responses[i]...)
@@ -239,7 +239,7 @@ func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 type recordingBackend struct {
 	// unrecorded counts the requests that have begun to arrive and are not yet
 	// in requests.
-	unrecorded atomic.Int64
+	numRequestsBeingRead atomic.Int64
 
 	mu       sync.Mutex
 	requests []receivedRequest
@@ -265,7 +265,7 @@ func (r *recordingBackend) serve(c net.Conn) {
 		if _, err := buffered.Peek(1); err != nil {
 			return
 		}
-		r.unrecorded.Add(1)
+		r.numRequestsBeingRead.Add(1)
 		req, err := http.ReadRequest(buffered)
 		if err != nil {
 			left := wire.recorded[from:]
@@ -300,7 +300,7 @@ func (r *recordingBackend) recordRequest(x receivedRequest) {
 	r.mu.Lock()
 	r.requests = append(r.requests, x)
 	r.mu.Unlock()
-	r.unrecorded.Add(-1)
+	r.numRequestsBeingRead.Add(-1)
 }
 
 var casePathPattern = regexp.MustCompile(`/case-[0-9]+/`)
@@ -351,7 +351,7 @@ func (t *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
 // framingAmbiguities describes each received request that another server might
 // parse differently. It is not enough that net/http parsed a request: its bytes
 // must allow only one interpretation.
-func (r *recordingBackend) framingAmbiguities() (problems []string) {
+func (r *recordingBackend) findAmbiguouslyFramedRequests() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, x := range r.requests {

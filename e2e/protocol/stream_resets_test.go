@@ -19,7 +19,7 @@ import (
 // before a server built on Rust's h2, such as ztunnel, has accepted them. One
 // more reset makes the server close the connection, and with it the tunnels of
 // all clients.
-const ztunnelUnacceptedStreamResetLimit = 20
+const maxEarlyResetsZtunnelTolerates = 20
 
 // TestEarlyResetsStayWithinZtunnelLimit has a client cancel requests before the
 // pod's ztunnel has accepted them. ztunnel closes a connection after too many
@@ -36,7 +36,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 				if err != nil {
 					return // the test has ended
 				}
-				go serveLikeZtunnelCountingResets(c, &tunnelCount, &maxPendingResets)
+				go runFakeZtunnelAndCountResets(c, &tunnelCount, &maxPendingResets)
 			}
 		}()
 	}, removeRBACFilters)
@@ -58,9 +58,9 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 		}
 	}
 	time.Sleep(100 * time.Millisecond) // let the last frames arrive
-	if got := maxPendingResets.Load(); got > ztunnelUnacceptedStreamResetLimit {
+	if got := maxPendingResets.Load(); got > maxEarlyResetsZtunnelTolerates {
 		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got,
-			ztunnelUnacceptedStreamResetLimit)
+			maxEarlyResetsZtunnelTolerates)
 	}
 	t.Logf("%d tunnels, at most %d unseen", tunnelCount.Load(), maxPendingResets.Load())
 }
@@ -72,7 +72,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 //
 // The function stores in maxPendingResets the largest number of such streams at
 // any one time. It adds the total number of streams to tunnelCount.
-func serveLikeZtunnelCountingResets(c net.Conn, tunnelCount, maxPendingResets *atomic.Int64) {
+func runFakeZtunnelAndCountResets(c net.Conn, tunnelCount, maxPendingResets *atomic.Int64) {
 	defer func() { _ = c.Close() }() // best-effort cleanup
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
 		return

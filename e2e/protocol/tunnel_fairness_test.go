@@ -71,7 +71,7 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 				}
 				return
 			}
-			repeatUntilTransfersStall(&bytesMoved, sendRequests)
+			sendUntilBackgroundDataStalls(&bytesMoved, sendRequests)
 		})
 	}
 }
@@ -181,7 +181,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 			}
 		}()
 	}
-	repeatUntilTransfersStall(&sent, func() {
+	sendUntilBackgroundDataStalls(&sent, func() {
 		for _, c := range []message.TransportConn{same, another} {
 			testutil.NoError(t, roundTripSmallRequest(c))
 		}
@@ -194,7 +194,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 // repeatUntilTransfersStall calls sendRequests repeatedly until the background
 // transfers, whose progress is counted in bytesMoved, have made no progress for
 // 100 consecutive calls.
-func repeatUntilTransfersStall(bytesMoved *atomic.Int64, sendRequests func()) {
+func sendUntilBackgroundDataStalls(bytesMoved *atomic.Int64, sendRequests func()) {
 	const own = 4 << 10 // bytes that sendRequests itself may move
 	for still := 0; still < 100; still++ {
 		before := bytesMoved.Load()

@@ -112,7 +112,7 @@ func (w *testWaypoint) ChainForNewRequest() *compiled.Chain { return w.compiledF
 
 // Current implements [exchange.FilterChainResolver]. It returns the test
 // waypoint's only filter chain, which never changes.
-func (w *testWaypoint) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+func (w *testWaypoint) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	return w.compiledFilterChain, recheck.Decision{}
 }
 

@@ -71,7 +71,7 @@ func TestCommonMiddlewareWorksInWaypoint(t *testing.T) {
 		},
 		"refuses a body while it passes": {
 			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-				r.Body = bodyThatWritesErrorResponse{r.Body, w}
+				r.Body = requestBodyThatRespondsOnRead{r.Body, w}
 				next.ServeHTTP(w, r)
 			}), 422, "not this one", "",
 		},
@@ -164,13 +164,13 @@ func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Wr
 
 // A bodyThatWritesErrorResponse is a request body that writes an error response
 // when it is read.
-type bodyThatWritesErrorResponse struct {
+type requestBodyThatRespondsOnRead struct {
 	io.ReadCloser
-	responseWriter http.ResponseWriter
+	writerForErrorResponse http.ResponseWriter
 }
 
-func (p bodyThatWritesErrorResponse) Read([]byte) (int, error) {
-	http.Error(p.responseWriter, "not this one", http.StatusUnprocessableEntity)
+func (p requestBodyThatRespondsOnRead) Read([]byte) (int, error) {
+	http.Error(p.writerForErrorResponse, "not this one", http.StatusUnprocessableEntity)
 	return 0, errors.New("refused")
 }
 

@@ -17,7 +17,7 @@ import (
 // match the ports that pilot-agent allows.
 var allowedDebugPorts = map[int]bool{15000: true, 15020: true, 15021: true, 15004: true}
 
-func requestCommand() *cobra.Command {
+func newAdminRequestCommand() *cobra.Command {
 	var port int
 	c := &cobra.Command{
 		Use:   "request METHOD PATH [BODY]",

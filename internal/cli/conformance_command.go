@@ -100,7 +100,7 @@ test could not be completed.`,
 	p.StringVar(&f.istiodAddr, "istiod", "", "host:port of istiod's certificate service, usually port 15012 (default: "+
 		"use kubectl port-forward)")
 	p.StringVar(&f.istioNamespace, "istio-namespace", "istio-system", "namespace of istiod")
-	c.AddCommand(conformanceMatrixCommand())
+	c.AddCommand(newConformanceMatrixCommand())
 	p.StringVar(&f.waypointIdentity, "waypoint-identity", "",
 		"SPIFFE identity to expect from the waypoint (default: that "+
 			"of the Gateway's pods; with --waypoint, any mesh identity)")
@@ -180,10 +180,10 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	switch {
 	case err != nil:
 		return err
-	case conformance.CountOutcome(results, conformance.OutcomeMismatch) > 0:
+	case conformance.CountResultsWithOutcome(results, conformance.OutcomeMismatch) > 0:
 		return silentExitError(1)
-	case conformance.CountOutcome(results, conformance.OutcomeAsExpected) == 0,
-		conformance.CountOutcome(results, conformance.OutcomeFailed) > 0:
+	case conformance.CountResultsWithOutcome(results, conformance.OutcomeAsExpected) == 0,
+		conformance.CountResultsWithOutcome(results, conformance.OutcomeFailed) > 0:
 		return silentExitError(2)
 	}
 	return nil
@@ -278,7 +278,7 @@ func (f *conformanceFlags) newClient(
 	return c, err
 }
 
-func conformanceMatrixCommand() *cobra.Command {
+func newConformanceMatrixCommand() *cobra.Command {
 	var namespace string
 	c := &cobra.Command{
 		Use:   "matrix [GATEWAY]",
@@ -293,7 +293,7 @@ names start with "` + conformance.GeneratedResourceNamePrefix + `".`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, err := fmt.Fprint(cmd.OutOrStdout(),
-				conformance.PolicyMatrixManifests(namespace, cmp.Or(strings.Join(args, ""), "waypoint")))
+				conformance.GenerateTestPoliciesAndServices(namespace, cmp.Or(strings.Join(args, ""), "waypoint")))
 			return err
 		},
 	}

@@ -33,7 +33,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"go run . demo ", "e2e/extensions"},
 	{"curl -i localhost:8080/ ", "e2e/extensions"},
 	{"make image", "release/image_test.go"},
-	{"skopeo copy ", "release/registry_test.go"},
+	{"skopeo copy ", "release/push_to_registry_test.go"},
 	{"make build", "make e2e; release/readme_test.go, in a fresh clone"},
 	{"make test", "CI"},
 	{"cd e2e && go test -tags envoy ./faults/silent", "make e2e"},
@@ -61,7 +61,7 @@ func TestDocumentedCommandsAreTested(t *testing.T) {
 		t.Fatal(err)
 	}
 	texts := map[string]string{}
-	for _, page := range allPages(t) {
+	for _, page := range listMarkdownDocFiles(t) {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -37,7 +37,7 @@ func manualPages(t *testing.T) (pages []string) {
 
 // allPages returns the paths of the Markdown files under docs and in the
 // repository root, and of the chart's README.
-func allPages(t *testing.T) []string {
+func listMarkdownDocFiles(t *testing.T) []string {
 	t.Helper()
 	top, err := filepath.Glob(repoRoot + "*.md")
 	if err != nil {
@@ -65,7 +65,7 @@ func hasAnchor(page, anchor string) bool {
 // TestDocLinksResolve verifies that every relative link and anchor in the
 // documentation resolves.
 func TestDocLinksResolve(t *testing.T) {
-	for _, page := range allPages(t) {
+	for _, page := range listMarkdownDocFiles(t) {
 		for _, m := range linkPattern.FindAllStringSubmatch(readPage(t, page), -1) {
 			if strings.Contains(m[1], "://") || strings.HasPrefix(m[1], "mailto:") {
 				continue

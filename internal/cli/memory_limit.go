@@ -48,12 +48,12 @@ func (m *containerMemoryLimitTracker) setInitialGCLimit() {
 		m.envGoMemLimit = setGCLimit
 		return
 	}
-	debug.SetMemoryLimit(m.gcLimit(containerBytes))
+	debug.SetMemoryLimit(m.computeGoMemoryLimit(containerBytes))
 }
 
 // gcLimit returns the garbage collector's memory limit for a container whose
 // memory limit is containerBytes.
-func (m *containerMemoryLimitTracker) gcLimit(containerBytes uint64) int64 {
+func (m *containerMemoryLimitTracker) computeGoMemoryLimit(containerBytes uint64) int64 {
 	limit := int64(float64(min(containerBytes, math.MaxInt64)) * gcMemoryLimitFraction)
 	if m.envGoMemLimit > 0 {
 		return min(limit, m.envGoMemLimit)
@@ -81,6 +81,6 @@ func (m *containerMemoryLimitTracker) watchLimit(ctx context.Context, setGCLimit
 		}
 		m.log.Info("the container's memory limit has changed", "bytes", containerBytes, "before", m.lastLimitBytes)
 		m.lastLimitBytes = containerBytes
-		setGCLimit(m.gcLimit(containerBytes))
+		setGCLimit(m.computeGoMemoryLimit(containerBytes))
 	}
 }

@@ -30,7 +30,7 @@ func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-func (f *rolloutFlags) registerWithYesForceAndTimeout(c *cobra.Command) *cobra.Command {
+func (f *rolloutFlags) registerForMutatingCommand(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolVar(&f.runCommands, "yes", false, "run the kubectl commands instead of printing them")
 	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
 	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for a waypoint's pods to "+
@@ -46,7 +46,7 @@ func (f *rolloutFlags) runSteps(
 	c *cobra.Command, state *rollout.NamespaceSnapshot, steps []rollout.KubectlStep, notes ...string,
 ) error {
 	out, k := c.OutOrStdout(), f.cluster.kubectlCommand()
-	unenforced, err := state.PoliciesUnenforcedAfter(steps)
+	unenforced, err := state.FindPoliciesUnenforcedAfterSteps(steps)
 	for _, l := range unenforced {
 		fmt.Fprintln(out, "# this change would stop enforcing", l)
 	}
@@ -87,7 +87,7 @@ func (f *rolloutFlags) fetchNamespaceSnapshot(ctx context.Context) (*rollout.Nam
 }
 
 func applyCommand() *cobra.Command {
-	f, o, canary := &rolloutFlags{}, rollout.ApplyAndCanaryOptions{}, ""
+	f, o, canary := &rolloutFlags{}, rollout.DedicatedWaypointOptions{}, ""
 	c := &cobra.Command{
 		Use:   "apply --service-account NAME --image IMAGE",
 		Short: "Deploy a waypoint for the workloads of one service account",
@@ -105,7 +105,7 @@ and stops, unless you pass --force.`,
   waypoint status cart-waypoint -n shop`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if o.ServiceAccount == "" {
+			if o.WorkloadServiceAccount == "" {
 				return usageError{errors.New("--service-account is required: it selects the pods that will use the " +
 					"waypoint")}
 			}
@@ -128,7 +128,7 @@ and stops, unless you pass --force.`,
 			return f.runSteps(c, state, steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.ServiceAccount, "service-account", "",
+	c.Flags().StringVar(&o.WorkloadServiceAccount, "service-account", "",
 		"service account whose pods will use the waypoint (required)")
 	c.Flags().StringVar(&o.WaypointName, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
 	c.Flags().StringVar(&o.Image, "image", "", "container image for the waypoint (required; an empty value selects "+
@@ -142,11 +142,11 @@ and stops, unless you pass --force.`,
 		"traffic that the waypoint handles: service, workload (sent to pod "+
 			"IPs) or all")
 	complete.FlagValues(c, "for", "service", "workload", "all")
-	return f.registerWithYesForceAndTimeout(c)
+	return f.registerForMutatingCommand(c)
 }
 
-func newCanaryTrafficShiftCommand() *cobra.Command {
-	f, o := &rolloutFlags{}, rollout.ApplyAndCanaryOptions{}
+func newCanaryCommand() *cobra.Command {
+	f, o := &rolloutFlags{}, rollout.DedicatedWaypointOptions{}
 	c := &cobra.Command{
 		Use:   "canary PERCENT --service-account NAME",
 		Short: "Shift a percentage of a service account's traffic to its waypoint",
@@ -166,7 +166,7 @@ and stops, unless you pass --force.`,
 			if o.TrafficPercent, err = parsePercent(args[0]); err != nil {
 				return usageError{err}
 			}
-			if o.ServiceAccount == "" {
+			if o.WorkloadServiceAccount == "" {
 				return usageError{errors.New("--service-account is required: it selects the traffic to shift")}
 			}
 			state, err := f.fetchNamespaceSnapshot(c.Context())
@@ -180,9 +180,9 @@ and stops, unless you pass --force.`,
 			return f.runSteps(c, state, steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.ServiceAccount, "service-account", "", "service account whose traffic is shifted (required)")
+	c.Flags().StringVar(&o.WorkloadServiceAccount, "service-account", "", "service account whose traffic is shifted (required)")
 	c.Flags().StringVar(&o.WaypointName, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
-	return f.registerWithYesForceAndTimeout(c)
+	return f.registerForMutatingCommand(c)
 }
 
 // parsePercent parses an integer from 0 to 100 with an optional percent sign,
@@ -197,7 +197,7 @@ func parsePercent(s string) (int, error) {
 
 func deleteCommand() *cobra.Command {
 	f := &rolloutFlags{}
-	return f.registerWithYesForceAndTimeout(&cobra.Command{
+	return f.registerForMutatingCommand(&cobra.Command{
 		Use:   "delete GATEWAY",
 		Short: "Delete a waypoint and remove the labels that refer to it",
 		Long: `Remove every label that refers to the waypoint, wait for istiod to apply the

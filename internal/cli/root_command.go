@@ -117,10 +117,10 @@ func newRootCommand(extensions ...extend.Extension) *cobra.Command {
 	root.SetGlobalNormalizationFunc(normalizeFilenameFlag)
 	addCommandGroup(root, "Try it locally", demoCommand(extensions))
 	addCommandGroup(root, "Migrate and deploy",
-		preflightCommand(extensions), applyCommand(), statusCommand(), newCanaryTrafficShiftCommand(), deleteCommand())
+		preflightCommand(extensions), applyCommand(), statusCommand(), newCanaryCommand(), deleteCommand())
 	addCommandGroup(root, "Authorization policies", authzcmd.Command(), conformanceCommand())
 	addCommandGroup(root, "Observe traffic", topCommand(), tapCommand(), dashboardCommand())
-	addCommandGroup(root, "Inside the waypoint pod", proxyCommand(extensions), requestCommand(), waitCommand())
+	addCommandGroup(root, "Inside the waypoint pod", proxyCommand(extensions), newAdminRequestCommand(), waitCommand())
 	root.AddCommand(versionCommand())
 	root.AddCommand(releaseCommands()...)
 	return root

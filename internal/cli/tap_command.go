@@ -55,15 +55,15 @@ each replica. The output reports how many were skipped.
 			if err := (tap.Filter{Status: status}).Check(); err != nil {
 				return usageError{err}
 			}
-			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.WaypointPodTracker) error {
 				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw),
-					func(coverage *admin.IncludedAndMissingReplicas) {
+					func(coverage *admin.ReplicaQuerySummary) {
 						fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
 					})
 			})
 		},
 	}
-	target.registerWithAdminFlag(c)
+	target.registerIncludingAdminAddress(c)
 	f := c.Flags()
 	f.StringVar(&service, "service", "", "show only services whose hostname contains this text")
 	f.StringVar(&path, "path", "", "show only paths with this prefix")

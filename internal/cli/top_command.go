@@ -49,16 +49,16 @@ client is watching, so the first figures appear after one interval.
 				return err
 			}
 			if base != "" {
-				return o.run(cmd.Context(), cmd.OutOrStdout(), adminPortTrafficSampler(base))
+				return o.run(cmd.Context(), cmd.OutOrStdout(), newStatsSamplerForAdminURL(base))
 			}
-			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.WaypointPodTracker) error {
 				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopEndpointResponse, error) {
 					return set.MergedTopSnapshot(ctx), nil
 				})
 			})
 		},
 	}
-	target.registerWithAdminFlag(c)
+	target.registerIncludingAdminAddress(c)
 	f := c.Flags()
 	f.DurationVar(&o.refreshInterval, "interval", 2*time.Second, "refresh interval")
 	f.BoolVar(&o.printOnce, "once", false, "print the statistics for one interval and exit")
@@ -138,7 +138,7 @@ func isTerminal(w io.Writer) bool {
 
 // adminPortTrafficSampler returns a trafficSampler that reads the statistics
 // from the admin port whose URL is base.
-func adminPortTrafficSampler(base string) trafficSampler {
+func newStatsSamplerForAdminURL(base string) trafficSampler {
 	return func(ctx context.Context) (*admin.TopEndpointResponse, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")
 		var status *replicas.StatusError

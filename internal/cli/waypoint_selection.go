@@ -38,7 +38,7 @@ func (f *waypointSelectionFlags) register(c *cobra.Command) {
 	f.kubeClusterFlags.register(c)
 }
 
-func (f *waypointSelectionFlags) registerWithAdminFlag(c *cobra.Command) {
+func (f *waypointSelectionFlags) registerIncludingAdminAddress(c *cobra.Command) {
 	f.register(c)
 	c.Flags().StringVar(&f.adminAddr, "admin", "http://localhost:15000", "address of a single waypoint's admin port")
 }
@@ -64,7 +64,7 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 // waypoint, calls action with them, and then disconnects. An interrupt or a
 // closed output pipe is not an error.
 func (f *waypointSelectionFlags) connectToWaypointPodsAndRun(
-	c *cobra.Command, args []string, action func(context.Context, *replicas.Set) error,
+	c *cobra.Command, args []string, action func(context.Context, *replicas.WaypointPodTracker) error,
 ) error {
 	// A closed terminal or pipe would otherwise kill this process before it has
 	// stopped its kubectl processes.

@@ -70,7 +70,7 @@ func (s *runningDemo) printExamples(out io.Writer, m *manifests.Mesh, in string)
 	line("denied", finder.findRequest(defaultPod, false))
 	for _, other := range podsWithClientsFirst(m) {
 		if e := finder.findRequest(other, true); e != nil && other.ServiceAccount != allowed.client.ServiceAccount {
-			e.setsClientHeader = true
+			e.hasClientIdentityHeader = true
 			line("as another service account", e)
 			break
 		}

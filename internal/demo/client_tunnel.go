@@ -33,7 +33,7 @@ func (t *clientTunnel) Close() error {
 // contextLinkingRequestToTunnel returns a context to use when forwarding r.
 // With that context, the clientTunnel that carries r can detect that r was
 // canceled. Call the returned function when the request has finished.
-func contextLinkingRequestToTunnel(r *http.Request) (ctx context.Context, done func()) {
+func newContextForTunneledRequest(r *http.Request) (ctx context.Context, done func()) {
 	var current atomic.Pointer[clientTunnel]
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		conn := info.Conn

@@ -104,7 +104,7 @@ func startConformanceDemo(t *testing.T) *runningDemo {
 	return s
 }
 
-func conformancePlan(t *testing.T, o conformance.Options) *conformance.TestRequestPlan {
+func planConformanceRequests(t *testing.T, o conformance.Options) *conformance.TestRequestPlan {
 	t.Helper()
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}},
 		manifest.Options{})
@@ -151,7 +151,7 @@ func (s *runningDemo) runConformance(
 // therefore use the waypoint's admin port to confirm the denial.
 func TestConformanceOnTCPPorts(t *testing.T) {
 	s := startConformanceDemo(t)
-	plan := conformancePlan(t,
+	plan := planConformanceRequests(t,
 		conformance.Options{Services: []string{"Service/default/closed", "Service/default/sync"}})
 	for _, fault := range []struct{ name, old, new string }{
 		{"none", "", ""},
@@ -165,8 +165,8 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 				t.Fatal(err)
 			}
 			results := s.runConformance(t, plan, 50) // /tap reports at most 100 per second
-			agree, differ := conformance.CountOutcome(results, conformance.OutcomeAsExpected),
-				conformance.CountOutcome(results, conformance.OutcomeMismatch)
+			agree, differ := conformance.CountResultsWithOutcome(results, conformance.OutcomeAsExpected),
+				conformance.CountResultsWithOutcome(results, conformance.OutcomeMismatch)
 			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
 				t.Errorf("%+v", results)
 			}
@@ -179,7 +179,7 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 // more faults and also runs against Envoy.
 func TestConformanceFindsFaults(t *testing.T) {
 	s := startConformanceDemo(t)
-	plan := conformancePlan(t, conformance.Options{Services: []string{"Service/default/cart"}})
+	plan := planConformanceRequests(t, conformance.Options{Services: []string{"Service/default/cart"}})
 	for _, fault := range []struct{ name, old, new string }{
 		{"none", "", ""},
 		{"a policy is left out", cartPoliciesYAML, ""},
@@ -197,10 +197,10 @@ func TestConformanceFindsFaults(t *testing.T) {
 			if err := conformance.WriteText(&report, plan, results); err != nil {
 				t.Fatal(err)
 			}
-			differ := conformance.CountOutcome(results, conformance.OutcomeMismatch)
+			differ := conformance.CountResultsWithOutcome(results, conformance.OutcomeMismatch)
 			if (differ == 0) != (fault.name == "none") ||
-				conformance.CountOutcome(results, conformance.OutcomeFailed) > 0 ||
-				differ+conformance.CountOutcome(results, conformance.OutcomeAsExpected) < 100 {
+				conformance.CountResultsWithOutcome(results, conformance.OutcomeFailed) > 0 ||
+				differ+conformance.CountResultsWithOutcome(results, conformance.OutcomeAsExpected) < 100 {
 				t.Error(report.String())
 			}
 		})

@@ -16,9 +16,9 @@ import (
 // An exampleRequest is a request that the startup banner suggests to the user.
 type exampleRequest struct {
 	query.Query
-	client           *manifests.Pod
-	setsClientHeader bool   // the command sets x-demo-as
-	service          string // empty for the default Service
+	client                  *manifests.Pod
+	hasClientIdentityHeader bool   // the command sets x-demo-as
+	service                 string // empty for the default Service
 }
 
 // curlCommand returns the curl command line that sends e to the demo's listener
@@ -29,7 +29,7 @@ func (e *exampleRequest) curlCommand(baseURL string) string {
 	if e.Method != http.MethodGet {
 		add("-X", e.Method)
 	}
-	if e.setsClientHeader {
+	if e.hasClientIdentityHeader {
 		add("-H", "x-demo-as: "+e.client.ServiceAccount.String())
 	}
 	if e.service != "" {
@@ -75,8 +75,8 @@ func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed
 	path := a.pathMatchingRoute()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
 	if found, err := witness.Generate(a.mesh.Policies,
-		witness.Options{PolicyCompileSettings: policyTarget(a.mesh, a.service),
-			DefaultRequestAttributes: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
+		witness.Options{MeshAndProtocolSettings: policyTarget(a.mesh, a.service),
+			RequestTemplate: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
 	defaultPod, _ := findClientPod(a.mesh, "")
@@ -96,7 +96,7 @@ func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed
 			passes = passes && (f.Enforced == nil || f.Enforced.Decide(r).Allowed)
 		}
 		if passes == wantAllowed {
-			return &exampleRequest{Query: q, client: clientPod, setsClientHeader: clientPod != defaultPod}
+			return &exampleRequest{Query: q, client: clientPod, hasClientIdentityHeader: clientPod != defaultPod}
 		}
 	}
 	return nil

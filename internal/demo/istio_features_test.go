@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func selectorPolicy(principal string) string {
+func policyYAMLWithPodSelector(principal string) string {
 	return fmt.Sprintf(`
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
@@ -30,7 +30,7 @@ spec:
 // waypoint's identity, and that a change also applies to open tunnels.
 func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
-		map[string]string{"policy.yaml": selectorPolicy("waypoint")})
+		map[string]string{"policy.yaml": policyYAMLWithPodSelector("waypoint")})
 	for range 10 { // opens tunnels to both pods
 		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 200 {
 			t.Fatalf("with the waypoint allowed: %d %s", status, body)
@@ -40,8 +40,8 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 		t.Errorf("unexpected warnings: %q", warnings)
 	}
 
-	own := []manifests.File{{Name: "policy.yaml", Data: []byte(selectorPolicy("curl"))}}
-	files, _ := manifests.CompleteWithDefaults(own, mustDefaultManifests(t))
+	own := []manifests.File{{Name: "policy.yaml", Data: []byte(policyYAMLWithPodSelector("curl"))}}
+	files, _ := manifests.AddDefaultManifests(own, mustDefaultManifests(t))
 	testutil.NoError(t, s.applyManifests(t.Context(), files))
 	for range 10 {
 		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 503 {
@@ -54,7 +54,7 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 	}
 }
 
-func TestAnyServiceAccountCanCall(t *testing.T) {
+func TestDemoSendsRequestsAsAnyServiceAccount(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

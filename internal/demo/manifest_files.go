@@ -29,10 +29,10 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 	if err != nil {
 		return nil, nil, err
 	}
-	if userFiles, notes, err = dropUnrelatedSubdirectories(userFiles, defaults); err != nil {
+	if userFiles, notes, err = skipUnrelatedManifestDirs(userFiles, defaults); err != nil {
 		return nil, nil, err
 	}
-	files, generated := manifests.CompleteWithDefaults(userFiles, defaults)
+	files, generated := manifests.AddDefaultManifests(userFiles, defaults)
 	for _, m := range generated {
 		notes = append(notes, "generated because your manifests refer to it: "+m)
 	}
@@ -44,22 +44,22 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 // for example by holding older versions of the same objects. The function
 // removes the files of the subdirectories that are safe to ignore. It returns
 // the remaining files, and notes for the user about the ignored subdirectories.
-func dropUnrelatedSubdirectories(userFiles, defaults []manifests.File) ([]manifests.File, []string, error) {
+func skipUnrelatedManifestDirs(userFiles, defaults []manifests.File) ([]manifests.File, []string, error) {
 	if !slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.TopLevelSubdirectory == "" }) ||
 		!slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.TopLevelSubdirectory != "" }) {
 		return userFiles, nil, nil
 	}
 	load := func(userFiles []manifests.File) (*manifests.Mesh, error) {
-		files, _ := manifests.CompleteWithDefaults(userFiles, defaults)
+		files, _ := manifests.AddDefaultManifests(userFiles, defaults)
 		return manifests.Load(files)
 	}
 	mesh, loadErr := load(userFiles)
 	cause := loadErr
 	if cause == nil {
-		if mesh.FirstObjectDefinedTwice == "" {
+		if mesh.FirstDuplicateResourceName == "" {
 			return userFiles, nil, nil
 		}
-		cause = fmt.Errorf("%s is defined more than once", mesh.FirstObjectDefinedTwice)
+		cause = fmt.Errorf("%s is defined more than once", mesh.FirstDuplicateResourceName)
 	}
 	// An error can hide others, so dropping only the subdirectories that are
 	// known to be faulty may not be enough.

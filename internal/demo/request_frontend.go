@@ -42,12 +42,12 @@ type frontend struct {
 	server   *http.Server
 
 	mu         sync.Mutex
-	transports map[clientPodAndHTTPVersion]*http.Transport
+	transports map[httpTransportKey]*http.Transport
 }
 
 // A clientPodAndHTTPVersion identifies the transport for one client pod and
 // HTTP version.
-type clientPodAndHTTPVersion struct {
+type httpTransportKey struct {
 	clientPodIP    netip.Addr
 	serviceAccount manifests.ServiceAccount
 	http2          bool
@@ -58,7 +58,7 @@ func newFrontend(s *runningDemo) (*frontend, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for requests: %w", err)
 	}
-	e := &frontend{env: s, listener: l, transports: map[clientPodAndHTTPVersion]*http.Transport{}}
+	e := &frontend{env: s, listener: l, transports: map[httpTransportKey]*http.Transport{}}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC clients require HTTP/2
@@ -140,7 +140,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 		},
 	}
-	ctx, done := contextLinkingRequestToTunnel(r)
+	ctx, done := newContextForTunneledRequest(r)
 	defer done()
 	proxy.ServeHTTP(w, r.WithContext(ctx))
 	x.latency, x.activeMesh = time.Since(x.start), e.env.activeMesh.Load()
@@ -152,7 +152,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Transport {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	t := e.transports[clientPodAndHTTPVersion{clientPod.IP, clientPod.ServiceAccount, http2}]
+	t := e.transports[httpTransportKey{clientPod.IP, clientPod.ServiceAccount, http2}]
 	if t == nil {
 		s := e.env
 		waypoint := manifests.ServiceAccount(s.mesh.Load().Waypoint).Principal()
@@ -175,7 +175,7 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 				return &clientTunnel{Conn: conn}, nil
 			},
 		}
-		e.transports[clientPodAndHTTPVersion{clientPod.IP, clientPod.ServiceAccount, http2}] = t
+		e.transports[httpTransportKey{clientPod.IP, clientPod.ServiceAccount, http2}] = t
 	}
 	return t
 }

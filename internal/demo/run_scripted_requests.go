@@ -99,7 +99,7 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, error) {
 	var out []manifests.File
 	for _, f := range base {
-		if f.Name != st.omittedManifestFile {
+		if f.Name != st.manifestFileToRemove {
 			out = append(out, f)
 		}
 	}

@@ -5,10 +5,10 @@ package demo
 // requests. The set consists of the demo's default manifests, without
 // omittedManifestFile and with extraManifestFiles added.
 type scenarioStep struct {
-	title               string
-	omittedManifestFile string
-	extraManifestFiles  []string
-	requests            []scriptedRequest
+	title                string
+	manifestFileToRemove string
+	extraManifestFiles   []string
+	requests             []scriptedRequest
 }
 
 // A scriptedRequest is a request that "waypoint demo --once" sends, with its
@@ -56,7 +56,7 @@ func requestExpectingAllow(method string) scriptedRequest {
 	}
 }
 
-func withClient(account string, p scriptedRequest) scriptedRequest {
+func withClientServiceAccount(account string, p scriptedRequest) scriptedRequest {
 	p.clientServiceAccount = account
 	return p
 }
@@ -67,7 +67,7 @@ var scriptedDemoSteps = []scenarioStep{
 		requestExpectingDenial("PUT"), requestExpectingDenial("DELETE"),
 		requestExpectingDenial("PATCH"), requestExpectingDenial("HEAD"),
 	}},
-	{title: "no policy", omittedManifestFile: "policy.yaml", requests: []scriptedRequest{
+	{title: "no policy", manifestFileToRemove: "policy.yaml", requests: []scriptedRequest{
 		requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingAllow("POST"),
 		requestExpectingAllow("PUT"), requestExpectingAllow("DELETE"),
 		requestExpectingAllow("HEAD"),
@@ -75,8 +75,8 @@ var scriptedDemoSteps = []scenarioStep{
 	{title: "also allow POST from admin (admin-may-post.yaml)", extraManifestFiles: []string{"admin-may-post.yaml"},
 		requests: []scriptedRequest{
 			requestExpectingBackendVersion("v1"), requestExpectingDenial("POST"),
-			withClient("admin", requestExpectingAllow("POST")),
-			withClient("admin", requestExpectingDenial("DELETE")), withClient("admin", requestExpectingAllow("GET")),
+			withClientServiceAccount("admin", requestExpectingAllow("POST")),
+			withClientServiceAccount("admin", requestExpectingDenial("DELETE")), withClientServiceAccount("admin", requestExpectingAllow("GET")),
 		}},
 	{title: "deny /internal except for admin (deny-internal.yaml)", extraManifestFiles: []string{"deny-internal.yaml"},
 		requests: []scriptedRequest{

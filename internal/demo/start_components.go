@@ -82,7 +82,7 @@ type runningDemo struct {
 	controlPlane    *controlplane.Server
 	network         *node.Network
 	clientNode      *node.Client
-	destinationNode *node.Destination
+	destinationNode *node.DestinationZtunnel
 	waypointServer  *waypoint.Server
 	admin           *admin.Server
 	traceCollector  *spanCollector

@@ -180,7 +180,7 @@ func parseCurlArgs(line, address string) (method, path string, header map[string
 // TestDefaultDestinationPrefersUserService verifies that a request that names
 // no Service goes to one of the user's Services instead of a built-in one.
 func TestDefaultDestinationPrefersUserService(t *testing.T) {
-	files, _ := manifests.CompleteWithDefaults([]manifests.File{
+	files, _ := manifests.AddDefaultManifests([]manifests.File{
 		{
 			Name: "own.yaml", Data: []byte(
 				"apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n"),

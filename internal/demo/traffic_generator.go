@@ -30,7 +30,7 @@ type generatedRequest struct {
 // generatedRequestMix returns the calls that --traffic generates: those between
 // the Services of the built-in example shop, and a GET to each HTTP Service in
 // the user's manifests.
-func generatedRequestMix(m *manifests.Mesh) []generatedRequest {
+func listRequestsToGenerate(m *manifests.Mesh) []generatedRequest {
 	var plan []generatedRequest
 	if m.Service("shop", "storefront") != nil {
 		plan = []generatedRequest{
@@ -70,7 +70,7 @@ func (s *runningDemo) startTraffic(ctx context.Context) (stop func()) {
 				return
 			case <-ticker.C:
 				mesh := s.mesh.Load()
-				if call, ok := pickWeightedRequest(generatedRequestMix(mesh)); ok {
+				if call, ok := pickWeightedRequest(listRequestsToGenerate(mesh)); ok {
 					wg.Go(func() { s.sendGeneratedRequest(ctx, mesh, call) })
 				}
 			}

@@ -30,8 +30,8 @@ const defaultFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PAT
 // TCP proxy or listener. It is immutable and safe for concurrent use. A nil
 // *Logs logs nothing.
 type Logs struct {
-	loggers               []filteredSink
-	requiredRecordDetails telemetry.Details
+	loggers                 []filteredSink
+	optionalFieldsToCollect telemetry.Details
 }
 
 type filteredSink struct {
@@ -66,7 +66,7 @@ type Outputs struct {
 // but a reported gap in the log is better than an outage.
 func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs *Logs, unsupported []string) {
 	logs = &Logs{}
-	o.Partial, o.Want = true, func(d telemetry.Details) { logs.requiredRecordDetails |= d }
+	o.Partial, o.Want = true, func(d telemetry.Details) { logs.optionalFieldsToCollect |= d }
 	if o.CEL == nil {
 		o.CEL = cel.NewEnv(nil)
 	}
@@ -157,7 +157,7 @@ func (o *Outputs) newLineSink(path string, line format.Line, err error) (logSink
 		return nil, err
 	}
 	if o.Reasons {
-		line = lineWithDenialReason{line}
+		line = formatterWithDenialReason{line}
 	}
 	file, err := o.Files.Open(path)
 	if err != nil {
@@ -233,7 +233,7 @@ func (l *Logs) Wanted() telemetry.Details {
 	if l == nil {
 		return 0
 	}
-	return l.requiredRecordDetails
+	return l.optionalFieldsToCollect
 }
 
 // Empty reports whether l has no access loggers. If so, the caller does not

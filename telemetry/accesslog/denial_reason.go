@@ -13,9 +13,9 @@ import (
 // denial to each line. A text line gets one more quoted field, which is "-" if
 // the request was not denied. A JSON line gets the key authz_reason, but only
 // if the request was denied.
-type lineWithDenialReason struct{ line format.Line }
+type formatterWithDenialReason struct{ line format.Line }
 
-func (w lineWithDenialReason) Append(dst []byte, r *telemetry.Record) []byte {
+func (w formatterWithDenialReason) Append(dst []byte, r *telemetry.Record) []byte {
 	start := len(dst)
 	dst = w.line.Append(dst, r)
 	denied := r.Authz.Verdict != nil && !r.Authz.Allowed

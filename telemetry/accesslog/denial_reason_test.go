@@ -41,7 +41,7 @@ func TestDenialReasonIsAppended(t *testing.T) {
 		{empty, denied, `{"authz_reason":"method is \"POST\""}` + "\n"},
 	} {
 		const before = "}{ what stands before"
-		got := string(lineWithDenialReason{c.line}.Append([]byte(before),
+		got := string(formatterWithDenialReason{c.line}.Append([]byte(before),
 			&telemetry.Record{ResponseCode: 403, Authz: c.authz}))
 		if got != before+c.want {
 			t.Errorf("got %q, want %q", got, c.want)

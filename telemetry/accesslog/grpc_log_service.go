@@ -113,7 +113,7 @@ type grpcAccessLogStream struct {
 
 func (o *grpcAccessLogStream) send(ctx context.Context, batch []proto.Message) error {
 	m := &alsv3.StreamAccessLogsMessage{}
-	if err := o.discardIfClosed(); err != nil {
+	if err := o.discardStreamIfServerClosed(); err != nil {
 		return err
 	}
 	if o.stream == nil {
@@ -169,7 +169,7 @@ var errStreamClosed = errors.New("log service closed the stream")
 //
 // It returns an error if the service's status shows that it rejected the log
 // entries.
-func (o *grpcAccessLogStream) discardIfClosed() error {
+func (o *grpcAccessLogStream) discardStreamIfServerClosed() error {
 	if o.stream == nil {
 		return nil
 	}

@@ -86,17 +86,17 @@ func (m lazilyEvaluatedMap) Value() any            { return m }
 // A variableAttributeProvider provides the fields of a CEL variable with a
 // fixed set of attributes, such as request or response. It implements
 // [lazyMapEntryProvider].
-type variableAttributeProvider struct {
-	activation   *activation
-	getAttribute attributeFunc
+type celVariableFields struct {
+	celActivation *activation
+	getAttribute  attributeFunc
 }
 
-func (g variableAttributeProvider) find(key string) ref.Val {
-	v, _ := g.getAttribute(g.activation, key)
+func (g celVariableFields) find(key string) ref.Val {
+	v, _ := g.getAttribute(g.celActivation, key)
 	return v
 }
 
-func (g variableAttributeProvider) keys() []string { return nil }
+func (g celVariableFields) keys() []string { return nil }
 
 // A headerMap is the [lazyMapEntryProvider] for a block of HTTP headers or
 // trailers.
@@ -139,8 +139,8 @@ func (h *headerMap) toStruct() *structpb.Struct {
 // A metadataMap is the [lazyMapEntryProvider] for an
 // envoy.config.core.v3.Metadata.
 type metadataMap struct {
-	record *telemetry.Record
-	source telemetry.MetadataSource
+	requestRecord *telemetry.Record
+	source        telemetry.MetadataSource
 }
 
 func (m metadataMap) find(key string) ref.Val {
@@ -170,7 +170,7 @@ func (m metadataMap) toStruct() *structpb.Struct {
 type metadataNamespaceMap metadataMap
 
 func (n metadataNamespaceMap) find(key string) ref.Val {
-	v := n.record.MetadataValue(n.source, key, nil)
+	v := n.requestRecord.MetadataValue(n.source, key, nil)
 	if v == nil {
 		return nil
 	}
@@ -181,7 +181,7 @@ func (n metadataNamespaceMap) find(key string) ref.Val {
 // for route, cluster and endpoint metadata, which do not support iteration.
 func (n metadataNamespaceMap) keys() (all []string) {
 	if n.source == telemetry.MetadataRequest {
-		for name := range n.record.MetadataNamespaces {
+		for name := range n.requestRecord.MetadataNamespaces {
 			all = append(all, name)
 		}
 	}
@@ -191,7 +191,7 @@ func (n metadataNamespaceMap) keys() (all []string) {
 func (n metadataNamespaceMap) toStruct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range n.keys() {
-		s.Fields[name] = n.record.MetadataValue(n.source, name, nil)
+		s.Fields[name] = n.requestRecord.MetadataValue(n.source, name, nil)
 	}
 	return s
 }
@@ -257,7 +257,7 @@ func (l labelMap) find(key string) ref.Val {
 	if v == "" {
 		return nil
 	}
-	return workloadLabelString{types.String(v)}
+	return celWorkloadLabelValue{types.String(v)}
 }
 
 func (l labelMap) keys() []string { return nil }
@@ -266,10 +266,10 @@ func (l labelMap) keys() []string { return nil }
 // label and also supports the field ".value". Up to Istio 1.24, labels were
 // key-value objects, so existing Telemetry resources contain expressions such
 // as labels['app'].value.
-type workloadLabelString struct{ types.String }
+type celWorkloadLabelValue struct{ types.String }
 
 // Get implements traits.Indexer to support the field ".value".
-func (l workloadLabelString) Get(key ref.Val) ref.Val {
+func (l celWorkloadLabelValue) Get(key ref.Val) ref.Val {
 	if key == types.String("value") {
 		return l.String
 	}

@@ -24,21 +24,21 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 		if len(values) != 3 || !ok {
 			return types.NoSuchOverloadErr()
 		}
-		return evalWithRegexSubmatches(re, values, func(group func(int) string) ref.Val {
+		return evalFromCaptureGroups(re, values, func(group func(int) string) ref.Val {
 			return expandRewrite(string(rewrite), re.NumSubexp(), group)
 		})
 	},
 	// re.capture(text, expression) returns the first group. The expression must
 	// match the whole text.
 	"re.capture": func(re *regexp.Regexp, values []ref.Val) ref.Val {
-		return evalWithRegexSubmatches(re, values, func(group func(int) string) ref.Val {
+		return evalFromCaptureGroups(re, values, func(group func(int) string) ref.Val {
 			return types.String(group(1))
 		})
 	},
 	// re.captureN(text, expression) returns a map of all groups, keyed by name,
 	// or by number for unnamed groups.
 	"re.captureN": func(re *regexp.Regexp, values []ref.Val) ref.Val {
-		return evalWithRegexSubmatches(re, values, func(group func(int) string) ref.Val {
+		return evalFromCaptureGroups(re, values, func(group func(int) string) ref.Val {
 			groups := map[string]string{}
 			for i, name := range re.SubexpNames()[1:] {
 				if name == "" {
@@ -55,7 +55,7 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 // values[0]. It returns the value that the callback fromGroups computes from
 // the capture groups. It returns a CEL error if values[0] is not a string or
 // does not match.
-func evalWithRegexSubmatches(
+func evalFromCaptureGroups(
 	re *regexp.Regexp, values []ref.Val, fromGroups func(group func(int) string) ref.Val,
 ) ref.Val {
 	text, ok := values[0].(types.String)

@@ -35,7 +35,7 @@ func appendValue(dst []byte, v ref.Val) []byte {
 		return appendDouble(dst, float64(v))
 	case types.String:
 		return append(dst, v...)
-	case workloadLabelString:
+	case celWorkloadLabelValue:
 		return append(dst, v.String...)
 	case types.Bytes:
 		return append(dst, v...)

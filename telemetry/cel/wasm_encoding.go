@@ -60,7 +60,7 @@ func encodeForWasm(v ref.Val) ([]byte, bool) {
 	switch v := v.(type) {
 	case types.String:
 		return []byte(v), true
-	case workloadLabelString:
+	case celWorkloadLabelValue:
 		return []byte(v.String), true
 	case types.Bytes:
 		return v, true

@@ -13,9 +13,9 @@ import (
 // bytes.
 type Load struct{ Items, Bytes int }
 
-func (l *Load) addItemsAndBytes(items, bytes int) { l.Items, l.Bytes = l.Items+items, l.Bytes+bytes }
+func (l *Load) increaseBy(items, bytes int) { l.Items, l.Bytes = l.Items+items, l.Bytes+bytes }
 
-func (l Load) reachesItemOrByteLimit(limit Load) bool {
+func (l Load) hasReachedLimit(limit Load) bool {
 	return l.Items >= limit.Items || l.Bytes >= limit.Bytes
 }
 
@@ -116,14 +116,14 @@ func (q *Queue[T]) Put(item T) {
 		return
 	}
 	q.pendingItems = append(q.pendingItems, queuedItem[T]{item, size, time.Now()})
-	q.pendingSize.addItemsAndBytes(1, size)
-	q.pendingAndInFlightSize.addItemsAndBytes(1, size)
+	q.pendingSize.increaseBy(1, size)
+	q.pendingAndInFlightSize.increaseBy(1, size)
 	if !q.senderRunning {
 		ctx, cancel := context.WithCancel(context.Background())
 		q.senderRunning, q.cancelSend, q.done = true, cancel, make(chan struct{})
 		go q.sendLoop(ctx, q.done)
 	}
-	if q.pendingSize.reachesItemOrByteLimit(q.opts.Batch) {
+	if q.pendingSize.hasReachedLimit(q.opts.Batch) {
 		q.requestFlush()
 	}
 }
@@ -153,7 +153,7 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 		case closed || time.Since(last) > q.opts.Idle:
 			q.opts.Close()
 			q.opts.Losses.End()
-			if q.markSenderStoppedIfEmpty() {
+			if q.stopSenderIfQueueEmpty() {
 				return
 			}
 		}
@@ -176,7 +176,7 @@ func (q *Queue[T]) dequeueAllForSending() (list []queuedItem[T], closed bool) {
 func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.pendingAndInFlightSize.addItemsAndBytes(-sent.Items, -sent.Bytes)
+	q.pendingAndInFlightSize.increaseBy(-sent.Items, -sent.Bytes)
 	dropped, q.unreportedDrops = q.unreportedDrops, 0
 	return dropped
 }
@@ -184,7 +184,7 @@ func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 // markSenderStoppedIfEmpty reports whether the sending goroutine may exit, and
 // if so, marks it as stopped. It returns false if new items were queued while
 // the goroutine was closing the connection to the collector.
-func (q *Queue[T]) markSenderStoppedIfEmpty() bool {
+func (q *Queue[T]) stopSenderIfQueueEmpty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.pendingItems) > 0 {
@@ -206,10 +206,10 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 		batch = batch[:0]
 		var load Load
 		for _, w := range list {
-			if load.reachesItemOrByteLimit(q.opts.Message) {
+			if load.hasReachedLimit(q.opts.Message) {
 				break
 			}
-			load.addItemsAndBytes(1, w.sizeBytes)
+			load.increaseBy(1, w.sizeBytes)
 			batch = append(batch, w.item)
 		}
 		newest := list[len(batch)-1].enqueuedAt

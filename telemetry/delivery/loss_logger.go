@@ -29,8 +29,8 @@ type LossLogger struct {
 	// Warning logged, recovery not yet logged.
 	deliveryFailing bool
 	// Items lost since the last warning.
-	lostItemCount uint64
-	lastErr       error
+	lostItemCount   uint64
+	lastDeliveryErr error
 }
 
 // Waits logs a warning that sending a batch of spans or log entries failed with
@@ -51,7 +51,7 @@ func (l *LossLogger) Waits(err error) {
 // logs such warnings itself, at most once per [Quiet] interval.
 func (l *LossLogger) Add(n uint64, err error) {
 	if n > 0 {
-		l.lostItemCount, l.lastErr = l.lostItemCount+n, err
+		l.lostItemCount, l.lastDeliveryErr = l.lostItemCount+n, err
 	} else if now := time.Now(); err != nil && now.Sub(l.lastWarningLogTime) >= Quiet {
 		l.Log.Warn(l.Where+" accepted "+l.What+" with a warning", "warning", err)
 		l.lastWarningLogTime = now
@@ -79,7 +79,7 @@ func (l *LossLogger) Tell(accepted bool) {
 // remains usable afterward.
 func (l *LossLogger) End() {
 	if l.lostItemCount > 0 {
-		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastErr,
+		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastDeliveryErr,
 			"lost", l.lostItemCount)
 		l.lastLossLogTime, l.deliveryFailing, l.lostItemCount = time.Now(), true, 0
 	}

@@ -104,7 +104,7 @@ var causeNames = [NumCauses]string{
 
 // causeTitles holds the short description of each cause. The descriptions are
 // also the headings in docs/guides/troubleshooting.md.
-var causeTitles = [NumCauses]string{
+var descriptionByFailureCause = [NumCauses]string{
 	Unknown:              "the request failed for an unknown reason",
 	BadRequest:           "the request is invalid",
 	SlowClient:           "the client did not send its complete request in time",
@@ -198,7 +198,7 @@ func (c Cause) Title() string {
 	if c >= numCauses {
 		c = Unknown
 	}
-	return causeTitles[c]
+	return descriptionByFailureCause[c]
 }
 
 func (c Cause) String() string {

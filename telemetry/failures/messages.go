@@ -51,13 +51,13 @@ func (f *Failure) reasonAndHint() (reason, hint string) {
 func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 	event := fmt.Sprintf("the client disconnected after %s", formatDuration(f.After))
 	if f.Limit > 0 {
-		event = "the request did not complete" + f.formatTimeoutForMessage() + f.formatSettingNameForMessage()
+		event = "the request did not complete" + f.formatTimeoutForMessage() + f.formatSettingNameInParens()
 	}
 	switch f.Phase {
 	case PhaseFaultDelay:
 		return fmt.Sprintf("%s; most of that time was a delay injected by %s", event,
-				f.textOrFallback("a route rule", f.routeResourceName())),
-			fmt.Sprintf("Check fault.delay in %s.", f.textOrFallback("the VirtualService", f.routeResourceName()))
+				f.defaultIfEmpty("a route rule", f.routeResourceName())),
+			fmt.Sprintf("Check fault.delay in %s.", f.defaultIfEmpty("the VirtualService", f.routeResourceName()))
 	case PhaseUpload:
 		return event + "; for most of that time, the client was still sending the request body",
 			"Check the client's upload speed, the size of the body, and the client's timeout."
@@ -125,12 +125,12 @@ func (f *Failure) explainFilterFailure() (reason, hint string) {
 			fmt.Sprintf("Check the waypoint's log and the WasmPlugin, TrafficExtension or EnvoyFilter that adds "+
 				"the filter to %s.", f.Service.nameWithoutPort())
 	}
-	return f.textOrFallback("a route rule", f.routeResourceName()) + " injected a fault into the request",
-		fmt.Sprintf("Check the fault settings in %s.", f.textOrFallback("the VirtualService", f.routeResourceName()))
+	return f.defaultIfEmpty("a route rule", f.routeResourceName()) + " injected a fault into the request",
+		fmt.Sprintf("Check the fault settings in %s.", f.defaultIfEmpty("the VirtualService", f.routeResourceName()))
 }
 
 func (f *Failure) explainRouteFailure() (reason, hint string) {
-	service, route := f.Service.nameWithoutPort(), f.textOrFallback("the route", f.routeResourceName())
+	service, route := f.Service.nameWithoutPort(), f.defaultIfEmpty("the route", f.routeResourceName())
 	switch f.Cause {
 	case NoService:
 		if len(f.Has) > 0 {
@@ -180,7 +180,7 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 	subset, pool := fmt.Sprintf("subset %s of %s", f.Subset, f.Service.nameWithoutPort()), f.destinationRuleName()
 	switch f.Cause {
 	case NoDestination:
-		rule := f.textOrFallback("the route", f.routeResourceName())
+		rule := f.defaultIfEmpty("the route", f.routeResourceName())
 		if f.Subset != "" {
 			return fmt.Sprintf("%s sends the request to %s, which no DestinationRule defines", rule, subset),
 				fmt.Sprintf("Check that %s defines subset %s, spelled as in %s.", pool, f.Subset, rule)
@@ -207,10 +207,10 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 				f.Service),
 			"Find the component that sets drop_overload; istiod does not set it by default."
 	}
-	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.textOrFallback("its limit", f.Setting),
-			f.formatMaxCountForMessage()),
+	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.defaultIfEmpty("its limit", f.Setting),
+			f.formatLimitInParens()),
 		fmt.Sprintf("Check the latency of the service. Also check %s in %s.",
-			f.textOrFallback("connectionPool", f.Setting), pool)
+			f.defaultIfEmpty("connectionPool", f.Setting), pool)
 }
 
 func (f *Failure) explainConnectFailure() (reason, hint string) {
@@ -264,11 +264,11 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 		default:
 			reason = fmt.Sprintf("%s did not respond", endpoint)
 		}
-		return reason + f.formatTimeoutForMessage() + f.formatSettingNameForMessage(),
+		return reason + f.formatTimeoutForMessage() + f.formatSettingNameInParens(),
 			fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.describeTimeoutSetting())
 	case IdleTimeout:
 		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.formatTimeoutForMessage(),
-				f.formatSettingNameForMessage()),
+				f.formatSettingNameInParens()),
 			fmt.Sprintf("Check %s, and %s.", logs, f.describeTimeoutSetting())
 	case DurationLimit:
 		if f.Setting == "drainDuration" {
@@ -276,7 +276,7 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 				"Check recent changes to the Service's JWT rules, CUSTOM policies, scripts, plugins and TLS " +
 					"settings. Clients must reconnect after such a change."
 		}
-		return "the request or connection did not complete" + f.formatTimeoutForMessage() + f.formatSettingNameForMessage(),
+		return "the request or connection did not complete" + f.formatTimeoutForMessage() + f.formatSettingNameInParens(),
 			fmt.Sprintf("Check %s.", f.describeTimeoutSetting())
 	case NoAnswer:
 		after := formatDuration(f.After)
@@ -317,7 +317,7 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 				f.Service.nameWithoutPort(), logs)
 	}
 	reason = fmt.Sprintf("the application in %s responded with %s", endpoint, f.formatUpstreamStatus())
-	if rule := f.textOrFallback("the route", f.routeResourceName()); f.RewrittenPath != "" && f.Status == 404 {
+	if rule := f.defaultIfEmpty("the route", f.routeResourceName()); f.RewrittenPath != "" && f.Status == 404 {
 		return fmt.Sprintf("%s after %s rewrote the path to %s", reason, rule, f.RewrittenPath),
 			fmt.Sprintf("Check the rewrite in %s, and the paths that the application serves.", rule)
 	}
@@ -340,7 +340,7 @@ func (f *Failure) reachabilityHint() string {
 // describeTimeoutSetting returns a phrase that names the exceeded time limit
 // and the place where it is configured.
 func (f *Failure) describeTimeoutSetting() string {
-	return f.textOrFallback("the timeout", f.Setting) + f.settingLocation()
+	return f.defaultIfEmpty("the timeout", f.Setting) + f.settingLocation()
 }
 
 // describeProtocolSetting returns a phrase for troubleshooting hints that
@@ -402,14 +402,14 @@ func (f *Failure) destinationRuleName() string {
 	if f.Pool.Name != "" {
 		return f.Pool.String()
 	}
-	return "the DestinationRule for " + f.textOrFallback("its host", f.Service.Host)
+	return "the DestinationRule for " + f.defaultIfEmpty("its host", f.Service.Host)
 }
 
 func (f *Failure) errorDetailOrDefault(fallback string) string {
-	return f.textOrFallback(fallback, f.Said)
+	return f.defaultIfEmpty(fallback, f.Said)
 }
 
-func (f *Failure) textOrFallback(fallback, text string) string {
+func (f *Failure) defaultIfEmpty(fallback, text string) string {
 	if text == "" {
 		return fallback
 	}
@@ -423,14 +423,14 @@ func (f *Failure) formatTimeoutForMessage() string {
 	return " within " + f.Limit.String()
 }
 
-func (f *Failure) formatMaxCountForMessage() string {
+func (f *Failure) formatLimitInParens() string {
 	if f.Most == 0 {
 		return ""
 	}
 	return " (" + strconv.FormatUint(uint64(f.Most), 10) + ")"
 }
 
-func (f *Failure) formatSettingNameForMessage() string {
+func (f *Failure) formatSettingNameInParens() string {
 	if f.Setting == "" {
 		return ""
 	}

@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-type addressPartToPrint uint8
+type addressPrintMode uint8
 
 const (
-	addressWithPort addressPartToPrint = iota
+	addressWithPort addressPrintMode = iota
 	addressWithoutPort
 	addressPortOnly
 )
 
-func addressOperator(form addressPartToPrint, getAddress func(*record) netip.AddrPort) operator {
+func addressOperator(form addressPrintMode, getAddress func(*record) netip.AddrPort) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		a := getAddress(r)
 		switch {
@@ -38,7 +38,7 @@ func addressOperator(form addressPartToPrint, getAddress func(*record) netip.Add
 // If getInternalAddress returns an Envoy internal address (envoy://...), the
 // operator prints that address instead, or an empty string if there is a prefix
 // length.
-func addressWithoutPortBuilder(
+func newIPOperatorCompiler(
 	getAddress func(*record) netip.AddrPort, getInternalAddress func(*record) string,
 ) func(formatToken, Options) (operator, error) {
 	return func(p formatToken, _ Options) (operator, error) {
@@ -67,7 +67,7 @@ func addressWithoutPortBuilder(
 	}
 }
 
-func emptyStringForInternalAddress(*record) string { return "" }
+func noEnvoyInternalAddress(*record) string { return "" }
 
 func upstreamRemoteInternalAddr(r *record) string {
 	if r.Link != nil && r.UpstreamInternal() {
@@ -101,7 +101,7 @@ func upstreamLocalInternalAddr(r *record) string {
 // operator for the port of an upstream address. An Envoy internal address
 // (envoy://...) has no port, so the value is then absent in JSON and empty in
 // text.
-func upstreamPortOperatorBuilder(
+func newPortOperatorCompiler(
 	getAddress func(*record) netip.AddrPort, getInternalAddress func(*record) string,
 ) func(formatToken, Options) (compiledCommand, error) {
 	port := addressOperator(addressPortOnly, getAddress)
@@ -113,7 +113,7 @@ func upstreamPortOperatorBuilder(
 			return port(dst, r)
 		}
 	}
-	b := compiledCommand{textOperator: in(kindString), appendAsWholeJSONValue: in(kindAbsent)}
+	b := compiledCommand{textOperator: in(kindString), appendJSONValue: in(kindAbsent)}
 	return func(formatToken, Options) (compiledCommand, error) { return b, nil }
 }
 

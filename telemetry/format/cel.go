@@ -35,7 +35,7 @@ func compileCEL(p formatToken, o Options, typed bool) (operator, error) {
 		o.Report(fmt.Sprintf("%%%s%%: attribute %s is not supported and is always unset", p.command, name))
 	}
 	if strings.Contains(p.arg, telemetry.AuthzNamespace) {
-		o.requestOptionalTelemetryData(telemetry.WantReasons)
+		o.markOptionalFieldsAsNeeded(telemetry.WantReasons)
 	}
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		if !typed {

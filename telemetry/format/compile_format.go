@@ -62,7 +62,7 @@ type Options struct {
 	OmitEmpty bool
 }
 
-func (o *Options) requestOptionalTelemetryData(d telemetry.Details) {
+func (o *Options) markOptionalFieldsAsNeeded(d telemetry.Details) {
 	if o.Want != nil {
 		o.Want(d)
 	}
@@ -75,23 +75,23 @@ type Format struct {
 	// literalAndOperatorSequence is an optimized form of ops in which each
 	// operator is paired with the literal text before it. tail is the literal
 	// text after the last operator.
-	literalAndOperatorSequence []literalThenOperator
-	trailingText               string
-	soleOperatorAsJSON         operator // JSON form of a single-operator format
-	constantOutput             string   // the output if there are no operators
-	isConst                    bool
-	omitEmpty                  bool
+	compiledSegments       []logFormatSegment
+	trailingText           string
+	jsonFormOfOnlyOperator operator // JSON form of a single-operator format
+	constantOutput         string   // the output if there are no operators
+	isConst                bool
+	omitEmpty              bool
 }
 
 // A literalThenOperator is an access log format operator, such as
 // %RESPONSE_CODE%, together with the literal text that precedes it in the
 // format string.
-type literalThenOperator struct {
+type logFormatSegment struct {
 	literalPrefix string
 	// fastPathStringGetter, if non-nil, is used instead of op, which saves one
 	// call per step.
-	fastPathStringGetter stringGetter
-	appendOperatorValue  operator
+	getValueAsString     stringGetter
+	appendFormattedValue operator
 }
 
 // Compile compiles the format string s. If an operator is unknown or malformed,
@@ -118,11 +118,11 @@ func Compile(s string, o Options) (*Format, error) {
 				return nil, fmt.Errorf("operator %%%s%%: %w", p.text, err)
 			}
 			o.Report(fmt.Sprintf("operator %%%s%% prints nothing: %v", p.text, err))
-			op = compiledCommand{textOperator: alwaysAbsentLogOperator, appendAsWholeJSONValue: alwaysAbsentLogOperator}
+			op = compiledCommand{textOperator: alwaysAbsentLogOperator, appendJSONValue: alwaysAbsentLogOperator}
 		}
-		f.operators, f.soleOperatorAsJSON = append(f.operators, op.textOperator), op.appendAsWholeJSONValue
-		f.literalAndOperatorSequence, f.trailingText = append(f.literalAndOperatorSequence,
-			literalThenOperator{f.trailingText, op.getString, op.textOperator}), ""
+		f.operators, f.jsonFormOfOnlyOperator = append(f.operators, op.textOperator), op.appendJSONValue
+		f.compiledSegments, f.trailingText = append(f.compiledSegments,
+			logFormatSegment{f.trailingText, op.getString, op.textOperator}), ""
 	}
 	switch {
 	case len(parts) == 0:
@@ -141,8 +141,8 @@ func (f *Format) Constant() (s string, ok bool) { return f.constantOutput, f.isC
 // resulting text to dst. Absent values are printed as "-", or omitted if
 // [Options.OmitEmpty] was set.
 func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
-	for i := range f.literalAndOperatorSequence {
-		s := &f.literalAndOperatorSequence[i]
+	for i := range f.compiledSegments {
+		s := &f.compiledSegments[i]
 		// The prefix is usually one space. Appending a single byte avoids a
 		// call.
 		if len(s.literalPrefix) == 1 {
@@ -151,13 +151,13 @@ func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 			dst = append(dst, s.literalPrefix...)
 		}
 		present := false
-		if s.fastPathStringGetter != nil {
+		if s.getValueAsString != nil {
 			var v string
-			v, present = s.fastPathStringGetter(r)
+			v, present = s.getValueAsString(r)
 			dst = append(dst, v...)
 		} else {
 			var k valueKind
-			dst, k = s.appendOperatorValue(dst, r)
+			dst, k = s.appendFormattedValue(dst, r)
 			present = k != kindAbsent
 		}
 		if !present && !f.omitEmpty {
@@ -221,7 +221,7 @@ func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
 		start := len(dst)
 		dst = append(dst, '"')
 		var k valueKind
-		switch dst, k = f.soleOperatorAsJSON(dst, r); k {
+		switch dst, k = f.jsonFormOfOnlyOperator(dst, r); k {
 		case kindAbsent:
 			return append(dst[:start], "null"...), false
 		case kindRawJSON:

@@ -248,7 +248,7 @@ func TestJSONFormatOutput(t *testing.T) {
 // TestValueReportsAbsence verifies that [Format.Value], which is used for
 // header values and span tags, returns false instead of "-" for an absent
 // value.
-func TestValueReportsAbsence(t *testing.T) {
+func TestFormatValueReturnsFalseForMissingValue(t *testing.T) {
 	for _, c := range []struct {
 		format, want string
 		ok           bool
@@ -356,7 +356,7 @@ func BenchmarkText(b *testing.B) {
 // TestPartialOptionLogsLineDespiteInvalidOperator verifies that with
 // Options.Partial an invalid operator affects only its own column, and the rest
 // of the line is still printed.
-func TestPartialOptionLogsLineDespiteInvalidOperator(t *testing.T) {
+func TestInvalidOperatorAffectsOnlyItsLogField(t *testing.T) {
 	var notes []string
 	f, err := Compile(`100% of %REQ(:METHOD)% [%NO_SUCH%] %req(:path)% %REQ% %PROTOCOL%%%%`,
 		Options{Partial: true, Report: func(n string) { notes = append(notes, n) }})

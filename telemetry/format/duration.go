@@ -10,7 +10,7 @@ import (
 
 // millisOperator returns an operator that prints a duration in whole
 // milliseconds, truncated as in Envoy.
-func millisOperator(getTime func(*record) telemetry.Millis) operator {
+func newMillisecondsLogOperator(getTime func(*record) telemetry.Millis) operator {
 	return durationOperator(getTime, time.Millisecond)
 }
 
@@ -27,7 +27,7 @@ func durationOperator(getTime func(*record) telemetry.Millis, unit time.Duration
 // sinceStartOperator returns an access log operator that prints the
 // milliseconds from the start of the request to the event that getTime selects.
 func sinceStartOperator(getTime func(*telemetry.Timing) telemetry.RelativeTime) operator {
-	return millisOperator(func(r *record) telemetry.Millis { return getTime(&r.Timing).SinceStart() })
+	return newMillisecondsLogOperator(func(r *record) telemetry.Millis { return getTime(&r.Timing).SinceStart() })
 }
 
 // compileCommonDuration compiles %COMMON_DURATION(START:END:PRECISION)%.
@@ -62,7 +62,7 @@ func compileCommonDuration(p formatToken, o Options) (operator, error) {
 		return alwaysAbsentLogOperator, nil
 	}
 	if strings.Contains(p.arg, "POLICY_") {
-		o.requestOptionalTelemetryData(telemetry.WantPolicyTime)
+		o.markOptionalFieldsAsNeeded(telemetry.WantPolicyTime)
 	}
 	return durationOperator(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
 }
@@ -73,7 +73,7 @@ func alwaysAbsentLogOperator(dst []byte, _ *record) ([]byte, valueKind) { return
 
 // alwaysZeroLogOperator is an operator that always prints 0. It is used for
 // counters of events that cannot occur in this proxy.
-func alwaysZeroLogOperator(dst []byte, _ *record) ([]byte, valueKind) {
+func appendConstantZero(dst []byte, _ *record) ([]byte, valueKind) {
 	return append(dst, '0'), kindRawJSON
 }
 

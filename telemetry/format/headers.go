@@ -10,9 +10,9 @@ import (
 
 // A firstHeaderValueFunc returns the first value of one particular header. It
 // accepts any Headers, including nil.
-type firstHeaderValueFunc = func(telemetry.Headers) (value string, ok bool)
+type headerLookupFunc = func(telemetry.Headers) (value string, ok bool)
 
-func (o *Options) newHeaderLookup(name string) firstHeaderValueFunc {
+func (o *Options) newHeaderLookup(name string) headerLookupFunc {
 	if o.Find != nil {
 		if f := o.Find(name); f != nil {
 			return f
@@ -23,7 +23,7 @@ func (o *Options) newHeaderLookup(name string) firstHeaderValueFunc {
 
 // headerGetterBuilders maps each access log operator that prints a header, such
 // as REQ, to a function that creates the getter for a given header name.
-var headerGetterBuilders = map[string]func(name string, f firstHeaderValueFunc) stringGetter{
+var headerGetterBuilders = map[string]func(name string, f headerLookupFunc) stringGetter{
 	"REQ":              requestHeaderGetter,
 	"STREAM_INFO_REQ":  requestHeaderGetter,
 	"REQUEST_HEADER":   requestHeaderGetter,
@@ -31,7 +31,7 @@ var headerGetterBuilders = map[string]func(name string, f firstHeaderValueFunc) 
 	"RESPONSE_HEADER":  responseHeaderGetter,
 	"TRAILER":          responseTrailerGetter,
 	"RESPONSE_TRAILER": responseTrailerGetter,
-	"REQ_WITHOUT_QUERY": func(name string, f firstHeaderValueFunc) stringGetter {
+	"REQ_WITHOUT_QUERY": func(name string, f headerLookupFunc) stringGetter {
 		whole := requestHeaderGetter(name, f)
 		return func(r *record) (string, bool) {
 			v, ok := whole(r)
@@ -72,7 +72,7 @@ func compileHeaderGetter(p formatToken, newGetter func(name string) stringGetter
 // requestHeaderGetter returns a getter for the named request header. Like
 // [telemetry.Record.RequestHeader], the getter prefers the record's own fields
 // for pseudo-headers, host and x-request-id.
-func requestHeaderGetter(name string, f firstHeaderValueFunc) stringGetter {
+func requestHeaderGetter(name string, f headerLookupFunc) stringGetter {
 	switch name {
 	case ":method":
 		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Method, r, f) }
@@ -88,14 +88,14 @@ func requestHeaderGetter(name string, f firstHeaderValueFunc) stringGetter {
 	return func(r *record) (string, bool) { return f(r.RequestHeaders) }
 }
 
-func valueOrFallbackRequestHeader(v string, r *record, f firstHeaderValueFunc) (string, bool) {
+func valueOrFallbackRequestHeader(v string, r *record, f headerLookupFunc) (string, bool) {
 	if v != "" {
 		return v, true
 	}
 	return f(r.RequestHeaders)
 }
 
-func responseHeaderGetter(name string, f firstHeaderValueFunc) stringGetter {
+func responseHeaderGetter(name string, f headerLookupFunc) stringGetter {
 	return func(r *record) (string, bool) {
 		if v, ok := f(r.ResponseHeaders); ok && name != ":status" {
 			return v, true
@@ -104,6 +104,6 @@ func responseHeaderGetter(name string, f firstHeaderValueFunc) stringGetter {
 	}
 }
 
-func responseTrailerGetter(_ string, f firstHeaderValueFunc) stringGetter {
+func responseTrailerGetter(_ string, f headerLookupFunc) stringGetter {
 	return func(r *record) (string, bool) { return f(r.ResponseTrailers) }
 }

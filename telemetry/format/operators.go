@@ -23,7 +23,7 @@ type compiledCommand struct {
 	// contain other text.
 	textOperator operator
 	// appendAsWholeJSONValue is used when the command is the entire JSON value.
-	appendAsWholeJSONValue operator
+	appendJSONValue operator
 	// getString is a faster equivalent of textOperator for a command that
 	// prints a string unchanged. It is nil for other commands.
 	getString stringGetter
@@ -42,10 +42,10 @@ func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
 	return append(dst, s...), kindString
 }
 
-func (v stringGetter) toTruncatingLogOperators(maxBytes int) compiledCommand {
+func (v stringGetter) compileWithMaxLength(maxBytes int) compiledCommand {
 	b := compiledCommand{
-		textOperator:           truncateOperator(v.appendTo, maxBytes, false),
-		appendAsWholeJSONValue: truncateOperator(v.appendTo, maxBytes, true),
+		textOperator:    truncateOperator(v.appendTo, maxBytes, false),
+		appendJSONValue: truncateOperator(v.appendTo, maxBytes, true),
 	}
 	if maxBytes < 0 {
 		b.getString = v
@@ -59,8 +59,8 @@ func (v stringGetter) toTruncatingLogOperators(maxBytes int) compiledCommand {
 // field. The functions must apply the operator's :LENGTH truncation suffix
 // themselves.
 var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiledCommand, error){
-	"UPSTREAM_LOCAL_PORT":  upstreamPortOperatorBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
-	"UPSTREAM_REMOTE_PORT": upstreamPortOperatorBuilder(upstreamRemoteAddr, upstreamRemoteInternalAddr),
+	"UPSTREAM_LOCAL_PORT":  newPortOperatorCompiler(upstreamLocalAddr, upstreamLocalInternalAddr),
+	"UPSTREAM_REMOTE_PORT": newPortOperatorCompiler(upstreamRemoteAddr, upstreamRemoteInternalAddr),
 	"ENVIRONMENT":          compileEnvironment,
 	"QUERY_PARAM":          compileQueryParam,
 	"FILTER_STATE": func(p formatToken, o Options) (compiledCommand, error) {
@@ -69,12 +69,12 @@ var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiled
 			return compiledCommand{
 				textOperator: truncateOperator(grpcStatsOperator("requestMessageCount", "responseMessageCount"),
 					p.maxOutputLength, false),
-				appendAsWholeJSONValue: grpcStatsOperator("request_message_count", "response_message_count"),
+				appendJSONValue: grpcStatsOperator("request_message_count", "response_message_count"),
 			}, nil
 		}
 		return compiledCommand{
-			textOperator:           truncateOperator(op, p.maxOutputLength, false),
-			appendAsWholeJSONValue: truncateOperator(op, p.maxOutputLength, true),
+			textOperator:    truncateOperator(op, p.maxOutputLength, false),
+			appendJSONValue: truncateOperator(op, p.maxOutputLength, true),
 		}, err
 	},
 	"TYPED_CEL": func(p formatToken, o Options) (compiledCommand, error) {
@@ -85,8 +85,8 @@ var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiled
 		o.Report = func(string) {} // do not repeat the same notes
 		typed, err := compileCEL(p, o, true)
 		return compiledCommand{
-			textOperator:           truncateOperator(plain, p.maxOutputLength, false),
-			appendAsWholeJSONValue: truncateOperator(typed, p.maxOutputLength, true),
+			textOperator:    truncateOperator(plain, p.maxOutputLength, false),
+			appendJSONValue: truncateOperator(typed, p.maxOutputLength, true),
 		}, err
 	},
 }
@@ -105,13 +105,13 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 		if err != nil {
 			return compiledCommand{}, err
 		}
-		return v.toTruncatingLogOperators(p.maxOutputLength), nil
+		return v.compileWithMaxLength(p.maxOutputLength), nil
 	}
-	if v := stringFieldGetterByCommand[p.command]; v != nil {
+	if v := stringOperatorsByName[p.command]; v != nil {
 		if p.hasArg {
 			return compiledCommand{}, errors.New("does not accept an argument")
 		}
-		return v.toTruncatingLogOperators(p.maxOutputLength), nil
+		return v.compileWithMaxLength(p.maxOutputLength), nil
 	}
 	if plain, ok := noArgOperators[p.command]; ok {
 		if p.hasArg {
@@ -137,8 +137,8 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 		return compiledCommand{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
 	}
 	return compiledCommand{
-			textOperator:           truncateOperator(op, p.maxOutputLength, false),
-			appendAsWholeJSONValue: truncateOperator(op, p.maxOutputLength, true),
+			textOperator:    truncateOperator(op, p.maxOutputLength, false),
+			appendJSONValue: truncateOperator(op, p.maxOutputLength, true),
 		},
 		nil
 }
@@ -148,7 +148,7 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 func Operators() []string {
 	all := []string{"COALESCE"}
 	for _, names := range []iter.Seq[string]{
-		maps.Keys(textAndJSONCommandBuilders), maps.Keys(headerGetterBuilders), maps.Keys(stringFieldGetterByCommand),
+		maps.Keys(textAndJSONCommandBuilders), maps.Keys(headerGetterBuilders), maps.Keys(stringOperatorsByName),
 		maps.Keys(noArgOperators), maps.Keys(operatorBuilders), maps.Keys(unsupportedCommands),
 	} {
 		all = slices.AppendSeq(all, names)
@@ -189,7 +189,7 @@ func stringOperator(getValue func(*record) string) operator {
 // whitespaceReplacingOperator returns an access log operator that prints the
 // string returned by getValue, with whitespace replaced by underscores. The
 // value thus remains a single field in a text log.
-func whitespaceReplacingOperator(getValue func(*record) string) operator {
+func withWhitespaceAsUnderscores(getValue func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := getValue(r)
 		if s == "" {
@@ -229,7 +229,7 @@ func appendUint(dst []byte, v uint64) []byte {
 // argument and print one string, such as %PROTOCOL%. It maps each operator's
 // name to a function that reads the string from the request's telemetry.Record.
 // An empty string counts as no value.
-var stringFieldGetterByCommand = map[string]stringGetter{
+var stringOperatorsByName = map[string]stringGetter{
 	"PROTOCOL":          func(r *record) (string, bool) { return presentIfNonEmpty(string(r.Protocol)) },
 	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return presentIfNonEmpty(string(r.UpstreamProtocol)) },
 	"TRACE_ID":          func(r *record) (string, bool) { return presentIfNonEmpty(r.TraceID) },
@@ -260,7 +260,7 @@ var noArgOperators = map[string]operator{
 	"RESPONSE_CODE":  numberOperator(func(r *record) uint64 { return uint64(r.ResponseCode) }),
 	"BYTES_RECEIVED": numberOperator(func(r *record) uint64 { return r.BytesReceived }),
 	"BYTES_SENT":     numberOperator(func(r *record) uint64 { return r.BytesSent }),
-	"DURATION":       millisOperator(func(r *record) telemetry.Millis { return r.Duration }),
+	"DURATION":       newMillisecondsLogOperator(func(r *record) telemetry.Millis { return r.Duration }),
 	"REQUEST_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.RelativeTime {
 		return t.DownstreamLastRx
 	}),
@@ -270,17 +270,17 @@ var noArgOperators = map[string]operator{
 	"RESPONSE_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.RelativeTime {
 		return t.UpstreamFirstRx
 	}),
-	"RESPONSE_TX_DURATION": millisOperator(func(r *record) telemetry.Millis {
+	"RESPONSE_TX_DURATION": newMillisecondsLogOperator(func(r *record) telemetry.Millis {
 		return r.Timing.DownstreamLastTx.After(r.Timing.UpstreamFirstRx)
 	}),
 	"ROUNDTRIP_DURATION":    alwaysAbsentLogOperator, // HTTP/3 only, as in Envoy
-	"BYTES_RETRANSMITTED":   alwaysZeroLogOperator,   // HTTP/3 only, as in Envoy
-	"PACKETS_RETRANSMITTED": alwaysZeroLogOperator,
+	"BYTES_RETRANSMITTED":   appendConstantZero,      // HTTP/3 only, as in Envoy
+	"PACKETS_RETRANSMITTED": appendConstantZero,
 	"DOWNSTREAM_CX_RTT":     alwaysAbsentLogOperator, // HTTP/3 only, as in Envoy
 	// This applies only to TCP sessions on a TLS listener, which a waypoint
 	// does not have.
 	"DOWNSTREAM_HANDSHAKE_DURATION":           alwaysAbsentLogOperator,
-	"UPSTREAM_CONNECTION_POOL_READY_DURATION": millisOperator((*record).PoolReady),
+	"UPSTREAM_CONNECTION_POOL_READY_DURATION": newMillisecondsLogOperator((*record).PoolReady),
 	"CONNECTION_ID":                           numberOperator(func(r *record) uint64 { return r.ConnectionID }),
 	"STREAM_ID":                               streamIDOperator,
 	"UNIQUE_ID":                               appendUniqueID,
@@ -292,7 +292,7 @@ var noArgOperators = map[string]operator{
 	"LOCAL_REPLY_BODY":                        appendLocalReplyBody,
 	"VIRTUAL_CLUSTER_NAME":                    alwaysAbsentLogOperator, // istiod configures none
 
-	"UPSTREAM_TRANSPORT_FAILURE_REASON": whitespaceReplacingOperator(func(r *record) string {
+	"UPSTREAM_TRANSPORT_FAILURE_REASON": withWhitespaceAsUnderscores(func(r *record) string {
 		return r.UpstreamTransportFailureReason
 	}),
 	"RESPONSE_FLAGS": func(dst []byte, r *record) ([]byte, valueKind) {
@@ -359,18 +359,18 @@ var noArgOperators = map[string]operator{
 	"DOWNSTREAM_TLS_CIPHER":                  downstreamTLSOperator(tlsCipherName),
 	"DOWNSTREAM_TLS_GROUP":                   downstreamTLSOperator(tlsGroupName),
 	"DOWNSTREAM_TLS_SESSION_ID":              alwaysAbsentLogOperator, // TLS 1.3 has no session IDs
-	"DOWNSTREAM_PEER_SUBJECT":                peerCertOperator(certSubject),
-	"DOWNSTREAM_PEER_ISSUER":                 peerCertOperator(certIssuer),
-	"DOWNSTREAM_PEER_SERIAL":                 peerCertOperator(certSerial),
-	"DOWNSTREAM_PEER_DNS_SAN":                peerCertOperator(certDNSSANs),
-	"DOWNSTREAM_PEER_IP_SAN":                 peerCertOperator(certIPSANs),
-	"DOWNSTREAM_PEER_EMAIL_SAN":              peerCertOperator(certEmailSANs),
-	"DOWNSTREAM_PEER_CERT":                   peerCertOperator(telemetry.PEMText),
-	"DOWNSTREAM_PEER_FINGERPRINT_256":        peerCertOperator(telemetry.SHA256Text),
-	"DOWNSTREAM_PEER_FINGERPRINT_1":          peerCertOperator(telemetry.SHA1Text),
-	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_256": peerChainOperator(telemetry.SHA256Text),
-	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_1":   peerChainOperator(telemetry.SHA1Text),
-	"DOWNSTREAM_PEER_CHAIN_SERIALS":          peerChainOperator(certSerial),
+	"DOWNSTREAM_PEER_SUBJECT":                newPeerCertLogOperator(certSubject),
+	"DOWNSTREAM_PEER_ISSUER":                 newPeerCertLogOperator(certIssuer),
+	"DOWNSTREAM_PEER_SERIAL":                 newPeerCertLogOperator(certSerial),
+	"DOWNSTREAM_PEER_DNS_SAN":                newPeerCertLogOperator(certDNSSANs),
+	"DOWNSTREAM_PEER_IP_SAN":                 newPeerCertLogOperator(certIPSANs),
+	"DOWNSTREAM_PEER_EMAIL_SAN":              newPeerCertLogOperator(certEmailSANs),
+	"DOWNSTREAM_PEER_CERT":                   newPeerCertLogOperator(telemetry.PEMText),
+	"DOWNSTREAM_PEER_FINGERPRINT_256":        newPeerCertLogOperator(telemetry.SHA256Text),
+	"DOWNSTREAM_PEER_FINGERPRINT_1":          newPeerCertLogOperator(telemetry.SHA1Text),
+	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_256": newPeerCertChainLogOperator(telemetry.SHA256Text),
+	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_1":   newPeerCertChainLogOperator(telemetry.SHA1Text),
+	"DOWNSTREAM_PEER_CHAIN_SERIALS":          newPeerCertChainLogOperator(certSerial),
 	"DOWNSTREAM_PEER_ISSUER_FINGERPRINT_256": issuerCertOperator(telemetry.SHA256Text),
 	"DOWNSTREAM_PEER_ISSUER_SERIAL":          issuerCertOperator(certSerial),
 
@@ -422,10 +422,10 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 		return compileGRPCStatus(p, o)
 	},
 	"XFCC_VALUE":                          compileXFCCValue,
-	"START_TIME":                          timeOperatorBuilder(false, startTime),
-	"START_TIME_LOCAL":                    timeOperatorBuilder(true, startTime),
-	"EMIT_TIME":                           timeOperatorBuilder(false, logEmitTime),
-	"EMIT_TIME_LOCAL":                     timeOperatorBuilder(true, logEmitTime),
+	"START_TIME":                          newTimeOperatorCompiler(false, startTime),
+	"START_TIME_LOCAL":                    newTimeOperatorCompiler(true, startTime),
+	"EMIT_TIME":                           newTimeOperatorCompiler(false, logEmitTime),
+	"EMIT_TIME_LOCAL":                     newTimeOperatorCompiler(true, logEmitTime),
 	"COMMON_DURATION":                     compileCommonDuration,
 	"QUERY_PARAMS":                        compileQueryParams,
 	"REQUESTED_SERVER_NAME":               compileRequestedServerName,
@@ -433,14 +433,14 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	"DOWNSTREAM_PEER_CERT_V_END":          certValidityOperatorBuilder(downstreamConnTLS, certNotAfter),
 	"UPSTREAM_PEER_CERT_V_START":          certValidityOperatorBuilder(upstreamConnTLS, certNotBefore),
 	"UPSTREAM_PEER_CERT_V_END":            certValidityOperatorBuilder(upstreamConnTLS, certNotAfter),
-	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamLocalAddr, upstreamLocalInternalAddr),
-	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(upstreamRemoteAddr,
+	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT": newIPOperatorCompiler(upstreamLocalAddr, upstreamLocalInternalAddr),
+	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT": newIPOperatorCompiler(upstreamRemoteAddr,
 		upstreamRemoteInternalAddr),
-	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":        addressWithoutPortBuilder(downstreamLocalAddr, emptyStringForInternalAddress),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamLocalAddr, emptyStringForInternalAddress),
-	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":       addressWithoutPortBuilder(downstreamRemoteAddr, emptyStringForInternalAddress),
-	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": addressWithoutPortBuilder(downstreamDirectRemoteAddr,
-		emptyStringForInternalAddress),
+	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":        newIPOperatorCompiler(downstreamLocalAddr, noEnvoyInternalAddress),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT": newIPOperatorCompiler(downstreamLocalAddr, noEnvoyInternalAddress),
+	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":       newIPOperatorCompiler(downstreamRemoteAddr, noEnvoyInternalAddress),
+	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": newIPOperatorCompiler(downstreamDirectRemoteAddr,
+		noEnvoyInternalAddress),
 	"HOSTNAME": func(p formatToken, o Options) (operator, error) {
 		if p.hasArg {
 			return nil, errors.New("does not accept an argument")
@@ -495,7 +495,7 @@ func compileEnvironment(p formatToken, o Options) (compiledCommand, error) {
 			op = truncateOperator(constantOperator(v), p.maxOutputLength, false)
 		}
 	}
-	return compiledCommand{textOperator: op, appendAsWholeJSONValue: op}, nil
+	return compiledCommand{textOperator: op, appendJSONValue: op}, nil
 }
 
 func appendUpstreamConnID(dst []byte, r *record) ([]byte, valueKind) {
@@ -564,7 +564,7 @@ func compileResponseCodeDetails(p formatToken, _ Options) (operator, error) {
 	if p.arg == "ALLOW_WHITESPACES" {
 		return stringOperator(getValue), nil
 	}
-	return whitespaceReplacingOperator(getValue), nil
+	return withWhitespaceAsUnderscores(getValue), nil
 }
 
 // grpcStatusNames holds the CAMEL_STRING and SNAKE_STRING names that

@@ -39,7 +39,7 @@ func compileQueryParam(p formatToken, _ Options) (compiledCommand, error) {
 			return dst, kindAbsent
 		}, p.maxOutputLength, false)
 	}
-	return compiledCommand{textOperator: value(false), appendAsWholeJSONValue: value(true)}, nil
+	return compiledCommand{textOperator: value(false), appendJSONValue: value(true)}, nil
 }
 
 // compileQueryParams compiles %QUERY_PARAMS(ORIG)%, which prints the query

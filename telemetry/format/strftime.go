@@ -10,24 +10,24 @@ import (
 )
 
 // A timePartFormatter appends one part of a formatted time to a byte slice.
-type timePartFormatter func([]byte, time.Time) []byte
+type appendTimeFieldFunc func([]byte, time.Time) []byte
 
 // goLayoutFormatter returns a function that appends a time formatted with the
 // Go layout l.
-func goLayoutFormatter(l string) timePartFormatter {
+func goLayoutFormatter(l string) appendTimeFieldFunc {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
 // zeroPaddedFormatter returns a function that appends one numeric field of a
 // time, padded with zeros to at least n digits. getNumber extracts the field.
-func zeroPaddedFormatter(n int, getNumber func(time.Time) int) timePartFormatter {
+func zeroPaddedFormatter(n int, getNumber func(time.Time) int) appendTimeFieldFunc {
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, getNumber(t), n) }
 }
 
 // spacePaddedFormatter returns a function that appends one numeric field of a
 // time, padded with a leading space to two characters. getNumber extracts the
 // field.
-func spacePaddedFormatter(getNumber func(time.Time) int) timePartFormatter {
+func spacePaddedFormatter(getNumber func(time.Time) int) appendTimeFieldFunc {
 	return func(dst []byte, t time.Time) []byte {
 		v := getNumber(t)
 		if v < 10 {
@@ -39,7 +39,7 @@ func spacePaddedFormatter(getNumber func(time.Time) int) timePartFormatter {
 
 // strftimeConversions maps each conversion character of the C library's
 // strftime to its implementation in the C locale.
-var strftimeConversions = map[byte]timePartFormatter{
+var strftimeConversions = map[byte]appendTimeFieldFunc{
 	'a': goLayoutFormatter("Mon"), 'A': goLayoutFormatter("Monday"), 'b': goLayoutFormatter("Jan"),
 	'h': goLayoutFormatter("Jan"),
 	'B': goLayoutFormatter("January"),
@@ -71,7 +71,7 @@ var strftimeConversions = map[byte]timePartFormatter{
 
 func isoYear(t time.Time) int { y, _ := t.ISOWeek(); return y }
 
-func literalTextFormatter(s string) timePartFormatter {
+func literalTextFormatter(s string) appendTimeFieldFunc {
 	return func(dst []byte, _ time.Time) []byte { return append(dst, s...) }
 }
 
@@ -83,8 +83,8 @@ func literalTextFormatter(s string) timePartFormatter {
 //   - %E3S and %E*S: seconds with a fraction
 //   - %Ez and %:z: the zone offset, such as +00:00
 //   - %E4Y and %ET
-func compileTimeFormat(format string) ([]timePartFormatter, error) {
-	var steps []timePartFormatter
+func compileTimeFormat(format string) ([]appendTimeFieldFunc, error) {
+	var steps []appendTimeFieldFunc
 	for format != "" {
 		before, rest, found := strings.Cut(format, "%")
 		if before != "" {
@@ -111,7 +111,7 @@ func compileTimeFormat(format string) ([]timePartFormatter, error) {
 // parseStrftimeConversion parses the strftime conversion at the start of s,
 // which begins just after the percent sign. It returns the formatting function,
 // or nil if the conversion is invalid, and the number of bytes consumed.
-func parseStrftimeConversion(s string) (timePartFormatter, int) {
+func parseStrftimeConversion(s string) (appendTimeFieldFunc, int) {
 	if s == "" {
 		return nil, 0
 	}
@@ -126,7 +126,7 @@ func parseStrftimeConversion(s string) (timePartFormatter, int) {
 	case c >= '1' && c <= '9' && next == 'f':
 		return fractionalSecondFormatter(int(c - '0')), 2
 	case c == 'E':
-		return parseExtendedConversion(s)
+		return parseStrftimeEModifier(s)
 	case c == 'O' && strftimeConversions[next] != nil: // the C locale has no alternative digits
 		return strftimeConversions[next], 2
 	case c == ':':
@@ -139,7 +139,7 @@ func parseStrftimeConversion(s string) (timePartFormatter, int) {
 // print the time zone offset with colons. The last form omits the minutes if
 // they are zero. It returns the formatting function, or nil if the conversion
 // is invalid, and the number of bytes consumed.
-func parseZoneOffset(s string) (timePartFormatter, int) {
+func parseZoneOffset(s string) (appendTimeFieldFunc, int) {
 	switch {
 	case strings.HasPrefix(s, ":z"):
 		return goLayoutFormatter("-07:00"), 2
@@ -161,7 +161,7 @@ func parseZoneOffset(s string) (timePartFormatter, int) {
 // flag, a width or both, such as %-d, %_H, %^a or %5Y. It returns the
 // formatting function, or nil if the conversion is invalid, and the number of
 // bytes consumed.
-func parsePaddedConversion(s string) (timePartFormatter, int) {
+func parsePaddedConversion(s string) (appendTimeFieldFunc, int) {
 	n, flag := 0, byte(0)
 	if strings.IndexByte("-_0^#", s[0]) >= 0 {
 		n, flag = 1, s[0]
@@ -176,7 +176,7 @@ func parsePaddedConversion(s string) (timePartFormatter, int) {
 	}
 	formatter := strftimeConversions[s[n]]
 	if flag != 0 {
-		formatter = applyStrftimeFlag(flag, s[n], formatter)
+		formatter = applyPaddingOrCaseFlag(flag, s[n], formatter)
 	}
 	if width == 0 {
 		return formatter, n + 1
@@ -199,7 +199,7 @@ func parsePaddedConversion(s string) (timePartFormatter, int) {
 // parseExtendedConversion parses a strftime conversion that starts with the E
 // modifier, such as %E3S or %Ez. It returns the formatting function, or nil if
 // the conversion is invalid, and the number of bytes consumed.
-func parseExtendedConversion(s string) (timePartFormatter, int) {
+func parseStrftimeEModifier(s string) (appendTimeFieldFunc, int) {
 	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
 		part := appendTrimmedFraction
 		if s[1] != '*' {
@@ -233,7 +233,7 @@ func parseExtendedConversion(s string) (timePartFormatter, int) {
 // removes the padding, '_' pads with spaces, '0' pads with zeros, and '^'
 // converts to uppercase. '#' swaps the case, which means lowercase for %p and
 // %Z and uppercase for other conversions.
-func applyStrftimeFlag(flag, conversion byte, formatter timePartFormatter) timePartFormatter {
+func applyPaddingOrCaseFlag(flag, conversion byte, formatter appendTimeFieldFunc) appendTimeFieldFunc {
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)
 		dst = formatter(dst, t)
@@ -264,7 +264,7 @@ func applyStrftimeFlag(flag, conversion byte, formatter timePartFormatter) timeP
 
 // fractionalSecondFormatter returns a function that appends the first n digits
 // of a time's fractional second.
-func fractionalSecondFormatter(n int) timePartFormatter {
+func fractionalSecondFormatter(n int) appendTimeFieldFunc {
 	if n == 0 {
 		return literalTextFormatter("")
 	}

@@ -10,7 +10,7 @@ import (
 // UTC, or in the local time zone if useLocalZone is true. Its argument is a
 // strftime format. The default format is 2006-01-02T15:04:05.000Z, with the
 // zone offset in place of Z for local time.
-func timeOperatorBuilder(
+func newTimeOperatorCompiler(
 	useLocalZone bool, getTime func(*record) (time.Time, bool),
 ) func(formatToken, Options) (operator, error) {
 	return func(p formatToken, _ Options) (operator, error) {
@@ -52,10 +52,10 @@ func logEmitTime(*record) (time.Time, bool) { return time.Now(), true }
 // because a busy log has thousands of lines per second. It is safe for
 // concurrent use.
 type cachingTimestampFormatter struct {
-	latestSecond atomic.Pointer[formattedTimestampForSecond]
+	latestSecond atomic.Pointer[cachedFormattedTime]
 }
 
-type formattedTimestampForSecond struct {
+type cachedFormattedTime struct {
 	unixSeconds     int64
 	formattedPrefix string // up to and including the decimal point
 }
@@ -63,7 +63,7 @@ type formattedTimestampForSecond struct {
 func (c *cachingTimestampFormatter) appendTime(dst []byte, t time.Time) []byte {
 	s, now := c.latestSecond.Load(), t.Unix()
 	if s == nil || s.unixSeconds != now {
-		s = &formattedTimestampForSecond{now, t.UTC().Format("2006-01-02T15:04:05.")}
+		s = &cachedFormattedTime{now, t.UTC().Format("2006-01-02T15:04:05.")}
 		c.latestSecond.Store(s)
 	}
 	ms := t.Nanosecond() / 1e6

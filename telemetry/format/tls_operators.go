@@ -24,7 +24,7 @@ func downstreamTLSOperator(getProperty func(*telemetry.TLS) string) operator {
 
 // peerCertOperator returns an operator that prints a property of the downstream
 // peer's certificate.
-func peerCertOperator(getProperty func(*x509.Certificate) string) operator {
+func newPeerCertLogOperator(getProperty func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		if c := t.Peer(); c != nil {
 			return getProperty(c)
@@ -35,7 +35,7 @@ func peerCertOperator(getProperty func(*x509.Certificate) string) operator {
 
 // peerChainOperator returns an operator that prints a property of each
 // certificate that the downstream peer sent, separated by commas.
-func peerChainOperator(getProperty func(*x509.Certificate) string) operator {
+func newPeerCertChainLogOperator(getProperty func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		var all []string
 		for _, c := range t.State.PeerCertificates {
@@ -160,7 +160,7 @@ func certNotAfter(c *x509.Certificate) time.Time  { return c.NotAfter }
 func certValidityOperatorBuilder(
 	getTLS func(*record) *telemetry.TLS, getProperty func(*x509.Certificate) time.Time,
 ) func(formatToken, Options) (operator, error) {
-	return timeOperatorBuilder(false, func(r *record) (time.Time, bool) {
+	return newTimeOperatorCompiler(false, func(r *record) (time.Time, bool) {
 		c := getTLS(r).Peer()
 		if c == nil {
 			return time.Time{}, false

@@ -45,8 +45,8 @@ func (m *Mesh) Cardinality() Cardinality {
 	}
 	var texts []string
 	for id := range m.seriesByLabels {
-		for i, text := range id.renderedLabelsByMetric[:len(metricIndexesBySeriesKind[id.kind])] {
-			if text != droppedMetricMarker && (i == 0 || text != id.renderedLabelsByMetric[i-1]) {
+		for i, text := range id.labelTextPerMetric[:len(metricsByTrafficType[id.kind])] {
+			if text != droppedMetricMarker && (i == 0 || text != id.labelTextPerMetric[i-1]) {
 				texts = append(texts, text)
 			}
 		}

@@ -83,7 +83,7 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	}
 	wg.Wait()
 	var counted uint64
-	for _, cell := range m.metricValuesByID {
+	for _, cell := range m.valuesByMetricAndLabels {
 		if cell.metricAndLabels.metricIndex == metricRequestsTotal {
 			counted += cell.sum.Load()
 		}

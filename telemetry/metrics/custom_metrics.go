@@ -119,7 +119,7 @@ func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	for _, d := range c.config.customMetrics {
 		id := customMetricNameAndLabels{
 			d.name, applyLabelOverrides(d.overrideRules, nil,
-				splitJoinedCELExprValues(d.overrideExpressions.evaluate(r))),
+				splitCELResults(d.overrideExpressions.evaluate(r))),
 		}
 		s, amount := c.meshMetrics.getOrCreateCustomSeries(id, d, c.config.seriesIdleTimeout), d.evalValue(r)
 		switch {

@@ -44,7 +44,7 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	for _, r := range []telemetry.Record{
 		{Path: "/a", ResponseCode: 503}, {Path: "/a", ResponseCode: 500}, {Path: "/a", ResponseCode: 201},
 	} {
-		r.Start, r.RequestHeaders, r.BytesReceived = testStartTime, singleValueHeaders("1234567890"), 40
+		r.Start, r.RequestHeaders, r.BytesReceived = testStartTime, fakeHeadersWithOneValue("1234567890"), 40
 		c.ObserveHTTP(&r)
 	}
 	got := renderMetrics(t, m)
@@ -83,7 +83,7 @@ func TestCustomMetricDefinitions(t *testing.T) {
 // singleValueHeaders is a minimal fake of HTTP headers. Iterating over it
 // yields one header, whose name is "" and whose value is the string itself. Get
 // never finds a header.
-type singleValueHeaders string
+type fakeHeadersWithOneValue string
 
-func (h singleValueHeaders) Get(string) (string, bool)             { return "", false }
-func (h singleValueHeaders) Lines(yield func(string, string) bool) { yield("", string(h)) }
+func (h fakeHeadersWithOneValue) Get(string) (string, bool)             { return "", false }
+func (h fakeHeadersWithOneValue) Lines(yield func(string, string) bool) { yield("", string(h)) }

@@ -75,14 +75,14 @@ func (g *Gauge) Add(n int64) { g.value.Add(n) }
 func (g *Gauge) Value() uint64 { return uint64(max(g.value.Load(), 0)) }
 
 type envoyStat struct {
-	name               string // cluster.xds-grpc.upstream_cx_active
-	promFamily         string // envoy_cluster_upstream_cx_active
-	renderedLabels     string // tags, as rendered by renderLabels
-	tags               []labelPair
-	counter            *Counter
-	gauge              *Gauge
-	valueFunc          atomic.Pointer[func() uint64]
-	valueFuncIsCounter bool // valueFunc is a counter, not a gauge
+	name                string // cluster.xds-grpc.upstream_cx_active
+	promFamily          string // envoy_cluster_upstream_cx_active
+	renderedLabels      string // tags, as rendered by renderLabels
+	tags                []labelPair
+	counter             *Counter
+	gauge               *Gauge
+	valueFunc           atomic.Pointer[func() uint64]
+	isCallbackMonotonic bool // valueFunc is a counter, not a gauge
 }
 
 func (s *envoyStat) value() uint64 {
@@ -119,22 +119,22 @@ func (s *Stats) Gauge(template string, values ...string) *Gauge {
 // the stats are read. f must be safe for concurrent use. Registering the same
 // name again replaces the function.
 func (s *Stats) GaugeFunc(f func() uint64, template string, values ...string) {
-	s.registerValueFunc(f, false, template, values)
+	s.registerCallbackStat(f, false, template, values)
 }
 
 // CounterFunc registers a counter whose value is obtained by calling f each
 // time the stats are read. The value must never decrease. In other respects it
 // behaves like [Stats.GaugeFunc].
 func (s *Stats) CounterFunc(f func() uint64, template string, values ...string) {
-	s.registerValueFunc(f, true, template, values)
+	s.registerCallbackStat(f, true, template, values)
 }
 
-func (s *Stats) registerValueFunc(f func() uint64, monotonic bool, template string, values []string) {
+func (s *Stats) registerCallbackStat(f func() uint64, monotonic bool, template string, values []string) {
 	st := s.getOrCreateStat(template, values, func(st *envoyStat) {
-		st.valueFuncIsCounter = monotonic
+		st.isCallbackMonotonic = monotonic
 		st.valueFunc.Store(&f)
 	})
-	if st.valueFunc.Swap(&f) == nil || st.valueFuncIsCounter != monotonic {
+	if st.valueFunc.Swap(&f) == nil || st.isCallbackMonotonic != monotonic {
 		panic(fmt.Sprintf("metrics: stat %q is already registered with another type", template))
 	}
 }
@@ -247,7 +247,7 @@ func (s *Stats) sortedStats(keep func(name string) bool) []*envoyStat {
 		source(func(value uint64, monotonic bool, template string, values ...string) {
 			st := newStat(template, values)
 			f := func() uint64 { return value }
-			st.valueFuncIsCounter = monotonic
+			st.isCallbackMonotonic = monotonic
 			st.valueFunc.Store(&f)
 			if keep == nil || keep(st.name) {
 				all = append(all, st)
@@ -323,7 +323,7 @@ func (s *Stats) WritePrometheus(w io.Writer) error {
 	for _, st := range all {
 		if st.promFamily != last {
 			kind := " gauge\n"
-			if st.counter != nil || st.valueFuncIsCounter {
+			if st.counter != nil || st.isCallbackMonotonic {
 				kind = " counter\n"
 			}
 			e.writeStrings("# TYPE ", st.promFamily, kind)

@@ -44,8 +44,8 @@ func (m *Mesh) recordExemplar(c *labeledMetricValue, r *telemetry.Record, d time
 	}
 	v := uint64(d.Milliseconds())
 	slot := &(*list)[c.bucketIndex(v)]
-	if slot.Load() == nil && m.exemplarCount.Add(1) > maxExemplars {
-		m.exemplarCount.Add(-1)
+	if slot.Load() == nil && m.storedTraceExemplarCount.Add(1) > maxExemplars {
+		m.storedTraceExemplarCount.Add(-1)
 		return
 	}
 	// The trace ID is a substring of a longer string that also holds other
@@ -65,7 +65,7 @@ func (m *Mesh) releaseExemplars(c *labeledMetricValue) {
 	}
 	for i := range *list {
 		if (*list)[i].Swap(nil) != nil {
-			m.exemplarCount.Add(-1)
+			m.storedTraceExemplarCount.Add(-1)
 		}
 	}
 }

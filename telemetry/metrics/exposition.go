@@ -23,7 +23,7 @@ func (m *Mesh) writeIstioMetrics(w io.Writer, exemplars bool) error {
 	m.sweepIdleSeries(m.opts.Now())
 	var families [numStandardMetrics][]*labeledMetricValue
 	m.mu.Lock()
-	for id, c := range m.metricValuesByID {
+	for id, c := range m.valuesByMetricAndLabels {
 		families[id.metricIndex] = append(families[id.metricIndex], c)
 	}
 	count := len(m.seriesByLabels)

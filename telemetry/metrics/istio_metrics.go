@@ -62,22 +62,22 @@ const numSeriesCacheShards = 64
 
 // Mesh holds Istio's standard metrics. All methods are safe for concurrent use.
 type Mesh struct {
-	opts                MeshOptions
-	bucketBounds        [numStandardMetrics][]float64
-	seriesOverflowCount atomic.Uint64
-	exemplarCount       atomic.Int64 // across all series
-	customMetricSeries  customMetricSeriesStore
+	opts                     MeshOptions
+	bucketBounds             [numStandardMetrics][]float64
+	seriesOverflowCount      atomic.Uint64
+	storedTraceExemplarCount atomic.Int64 // across all series
+	customMetricSeries       customMetricSeriesStore
 
 	seriesCacheShards [numSeriesCacheShards]seriesCacheShard
 
 	// mu guards the fields below. It must be acquired before a shard's lock,
 	// never while holding one.
-	mu                sync.RWMutex
-	seriesByLabels    map[seriesID]*timeSeriesGroup
-	metricValuesByID  map[metricAndLabelsKey]*labeledMetricValue // the cells of all enabled metrics
-	statsConfigs      map[string]*statsConfig
-	overflowSeries    [numSeriesKinds]*timeSeriesGroup
-	lastIdleSweepTime time.Time
+	mu                      sync.RWMutex
+	seriesByLabels          map[seriesID]*timeSeriesGroup
+	valuesByMetricAndLabels map[metricAndLabelsKey]*labeledMetricValue // the cells of all enabled metrics
+	statsConfigs            map[string]*statsConfig
+	overflowSeries          [numSeriesKinds]*timeSeriesGroup
+	lastIdleSweepTime       time.Time
 }
 
 type seriesCacheShard struct {
@@ -101,7 +101,7 @@ func (e *seriesCacheEntry) markUsed(now int64) {
 	if !e.recentlyUsed.Load() {
 		e.recentlyUsed.Store(true)
 	}
-	e.timeSeriesGroup.markUsed(now)
+	e.timeSeriesGroup.updateLastUsedTime(now)
 }
 
 // NewMesh returns an empty store for Istio's standard metrics, such as
@@ -127,9 +127,9 @@ func NewMesh(o MeshOptions) *Mesh {
 	}
 	m := &Mesh{
 		opts: o, seriesByLabels: map[seriesID]*timeSeriesGroup{},
-		metricValuesByID:  map[metricAndLabelsKey]*labeledMetricValue{},
-		statsConfigs:      map[string]*statsConfig{},
-		lastIdleSweepTime: o.Now(),
+		valuesByMetricAndLabels: map[metricAndLabelsKey]*labeledMetricValue{},
+		statsConfigs:            map[string]*statsConfig{},
+		lastIdleSweepTime:       o.Now(),
 	}
 	for i := range m.seriesCacheShards {
 		m.seriesCacheShards[i].entries = map[seriesKey]*seriesCacheEntry{}
@@ -186,14 +186,14 @@ func (c *Chain) ReportingInterval() time.Duration { return c.reportingInterval }
 // ObserveHTTP records one completed HTTP or gRPC request.
 func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 	d, done := r.Duration.Get()
-	s := c.getOrCreateTimeSeries(r, c.Values(r), seriesKindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
-	s.metricValues[0].sum.Add(1)
+	s := c.timeSeriesForRequest(r, c.Values(r), seriesKindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
+	s.valuePerMetric[0].sum.Add(1)
 	if done {
-		s.metricValues[1].observe(uint64(d.Milliseconds()))
-		c.meshMetrics.recordExemplar(s.metricValues[1], r, d)
+		s.valuePerMetric[1].observe(uint64(d.Milliseconds()))
+		c.meshMetrics.recordExemplar(s.valuePerMetric[1], r, d)
 	}
-	s.metricValues[2].observe(r.WireBytesReceived)
-	s.metricValues[3].observe(r.WireBytesSent)
+	s.valuePerMetric[2].observe(r.WireBytesReceived)
+	s.valuePerMetric[3].observe(r.WireBytesSent)
 	c.observeCustomMetrics(r)
 }
 
@@ -206,9 +206,9 @@ func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 // stream ends.
 func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, responses uint64) {
 	d, _ := r.Duration.Get()
-	s := c.getOrCreateTimeSeries(r, v, seriesKindGRPCMessages, 0, 0, 0, d)
-	s.metricValues[0].sum.Add(requests)
-	s.metricValues[1].sum.Add(responses)
+	s := c.timeSeriesForRequest(r, v, seriesKindGRPCMessages, 0, 0, 0, d)
+	s.valuePerMetric[0].sum.Add(requests)
+	s.valuePerMetric[1].sum.Add(responses)
 }
 
 // Values holds the results of the CEL expressions in an istio.stats
@@ -245,10 +245,10 @@ type Connection struct {
 // change. Call OpenTCP as soon as the source and destination workloads are
 // known, or when the connection ends if they never are.
 func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
-	s := c.getOrCreateTimeSeries(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
+	s := c.timeSeriesForRequest(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
 	s.openConns.Add(1)
-	s.markUsed(c.meshMetrics.opts.Now().Unix())
-	s.metricValues[0].sum.Add(1)
+	s.updateLastUsedTime(c.meshMetrics.opts.Now().Unix())
+	s.valuePerMetric[0].sum.Add(1)
 	return Connection{series: s, filterChainMetrics: c}
 }
 
@@ -258,8 +258,8 @@ func (t *Connection) Report(r *telemetry.Record) {
 	if t.series == nil {
 		return
 	}
-	t.series.metricValues[2].sum.Add(r.WireBytesSent - t.reportedBytesSent)
-	t.series.metricValues[3].sum.Add(r.WireBytesReceived - t.reportedBytesReceived)
+	t.series.valuePerMetric[2].sum.Add(r.WireBytesSent - t.reportedBytesSent)
+	t.series.valuePerMetric[3].sum.Add(r.WireBytesReceived - t.reportedBytesReceived)
 	t.reportedBytesSent, t.reportedBytesReceived = r.WireBytesSent, r.WireBytesReceived
 }
 
@@ -270,8 +270,8 @@ func (t *Connection) Close(r *telemetry.Record) {
 		return
 	}
 	t.Report(r)
-	t.series.metricValues[1].sum.Add(1)
-	t.series.markUsed(t.filterChainMetrics.meshMetrics.opts.Now().Unix())
+	t.series.valuePerMetric[1].sum.Add(1)
+	t.series.updateLastUsedTime(t.filterChainMetrics.meshMetrics.opts.Now().Unix())
 	t.series.openConns.Add(-1)
 	t.series = nil
 	t.filterChainMetrics.observeCustomMetrics(r)
@@ -281,14 +281,14 @@ func (t *Connection) Close(r *telemetry.Record) {
 // connection r is counted, and creates it if necessary. For a cached series, it
 // compares one key or acquires one read lock. It does not allocate unless the
 // configuration has CEL expressions.
-func (c *Chain) getOrCreateTimeSeries(
+func (c *Chain) timeSeriesForRequest(
 	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags,
 	d time.Duration,
 ) *timeSeriesGroup {
 	k := seriesKey{
 		config: c.config, sourcePeer: r.Source, destinationPeer: r.Destination, service: r.Service,
-		principal:           r.PeerPrincipal,
-		joinedCELExprValues: string(v), responseFlags: flags, responseCode: code, kind: sh,
+		principal:              r.PeerPrincipal,
+		concatenatedCELResults: string(v), responseFlags: flags, responseCode: code, kind: sh,
 		isMTLS: r.LocalPrincipal != "",
 	}
 	if sh == seriesKindHTTP && r.GRPC {
@@ -414,7 +414,7 @@ func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *timeSeriesGroup 
 // workloads change faster than their keys expire. Eviction does not remove the
 // key's series, which can still be found by its labels.
 func (m *Mesh) cacheSeries(k seriesKey, s *timeSeriesGroup, now int64) {
-	s.markUsed(max(now, m.opts.Now().Unix()))
+	s.updateLastUsedTime(max(now, m.opts.Now().Unix()))
 	k.destinationName = strings.Clone(k.destinationName) // may point into the request's headers
 	e := &seriesCacheEntry{key: k, timeSeriesGroup: s}
 	e.recentlyUsed.Store(true)
@@ -422,7 +422,7 @@ func (m *Mesh) cacheSeries(k seriesKey, s *timeSeriesGroup, now int64) {
 	sd.mu.Lock()
 	defer sd.mu.Unlock()
 	if _, cached := sd.entries[k]; !cached &&
-		len(sd.entries) >= max(seriesCacheSizeMultiplier*m.opts.MaxSeries/numSeriesCacheShards, 1) {
+		len(sd.entries) >= max(cacheKeysPerTimeSeries*m.opts.MaxSeries/numSeriesCacheShards, 1) {
 		for old := range sd.entries { // evict an arbitrary key
 			delete(sd.entries, old)
 			break
@@ -443,17 +443,17 @@ func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 	case seriesKindTCP:
 		labels = append(labels, tcpLabels(r)...)
 	}
-	id, values := seriesID{kind: k.kind}, splitJoinedCELExprValues(k.joinedCELExprValues)
-	for i, metric := range metricIndexesBySeriesKind[k.kind] {
-		if same := k.config.metricIndexToCopyLabelsFrom[metric]; same != metric {
-			id.renderedLabelsByMetric[i] = id.renderedLabelsByMetric[slices.Index(metricIndexesBySeriesKind[k.kind],
+	id, values := seriesID{kind: k.kind}, splitCELResults(k.concatenatedCELResults)
+	for i, metric := range metricsByTrafficType[k.kind] {
+		if same := k.config.firstMetricWithSameLabels[metric]; same != metric {
+			id.labelTextPerMetric[i] = id.labelTextPerMetric[slices.Index(metricsByTrafficType[k.kind],
 				same)]
 			continue
 		}
 		if rules := k.config.overrideRules[metric]; isMetricDropped(rules, values) {
-			id.renderedLabelsByMetric[i] = droppedMetricMarker
+			id.labelTextPerMetric[i] = droppedMetricMarker
 		} else {
-			id.renderedLabelsByMetric[i] = applyLabelOverrides(rules, labels, values)
+			id.labelTextPerMetric[i] = applyLabelOverrides(rules, labels, values)
 		}
 	}
 	return id
@@ -461,15 +461,15 @@ func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 
 func (m *Mesh) newSeries(id seriesID) *timeSeriesGroup {
 	s := &timeSeriesGroup{}
-	for i, metric := range metricIndexesBySeriesKind[id.kind] {
-		s.metricValues[i] = m.getOrCreateMetricValueLocked(metricAndLabelsKey{metric, id.renderedLabelsByMetric[i]})
-		s.metricValues[i].refCount++
+	for i, metric := range metricsByTrafficType[id.kind] {
+		s.valuePerMetric[i] = m.getOrCreateMetricValueLocked(metricAndLabelsKey{metric, id.labelTextPerMetric[i]})
+		s.valuePerMetric[i].refCount++
 	}
 	return s
 }
 
 func (m *Mesh) getOrCreateMetricValueLocked(id metricAndLabelsKey) *labeledMetricValue {
-	if c := m.metricValuesByID[id]; c != nil {
+	if c := m.valuesByMetricAndLabels[id]; c != nil {
 		return c
 	}
 	c := &labeledMetricValue{metricAndLabels: id}
@@ -477,7 +477,7 @@ func (m *Mesh) getOrCreateMetricValueLocked(id metricAndLabelsKey) *labeledMetri
 		c.histogram = newHistogram(m.bucketBounds[id.metricIndex])
 	}
 	if id.renderedLabels != droppedMetricMarker {
-		m.metricValuesByID[id] = c
+		m.valuesByMetricAndLabels[id] = c
 	}
 	return c
 }
@@ -515,7 +515,7 @@ func (m *Mesh) forEachCacheShard(f func(*seriesCacheShard)) {
 // seriesCacheSizeMultiplier determines the capacity of the time series lookup
 // cache, which is seriesCacheSizeMultiplier * MaxSeries keys. With the default
 // MaxSeries, that is 100,000 keys, or 30 MB.
-const seriesCacheSizeMultiplier = 10
+const cacheKeysPerTimeSeries = 10
 
 // sweepIntervalAtSeriesLimit applies when the number of time series has reached
 // MaxSeries. A request that needs a new series then triggers a scan that
@@ -594,10 +594,10 @@ func (m *Mesh) removeIdleSeriesLocked(now time.Time, maxIdle time.Duration) {
 			continue
 		}
 		delete(m.seriesByLabels, id)
-		for _, c := range s.metricValues[:len(metricIndexesBySeriesKind[id.kind])] {
+		for _, c := range s.valuePerMetric[:len(metricsByTrafficType[id.kind])] {
 			if c.refCount--; c.refCount == 0 {
 				m.releaseExemplars(c)
-				delete(m.metricValuesByID, c.metricAndLabels)
+				delete(m.valuesByMetricAndLabels, c.metricAndLabels)
 			}
 		}
 	}

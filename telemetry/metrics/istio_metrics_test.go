@@ -390,7 +390,7 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 // request and the removal of idle time series, which leaves a removed series in
 // the lookup cache. It verifies that the next request ignores that stale entry
 // and is counted in an exported series.
-func TestRequestIsNotCountedInRemovedCachedTimeSeries(t *testing.T) {
+func TestCacheLookupIgnoresRemovedTimeSeries(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	r := sampleHTTPTelemetryRecord()
@@ -438,7 +438,7 @@ func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 	wg.Wait()
 	var sum uint64
 	for _, s := range m.seriesByLabels {
-		sum += s.metricValues[0].sum.Load()
+		sum += s.valuePerMetric[0].sum.Load()
 	}
 	if sum != workers*each {
 		t.Errorf("counted %d of %d", sum, workers*each)

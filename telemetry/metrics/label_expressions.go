@@ -10,9 +10,9 @@ import (
 // A statsExpression is a CEL expression from the stats configuration. It
 // computes either a label value or the condition of a rule.
 type statsExpression struct {
-	celSource        string
-	isMatchCondition bool
-	program          *cel.Program
+	celSource          string
+	isBooleanCondition bool
+	program            *cel.Program
 }
 
 // A celExpressionList holds the CEL expressions that one istio.stats
@@ -23,7 +23,7 @@ type celExpressionList []statsExpression
 
 // matchConditionTrueValue is the string that [celExpressionList.evaluate]
 // produces for a match condition that is true.
-const matchConditionTrueValue = "true"
+const celTrueAsString = "true"
 
 // maxLabelValueBytes limits the length of an expression's value, so that a
 // client cannot exhaust memory with label values of 60 KiB. Envoy has no such
@@ -39,7 +39,7 @@ func (e *celExpressionList) add(
 	source string, condition bool, env *cel.Env,
 ) (index int, unavailable []string, err error) {
 	for i, known := range *e {
-		if known.celSource == source && known.isMatchCondition == condition {
+		if known.celSource == source && known.isBooleanCondition == condition {
 			return i, nil, nil
 		}
 	}
@@ -68,9 +68,9 @@ func (e celExpressionList) evaluate(r *telemetry.Record) string {
 		if i > 0 {
 			out = append(out, celResultSeparator)
 		}
-		if e[i].isMatchCondition {
+		if e[i].isBooleanCondition {
 			if e[i].program.Bool(r) {
-				out = append(out, matchConditionTrueValue...)
+				out = append(out, celTrueAsString...)
 			}
 			continue
 		}
@@ -93,6 +93,6 @@ func (e celExpressionList) evaluate(r *telemetry.Record) string {
 // that cannot occur in a header or a path.
 const celResultSeparator = 0
 
-func splitJoinedCELExprValues(values string) []string {
+func splitCELResults(values string) []string {
 	return strings.Split(values, string(rune(celResultSeparator)))
 }

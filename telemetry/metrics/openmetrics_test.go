@@ -146,12 +146,12 @@ func TestExemplarsAreBounded(t *testing.T) {
 			c.ObserveHTTP(&x)
 		}
 	}
-	if n := m.exemplarCount.Load(); n != maxExemplars {
+	if n := m.storedTraceExemplarCount.Load(); n != maxExemplars {
 		t.Errorf("%d exemplars", n)
 	}
 	now = now.Add(3 * time.Hour) // the longest request took one hour
 	renderMetrics(t, m)
-	if n := m.exemplarCount.Load(); n != 0 {
+	if n := m.storedTraceExemplarCount.Load(); n != 0 {
 		t.Errorf("%d exemplars are left of series that are gone", n)
 	}
 }

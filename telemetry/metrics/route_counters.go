@@ -25,7 +25,7 @@ type Routes struct {
 	mu                      sync.RWMutex
 	countersByRoute         map[RouteKey]*routeCounters
 	requestCountersByClient map[CallerKey]*callerCounters
-	stopCountingTimer       *time.Timer
+	disableWhenIdleTimer    *time.Timer
 	countingStartedAt       time.Time
 }
 
@@ -168,10 +168,10 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	if t.countersByRoute == nil {
 		t.countersByRoute, t.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
 		t.requestCountersByClient = map[CallerKey]*callerCounters{}
-		t.stopCountingTimer = time.AfterFunc(routeCountingIdleTimeout, t.stopCounting)
+		t.disableWhenIdleTimer = time.AfterFunc(routeCountingIdleTimeout, t.stopCounting)
 		t.countingEnabled.Store(true)
 	} else {
-		t.stopCountingTimer.Reset(routeCountingIdleTimeout)
+		t.disableWhenIdleTimer.Reset(routeCountingIdleTimeout)
 	}
 	all := maps.Clone(t.countersByRoute)
 	since = t.countingStartedAt

@@ -82,7 +82,7 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	}
 }
 
-func TestRoutesCountUnderTheCalledService(t *testing.T) {
+func TestRouteCountersAreKeyedByRequestedService(t *testing.T) {
 	var r Routes
 	r.Snapshot()
 	defer r.stopCounting()

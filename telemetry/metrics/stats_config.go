@@ -63,7 +63,7 @@ type statsConfig struct {
 	// metricIndexToCopyLabelsFrom[i] is the first metric that has the same
 	// default labels and the same rules as metric i. Most metrics have no
 	// rules.
-	metricIndexToCopyLabelsFrom [numStandardMetrics]int
+	firstMetricWithSameLabels [numStandardMetrics]int
 	// expressions holds the CEL expressions that are evaluated for each record.
 	expressions   celExpressionList
 	customMetrics []*customMetric
@@ -82,7 +82,7 @@ type metricOverrideRule struct {
 	setLabels         []labelOverride // labels to replace or add
 }
 
-const noMatchExprIndex = -1
+const noMatchCondition = -1
 
 // A labelOverride sets a label to a constant or to the value of a CEL
 // expression.
@@ -93,7 +93,7 @@ type labelOverride struct {
 	celValueExprIndex int
 }
 
-const noLabelExprIndex = -1
+const noLabelExpression = -1
 
 // histogramBucketLabel is the label that identifies a histogram's buckets.
 // Configuration must not add it, because a duplicate label makes Prometheus
@@ -136,7 +136,7 @@ func compileStatsConfig(
 	for _, m := range c.GetMetrics() {
 		compileMetricConfig(p, m, env, report)
 	}
-	p.findMetricsWithIdenticalLabels()
+	p.groupMetricsByLabelSet()
 	p.deduplicationKey = fmt.Sprintf("%#v %q %v %v %v", p.overrideRules, p.expressions.sourceStrings(), p.customMetrics,
 		p.useHostHeaderFallback, p.seriesIdleTimeout)
 	return p, interval, unsupported
@@ -145,7 +145,7 @@ func compileStatsConfig(
 // defaultStatsConfig is a configuration without any overrides.
 var defaultStatsConfig = func() *statsConfig {
 	p := &statsConfig{}
-	p.findMetricsWithIdenticalLabels()
+	p.groupMetricsByLabelSet()
 	return p
 }()
 
@@ -153,13 +153,13 @@ var defaultStatsConfig = func() *statsConfig {
 // labels because they have the same override rules. For each metric, it stores
 // the first such metric in p.metricIndexToCopyLabelsFrom. Labels then need to
 // be formatted only once per group.
-func (p *statsConfig) findMetricsWithIdenticalLabels() {
-	for _, metrics := range metricIndexesBySeriesKind {
+func (p *statsConfig) groupMetricsByLabelSet() {
+	for _, metrics := range metricsByTrafficType {
 		for _, metric := range metrics {
 			i := slices.IndexFunc(metrics, func(other int) bool {
 				return reflect.DeepEqual(p.overrideRules[other], p.overrideRules[metric])
 			})
-			p.metricIndexToCopyLabelsFrom[metric] = metrics[i]
+			p.firstMetricWithSameLabels[metric] = metrics[i]
 		}
 	}
 }
@@ -205,7 +205,7 @@ func compileOverrideRule(
 		}
 		return i, true
 	}
-	r = metricOverrideRule{celConditionIndex: noMatchExprIndex, dropsMetric: m.GetDrop()}
+	r = metricOverrideRule{celConditionIndex: noMatchCondition, dropsMetric: m.GetDrop()}
 	for _, name := range m.GetTagsToRemove() {
 		r.removeLabels = append(r.removeLabels, sanitizeLabelName(name))
 	}
@@ -220,7 +220,7 @@ func compileOverrideRule(
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.GetDimensions())) {
 		source := m.GetDimensions()[name]
-		a := labelOverride{name: sanitizeLabelName(name), celValueExprIndex: noLabelExprIndex}
+		a := labelOverride{name: sanitizeLabelName(name), celValueExprIndex: noLabelExpression}
 		if a.name == "" || a.name == histogramBucketLabel || strings.HasPrefix(a.name, "__") {
 			report("%s.dimensions[%s]: the label name is invalid or reserved in Prometheus", where, name)
 			continue
@@ -229,7 +229,7 @@ func compileOverrideRule(
 		if a.value, ok = parseCELStringLiteral(source); !ok {
 			if a.celValueExprIndex, ok = add("dimensions["+name+"]", source, false); !ok {
 				// Istio's value for a failed expression.
-				a.value, a.celValueExprIndex = unknownLabelValue, noLabelExprIndex
+				a.value, a.celValueExprIndex = unknownLabelValue, noLabelExpression
 			}
 		}
 		r.setLabels = append(r.setLabels, a)
@@ -258,8 +258,8 @@ func parseCELStringLiteral(expr string) (string, bool) {
 // is true. The argument values holds the precomputed results of all CEL
 // expressions in the stats configuration.
 func (r *metricOverrideRule) conditionMatches(values []string) bool {
-	return r.celConditionIndex == noMatchExprIndex ||
-		r.celConditionIndex < len(values) && values[r.celConditionIndex] == matchConditionTrueValue
+	return r.celConditionIndex == noMatchCondition ||
+		r.celConditionIndex < len(values) && values[r.celConditionIndex] == celTrueAsString
 }
 
 // isMetricDropped reports whether a metric must not be recorded for a request
@@ -279,9 +279,9 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 	if len(rules) == 0 {
 		return renderLabels(labels)
 	}
-	var changes []metricLabelSetOrRemoval
-	addChange := func(c metricLabelSetOrRemoval) {
-		if i := slices.IndexFunc(changes, func(of metricLabelSetOrRemoval) bool { return of.name == c.name }); i >= 0 {
+	var changes []metricLabelChange
+	addChange := func(c metricLabelChange) {
+		if i := slices.IndexFunc(changes, func(of metricLabelChange) bool { return of.name == c.name }); i >= 0 {
 			changes[i] = c
 			return
 		}
@@ -292,23 +292,23 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 			continue
 		}
 		for _, name := range rules[i].removeLabels {
-			addChange(metricLabelSetOrRemoval{labelPair: labelPair{name: name}, removesLabel: true})
+			addChange(metricLabelChange{labelPair: labelPair{name: name}, isRemoval: true})
 		}
 		for _, a := range rules[i].setLabels {
 			v := a.value
-			if a.celValueExprIndex != noLabelExprIndex && a.celValueExprIndex < len(values) {
+			if a.celValueExprIndex != noLabelExpression && a.celValueExprIndex < len(values) {
 				v = values[a.celValueExprIndex]
 			}
-			addChange(metricLabelSetOrRemoval{labelPair: labelPair{a.name, v}})
+			addChange(metricLabelChange{labelPair: labelPair{a.name, v}})
 		}
 	}
 	out := make([]labelPair, 0, len(labels)+len(changes))
 	for _, l := range labels {
-		i := slices.IndexFunc(changes, func(c metricLabelSetOrRemoval) bool { return c.name == l.name })
+		i := slices.IndexFunc(changes, func(c metricLabelChange) bool { return c.name == l.name })
 		switch {
 		case i < 0:
 			out = append(out, l)
-		case !changes[i].removesLabel:
+		case !changes[i].isRemoval:
 			out = append(out, changes[i].labelPair)
 		}
 	}
@@ -318,7 +318,7 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 		// As in Istio, an override of a standard label applies only to the
 		// metrics that have that label. For example, TCP metrics do not gain a
 		// response_code.
-		if !c.removesLabel && !exists && (len(labels) == 0 || !standardLabelNames[c.name]) {
+		if !c.isRemoval && !exists && (len(labels) == 0 || !standardLabelNames[c.name]) {
 			out = append(out, c.labelPair)
 		}
 	}
@@ -330,9 +330,9 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 
 // A metricLabelSetOrRemoval is the combined effect of a metric's rules on one
 // label.
-type metricLabelSetOrRemoval struct {
+type metricLabelChange struct {
 	labelPair
-	removesLabel bool
+	isRemoval bool
 }
 
 // sanitizeLabelName converts name to a valid Prometheus label name. It replaces

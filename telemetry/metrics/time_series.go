@@ -21,7 +21,7 @@ const (
 
 // metricIndexesBySeriesKind lists the metrics of each series kind, with
 // counters before histograms.
-var metricIndexesBySeriesKind = [numSeriesKinds][]int{
+var metricsByTrafficType = [numSeriesKinds][]int{
 	seriesKindHTTP:         {metricRequestsTotal, metricRequestDuration, metricRequestBytes, metricResponseBytes},
 	seriesKindGRPCMessages: {metricRequestMessages, metricResponseMessages},
 	seriesKindTCP:          {metricTCPConnsOpened, metricTCPConnsClosed, metricTCPSentBytes, metricTCPReceivedBytes},
@@ -39,13 +39,13 @@ type seriesKey struct {
 	principal                   string
 	// destinationName is set if the destination's name is not the service's
 	// name, but that of a special cluster or the Host header.
-	destinationName     string
-	joinedCELExprValues string // results of the config's expressions
-	responseFlags       telemetry.Flags
-	responseCode        int32
-	grpcStatus          telemetry.GRPCStatus
-	kind                seriesKind
-	isGRPC, isMTLS      bool
+	destinationName        string
+	concatenatedCELResults string // results of the config's expressions
+	responseFlags          telemetry.Flags
+	responseCode           int32
+	grpcStatus             telemetry.GRPCStatus
+	kind                   seriesKind
+	isGRPC, isMTLS         bool
 }
 
 // A seriesID identifies a group of time series by their final Prometheus
@@ -55,8 +55,8 @@ type seriesKey struct {
 // change that leaves the labels unchanged also keeps the ID, so the counters
 // continue.
 type seriesID struct {
-	kind                   seriesKind
-	renderedLabelsByMetric [4]string // droppedMetricMarker for a dropped metric
+	kind               seriesKind
+	labelTextPerMetric [4]string // droppedMetricMarker for a dropped metric
 }
 
 // droppedMetricMarker is used in place of the rendered labels of a metric that
@@ -67,9 +67,9 @@ const droppedMetricMarker = "dropped"
 // request metrics, for all requests or connections that have the same labels.
 // It is removed after it has been unused for its idle timeout.
 type timeSeriesGroup struct {
-	metricValues [4]*labeledMetricValue
-	isOverflow   bool        // counts requests beyond MaxSeries
-	deleted      atomic.Bool // expired and removed by a sweep
+	valuePerMetric [4]*labeledMetricValue
+	isOverflow     bool        // counts requests beyond MaxSeries
+	deleted        atomic.Bool // expired and removed by a sweep
 
 	lastUsedUnixSeconds atomic.Int64 // Unix time in seconds
 	openConns           atomic.Int64 // open TCP connections prevent expiry
@@ -101,7 +101,7 @@ type labeledMetricValue struct {
 
 // markUsed records that s was used at the Unix time now. It writes only when
 // the second has changed, to avoid cache line contention between CPUs.
-func (s *timeSeriesGroup) markUsed(now int64) {
+func (s *timeSeriesGroup) updateLastUsedTime(now int64) {
 	if s.lastUsedUnixSeconds.Load() < now {
 		s.lastUsedUnixSeconds.Store(now)
 	}

@@ -57,9 +57,9 @@ type Watcher struct {
 	requestQueue        chan *Request
 	droppedRequestCount atomic.Uint64
 
-	mu                 sync.Mutex
-	rateWindowStart    time.Time
-	rateWindowRequests int
+	mu                        sync.Mutex
+	rateWindowStart           time.Time
+	requestsInRateLimitWindow int
 }
 
 // Watch subscribes to the requests that match f. The caller must close the
@@ -143,10 +143,10 @@ func (w *Watcher) allowUnderRateLimit(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if now.Sub(w.rateWindowStart) >= time.Second {
-		w.rateWindowStart, w.rateWindowRequests = now, 0
+		w.rateWindowStart, w.requestsInRateLimitWindow = now, 0
 	}
-	w.rateWindowRequests++
-	return w.rateWindowRequests <= PerSecond
+	w.requestsInRateLimitWindow++
+	return w.requestsInRateLimitWindow <= PerSecond
 }
 
 // truncatedCopy returns a copy of at most maxSummaryFieldBytes of s. It copies

@@ -17,7 +17,7 @@ const defaultRootSpansPerMinute = 1000
 // sampler s allows to start at this proxy. It returns 0, meaning no limit, for
 // any other sampler. With the Dynatrace sampler, istiod configures 100%
 // sampling and relies on the sampler to reduce the rate.
-func rootSpanLimit(s *corev3.TypedExtensionConfig) uint32 {
+func dynatraceMaxTracesPerMinute(s *corev3.TypedExtensionConfig) uint32 {
 	c := &samplersv3.DynatraceSamplerConfig{}
 	if !s.GetTypedConfig().MessageIs(c) || s.GetTypedConfig().UnmarshalTo(c) != nil {
 		return 0

@@ -11,14 +11,14 @@ import (
 // separately would account for a third of a request's allocations. Retaining
 // one ID keeps its whole batch in memory.
 type randomIDPool struct {
-	idLength        int
-	generateIDBatch func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
-	unusedIDs       sync.Pool                    // *string: the rest of a batch
+	idLength                int
+	generateConcatenatedIDs func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
+	unusedIDs               sync.Pool                    // *string: the rest of a batch
 }
 
 func newIDPool(length int, fill func(g *rand.ChaCha8) string) *randomIDPool {
 	return &randomIDPool{
-		idLength: length, generateIDBatch: fill, unusedIDs: sync.Pool{New: func() any { return new(string) }},
+		idLength: length, generateConcatenatedIDs: fill, unusedIDs: sync.Pool{New: func() any { return new(string) }},
 	}
 }
 
@@ -26,7 +26,7 @@ func (s *randomIDPool) nextID() string {
 	left := s.unusedIDs.Get().(*string)
 	if *left == "" {
 		g := rngPool.Get().(*rand.ChaCha8)
-		*left = s.generateIDBatch(g)
+		*left = s.generateConcatenatedIDs(g)
 		rngPool.Put(g)
 	}
 	text := (*left)[:s.idLength]

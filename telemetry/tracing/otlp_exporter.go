@@ -22,7 +22,7 @@ import (
 // reportUnsupportedOTel calls report for each setting in c that has no effect
 // in this proxy.
 func reportUnsupportedOTel(c *tracev3.OpenTelemetryConfig, report func(string, ...any)) {
-	if s := c.GetSampler(); s != nil && rootSpanLimit(s) == 0 {
+	if s := c.GetSampler(); s != nil && dynatraceMaxTracesPerMinute(s) == 0 {
 		report("sampler %s: not supported; using random_sampling", s.GetName())
 	}
 	for _, d := range c.GetResourceDetectors() {

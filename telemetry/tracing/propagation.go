@@ -45,13 +45,13 @@ func (h Header) String() string { return headerNames[h] }
 // A spanContext identifies a span within its trace and holds the state that is
 // propagated with it.
 type spanContext struct {
-	traceIDHigh, traceIDLow         uint64
-	id, parentID                    uint64 // parentID is 0 for a root span
-	sampled                         bool
-	sharesSpanIDWithCaller          bool // Zipkin's shared_span_context applies
-	usesB3SingleHeader              bool // B3 was received, and is sent, as one header
-	traceState                      string
-	tracestateLacksValidTraceparent bool // tracestate without a valid traceparent
+	traceIDHigh, traceIDLow uint64
+	id, parentID            uint64 // parentID is 0 for a root span
+	sampled                 bool
+	sharesSpanIDWithCaller  bool // Zipkin's shared_span_context applies
+	usesB3SingleHeader      bool // B3 was received, and is sent, as one header
+	traceState              string
+	hasOrphanedTracestate   bool // tracestate without a valid traceparent
 	// pregeneratedTraceparent holds the IDs of a new root span as a
 	// pregenerated traceparent value; see id_generation.go. It is empty if the
 	// IDs are stored only as numbers. If it is set, the numeric IDs are filled
@@ -287,7 +287,7 @@ func injectW3C(c Carrier, s *spanContext) {
 func injectTraceState(c Carrier, s *spanContext) {
 	if s.traceState != "" {
 		c.Set(Tracestate, s.traceState)
-	} else if s.tracestateLacksValidTraceparent {
+	} else if s.hasOrphanedTracestate {
 		c.Del(Tracestate)
 	}
 }

@@ -280,7 +280,7 @@ func TestTraceIDOptions(t *testing.T) {
 // TestSampleOverridesDecisionForMirror verifies that Span.Sample can turn
 // sampling on or off for a mirrored request without affecting the original
 // span.
-func TestSampleOverridesDecisionForMirror(t *testing.T) {
+func TestMirroredRequestCanOverrideSampling(t *testing.T) {
 	p := NewProvider(testOptions(unreachableCollectorDialer))
 	defer closeProvider(t, p)
 	for name, tr := range map[string]*Tracer{

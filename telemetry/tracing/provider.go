@@ -125,9 +125,9 @@ const spanBatchSize = 100 // spans per batch, about 100 KiB
 // collector. All tracers with the same tracing provider configuration share it.
 type refCountedSpanExporter struct {
 	*delivery.Queue[finishedSpan]
-	configKey           string
-	refCount            int // guarded by Provider.mu
-	newTraceRateLimiter rootSpanLimiter
+	configKey              string
+	refCount               int // guarded by Provider.mu
+	tracesPerMinuteLimiter rootSpanLimiter
 }
 
 // acquireExporter returns the shared exporter for the provider configuration c

@@ -95,7 +95,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	for i := range t.customTags {
 		if v, ok := t.customTags[i].Value(r); ok {
 			custom := spanTag{t.customTags[i].Name, v, t.customTags[i].Type}
-			tags, failed = setTag(tags, custom), custom.isSpanFailedAfterAddingTag(failed)
+			tags, failed = setTag(tags, custom), custom.computeSpanErrorStatus(failed)
 		}
 	}
 	statusBlock := r.ResponseTrailers
@@ -105,7 +105,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	// This applies to any response with a grpc-status, including gRPC-Web.
 	if status := header(statusBlock, "grpc-status"); status != "" {
 		code := spanTag{name: "grpc.status_code", value: status}
-		tags, failed = setTag(tags, code), code.isSpanFailedAfterAddingTag(failed)
+		tags, failed = setTag(tags, code), code.computeSpanErrorStatus(failed)
 		if message := header(statusBlock, "grpc-message"); message != "" {
 			tags = setTag(tags, spanTag{name: "grpc.message", value: message})
 		}
@@ -124,7 +124,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 // including custom ones. It ignores the "error" tag, which is also set when a
 // client disconnects before the response. Such a disconnect is not a server
 // failure.
-func (t *spanTag) isSpanFailedAfterAddingTag(wasFailed bool) bool {
+func (t *spanTag) computeSpanErrorStatus(wasFailed bool) bool {
 	switch t.name {
 	case "http.status_code":
 		code, err := strconv.Atoi(t.value)

@@ -151,7 +151,7 @@ func (t *Tracer) applyProviderConfig(c *tracev3.Tracing_Http, report func(string
 		if err := config.UnmarshalTo(o); err != nil {
 			return err
 		}
-		t.propagation, t.traceID128Bit, t.rootSpansPerMinute = propagateW3C, true, rootSpanLimit(o.GetSampler())
+		t.propagation, t.traceID128Bit, t.rootSpansPerMinute = propagateW3C, true, dynatraceMaxTracesPerMinute(o.GetSampler())
 		reportUnsupportedOTel(o, func(f string, args ...any) { report("provider "+c.GetName()+"."+f, args...) })
 		var err error
 		t.exporter, err = t.provider.acquireExporter(c, func() (*spanExporter, error) {
@@ -261,7 +261,7 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	default:
 		s.spanContext = t.newRootContext()
 	}
-	s.spanContext.usesB3SingleHeader, s.spanContext.tracestateLacksValidTraceparent = in.usesB3SingleHeader,
+	s.spanContext.usesB3SingleHeader, s.spanContext.hasOrphanedTracestate = in.usesB3SingleHeader,
 		in.hasTracestateWithoutParent
 	s.spanContext.sampled = reason != NotTraced
 	switch {
@@ -269,7 +269,7 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 		s.spanContext.sampled = *in.sampled
 	case s.spanContext.sampled && t.rootSpansPerMinute > 0:
 		s.spanContext.parseIDsFromTraceparent()
-		s.spanContext.sampled = t.exporter.newTraceRateLimiter.shouldSample(t.rootSpansPerMinute, time.Now(),
+		s.spanContext.sampled = t.exporter.tracesPerMinuteLimiter.shouldSample(t.rootSpansPerMinute, time.Now(),
 			s.spanContext.traceIDLow)
 	}
 	if s.spanContext.sampled && s.spanContext.pregeneratedTraceparent != "" {

@@ -346,7 +346,7 @@ func TestSeriesEndpointReportsCardinality(t *testing.T) {
 	}
 }
 
-func TestSupportReportEndpoint(t *testing.T) {
+func TestAdminEndpointListsUnsupportedConfig(t *testing.T) {
 	// No filters are registered, so the chains fail closed and the report is
 	// long.
 	w := newTestEnv(t)

@@ -16,7 +16,7 @@ import (
 
 func TestHealthPortServesOnlyReadiness(t *testing.T) {
 	w := newTestEnv(t)
-	health := w.adminServer.HealthAddr()
+	health := w.adminServer.HealthListenerAddr()
 	if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusOK || a.body != "" {
 		t.Errorf("%+v", a)
 	}
@@ -40,11 +40,11 @@ func TestHealthPortServesOnlyReadiness(t *testing.T) {
 
 func TestFirstKubeletProbeEnablesRouteCounters(t *testing.T) {
 	w := newTestEnv(t)
-	w.do(http.MethodGet, w.adminServer.HealthAddr(), "/healthz/ready")
+	w.do(http.MethodGet, w.adminServer.HealthListenerAddr(), "/healthz/ready")
 	if w.adminServer.dataSources.MetricsRegistry().Routes.On() {
 		t.Error("routes are counted before the kubelet's first probe")
 	}
-	w.doWithHeader(http.MethodGet, w.adminServer.HealthAddr(), "/healthz/ready",
+	w.doWithHeader(http.MethodGet, w.adminServer.HealthListenerAddr(), "/healthz/ready",
 		http.Header{"User-Agent": {"kube-probe/1.34"}})
 	if !w.adminServer.dataSources.MetricsRegistry().Routes.On() {
 		t.Error("routes are not counted after the kubelet's first probe")
@@ -219,7 +219,7 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 			{w.adminServer.StatusAddr(), http.MethodGet, "/debug/pprof/cmdline", false, nil},
 			{w.adminServer.StatusAddr(), http.MethodGet, "/healthz/ready", true, nil},
 			{w.adminServer.StatusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
-			{w.adminServer.HealthAddr(), http.MethodGet, "/healthz/ready", true, nil},
+			{w.adminServer.HealthListenerAddr(), http.MethodGet, "/healthz/ready", true, nil},
 			{w.adminServer.PrometheusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
 		} {
 			_, port, _ := net.SplitHostPort(p.addr.String())
@@ -279,8 +279,8 @@ func TestListenAddresses(t *testing.T) {
 	}
 	src = w.adminDataSources()
 	none := New(src, Options{HealthAddr: "127.0.0.1:0"})
-	if err := none.Listen(); err != nil || none.AdminAddr() != nil || none.HealthAddr() == nil {
-		t.Errorf("%v %v %v", err, none.AdminAddr(), none.HealthAddr())
+	if err := none.Listen(); err != nil || none.AdminAddr() != nil || none.HealthListenerAddr() == nil {
+		t.Errorf("%v %v %v", err, none.AdminAddr(), none.HealthListenerAddr())
 	}
 	none.Close()
 	none.Close()

@@ -49,7 +49,7 @@ func FuzzQueries(f *testing.F) {
 		clusters: cluster.NewManager(cluster.Options{Logger: logger}),
 	}
 	f.Cleanup(empty.clusters.Close)
-	empty.configSupportReport.Store(&config.UnsupportedConfigReport{})
+	empty.unsupportedConfigReport.Store(&config.UnsupportedConfigReport{})
 	h := New(empty.adminDataSources(), Options{Logger: logger}).adminHandler()
 	f.Fuzz(func(t *testing.T, target string) {
 		u, err := url.ParseRequestURI(target)

@@ -27,7 +27,7 @@ func wireMessageHasMultipleFields(raw []byte) bool {
 func redactLargeAny(a *anypb.Any, sensitive bool) *anypb.Any {
 	var clean []byte
 	from, at := 0, 0 // bytes from..at are unchanged and not yet copied
-	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
+	err := config.ForEachWireField(a.GetValue(), func(f config.SerializedProtoField) {
 		whole := f.BytesWithTag
 		if one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole},
 			sensitive).GetValue(); len(one) != len(whole) || &one[0] != &whole[0] {

@@ -12,7 +12,7 @@ import (
 
 // AllReplicasDataSource provides the data of all pods of a waypoint to a
 // [NewMultiReplicaUIHandler]. Its methods are called concurrently.
-type AllReplicasDataSource interface {
+type MultiReplicaDataSource interface {
 	// WaypointName returns the waypoint's name.
 	WaypointName() string
 	// MergedTopSnapshot returns the merged /top response.
@@ -24,17 +24,17 @@ type AllReplicasDataSource interface {
 	// the coverage changes, until ctx is canceled.
 	Tap(
 		ctx context.Context, filter url.Values, emit func(*TapStreamMessage) error,
-		report func(*IncludedAndMissingReplicas),
+		report func(*ReplicaQuerySummary),
 	) error
 }
 
 // IncludedAndMissingReplicas describes how many of a waypoint's pods
 // contributed to an admin response that combines data from all pods, and which
 // pods are missing.
-type IncludedAndMissingReplicas struct {
-	IncludedPodCount int                          `json:"covered"`
-	TotalPodCount    int                          `json:"total"`
-	MissingPods      []ReplicaMissingFromResponse `json:"missing,omitempty"`
+type ReplicaQuerySummary struct {
+	IncludedPodCount        int                          `json:"covered"`
+	TotalPodCount           int                          `json:"total"`
+	PodsMissingFromResponse []ReplicaMissingFromResponse `json:"missing,omitempty"`
 	// PodListError is set if the list of pods, and so TotalPodCount, may be out
 	// of date.
 	PodListError string `json:"error,omitempty"`
@@ -49,9 +49,9 @@ type ReplicaMissingFromResponse struct {
 
 // String returns a summary of how many replicas are included, followed by one
 // line for each missing replica.
-func (c *IncludedAndMissingReplicas) String() string {
+func (c *ReplicaQuerySummary) String() string {
 	lines := []string{fmt.Sprintf("%d of %d replicas", c.IncludedPodCount, c.TotalPodCount)}
-	for _, m := range c.MissingPods {
+	for _, m := range c.PodsMissingFromResponse {
 		lines = append(lines, "pod "+m.Pod+" is not included: "+m.Reason)
 	}
 	if c.PodListError != "" {
@@ -64,7 +64,7 @@ func (c *IncludedAndMissingReplicas) String() string {
 // merged data of all replicas. It serves only the read-only endpoints that the
 // UI uses. Like the admin port, it rejects requests from other hosts and other
 // sites.
-func NewMultiReplicaUIHandler(replicas AllReplicasDataSource) http.Handler {
+func NewMultiReplicaUIHandler(replicas MultiReplicaDataSource) http.Handler {
 	d := dashboard{replicas}
 	pages := []adminEndpoint{
 		{"/census", "report of unsupported configuration (?format=json)", false, d.serveUnsupportedConfigReport},
@@ -103,7 +103,7 @@ func NewMultiReplicaUIHandler(replicas AllReplicasDataSource) http.Handler {
 	}))
 }
 
-type dashboard struct{ replicas AllReplicasDataSource }
+type dashboard struct{ replicas MultiReplicaDataSource }
 
 func (d dashboard) serveTopSnapshot(w http.ResponseWriter, r *http.Request) {
 	writeJSONValue(w, d.replicas.MergedTopSnapshot(r.Context()))
@@ -120,7 +120,7 @@ func (d dashboard) serveTap(w http.ResponseWriter, r *http.Request) {
 	err := d.replicas.Tap(r.Context(), r.URL.Query(), func(line *TapStreamMessage) error {
 		started = true
 		return errors.Join(out.Encode(line), controller.Flush())
-	}, func(*IncludedAndMissingReplicas) {})
+	}, func(*ReplicaQuerySummary) {})
 	if err != nil && !started {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 	}

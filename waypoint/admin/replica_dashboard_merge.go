@@ -53,8 +53,8 @@ func (d dashboard) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.R
 	for _, c := range all[1:] {
 		merged.UnsupportedFields, merged.Notes = appendUnique(merged.UnsupportedFields, c.UnsupportedFields),
 			appendUnique(merged.Notes, c.Notes)
-		merged.ResourcesOnLastGoodVersion, merged.FailClosedResources = appendUnique(merged.ResourcesOnLastGoodVersion,
-			c.ResourcesOnLastGoodVersion),
+		merged.ResourcesUsingStaleConfig, merged.FailClosedResources = appendUnique(merged.ResourcesUsingStaleConfig,
+			c.ResourcesUsingStaleConfig),
 			appendUnique(merged.FailClosedResources, c.FailClosedResources)
 		merged.UnsupportedStartupSettings = appendUnique(merged.UnsupportedStartupSettings,
 			c.UnsupportedStartupSettings)

@@ -24,7 +24,7 @@ func (r fakeTwoPodWaypoint) GetFromAllPods(_ context.Context, path string) (map[
 }
 
 func (fakeTwoPodWaypoint) Tap(
-	_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*IncludedAndMissingReplicas),
+	_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*ReplicaQuerySummary),
 ) error {
 	return emit(&TapStreamMessage{Pod: "a"})
 }

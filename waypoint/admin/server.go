@@ -34,7 +34,7 @@ type Server struct {
 	loggerLevels *loggerLevels
 	// optionalStatsMatcher selects the statistics that are exported only on
 	// request.
-	optionalStatsMatcher optionalEnvoyStatsMatcher
+	optionalStatsMatcher statsInclusionPatterns
 	// healthcheckFailed is set by POST /healthcheck/fail.
 	healthcheckFailed atomic.Bool
 	// lastLoggedReadinessProbeMessage is the last message logged about a
@@ -161,7 +161,7 @@ func (s *Server) StatusAddr() net.Addr { return s.statusPort.addr() }
 
 // HealthAddr returns the bound address of the health port, or nil if it is not
 // bound.
-func (s *Server) HealthAddr() net.Addr { return s.healthPort.addr() }
+func (s *Server) HealthListenerAddr() net.Addr { return s.healthPort.addr() }
 
 // PrometheusAddr returns the bound address of the Prometheus port, or nil if it
 // is not bound.

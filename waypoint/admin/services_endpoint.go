@@ -127,7 +127,7 @@ func (v *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 }
 
 func (v *serviceStatus) addPolicies(of any) {
-	if f, ok := of.(filter.AuthzPolicyNameLister); ok {
+	if f, ok := of.(filter.FilterWithAuthzPolicies); ok {
 		v.Policies = append(v.Policies, f.AuthzPolicyNames()...)
 	}
 }

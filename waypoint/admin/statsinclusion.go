@@ -14,14 +14,14 @@ import (
 // ProxyConfig.proxyStatsMatcher. By default Istio exports no per-cluster or
 // per-listener Envoy statistics, because with thousands of Services they would
 // dominate a scrape.
-type optionalEnvoyStatsMatcher []envoyStatNamePattern
+type statsInclusionPatterns []envoyStatNamePattern
 
 type envoyStatNamePattern struct {
 	settingName, patternText string
 	matches                  func(name string) bool
 }
 
-func newStatsMatcher(requested bootstrap.EnvoyStatNamePatterns) (list optionalEnvoyStatsMatcher) {
+func newStatsMatcher(requested bootstrap.StatsInclusionPatterns) (list statsInclusionPatterns) {
 	for _, p := range requested.Prefixes {
 		list = append(list, envoyStatNamePattern{
 			"statsInclusionPrefixes", p, func(name string) bool { return strings.HasPrefix(name, p) },
@@ -41,7 +41,7 @@ func newStatsMatcher(requested bootstrap.EnvoyStatNamePatterns) (list optionalEn
 	return list
 }
 
-func (list optionalEnvoyStatsMatcher) matches(name string) bool {
+func (list statsInclusionPatterns) matches(name string) bool {
 	return slices.ContainsFunc(list, func(p envoyStatNamePattern) bool { return p.matches(name) })
 }
 
@@ -50,7 +50,7 @@ func (list optionalEnvoyStatsMatcher) matches(name string) bool {
 // patterns are checked against stats, the statistics that are already
 // registered, and against candidates, the optional statistics that a pattern
 // can enable.
-func (list optionalEnvoyStatsMatcher) reportUnmatchedPatterns(
+func (list statsInclusionPatterns) warningsForUnmatchedPatterns(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {
 	if len(list) == 0 {

@@ -21,7 +21,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	}
 	st.RequestsActive.Store(3)
 	src := w.adminDataSources()
-	src.StatsInclusion = bootstrap.EnvoyStatNamePatterns{
+	src.StatsInclusion = bootstrap.StatsInclusionPatterns{
 		Prefixes: []string{
 			"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.upstream_rq_pending",
 			"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.circuit_breakers",
@@ -59,7 +59,7 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		t.Errorf("not asked for:\n%s", got)
 	}
 	src := w.adminDataSources()
-	src.StatsInclusion = bootstrap.EnvoyStatNamePatterns{
+	src.StatsInclusion = bootstrap.StatsInclusionPatterns{
 		Prefixes: []string{"cluster.inbound-vip|5000", "http.ingress"}, Suffixes: []string{"downstream_cx_active"},
 		Regexps: []string{`listener\..*\.downstream_cx_total`, "upstream_cx_total", "("},
 	}

@@ -30,10 +30,10 @@ func (s *Server) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Req
 // support. It is the response of the /census admin endpoint, and its JSON names
 // are part of the public interface.
 type unsupportedConfigReport struct {
-	FieldCountsByClass map[string]int            `json:"counts"` // number of fields set, by class
-	UnsupportedFields  []config.UnsupportedField `json:"fields"`
+	FieldCountBySupportLevel map[string]int            `json:"counts"` // number of fields set, by class
+	UnsupportedFields        []config.UnsupportedField `json:"fields"`
 	// Parts that use their last good version.
-	ResourcesOnLastGoodVersion []config.FailClosedResource    `json:"behind"`
+	ResourcesUsingStaleConfig  []config.FailClosedResource    `json:"behind"`
 	FailClosedResources        []config.FailClosedResource    `json:"refusals"`
 	Notes                      []config.IgnoredSettingWarning `json:"notes"`
 	UnsupportedStartupSettings []bootstrap.SettingReport      `json:"settings"`
@@ -42,23 +42,23 @@ type unsupportedConfigReport struct {
 func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
 	rep := s.dataSources.UnsupportedConfigReport()
 	c := &unsupportedConfigReport{ // encode empty lists as [], not null
-		FieldCountsByClass:         map[string]int{},
-		UnsupportedFields:          append([]config.UnsupportedField{}, rep.UnsupportedFields...),
-		ResourcesOnLastGoodVersion: []config.FailClosedResource{}, FailClosedResources: []config.FailClosedResource{},
+		FieldCountBySupportLevel:  map[string]int{},
+		UnsupportedFields:         append([]config.UnsupportedField{}, rep.UnsupportedFields...),
+		ResourcesUsingStaleConfig: []config.FailClosedResource{}, FailClosedResources: []config.FailClosedResource{},
 		Notes: append([]config.IgnoredSettingWarning{}, rep.Notes...),
 		UnsupportedStartupSettings: slices.Concat([]bootstrap.SettingReport{},
 			s.dataSources.IgnoredSettings,
-			s.optionalStatsMatcher.reportUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats,
+			s.optionalStatsMatcher.warningsForUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats,
 				s.collectOptionalStats)),
 	}
 	for class, n := range rep.FieldCountBySupportLevel {
 		// class indexes a short array.
-		c.FieldCountsByClass[xdsfields.SupportLevel(class).String()] = n
+		c.FieldCountBySupportLevel[xdsfields.SupportLevel(class).String()] = n
 	}
-	for _, p := range s.dataSources.Problems().Current() {
+	for _, p := range s.dataSources.Problems().ListActiveProblems() {
 		switch part := (config.FailClosedResource{KindAndName: p.AffectedScope, Reason: p.Reason}); p.Kind {
 		case problems.ConfigStale:
-			c.ResourcesOnLastGoodVersion = append(c.ResourcesOnLastGoodVersion, part)
+			c.ResourcesUsingStaleConfig = append(c.ResourcesUsingStaleConfig, part)
 		case problems.ConfigFailsClosed:
 			c.FailClosedResources = append(c.FailClosedResources, part)
 		}
@@ -71,7 +71,7 @@ func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\n", args...) }
 	line("fields set in the active configuration, by level of support (class):")
 	for class := xdsfields.Supported; class <= xdsfields.FailClosed; class++ {
-		line("  %s\t%d", class, c.FieldCountsByClass[class.String()])
+		line("  %s\t%d", class, c.FieldCountBySupportLevel[class.String()])
 	}
 	line("\nunsupported or ignored fields: %d", len(c.UnsupportedFields))
 	if len(c.UnsupportedFields) > 0 {
@@ -80,8 +80,8 @@ func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
 	for _, f := range c.UnsupportedFields {
 		line("  %s\t%d\t%s\t%s\t%s\t%s", f.Class, f.Count, f.Path, f.Reason, f.Resource, f.ExampleValue)
 	}
-	line("\nresources still using their last valid version: %d", len(c.ResourcesOnLastGoodVersion))
-	for _, b := range c.ResourcesOnLastGoodVersion {
+	line("\nresources still using their last valid version: %d", len(c.ResourcesUsingStaleConfig))
+	for _, b := range c.ResourcesUsingStaleConfig {
 		line("  %s\t%s", b.KindAndName, b.Reason)
 	}
 	line("\nparts that fail closed: %d", len(c.FailClosedResources))

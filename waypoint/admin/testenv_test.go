@@ -54,15 +54,15 @@ import (
 // arrive over a real xDS stream, and populate the real compiler, cluster
 // manager and secret store that the admin endpoints read.
 type testEnv struct {
-	t                   *testing.T
-	sentResources       map[string]map[string]proto.Message // by type URL and name
-	xdsClient           *xdsclient.Client
-	compiler            *config.Compiler
-	clusters            *cluster.Manager
-	secrets             *identity.SecretStore
-	configSupportReport atomic.Pointer[config.UnsupportedConfigReport]
-	adminServer         *Server
-	log                 *lockedBuffer
+	t                       *testing.T
+	sentResources           map[string]map[string]proto.Message // by type URL and name
+	xdsClient               *xdsclient.Client
+	compiler                *config.Compiler
+	clusters                *cluster.Manager
+	secrets                 *identity.SecretStore
+	unsupportedConfigReport atomic.Pointer[config.UnsupportedConfigReport]
+	adminServer             *Server
+	log                     *lockedBuffer
 
 	mu        sync.Mutex
 	resources config.Resources
@@ -102,7 +102,7 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	for _, m := range extra {
 		w.addResource(m)
 	}
-	w.configSupportReport.Store(&config.UnsupportedConfigReport{})
+	w.unsupportedConfigReport.Store(&config.UnsupportedConfigReport{})
 	w.clusters = cluster.NewManager(cluster.Options{Logger: logger})
 	t.Cleanup(w.clusters.Close)
 	w.secrets = identity.NewStore(identity.StoreOptions{})
@@ -175,7 +175,7 @@ func (p *fakeProxy) CertificateStore() *identity.SecretStore { return p.secrets 
 func (p *fakeProxy) Clusters() *cluster.Manager              { return p.clusters }
 func (p *fakeProxy) MetricsRegistry() *metrics.Registry      { return p.registry }
 func (p *fakeProxy) UnsupportedConfigReport() *config.UnsupportedConfigReport {
-	return p.configSupportReport.Load()
+	return p.unsupportedConfigReport.Load()
 }
 func (p *fakeProxy) FailureLog() *diagnosis.Log        { return diagnosis.NewLog(eventlog.New(nil)) }
 func (p *fakeProxy) LiveRequestTap() *tap.Tap          { return &p.tap }
@@ -289,7 +289,7 @@ func (w *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 		}
 	}
 	p, report := w.compiler.Compile(w.resources)
-	w.configSupportReport.Store(report)
+	w.unsupportedConfigReport.Store(report)
 	w.xdsClient.SetNames(xdsclient.TypeEndpoint, w.compiler.EDSNames()...)
 	w.clusters.Update(p)
 	return rejected

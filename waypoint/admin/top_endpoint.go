@@ -28,7 +28,7 @@ type TopEndpointResponse struct {
 	CallerCounts []metrics.CallerCounts `json:"callers,omitempty"`
 	// Backend404And429ResponseCounts count the 404 and 429 responses that came
 	// from applications. They are not failures.
-	Backend404And429ResponseCounts []diagnosis.FailureCount `json:"application_responses,omitempty"`
+	ClientErrorsFromBackends []diagnosis.FailureCount `json:"application_responses,omitempty"`
 	// FailureCounts counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.
 	FailureCounts []diagnosis.FailureCount `json:"failures"`
@@ -36,14 +36,14 @@ type TopEndpointResponse struct {
 	// description.
 	FailureCauseDescriptions map[failures.Cause]string `json:"causes"`
 	// Problems lists the ongoing problems of the waypoint itself, oldest first.
-	Problems []problems.Problem `json:"problems"`
+	OngoingProxyProblems []problems.Problem `json:"problems"`
 	// ServerState is the state that /ready reports. NotReadyReason explains why
 	// the waypoint is not ready.
 	ServerState    string             `json:"state"`
 	NotReadyReason string             `json:"waiting,omitempty"`
 	ControlPlane   ControlPlaneStatus `json:"control"`
 	// ReplicaCoverage is set only in a response that merges several replicas.
-	ReplicaCoverage *IncludedAndMissingReplicas `json:"replicas,omitempty"`
+	QueriedReplicas *ReplicaQuerySummary `json:"replicas,omitempty"`
 }
 
 // ControlPlaneStatus describes the connection to istiod.
@@ -57,11 +57,11 @@ type ControlPlaneStatus struct {
 // A PolicyDecisionCount is the number of times that an authorization policy
 // produced a given result. See metrics.Decisions.
 type PolicyDecisionCount struct {
-	Policy           string `json:"policy"`
-	Action           string `json:"action"`
-	Result           string `json:"result"`
-	EnforcedOrDryRun string `json:"enforcement"`
-	Decisions        uint64 `json:"decisions"`
+	Policy          string `json:"policy"`
+	Action          string `json:"action"`
+	Result          string `json:"result"`
+	EnforcementMode string `json:"enforcement"`
+	Decisions       uint64 `json:"decisions"`
 }
 
 // serveTop serves /top, which returns the traffic totals that "waypoint top"
@@ -72,7 +72,7 @@ func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 		NodeID: s.dataSources.Node().GetId(), PolicyDecisionCounts: []PolicyDecisionCount{},
 		FailureCounts:            s.dataSources.FailureLog().FailureGroups(),
 		FailureCauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(),
-		Problems: s.dataSources.Problems().Current(),
+		OngoingProxyProblems: s.dataSources.Problems().ListActiveProblems(),
 	}
 	for i := range t.FailureCounts {
 		t.FailureCauseDescriptions[t.FailureCounts[i].Cause] = t.FailureCounts[i].Cause.Title()
@@ -86,8 +86,8 @@ func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 		t.ControlPlane.Error = now.LastError
 	}
 	t.RouteCounts, t.CountingSince = s.dataSources.MetricsRegistry().Routes.Snapshot()
-	t.CallerCounts, t.Backend404And429ResponseCounts = s.dataSources.MetricsRegistry().Routes.Callers(),
-		s.dataSources.FailureLog().ApplicationResponseCounts()
+	t.CallerCounts, t.ClientErrorsFromBackends = s.dataSources.MetricsRegistry().Routes.Callers(),
+		s.dataSources.FailureLog().BackendResponseCountsByStatus()
 	if t.RouteCounts == nil {
 		t.RouteCounts = []metrics.RouteCounts{}
 	}

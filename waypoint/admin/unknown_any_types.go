@@ -38,7 +38,7 @@ type fallbackTypeResolver struct {
 // decode, and JSON encoding tries the elements in order until one works. The
 // first allows all types, the second allows xDS resources without their
 // extensions, and the last allows only the admin API's own messages.
-var anyTypePrefixesPerDecodeAttempt = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
+var fallbackProtoTypeAllowlists = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	name := url[strings.LastIndexByte(url, '/')+1:]
@@ -67,7 +67,7 @@ var placeholderForUnknownProtoType = sync.OnceValue(func() protoreflect.MessageT
 	if err != nil {
 		panic(err) // the descriptor above is a constant
 	}
-	return undecodedMessageType{dynamicpb.NewMessageType(file.Messages().Get(0))}
+	return placeholderProtoType{dynamicpb.NewMessageType(file.Messages().Get(0))}
 })
 
 func newOptionalProtoFieldDescriptor(
@@ -79,9 +79,9 @@ func newOptionalProtoFieldDescriptor(
 	}
 }
 
-type undecodedMessageType struct{ protoreflect.MessageType }
+type placeholderProtoType struct{ protoreflect.MessageType }
 
-func (t undecodedMessageType) New() protoreflect.Message {
+func (t placeholderProtoType) New() protoreflect.Message {
 	return unknownProtoPlaceholder{t.MessageType.New()}
 }
 

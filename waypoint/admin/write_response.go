@@ -22,7 +22,7 @@ const jsonIndent = " "
 // treats more types as unknown. One malformed extension therefore cannot make
 // the whole dump fail.
 func marshalProtoJSON(m proto.Message) (b []byte, err error) {
-	for _, depth := range anyTypePrefixesPerDecodeAttempt {
+	for _, depth := range fallbackProtoTypeAllowlists {
 		b, err = protojson.MarshalOptions{
 			UseProtoNames: true, AllowPartial: true, Resolver: fallbackTypeResolver{protoregistry.GlobalTypes, depth},
 		}.Marshal(m)

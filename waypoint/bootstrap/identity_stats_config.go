@@ -124,16 +124,16 @@ func expectedServerName(address, override string) string {
 
 // StatsConfig specifies which Envoy statistics are exported, and how.
 type StatsConfig struct {
-	Asked            EnvoyStatNamePatterns // requested in addition to Istio's defaults
-	Buckets          map[string][]float64  // bucket bounds by histogram name prefix
-	EvictionInterval time.Duration         // 0 disables eviction
+	Asked            StatsInclusionPatterns // requested in addition to Istio's defaults
+	Buckets          map[string][]float64   // bucket bounds by histogram name prefix
+	EvictionInterval time.Duration          // 0 disables eviction
 	// LocalhostOnly binds port 15090 to loopback
 	// (METRICS_LOCALHOST_ACCESS_ONLY).
 	LocalhostOnly bool
 }
 
 // EnvoyStatNamePatterns holds patterns that select Envoy statistics by name.
-type EnvoyStatNamePatterns struct {
+type StatsInclusionPatterns struct {
 	Prefixes, Suffixes []string
 	Regexps            []string // must match the whole name
 }
@@ -173,7 +173,7 @@ func (b *Bootstrap) readStatsConfig(rep *settingReportList) StatsConfig {
 	}
 	m := b.ProxyConfig.GetProxyStatsMatcher()
 	s := StatsConfig{
-		Asked: EnvoyStatNamePatterns{
+		Asked: StatsInclusionPatterns{
 			Prefixes: pick("statsInclusionPrefixes", m.GetInclusionPrefixes()),
 			Suffixes: pick("statsInclusionSuffixes", m.GetInclusionSuffixes()),
 			Regexps:  pick("statsInclusionRegexps", m.GetInclusionRegexps()),

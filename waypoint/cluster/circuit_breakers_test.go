@@ -130,9 +130,9 @@ func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 	return l.Addr().String(), peakConns
 }
 
-func sendGet(h *Host) error { return sendGetWithReuseConstraint(h, nil) }
+func sendGet(h *Host) error { return sendGETWithPoolKey(h, nil) }
 
-func sendGetWithReuseConstraint(h *Host, b *SNIAndClientPoolKey) error {
+func sendGETWithPoolKey(h *Host, b *ConnPoolKey) error {
 	l, ok := h.TryAcquireStream(message.HTTP11, b)
 	if !ok {
 		var err error

@@ -59,7 +59,7 @@ type Manager struct {
 	configuredClusters       map[string]*compiled.Cluster // clusters of the last Update
 	clusters                 atomic.Pointer[map[string]*Cluster]
 	shortIdleTimeoutClusters map[*Cluster]bool // swept every fastIdleConnSweepInterval
-	fastSweepScheduled       bool              // sweepShortIdleTimeoutClusters will be called
+	isIdleConnCheckScheduled bool              // sweepShortIdleTimeoutClusters will be called
 	ctx                      context.Context   // for background work; canceled by Close
 	cancel                   context.CancelFunc
 
@@ -212,7 +212,7 @@ func (m *Manager) idleConnSweepLoop() {
 		case <-m.ctx.Done():
 			return
 		case now := <-tick:
-			m.googleGRPCClusters.removeIdleConnsAndClusters(now, idleConnSweepInterval)
+			m.googleGRPCClusters.evictIdleConnsAndClusters(now, idleConnSweepInterval)
 			for _, c := range m.All() {
 				if d := c.Config().IdleTimeout; d == 0 || d > maxIdleTimeoutForFastSweep {
 					c.closeExpiredIdleConns(now, idleConnSweepInterval)
@@ -226,18 +226,18 @@ func (m *Manager) idleConnSweepLoop() {
 // needs it. Most meshes have no such cluster, and their proxies should not wake
 // up every second. The caller must hold m.mu.
 func (m *Manager) scheduleFastSweepLocked() {
-	if !m.fastSweepScheduled && len(m.shortIdleTimeoutClusters) > 0 && m.ctx.Err() == nil {
-		m.fastSweepScheduled = true
-		time.AfterFunc(fastIdleConnSweepInterval, m.sweepShortIdleTimeoutClusters)
+	if !m.isIdleConnCheckScheduled && len(m.shortIdleTimeoutClusters) > 0 && m.ctx.Err() == nil {
+		m.isIdleConnCheckScheduled = true
+		time.AfterFunc(fastIdleConnSweepInterval, m.closeConnsWithShortIdleTimeout)
 	}
 }
 
 // sweepShortIdleTimeoutClusters closes the expired idle connections of clusters
 // with a short idle timeout, and schedules its next call.
-func (m *Manager) sweepShortIdleTimeoutClusters() {
+func (m *Manager) closeConnsWithShortIdleTimeout() {
 	m.mu.Lock()
 	clusters := slices.Collect(maps.Keys(m.shortIdleTimeoutClusters))
-	m.fastSweepScheduled = false
+	m.isIdleConnCheckScheduled = false
 	m.scheduleFastSweepLocked()
 	m.mu.Unlock()
 	now := time.Now()

@@ -42,9 +42,9 @@ type Cluster struct {
 	// dialTicksUntilHostUnreachable is the number of liveness ticks that a dial
 	// may take before its host is considered unreachable. Zero means the
 	// default of one second.
-	dialTicksUntilHostUnreachable    atomic.Int32
-	requestTotalsAtLastLivenessCheck struct { // sums over all hosts
-		requestCounts
+	slowDialThresholdTicks atomic.Int32
+	previousRequestCounts  struct { // sums over all hosts
+		requestAndResponseCounts
 		active int64
 		ticks  int
 	}
@@ -131,7 +131,7 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	sanCheckAdded := cfg.AutoSANValidation && !cur.cfg.AutoSANValidation
 	v := &configAndHostsSnapshot{
 		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)),
-		warmingState: c.warmingStateAfterConfigUpdate(cur.warmingState, cfg),
+		warmingState: c.computeNextWarmingState(cur.warmingState, cfg),
 	}
 	c.ejectedHostCount = 0
 	c.endpointUpdateCount++
@@ -141,10 +141,10 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 			h = &Host{cluster: c, EndpointKey: ep.Key, createdAt: time.Now()}
 			c.hosts[ep.Key] = h
 		}
-		if h.lastEndpointUpdateListingHost == c.endpointUpdateCount {
+		if h.lastSeenInEndpointUpdate == c.endpointUpdateCount {
 			continue // ignore a duplicate address, as in Envoy
 		}
-		h.lastEndpointUpdateListingHost = c.endpointUpdateCount
+		h.lastSeenInEndpointUpdate = c.endpointUpdateCount
 		if sanCheckAdded || h.Endpoint() != ep {
 			h.setEndpoint(ep, sanCheckAdded)
 		}
@@ -178,7 +178,7 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	}
 	if len(c.hosts) > len(v.hosts) {
 		for key, h := range c.hosts {
-			if h.lastEndpointUpdateListingHost != c.endpointUpdateCount {
+			if h.lastSeenInEndpointUpdate != c.endpointUpdateCount {
 				delete(c.hosts, key)
 				h.close()
 			}
@@ -191,12 +191,12 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	if prev.originalDstHosts != nil && prev.originalDstHosts != v.originalDstHosts {
 		to := netip.AddrPort{} // any destination will do
 		tighter := cfg.OriginalDst != nil &&
-			updateTightensUpstreamTLS(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
-		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).closeForReplacement(tighter); return true })
+			isUpstreamTLSAddedOrChanged(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
+		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).closeWhenReplacedByNewHost(tighter); return true })
 	}
 	if prev.dnsCache != nil && prev.dnsCache != v.dnsCache {
 		prev.dnsCache.close(cfg.DynamicDNS != nil &&
-			updateTightensUpstreamTLS(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
+			isUpstreamTLSAddedOrChanged(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
 	}
 }
 

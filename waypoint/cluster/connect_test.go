@@ -63,7 +63,7 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 	}
 	invalid := podEndpoint(1)
 	invalid.ConfigErr = errors.New("a socket that is not known")
-	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}}, func(f *fakeKubernetesNode, h *Host) {
 		if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
 			f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
 		}
@@ -97,13 +97,13 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		}}},
 	})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
-	for b, want := range map[*SNIAndClientPoolKey]string{
-		c.SNIAndClientPoolKeyForTCP(client,
+	for b, want := range map[*ConnPoolKey]string{
+		c.ConnPoolKeyForTCP(client,
 			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.SNIAndClientPoolKeyForRequest(&message.Head{Authority: "a"}, client,
+		c.ConnPoolKeyForRequest(&message.Head{Authority: "a"}, client,
 			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.SNIAndClientPoolKeyForTCP(client, netip.AddrPort{}): "PROXY UNKNOWN\r\n",
-		c.SNIAndClientPoolKeyForTCP(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
+		c.ConnPoolKeyForTCP(client, netip.AddrPort{}): "PROXY UNKNOWN\r\n",
+		c.ConnPoolKeyForTCP(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
 	} {
 		conn, err := c.Hosts()[0].Connect(context.Background(), b)
 		if err != nil {
@@ -119,24 +119,24 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 // TestClusterOptionsSetReuseConstraint tests cluster options, such as auto_sni,
 // that reserve an upstream connection for one server name or client address.
 // Each option must set only the fields of [SNIAndClientPoolKey] that it needs.
-func TestClusterOptionsSetReuseConstraint(t *testing.T) {
+func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
 		cfg  compiled.Cluster
-		want SNIAndClientPoolKey
+		want ConnPoolKey
 	}{
 		{
 			compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"},
-			SNIAndClientPoolKey{ServerName: "a.example", SendSNI: true},
+			ConnPoolKey{ServerName: "a.example", SendSNI: true},
 		},
 		{
 			compiled.Cluster{AutoSANValidation: true},
-			SNIAndClientPoolKey{ServerName: "a.example", VerifyServerName: true},
+			ConnPoolKey{ServerName: "a.example", VerifyServerName: true},
 		},
-		{compiled.Cluster{SendsProxyHeader: true}, SNIAndClientPoolKey{ClientAddr: client, LocalAddr: client}},
+		{compiled.Cluster{SendsProxyHeader: true}, ConnPoolKey{ClientAddr: client, LocalAddr: client}},
 	} {
 		_, cluster := newSingleCluster(t, &c.cfg)
-		b := cluster.SNIAndClientPoolKeyForRequest(&message.Head{
+		b := cluster.ConnPoolKeyForRequest(&message.Head{
 			Authority: "a.example", Fields: *makeHeaders("x-empty", ""),
 		},
 			client, client)
@@ -145,7 +145,7 @@ func TestClusterOptionsSetReuseConstraint(t *testing.T) {
 			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
 		}
 	}
-	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.SNIAndClientPoolKeyForTCP(client, client) != nil {
+	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.ConnPoolKeyForTCP(client, client) != nil {
 		t.Error("a session is bound without a reason")
 	}
 }
@@ -168,10 +168,10 @@ func TestPoolKeysDifferByConnectionLayers(t *testing.T) {
 		{a, {ProxyProtocol: compiled.ProxyV1}}, {a, {ProxyProtocol: compiled.ProxyV2}},
 		{through(compiled.ConnectRequest{Authority: "y"}), one},
 	} {
-		if other, ok := seen[poolKeyForAddressTLSAndTunnels(hops)]; ok {
+		if other, ok := seen[computeConnPoolKey(hops)]; ok {
 			t.Errorf("ways %d and %d are one", other, i)
 		}
-		seen[poolKeyForAddressTLSAndTunnels(hops)] = i
+		seen[computeConnPoolKey(hops)] = i
 	}
 }
 
@@ -250,7 +250,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 // TestProxysOwnRequestsFailOverFromUnreachableHost verifies that requests and
 // connections that the proxy originates pick another host when one is
 // unreachable, without reporting a failure to outlier detection.
-func TestProxysOwnRequestsFailOverFromUnreachableHost(t *testing.T) {
+func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 	for name, reach := range map[string]func(*Cluster) error{
 		"a request": func(c *Cluster) error {
 			l, err := c.AcquireUpstreamStream(context.Background(), &PickContext{}, message.HTTP11, nil)
@@ -335,7 +335,7 @@ func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 // connection in arrival order, as soon as one is free.
 func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	for name, reuses := range map[string]uint32{"kept": 0, "closed": 1} {
-		withFakeNode(t, compiled.Cluster{
+		runWithFakeKubernetesNode(t, compiled.Cluster{
 			MaxRequests: reuses, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3},
 		}, func(f *fakeKubernetesNode, h *Host) {
 			first := f.acquireUpstreamStream(h, nil)
@@ -360,7 +360,7 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 			}
 		})
 	}
-	withFakeNode(t, compiled.Cluster{
+	runWithFakeKubernetesNode(t, compiled.Cluster{
 		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1},
 	}, func(f *fakeKubernetesNode, h *Host) {
 		defer f.acquireUpstreamStream(h, nil).Release()
@@ -402,7 +402,7 @@ func TestPendingQueueWakeOrder(t *testing.T) {
 // for both the host and the cluster, including a host's first connection beyond
 // max_connections.
 func TestHostAndClusterCounters(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{
+	runWithFakeKubernetesNode(t, compiled.Cluster{
 		Endpoints:       []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)},
 		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
 	}, func(f *fakeKubernetesNode, h *Host) {

@@ -16,7 +16,7 @@ import (
 // request may use only a pooled connection whose SNIAndClientPoolKey equals its
 // own. For most clusters the SNIAndClientPoolKey is nil, and all requests share
 // connections.
-type SNIAndClientPoolKey struct {
+type ConnPoolKey struct {
 	// ServerName is the host name that the client requested, in lowercase and
 	// without a port.
 	ServerName string
@@ -36,7 +36,7 @@ type SNIAndClientPoolKey struct {
 // The server name is the value of the header named by override_auto_sni_header
 // if present, and otherwise the request's authority after route rewrites. The
 // arguments client and local are the addresses of the downstream connection.
-func (c *Cluster) SNIAndClientPoolKeyForRequest(q *message.Head, client, local netip.AddrPort) *SNIAndClientPoolKey {
+func (c *Cluster) ConnPoolKeyForRequest(q *message.Head, client, local netip.AddrPort) *ConnPoolKey {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
 		return nil
@@ -47,7 +47,7 @@ func (c *Cluster) SNIAndClientPoolKeyForRequest(q *message.Head, client, local n
 			authority = v
 		}
 	}
-	return newConnReuseConstraint(cfg, authority, client, local)
+	return newConnPoolKey(cfg, authority, client, local)
 }
 
 // SNIAndClientPoolKeyForTCP returns the TLS server name and client address to
@@ -57,18 +57,18 @@ func (c *Cluster) SNIAndClientPoolKeyForRequest(q *message.Head, client, local n
 // TCP has no Host header, so the server name is the Service's host name. Envoy
 // neither sends nor verifies a server name in this case. With the system root
 // CAs, Envoy therefore accepts any valid certificate.
-func (c *Cluster) SNIAndClientPoolKeyForTCP(client, local netip.AddrPort) *SNIAndClientPoolKey {
+func (c *Cluster) ConnPoolKeyForTCP(client, local netip.AddrPort) *ConnPoolKey {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
 		return nil
 	}
-	return newConnReuseConstraint(cfg, cfg.Service.Host, client, local)
+	return newConnPoolKey(cfg, cfg.Service.Host, client, local)
 }
 
-func newConnReuseConstraint(
+func newConnPoolKey(
 	cfg *compiled.Cluster, authority string, client, local netip.AddrPort,
-) *SNIAndClientPoolKey {
-	b := &SNIAndClientPoolKey{}
+) *ConnPoolKey {
+	b := &ConnPoolKey{}
 	if cfg.AutoSNI || cfg.AutoSANValidation {
 		b.ServerName, _ = splitAuthority(authority)
 		_, err := netip.ParseAddr(b.ServerName)
@@ -98,7 +98,7 @@ func splitAuthority(authority string) (host, port string) {
 // clone returns a deep copy of b. An upstream connection must store a copy,
 // because b points into the memory of a request and the connection outlives
 // that request.
-func (b *SNIAndClientPoolKey) clone() *SNIAndClientPoolKey {
+func (b *ConnPoolKey) clone() *ConnPoolKey {
 	if b == nil {
 		return nil
 	}
@@ -110,14 +110,14 @@ func (b *SNIAndClientPoolKey) clone() *SNIAndClientPoolKey {
 // canShareUpstreamConn reports whether a and b have the same TLS server name
 // settings and client addresses. If so, requests with these constraints may
 // share an upstream connection.
-func canShareUpstreamConn(a, b *SNIAndClientPoolKey) bool {
+func equalConnPoolKeys(a, b *ConnPoolKey) bool {
 	return a == b || a != nil && b != nil && *a == *b
 }
 
 // poolKey encodes the server name settings and client addresses in b as a
 // connection pool key. Equal constraints have equal keys. The key is empty if b
 // is nil.
-func (b *SNIAndClientPoolKey) poolKey() string {
+func (b *ConnPoolKey) poolKey() string {
 	if b == nil {
 		return ""
 	}
@@ -137,7 +137,7 @@ func (b *SNIAndClientPoolKey) poolKey() string {
 // tlsOptions returns the options for a TLS handshake with the endpoint named
 // hostname. They include the SNI to send and the name to expect in the
 // certificate, if b requires them. b may be nil.
-func (b *SNIAndClientPoolKey) tlsOptions(hostname string) identity.PerConnectionTLSOptions {
+func (b *ConnPoolKey) tlsOptions(hostname string) identity.PerConnectionTLSOptions {
 	o := identity.PerConnectionTLSOptions{HostName: hostname}
 	if b != nil && b.SendSNI {
 		o.SNI = b.ServerName
@@ -156,7 +156,7 @@ const proxyProtocolV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 // address, the header contains no addresses. That is the case for connections
 // that the proxy opens for itself. See HAProxy's "The PROXY protocol", sections
 // 2.1 and 2.2.
-func proxyProtocolHeader(v compiled.ProxyProtocol, b *SNIAndClientPoolKey) []byte {
+func proxyProtocolHeader(v compiled.ProxyProtocol, b *ConnPoolKey) []byte {
 	if b == nil || !b.ClientAddr.IsValid() || !b.LocalAddr.IsValid() {
 		if v == compiled.ProxyV1 {
 			return []byte("PROXY UNKNOWN\r\n")

@@ -38,18 +38,18 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 		if e.header != "" {
 			q.Fields.Append("x-name", e.header)
 		}
-		got := c.SNIAndClientPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
+		got := c.ConnPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
 		if got.SNI != e.sni || len(got.ExpectedServerNames) != 1 || got.ExpectedServerNames[0] != e.verify {
 			t.Errorf("%+v: SNI %q, certificate %q", e, got.SNI, got.ExpectedServerNames)
 		}
 	}
-	if got := c.SNIAndClientPoolKeyForTCP(netip.AddrPort{},
+	if got := c.ConnPoolKeyForTCP(netip.AddrPort{},
 		netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
 		got.ExpectedServerNames[0] != "db.example.com" {
 		t.Errorf("a TCP session: %+v", got)
 	}
 	if _, plain := newSingleCluster(t,
-		&compiled.Cluster{}); plain.SNIAndClientPoolKeyForRequest(&message.Head{Authority: "a"},
+		&compiled.Cluster{}); plain.ConnPoolKeyForRequest(&message.Head{Authority: "a"},
 		netip.AddrPort{}, netip.AddrPort{}) != nil {
 		t.Error("connections of a cluster without such options belong to nobody")
 	}
@@ -169,9 +169,9 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 			Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)},
 		})
 		h := c.Hosts()[0]
-		for port := range uint16(maxIdleSNIOrClientBoundConns + 50) {
-			if err := sendGetWithReuseConstraint(h,
-				c.SNIAndClientPoolKeyForTCP(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
+		for port := range uint16(maxIdleDedicatedConnsPerHost + 50) {
+			if err := sendGETWithPoolKey(h,
+				c.ConnPoolKeyForTCP(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
 					netip.AddrPort{})); err != nil {
 				t.Fatal(err)
 			}
@@ -179,9 +179,9 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 		h.mu.Lock()
 		idle := len(h.idleConns)
 		h.mu.Unlock()
-		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleSNIOrClientBoundConns {
+		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleDedicatedConnsPerHost {
 			t.Errorf("protocol %d: %d connections are kept, want some and at most %d", e.protocol, n,
-				maxIdleSNIOrClientBoundConns)
+				maxIdleDedicatedConnsPerHost)
 		}
 	}
 }
@@ -189,7 +189,7 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority string) (sni, connection string) {
 	t.Helper()
 	q := &message.Head{Method: "GET", Scheme: "https", Authority: authority, Path: "/"}
-	h, b := c.Hosts()[0], c.SNIAndClientPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{})
+	h, b := c.Hosts()[0], c.ConnPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{})
 	l, ok := h.TryAcquireStream(v, b)
 	if !ok {
 		var err error
@@ -220,17 +220,17 @@ func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority st
 // TestProxyProtocolHeader covers the examples in HAProxy's specification and
 // the cases that it leaves to the implementation.
 func TestProxyProtocolHeader(t *testing.T) {
-	v4 := &SNIAndClientPoolKey{
+	v4 := &ConnPoolKey{
 		ClientAddr: netip.MustParseAddrPort("192.168.0.1:56324"),
 		LocalAddr:  netip.MustParseAddrPort("192.168.0.11:443"),
 	}
-	v6 := &SNIAndClientPoolKey{
+	v6 := &ConnPoolKey{
 		ClientAddr: netip.MustParseAddrPort("[2001:db8::1]:1"),
 		LocalAddr:  netip.MustParseAddrPort("[2001:db8::2]:65535"),
 	}
-	mixed := &SNIAndClientPoolKey{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
+	mixed := &ConnPoolKey{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
 	for _, e := range []struct {
-		b  *SNIAndClientPoolKey
+		b  *ConnPoolKey
 		v1 string
 		v2 string // without the signature
 	}{
@@ -263,15 +263,15 @@ func TestProxyProtocolHeader(t *testing.T) {
 // values are equal exactly if their pool keys are. The HTTP/1.1 pool compares
 // the values and the HTTP/2 pool compares the keys, so both must agree on which
 // requests share a connection.
-func TestEqualReuseConstraintsSharePoolKey(t *testing.T) {
+func TestHTTP1AndHTTP2PoolsAgreeOnKeyEquality(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
-	all := []*SNIAndClientPoolKey{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
+	all := []*ConnPoolKey{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
 		{ServerName: "a", VerifyServerName: true}, {ServerName: "a", SendSNI: true, VerifyServerName: true},
 		{ClientAddr: one, LocalAddr: other}, {ClientAddr: other, LocalAddr: one},
 		{ServerName: "a", ClientAddr: one, LocalAddr: other}}
 	for i, a := range all {
 		for j, b := range all {
-			if canShareUpstreamConn(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
+			if equalConnPoolKeys(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
 				t.Errorf("%+v and %+v", a, b)
 			}
 		}

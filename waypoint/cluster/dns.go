@@ -38,7 +38,7 @@ type dnsRefresher struct {
 	cancel context.CancelFunc
 	// firstLookupDone is closed when every name has been looked up once, or the
 	// refresher has stopped.
-	firstLookupDone <-chan struct{}
+	initialResolutionDone <-chan struct{}
 
 	endpointsByName [][]*compiled.Endpoint // guarded by Cluster.mu
 }
@@ -47,7 +47,7 @@ func startDNSRefresher(c *Cluster, cfg *compiled.DNS) *dnsRefresher {
 	ctx, cancel := context.WithCancel(context.Background())
 	first := make(chan struct{})
 	r := &dnsRefresher{
-		cfg: cfg, cancel: cancel, firstLookupDone: first, endpointsByName: make([][]*compiled.Endpoint, len(cfg.Names)),
+		cfg: cfg, cancel: cancel, initialResolutionDone: first, endpointsByName: make([][]*compiled.Endpoint, len(cfg.Names)),
 	}
 	var firstLookup sync.WaitGroup
 	firstLookup.Add(len(cfg.Names))
@@ -143,12 +143,12 @@ func (c *Cluster) waitForFirstDNSLookup() bool {
 		return false
 	}
 	select {
-	case <-r.firstLookupDone:
+	case <-r.initialResolutionDone:
 		return false
 	default:
 	}
 	select {
-	case <-r.firstLookupDone:
+	case <-r.initialResolutionDone:
 	case <-time.After(c.ConnectTimeout()):
 	}
 	return true

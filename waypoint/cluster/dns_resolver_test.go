@@ -127,9 +127,9 @@ func (c *dropFirstPacketConn) Write(b []byte) (int, error) {
 }
 
 // A dropIPv4QueryConn drops every query for an A record.
-type dropIPv4QueryConn struct{ *net.UDPConn }
+type connDroppingARecordQueries struct{ *net.UDPConn }
 
-func (c dropIPv4QueryConn) Write(b []byte) (int, error) {
+func (c connDroppingARecordQueries) Write(b []byte) (int, error) {
 	var m dnsmessage.Message
 	if m.Unpack(b) == nil && m.Questions[0].Type == dnsmessage.TypeA {
 		return len(b), nil
@@ -150,7 +150,7 @@ func TestResolverTimeoutIsNotNameNotFound(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		return dropIPv4QueryConn{c.(*net.UDPConn)}, nil
+		return connDroppingARecordQueries{c.(*net.UDPConn)}, nil
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
@@ -295,13 +295,13 @@ func TestDNSRetriesEachIPFamilyBeforeReportingNotFound(t *testing.T) {
 // A queryCountingConn counts the IPv4 and IPv6 queries written to it.
 type queryCountingConn struct {
 	*net.UDPConn
-	ipv4AndIPv6DNSQueryCounts *[2]atomic.Int32
+	queryCountByIPFamily *[2]atomic.Int32
 }
 
 func (c queryCountingConn) Write(b []byte) (int, error) {
 	var m dnsmessage.Message
 	if m.Unpack(b) == nil {
-		c.ipv4AndIPv6DNSQueryCounts[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
+		c.queryCountByIPFamily[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
 	}
 	return c.UDPConn.Write(b)
 }

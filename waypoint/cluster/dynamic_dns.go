@@ -207,7 +207,7 @@ func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 	defer n.mu.Unlock()
 	validFor := n.cfg.Refresh
 	if err == nil {
-		e.setEndpoint(n.newEndpoint(e, addrs), false)
+		e.setEndpoint(n.newEndpointFromResolvedIPs(e, addrs), false)
 		e.hasAddresses = true
 		if ttl > 0 {
 			validFor = max(ttl, n.cfg.MinRefresh)
@@ -221,7 +221,7 @@ func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 	}
 }
 
-func (n *dnsCache) newEndpoint(e *dnsCacheEntry, addrs []netip.Addr) *compiled.Endpoint {
+func (n *dnsCache) newEndpointFromResolvedIPs(e *dnsCacheEntry, addrs []netip.Addr) *compiled.Endpoint {
 	dial := compiled.Hop{ClientChosen: true}
 	for i, a := range addrs {
 		address := netip.AddrPortFrom(a, e.port).String()
@@ -271,7 +271,7 @@ func (n *dnsCache) close(tightened bool) {
 	n.closed = true
 	for _, e := range n.entries {
 		if e.hasAddresses {
-			e.Host.closeForReplacement(tightened)
+			e.Host.closeWhenReplacedByNewHost(tightened)
 		}
 	}
 }

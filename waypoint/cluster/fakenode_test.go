@@ -39,15 +39,15 @@ type fakeKubernetesNode struct {
 	rejectTunnels        bool             // respond to CONNECT with 503
 	serverConns          []*h2.Conn       // the node's ends of HBONE connections
 	clientConns          []*blackholeConn // the proxy's ends of HBONE connections
-	tunnels              []*fakeNodeTunnelToPod
+	tunnels              []*fakeTunnelToPod
 }
 
 // A fakeNodeTunnelToPod is a tunnel to a pod, as seen by the
 // fakeKubernetesNode.
-type fakeNodeTunnelToPod struct {
+type fakeTunnelToPod struct {
 	message.TransportConn
-	connectRequest     message.Head // the CONNECT request
-	closeReasonAndTime string       // how and when; empty while open
+	connectRequest   message.Head // the CONNECT request
+	closeDescription string       // how and when; empty while open
 }
 
 var unlimitedCircuitBreakers = compiled.CircuitBreakers{
@@ -66,7 +66,7 @@ func podEndpoint(n int, extraHops ...compiled.Hop) *compiled.Endpoint {
 // withFakeNode calls the given function with a fakeKubernetesNode whose cluster
 // has the configuration cfg, and one pod by default. Afterward, it verifies
 // that no connection is still counted.
-func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeKubernetesNode, h *Host)) {
+func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeKubernetesNode, h *Host)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeKubernetesNode{t: t, startTime: time.Now(), done: make(chan struct{})}
@@ -141,7 +141,7 @@ func (f *fakeKubernetesNode) DialContext(_ context.Context, _, address string) (
 }
 
 func (f *fakeKubernetesNode) acceptTunnel(s *h2.Stream) {
-	v := &fakeNodeTunnelToPod{TransportConn: s.AsTunnelConn()}
+	v := &fakeTunnelToPod{TransportConn: s.AsTunnelConn()}
 	if _, err := s.ReadHead(&v.connectRequest); err != nil {
 		return
 	}
@@ -165,7 +165,7 @@ func (f *fakeKubernetesNode) acceptTunnel(s *h2.Stream) {
 		how = "reset"
 	}
 	f.mu.Lock()
-	v.closeReasonAndTime = fmt.Sprint(how, " at ", time.Since(f.startTime))
+	v.closeDescription = fmt.Sprint(how, " at ", time.Since(f.startTime))
 	f.mu.Unlock()
 	_ = v.Close()
 }
@@ -176,7 +176,7 @@ var responseHeaderPaddingByPath = map[string]string{"/long": strings.Repeat("x",
 
 // servePod serves HTTP on the tunnel v. Each response carries the connection's
 // number. Over HTTP/2, a request for /slow takes a minute.
-func (f *fakeKubernetesNode) servePod(v *fakeNodeTunnelToPod, number int) error {
+func (f *fakeKubernetesNode) servePod(v *fakeTunnelToPod, number int) error {
 	in := bufio.NewReader(v)
 	first, err := in.Peek(3)
 	if err != nil {
@@ -216,7 +216,7 @@ func (f *fakeKubernetesNode) servePod(v *fakeNodeTunnelToPod, number int) error 
 
 // acquireUpstreamStream acquires a stream to h for a downstream HTTP/1.1
 // request.
-func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *SNIAndClientPoolKey) *ReservedUpstreamStream {
+func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *ConnPoolKey) *ReservedUpstreamStream {
 	f.t.Helper()
 	l, ok := h.TryAcquireStream(message.HTTP11, b)
 	if !ok {
@@ -252,7 +252,7 @@ func sendRequestAndReleaseStream(l *ReservedUpstreamStream, path string) string 
 // checkRequestUsesConn sends a request to h and verifies that it is carried by
 // the expected connection. The fake pod numbers its connections in sequence,
 // and the last argument is the expected number.
-func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *SNIAndClientPoolKey, want string) {
+func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *ConnPoolKey, want string) {
 	f.t.Helper()
 	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, b), "/"); got != want {
 		f.t.Errorf("a request went on connection %s, want %s", got, want)
@@ -270,7 +270,7 @@ func (f *fakeKubernetesNode) checkConnectionStates(h *Host, want ...string) {
 	defer f.mu.Unlock()
 	got, open := []string{}, int64(0)
 	for _, v := range f.tunnels {
-		if got = append(got, v.closeReasonAndTime); v.closeReasonAndTime == "" {
+		if got = append(got, v.closeDescription); v.closeDescription == "" {
 			got[len(got)-1] = "open"
 			open++
 		}
@@ -296,6 +296,6 @@ func withBothHTTPVersions(t *testing.T, cfg compiled.Cluster, do func(f *fakeKub
 		"HTTP1": compiled.UpstreamHTTP1, "HTTP2": compiled.UpstreamHTTP2,
 	} {
 		cfg.Protocol = protocol
-		t.Run(name, func(t *testing.T) { withFakeNode(t, cfg, do) })
+		t.Run(name, func(t *testing.T) { runWithFakeKubernetesNode(t, cfg, do) })
 	}
 }

@@ -22,7 +22,7 @@ import (
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
 func (h *Host) OpenForwardProxyTunnel(
-	ctx context.Context, b *SNIAndClientPoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, b *ConnPoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
 	h.lastUsedNanos.Store(time.Now().UnixNano())
 	open := h.openHTTP1Tunnel
@@ -46,11 +46,11 @@ func (h *Host) OpenForwardProxyTunnel(
 // openHTTP2Tunnel opens a tunnel through the forward proxy h by sending the
 // request t as a stream on a pooled HTTP/2 connection.
 func (h *Host) openHTTP2Tunnel(
-	ctx context.Context, b *SNIAndClientPoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, b *ConnPoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
 	cfg := h.cluster.Config()
 	dial := func(ctx context.Context) (message.TransportConn, error) {
-		return h.connect(ctx, dialParams{sniAndClientPoolKey: b, alpnProtocol: "h2"})
+		return h.connect(ctx, dialParams{connPoolKey: b, alpnProtocol: "h2"})
 	}
 	for {
 		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+b.poolKey(), dial, poolConfig{
@@ -72,9 +72,9 @@ func (h *Host) openHTTP2Tunnel(
 // openHTTP1Tunnel opens a tunnel through the forward proxy h by sending the
 // request t on a new HTTP/1.1 connection.
 func (h *Host) openHTTP1Tunnel(
-	ctx context.Context, b *SNIAndClientPoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, b *ConnPoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
-	conn, err := h.connect(ctx, dialParams{sniAndClientPoolKey: b, alpnProtocol: "http/1.1"})
+	conn, err := h.connect(ctx, dialParams{connPoolKey: b, alpnProtocol: "http/1.1"})
 	if err != nil {
 		return nil, err
 	}

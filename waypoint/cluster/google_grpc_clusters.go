@@ -81,7 +81,7 @@ func (t GoogleGRPCTarget) clusterConfig(name string) *compiled.Cluster {
 // removeIdleConnsAndClusters closes idle connections and removes the clusters
 // that have been unused for unusedGoogleGRPCClusterTimeout. It is called once
 // per interval.
-func (d *googleGRPCClusterSet) removeIdleConnsAndClusters(now time.Time, interval time.Duration) {
+func (d *googleGRPCClusterSet) evictIdleConnsAndClusters(now time.Time, interval time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for to, c := range d.byTarget {

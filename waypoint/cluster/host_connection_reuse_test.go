@@ -30,7 +30,7 @@ func TestConnectionsAreReused(t *testing.T) {
 				l := f.acquireUpstreamStream(h, nil)
 				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
 					l.ConnTelemetry.LocalText != envoyInternalClientAddress ||
-					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isLatestVersion() {
+					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isUpToDate() {
 					f.t.Errorf("request %d: %+v on %+v", i, l, l.ConnTelemetry)
 				}
 				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
@@ -53,7 +53,7 @@ func TestConnectionsAreReused(t *testing.T) {
 // reused in LIFO order, so that surplus ones time out. A connection that the
 // endpoint has closed is skipped.
 func TestMostRecentIdleConnectionIsReused(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		for _, l := range []*ReservedUpstreamStream{
 			f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil),
 		} {
@@ -74,7 +74,7 @@ func TestMostRecentIdleConnectionIsReused(t *testing.T) {
 // TestUnfinishedRequestEndsItsConnection verifies that the response to an
 // abandoned request cannot be mistaken for the response to the next request.
 func TestUnfinishedRequestEndsItsConnection(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		l := f.acquireUpstreamStream(h, nil)
 		if err := l.Stream.WriteHead(&message.Head{Method: "GET", Authority: "a", Path: "/"}, true); err != nil {
 			f.t.Error(err)
@@ -98,7 +98,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		{125 * time.Second, "2m0s"},
 		{0, "1h0m0s"},
 	} {
-		withFakeNode(t, compiled.Cluster{IdleTimeout: c.idle}, func(f *fakeKubernetesNode, h *Host) {
+		runWithFakeKubernetesNode(t, compiled.Cluster{IdleTimeout: c.idle}, func(f *fakeKubernetesNode, h *Host) {
 			time.Sleep(time.Second / 2)
 			f.checkRequestUsesConn(h, nil, "1")
 			time.Sleep(61 * time.Minute)
@@ -119,8 +119,8 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 // clusters with a short idle timeout are checked for idle connections every
 // second. The frequent check must stop when the timeout becomes long or the
 // cluster is removed.
-func TestIdleConnsCheckedEverySecondOnlyForShortTimeouts(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeKubernetesNode, _ *Host) {
+func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeKubernetesNode, _ *Host) {
 		for _, idle := range []time.Duration{0, maxIdleTimeoutForFastSweep, maxIdleTimeoutForFastSweep + 1, 1} {
 			f.pushConfig(func(c *compiled.Cluster) { c.IdleTimeout = idle })
 			if want := idle == maxIdleTimeoutForFastSweep ||
@@ -138,17 +138,17 @@ func TestIdleConnsCheckedEverySecondOnlyForShortTimeouts(t *testing.T) {
 
 // A fakeTunnelWithEnlargedH2Window simulates a tunnel whose receive window has
 // grown for a large body.
-type fakeTunnelWithEnlargedH2Window struct{ message.TransportConn }
+type fakeTunnelWithLargeWindow struct{ message.TransportConn }
 
-func (fakeTunnelWithEnlargedH2Window) RecvWindowGrowthBytes() int64 { return 1 }
+func (fakeTunnelWithLargeWindow) RecvWindowGrowthBytes() int64 { return 1 }
 
 // TestIdleConnectionReleasesGrownWindow verifies that an idle tunnel is closed
 // early if its HTTP/2 receive window has grown, so that other streams can use
 // the memory reserved for that window.
-func TestIdleConnectionReleasesGrownWindow(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+func TestIdleTunnelWithLargeReceiveWindowClosesEarly(t *testing.T) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		large, usual := f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil)
-		large.http1Conn.conn = fakeTunnelWithEnlargedH2Window{large.http1Conn.conn}
+		large.http1Conn.conn = fakeTunnelWithLargeWindow{large.http1Conn.conn}
 		sendRequestAndReleaseStream(large, "/")
 		sendRequestAndReleaseStream(usual, "/")
 		time.Sleep(time.Minute)
@@ -191,12 +191,12 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 		"other heads":       {func(c *compiled.Cluster) { c.Headers.MaxCount = 50 }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+			runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 				busy := f.acquireUpstreamStream(h, nil)
 				f.checkRequestUsesConn(h, nil, "2")
 				f.pushConfig(c.change)
 				if got := sendRequestAndReleaseStream(busy, "/"); got != "1" ||
-					!busy.ConnSettingsVersion().MeetsCurrentTLSRequirements() {
+					!busy.ConnSettingsVersion().SatisfiesCurrentTLSConfig() {
 					f.t.Errorf("the request that was under way: %s", got)
 				}
 				if c.kept {
@@ -208,7 +208,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 				f.pushConfig(func(*compiled.Cluster) {})
 				f.checkRequestUsesConn(h, nil, "3")
 			})
-			withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
+			runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
 				f.checkRequestUsesConn(h, nil, "1")
 				f.pushConfig(c.change)
 				f.checkRequestUsesConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
@@ -243,7 +243,7 @@ func TestSettingsChangeDuringDialDiscardsConnection(t *testing.T) {
 
 // TestOnlyStricterTLSEndsLongLivedStreams verifies that long-lived streams may
 // continue unless TLS to their endpoint was enabled or tightened.
-func TestOnlyStricterTLSEndsLongLivedStreams(t *testing.T) {
+func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 	hops := func(key string) []compiled.Hop {
 		if key == "" {
 			return []compiled.Hop{{Dial: "10.0.0.1:80"}}
@@ -273,7 +273,7 @@ func TestOnlyStricterTLSEndsLongLivedStreams(t *testing.T) {
 		for kind, set := range kinds {
 			var cfg compiled.Cluster
 			set(&cfg, c.before)
-			withFakeNode(t, cfg, func(f *fakeKubernetesNode, _ *Host) {
+			runWithFakeKubernetesNode(t, cfg, func(f *fakeKubernetesNode, _ *Host) {
 				pick := func() *Host {
 					h, err := f.cluster.PickHost(&PickContext{
 						DynamicDNSHost: "192.0.2.1", OriginalDst: netip.MustParseAddrPort("192.0.2.1:80"),
@@ -284,22 +284,22 @@ func TestOnlyStricterTLSEndsLongLivedStreams(t *testing.T) {
 					return h
 				}
 				old := pick()
-				gen := old.CurrentDialConfigVersion()
+				gen := old.CurrentConnSettingsVersion()
 				if f.pushConfig(func(*compiled.Cluster) {}); pick() != old || old.closed {
 					f.t.Errorf("%s: a push that changes nothing forgets the host", kind)
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
-				if gen.MeetsCurrentTLSRequirements() != c.holds ||
-					!now.CurrentDialConfigVersion().MeetsCurrentTLSRequirements() ||
+				if gen.SatisfiesCurrentTLSConfig() != c.holds ||
+					!now.CurrentConnSettingsVersion().SatisfiesCurrentTLSConfig() ||
 					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c,
-						gen.MeetsCurrentTLSRequirements(), old.closed)
+						gen.SatisfiesCurrentTLSConfig(), old.closed)
 				}
 			})
 		}
 	}
-	if !(HostDialConfigVersion{}).MeetsCurrentTLSRequirements() {
+	if !(ConnSettingsVersion{}).SatisfiesCurrentTLSConfig() {
 		t.Error("what has no connection yet has to end")
 	}
 }
@@ -322,7 +322,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+			runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 				busy := f.acquireUpstreamStream(h, nil)
 				f.checkRequestUsesConn(h, nil, "2")
 				remove(f)
@@ -335,7 +335,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 			})
 		})
 	}
-	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
 		f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
 		if _, err := h.AcquireStream(context.Background(), message.HTTP2, nil); err == nil ||
 			f.manager.TunnelConnCount() != 0 {
@@ -380,7 +380,7 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 			3 * time.Minute,
 		},
 	} {
-		withFakeNode(t, compiled.Cluster{OriginalDst: to, IdleTimeout: 5 * time.Minute},
+		runWithFakeKubernetesNode(t, compiled.Cluster{OriginalDst: to, IdleTimeout: 5 * time.Minute},
 			func(f *fakeKubernetesNode, _ *Host) {
 				pick := &PickContext{OriginalDst: netip.MustParseAddrPort("10.0.0.1:80")}
 				h, _ := f.cluster.PickHost(pick)
@@ -407,16 +407,16 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 // one is closed when the limit on such connections or max_connections is
 // reached.
 func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
-	name := func(i int) *SNIAndClientPoolKey { return &SNIAndClientPoolKey{ServerName: fmt.Sprint(i)} }
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
-		for i := 1; i <= maxIdleSNIOrClientBoundConns+1; i++ {
+	name := func(i int) *ConnPoolKey { return &ConnPoolKey{ServerName: fmt.Sprint(i)} }
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+		for i := 1; i <= maxIdleDedicatedConnsPerHost+1; i++ {
 			f.checkRequestUsesConn(h, name(i), fmt.Sprint(i))
 		}
 		f.checkConnectionStates(h,
-			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleSNIOrClientBoundConns)...)...)
+			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleDedicatedConnsPerHost)...)...)
 		f.checkRequestUsesConn(h, name(2), "2")
 	})
-	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
+	runWithFakeKubernetesNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
 		func(f *fakeKubernetesNode, h *Host) {
 			f.checkRequestUsesConn(h, name(1), "1")
 			busy := f.acquireUpstreamStream(h, name(2))
@@ -427,8 +427,8 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			}
 			busy.Release()
 		})
-	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
-		for i := 1; i < maxIdleSNIOrClientBoundConns; i++ {
+	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
+		for i := 1; i < maxIdleDedicatedConnsPerHost; i++ {
 			go sendRequestAndReleaseStream(f.acquireUpstreamStream(h, name(i)), "/slow")
 			synctest.Wait()
 		}
@@ -437,9 +437,9 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 		f.checkRequestUsesConn(h, name(101), "101") // evicts the only idle connection
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
-		if n := h.Stats.ConnectActive.Load(); n != maxIdleSNIOrClientBoundConns ||
-			f.tunnels[99].closeReasonAndTime == "" {
-			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeReasonAndTime)
+		if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConnsPerHost ||
+			f.tunnels[99].closeDescription == "" {
+			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeDescription)
 		}
 	})
 }
@@ -460,7 +460,7 @@ func TestUpstreamHTTPVersion(t *testing.T) {
 	for protocol, want := range map[compiled.Protocol][2]message.Version{
 		compiled.UpstreamHTTP1: {one, one}, compiled.UpstreamHTTP2: {two, two}, compiled.UseDownstream: {one, two},
 	} {
-		withFakeNode(t, compiled.Cluster{Protocol: protocol}, func(f *fakeKubernetesNode, h *Host) {
+		runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: protocol}, func(f *fakeKubernetesNode, h *Host) {
 			for i, client := range []message.Version{one, two} {
 				l, err := h.AcquireStream(context.Background(), client, nil)
 				if err != nil || l.Stream.Version() != want[i] || l.PeerInfo() != nil {

@@ -37,18 +37,18 @@ type HTTP2Pool struct {
 }
 
 type destinationConnGroup struct {
-	conns                 []*pooledHTTP2Conn
+	pooledConns           []*pooledHTTP2Conn
 	pendingDials          int // connections being dialed
 	callersWaitingForConn []chan struct{}
 }
 
 type pooledHTTP2Conn struct {
 	*h2.Conn
-	streamsOpened uint32 // total since the connection was dialed
-	cfg           poolConfig
-	resetTracker  excessStreamResetTracker
-	pingState     pingState
-	connTelemetry *telemetry.UpstreamConn
+	streamsOpened    uint32 // total since the connection was dialed
+	cfg              poolConfig
+	rstStreamLimiter rstStreamLimiter
+	pingState        pingState
+	connTelemetry    *telemetry.UpstreamConn
 }
 
 // maxExcessStreamResets is the limit on reset streams minus completed streams
@@ -59,42 +59,42 @@ type pooledHTTP2Conn struct {
 // connection. Servers defend against HTTP/2 Rapid Reset (CVE-2023-44487) by
 // closing a connection with too many resets, which fails all of its requests.
 // Envoy and this proxy do so at 500.
-const maxExcessStreamResets = 200
+const maxNetStreamResetsPerConn = 200
 
 // An excessStreamResetTracker estimates how close an upstream HTTP/2 connection
 // is to being closed by the server for too many stream resets. The count goes
 // up by one for each stream that the proxy resets, and down by one for each
 // completed stream. The server in package h2 counts the same way.
-type excessStreamResetTracker struct {
+type rstStreamLimiter struct {
 	resetStreams, completedStreams int64 // totals at the last check
-	resetsMinusCompletedStreams    int64
-	exceededResetLimit             bool // exceeded maxExcessStreamResets; now draining
+	netResetCount                  int64
+	isOverLimit                    bool // exceeded maxExcessStreamResets; now draining
 }
 
 // recordAndReportTooManyResets records the new totals of reset and completed
 // streams, and reports whether resets exceed completions by more than
 // maxExcessStreamResets.
-func (w *excessStreamResetTracker) recordAndReportTooManyResets(resets, completed int64) bool {
-	w.resetsMinusCompletedStreams = max(0,
-		w.resetsMinusCompletedStreams+resets-w.resetStreams-(completed-w.completedStreams))
+func (w *rstStreamLimiter) updateCountsAndCheckLimit(resets, completed int64) bool {
+	w.netResetCount = max(0,
+		w.netResetCount+resets-w.resetStreams-(completed-w.completedStreams))
 	w.resetStreams, w.completedStreams = resets, completed
-	return w.resetsMinusCompletedStreams > maxExcessStreamResets
+	return w.netResetCount > maxNetStreamResetsPerConn
 }
 
 // drainIfTooManyResets reports whether the connection has had too many resets
 // and, if so, starts draining it. active is its number of open streams.
 func (c *pooledHTTP2Conn) drainIfTooManyResets(active int) bool {
-	if c.resetTracker.exceededResetLimit {
+	if c.rstStreamLimiter.isOverLimit {
 		return true
 	}
 	resets, ended := c.Stats().ResetsSent, int64(c.streamsOpened)-int64(active)
-	if c.resetTracker.recordAndReportTooManyResets(resets, max(ended, resets)-resets) {
-		c.resetTracker.exceededResetLimit = true
+	if c.rstStreamLimiter.updateCountsAndCheckLimit(resets, max(ended, resets)-resets) {
+		c.rstStreamLimiter.isOverLimit = true
 		// Shutdown removes the connection from the pool, whose lock is held
 		// here.
 		go c.Shutdown(drainGracePeriod)
 	}
-	return c.resetTracker.exceededResetLimit
+	return c.rstStreamLimiter.isOverLimit
 }
 
 // reachedMaxRequests reports whether the connection has carried the maximum
@@ -154,9 +154,9 @@ func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamCo
 }
 
 func (g *destinationConnGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) {
-	for _, c := range g.conns {
+	for _, c := range g.pooledConns {
 		active := c.ActiveStreams()
-		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.noDataForOneSecondSincePing() ||
+		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isResponseOverdue() ||
 			c.drainIfTooManyResets(active) {
 			continue
 		}
@@ -220,7 +220,7 @@ func (p *HTTP2Pool) openStream(
 			} else if s, err = c.openStream(); err == nil {
 				// Add the connection only if it is still usable. If it has
 				// already ended, nothing would remove it again.
-				g.conns = append(g.conns, c)
+				g.pooledConns = append(g.pooledConns, c)
 				if p.connGroupsByPoolKey[key] != g { // drained because dial settings changed
 					go c.Shutdown(drainGracePeriod)
 				}
@@ -251,14 +251,14 @@ func (p *HTTP2Pool) openStream(
 func (p *HTTP2Pool) evictOneIdleDestinationLocked() {
 	for key, g := range p.connGroupsByPoolKey {
 		busy := g.pendingDials > 0 || len(g.callersWaitingForConn) > 0
-		for _, c := range g.conns {
+		for _, c := range g.pooledConns {
 			busy = busy || c.ActiveStreams() > 0
 		}
 		if busy {
 			continue
 		}
 		delete(p.connGroupsByPoolKey, key)
-		for _, c := range g.conns {
+		for _, c := range g.pooledConns {
 			go c.Shutdown(0) // Shutdown acquires the pool's lock
 		}
 		return
@@ -300,7 +300,7 @@ func (p *HTTP2Pool) removeConn(key string, c *pooledHTTP2Conn) {
 	if g == nil {
 		return
 	}
-	g.conns = slices.DeleteFunc(g.conns, func(e *pooledHTTP2Conn) bool { return e == c })
+	g.pooledConns = slices.DeleteFunc(g.pooledConns, func(e *pooledHTTP2Conn) bool { return e == c })
 	p.removeGroupIfEmptyLocked(key, g)
 }
 
@@ -308,7 +308,7 @@ func (p *HTTP2Pool) removeConn(key string, c *pooledHTTP2Conn) {
 // dials or waiters. No periodic sweep is needed, because idle connections close
 // on their own timeout. The caller must hold p.mu.
 func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *destinationConnGroup) {
-	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.callersWaitingForConn) == 0 &&
+	if len(g.pooledConns) == 0 && g.pendingDials == 0 && len(g.callersWaitingForConn) == 0 &&
 		p.connGroupsByPoolKey[key] == g {
 		delete(p.connGroupsByPoolKey, key)
 	}
@@ -322,7 +322,7 @@ func (p *HTTP2Pool) drain() {
 	p.connGroupsByPoolKey = map[string]*destinationConnGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
-		for _, c := range g.conns {
+		for _, c := range g.pooledConns {
 			go c.Shutdown(drainGracePeriod)
 		}
 	}
@@ -342,7 +342,7 @@ func (p *HTTP2Pool) close() {
 	p.connGroupsByPoolKey = map[string]*destinationConnGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
-		for _, c := range g.conns {
+		for _, c := range g.pooledConns {
 			c.Close(nil)
 		}
 	}
@@ -355,7 +355,7 @@ func (p *HTTP2Pool) NumConns() int {
 	defer p.mu.Unlock()
 	n := 0
 	for _, g := range p.connGroupsByPoolKey {
-		n += len(g.conns)
+		n += len(g.pooledConns)
 	}
 	return n
 }
@@ -363,22 +363,22 @@ func (p *HTTP2Pool) NumConns() int {
 // pingState tracks a connection after a liveness PING was sent on it. It is
 // guarded by HTTP2Pool.mu.
 type pingState struct {
-	awaitingAck               bool // any received data counts as an ack
-	connBytesReadWhenPingSent int64
-	ticksSincePing            int
+	awaitingAck             bool // any received data counts as an ack
+	bytesReadBeforePing     int64
+	timerTicksSincePingSent int
 }
 
 // noDataForOneSecondSincePing reports whether an upstream HTTP/2 connection has
 // received no data for at least one second after the proxy sent a PING. The
 // pool opens no new streams on a stalled connection.
-func (p *pingState) noDataForOneSecondSincePing() bool {
-	return p.ticksSincePing >= livenessTicksPerSecond
+func (p *pingState) isResponseOverdue() bool {
+	return p.timerTicksSincePingSent >= livenessTicksPerSecond
 }
 
 // pingTimeoutTicks is how long a connection may stay unresponsive after a PING
 // before it is closed, in ticks of the liveness check (250 ms each). It matches
 // the 20 s that istiod sets for downstream HBONE connections.
-const pingTimeoutTicks = 20 * livenessTicksPerSecond
+const pingTimeoutInTimerTicks = 20 * livenessTicksPerSecond
 
 var errPingTimeout = errors.New("peer did not respond to PING")
 
@@ -393,9 +393,9 @@ func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	if g == nil {
 		return false
 	}
-	for _, c := range g.conns {
+	for _, c := range g.pooledConns {
 		if !c.pingState.awaitingAck {
-			c.pingState = pingState{awaitingAck: true, connBytesReadWhenPingSent: c.Stats().BytesRead}
+			c.pingState = pingState{awaitingAck: true, bytesReadBeforePing: c.Stats().BytesRead}
 			p.connsAwaitingPingAck = append(p.connsAwaitingPingAck, c)
 			go c.Ping() // may wait for the output lock
 		}
@@ -415,12 +415,12 @@ func (p *HTTP2Pool) allConnsUnresponsiveToPing(key string) bool {
 }
 
 func (g *destinationConnGroup) allConnsHaveUnackedPings() bool {
-	for _, c := range g.conns {
-		if !c.pingState.noDataForOneSecondSincePing() {
+	for _, c := range g.pooledConns {
+		if !c.pingState.isResponseOverdue() {
 			return false
 		}
 	}
-	return len(g.conns) > 0
+	return len(g.pooledConns) > 0
 }
 
 // closeConnsOnPingTimeout runs on every liveness tick and closes connections
@@ -437,12 +437,12 @@ func (p *HTTP2Pool) closeConnsOnPingTimeout() {
 		default:
 		}
 		switch {
-		case c.Stats().BytesRead != c.pingState.connBytesReadWhenPingSent:
+		case c.Stats().BytesRead != c.pingState.bytesReadBeforePing:
 			c.pingState = pingState{}
-		case c.pingState.ticksSincePing >= pingTimeoutTicks:
+		case c.pingState.timerTicksSincePingSent >= pingTimeoutInTimerTicks:
 			timedOut = append(timedOut, c)
 		default:
-			c.pingState.ticksSincePing++
+			c.pingState.timerTicksSincePingSent++
 			return false
 		}
 		return true

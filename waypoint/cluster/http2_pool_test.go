@@ -49,7 +49,7 @@ func (f *fakeKubernetesNode) checkHBONEConnCounts(made, open, pooled int) {
 // TestTunnelsShareAConnection verifies that up to 100 tunnels to the pods of
 // one node share a connection.
 func TestTunnelsShareAConnection(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}},
+	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}},
 		func(f *fakeKubernetesNode, _ *Host) {
 			for i := range maxStreamsPerConn {
 				f.openTunnel(f.cluster.Hosts()[i%2])
@@ -70,10 +70,10 @@ func TestTunnelsShareAConnection(t *testing.T) {
 // TestTunnelConnectionCloseConditions verifies that a connection closes after
 // its last allowed tunnel, after its idle timeout, and after a GOAWAY. The next
 // tunnel then uses a new connection.
-func TestTunnelConnectionCloseConditions(t *testing.T) {
+func TestConnClosesOnTunnelLimitIdleTimeoutOrGoAway(t *testing.T) {
 	limited := podEndpoint(1)
 	limited.Hops[1].MaxRequests, limited.Hops[1].IdleTimeout = 2, 5*time.Minute
-	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}}, func(f *fakeKubernetesNode, h *Host) {
 		first, second := f.openTunnel(h), f.openTunnel(h)
 		time.Sleep(time.Minute)
 		f.checkHBONEConnCounts(1, 1, 0)
@@ -84,7 +84,7 @@ func TestTunnelConnectionCloseConditions(t *testing.T) {
 		time.Sleep(7 * time.Minute)
 		f.checkHBONEConnCounts(2, 0, 0)
 	})
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		old := f.openTunnel(h)
 		go f.serverConns[0].Shutdown(0)
 		time.Sleep(time.Minute)
@@ -100,7 +100,7 @@ func TestTunnelConnectionCloseConditions(t *testing.T) {
 // when a client keeps resetting tunnels, before the peer would close it and
 // fail the other tunnels.
 func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		lasting := f.openTunnel(h)
 		reset := func(n int) {
 			for range n {
@@ -108,7 +108,7 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 				synctest.Wait()
 			}
 		}
-		reset(maxExcessStreamResets + 1)
+		reset(maxNetStreamResetsPerConn + 1)
 		f.checkHBONEConnCounts(1, 1, 1)
 		reset(1)
 		time.Sleep(time.Minute)
@@ -150,7 +150,7 @@ func TestCallersShareAPendingDial(t *testing.T) {
 		maxRequests       uint32
 		concurrent, total int
 	}{{maxStreamsPerConn, 0, 0, 1, 1}, {maxStreamsPerConn + 1, 0, 0, 2, 2}, {3, 1, 0, 1, 2}, {3, 0, 1, 3, 3}} {
-		withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
+		runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 			dial, count := f.newSlowDialFunc(c.failures)
 			results := make(chan error, c.callers)
 			for range c.callers {
@@ -172,7 +172,7 @@ func TestCallersShareAPendingDial(t *testing.T) {
 			}
 		})
 	}
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 		dial, _ := f.newSlowDialFunc(1)
 		go func() { _, _, _ = f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}) }()
 		synctest.Wait()
@@ -190,7 +190,7 @@ func TestCallersShareAPendingDial(t *testing.T) {
 // TestPoolClosesWhileConnecting verifies that a connection whose dial completes
 // after the pool was closed is closed too.
 func TestPoolClosesWhileConnecting(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 		dial, _ := f.newSlowDialFunc(0)
 		time.AfterFunc(time.Second/2, f.manager.hboneConnPool.close)
 		if _, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}); err == nil {
@@ -205,12 +205,12 @@ func TestPoolClosesWhileConnecting(t *testing.T) {
 // it receives data in the meantime.
 func TestPingDetectsStalledConnection(t *testing.T) {
 	for _, responds := range []bool{true, false} {
-		withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+		runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 			f.openTunnel(h)
 			// Wait until the liveness check stops, because this test runs the
 			// ticks itself.
 			time.Sleep(time.Minute)
-			p, key := f.manager.hboneConnPool, poolKeyForAddressTLSAndTunnels(podEndpoint(1).Hops[:1])
+			p, key := f.manager.hboneConnPool, computeConnPoolKey(podEndpoint(1).Hops[:1])
 			advanceTicks := func(n int) {
 				for range n {
 					synctest.Wait()
@@ -232,7 +232,7 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			if !responds && !p.pingConnGroup(key) {
 				f.t.Error("asked again, it is not known to be silent")
 			}
-			advanceTicks(pingTimeoutTicks - livenessTicksPerSecond)
+			advanceTicks(pingTimeoutInTimerTicks - livenessTicksPerSecond)
 			f.checkHBONEConnCounts(1, 1, 1)
 			advanceTicks(1)
 			if responds {

@@ -15,10 +15,10 @@ import (
 
 // hostWeightFromORCAReports holds the weight derived from a host's ORCA load
 // reports. Times are in Unix nanoseconds, and 0 means never.
-type hostWeightFromORCAReports struct {
-	weight        atomic.Uint32
-	firstReportAt atomic.Int64 // start of the current series of reports
-	lastReportAt  atomic.Int64
+type orcaHostWeight struct {
+	weight                   atomic.Uint32
+	firstLoadReportUnixNanos atomic.Int64 // start of the current series of reports
+	lastLoadReportUnixNanos  atomic.Int64
 }
 
 // RecordLoadReport updates the host's weight from the ORCA load report in the
@@ -37,8 +37,8 @@ func (h *Host) RecordLoadReport(f *header.Fields) bool {
 	if w := weightFromReport(r, cfg); err == nil && w > 0 {
 		now := time.Now().UnixNano()
 		h.loadReportWeight.weight.Store(w)
-		h.loadReportWeight.lastReportAt.Store(now)
-		h.loadReportWeight.firstReportAt.CompareAndSwap(0, now)
+		h.loadReportWeight.lastLoadReportUnixNanos.Store(now)
+		h.loadReportWeight.firstLoadReportUnixNanos.CompareAndSwap(0, now)
 	}
 	return true
 }
@@ -46,7 +46,7 @@ func (h *Host) RecordLoadReport(f *header.Fields) bool {
 // weightFromReport returns a host's weight, which is its requests per second
 // divided by its utilization. It returns 0 if the report lacks these values.
 func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) uint32 {
-	rate, utilization := r.GetRpsFractional(), maxLoadMetric(r, cfg.Metrics)
+	rate, utilization := r.GetRpsFractional(), findLargestORCAMetric(r, cfg.Metrics)
 	if utilization <= 0 {
 		utilization = r.GetApplicationUtilization()
 	}
@@ -63,15 +63,15 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 // weightUnlessBlackoutOrExpired returns the host's reported weight. It returns
 // false if the host is still in its blackout period or its last report has
 // expired.
-func (r *hostWeightFromORCAReports) weightUnlessBlackoutOrExpired(
+func (r *orcaHostWeight) getWeightIfValid(
 	now int64, cfg *compiled.LoadReportConfig,
 ) (weight uint32, ok bool) {
-	since := r.firstReportAt.Load()
+	since := r.firstLoadReportUnixNanos.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):
 		return 0, false
-	case now-r.lastReportAt.Load() > int64(cfg.Expiration):
-		r.firstReportAt.CompareAndSwap(since, 0) // the next report starts a new blackout
+	case now-r.lastLoadReportUnixNanos.Load() > int64(cfg.Expiration):
+		r.firstLoadReportUnixNanos.CompareAndSwap(since, 0) // the next report starts a new blackout
 		return 0, false
 	}
 	return r.weight.Load(), true
@@ -124,7 +124,7 @@ func computeLoadWeights(hosts []*Host, now int64, cfg *compiled.LoadReportConfig
 	all := make([]uint32, len(hosts)) // 0 if the host has no valid report
 	known := make([]uint32, 0, len(hosts))
 	for i, h := range hosts {
-		if w, ok := h.loadReportWeight.weightUnlessBlackoutOrExpired(now, cfg); ok {
+		if w, ok := h.loadReportWeight.getWeightIfValid(now, cfg); ok {
 			all[i] = w
 			known = append(known, w)
 		}

@@ -113,41 +113,41 @@ func (c *Cluster) hasRequestsOrDialsInFlight() bool {
 
 // requestCounts holds the number of requests that were started and the number
 // that received a response.
-type requestCounts struct{ startedRequests, respondedRequests uint64 }
+type requestAndResponseCounts struct{ startedRequests, respondedRequests uint64 }
 
-func (f requestCounts) sub(g requestCounts) requestCounts {
-	return requestCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
+func (f requestAndResponseCounts) sub(g requestAndResponseCounts) requestAndResponseCounts {
+	return requestAndResponseCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
 }
 
 // A hostLivenessHistory holds a host's request counters and PING state from
 // earlier runs of the periodic liveness check. Each run compares the host's
 // current counters with them to detect that the host has stopped responding.
 type hostLivenessHistory struct {
-	requestCounts // at the last tick
+	requestAndResponseCounts // at the last tick
 	// Requests in flight at the last tick.
 	inFlightRequestsAtLastCheck int64
 	// Started count per tick, latest first.
-	requestTotalsAtRecentChecks [livenessTicksPerSecond + 1]uint64
-	hasBeenCheckedOnce          bool // at least one tick has run
+	recentRequestCounts [livenessTicksPerSecond + 1]uint64
+	hasBeenCheckedOnce  bool // at least one tick has run
 	// The Host's value at the last tick.
-	totalRequestsWhenLastResponded uint64
+	requestCountAtLastResponse uint64
 	// Responded between the last two ticks.
-	respondedBetweenLastTwoChecks bool
-	ticksSinceResponse            int
+	respondedInLastInterval bool
+	ticksSinceResponse      int
 	// checksBeforeMarkingUnresponsive is the minimum ticksSinceResponse before
 	// the host can be marked as unresponsive. Zero means the default of one
 	// second.
-	checksBeforeMarkingUnresponsive  int
-	requestCountsBeforeHostWentQuiet struct { // counters one tick before the last response
-		own, all        requestCounts
+	unresponsiveThresholdTicks int
+	countersBeforeLastResponse struct { // counters one tick before the last response
+		own, all        requestAndResponseCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	hboneConnsIgnorePings bool // its tunnel connections ignore PINGs
-	ticksWithoutResponse  int  // ticks with requests but no response
+	areTunnelPingsUnanswered bool // its tunnel connections ignore PINGs
+	ticksWithoutResponse     int  // ticks with requests but no response
 	// noResponseTicksBeforeNextPing is the value of ticksWithoutResponse after
 	// which a PING is sent or its result is checked.
-	noResponseTicksBeforeNextPing int
-	pingSent                      bool // the PING's result is not checked yet
+	nextPingDueAtTick    int
+	isAwaitingPingResult bool // the PING's result is not checked yet
 }
 
 // checkLiveness examines the cluster's hosts once to find those that have
@@ -159,33 +159,33 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	if v.originalDstHosts != nil || v.dnsCache != nil { // clients choose the host; no alternative
 		return keepWatching
 	}
-	was, active := c.requestTotalsAtLastLivenessCheck, int64(0)
+	was, active := c.previousRequestCounts, int64(0)
 	for _, h := range v.hosts {
-		e := &h.liveness.previousObservation
-		atLastResponse := h.totalRequestsWhenLastResponded.Load()
-		now := requestCounts{respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
+		e := &h.liveness.responseHistory
+		atLastResponse := h.requestCountAtLastResponse.Load()
+		now := requestAndResponseCounts{respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
 		// Load last, so that started >= responded.
 		now.startedRequests = h.Stats.RequestsTotal.Load()
 		e.ticksSinceResponse++
-		if e.respondedBetweenLastTwoChecks = atLastResponse != e.totalRequestsWhenLastResponded ||
-			!e.hasBeenCheckedOnce; e.respondedBetweenLastTwoChecks {
-			e.hasBeenCheckedOnce, e.totalRequestsWhenLastResponded, e.ticksSinceResponse = true, atLastResponse, 0
-			e.requestCountsBeforeHostWentQuiet.own, e.requestCountsBeforeHostWentQuiet.all = e.requestCounts,
-				was.requestCounts
-			e.requestCountsBeforeHostWentQuiet.activeElsewhere = was.active - e.inFlightRequestsAtLastCheck
+		if e.respondedInLastInterval = atLastResponse != e.requestCountAtLastResponse ||
+			!e.hasBeenCheckedOnce; e.respondedInLastInterval {
+			e.hasBeenCheckedOnce, e.requestCountAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
+			e.countersBeforeLastResponse.own, e.countersBeforeLastResponse.all = e.requestAndResponseCounts,
+				was.requestAndResponseCounts
+			e.countersBeforeLastResponse.activeElsewhere = was.active - e.inFlightRequestsAtLastCheck
 		}
-		more := now.sub(e.requestCounts)
-		c.requestTotalsAtLastLivenessCheck.startedRequests += more.startedRequests
-		c.requestTotalsAtLastLivenessCheck.respondedRequests += more.respondedRequests
-		e.requestCounts, e.inFlightRequestsAtLastCheck = now, h.InFlightCount()
+		more := now.sub(e.requestAndResponseCounts)
+		c.previousRequestCounts.startedRequests += more.startedRequests
+		c.previousRequestCounts.respondedRequests += more.respondedRequests
+		e.requestAndResponseCounts, e.inFlightRequestsAtLastCheck = now, h.InFlightCount()
 		active += e.inFlightRequestsAtLastCheck
-		copy(e.requestTotalsAtRecentChecks[1:], e.requestTotalsAtRecentChecks[:])
-		e.requestTotalsAtRecentChecks[0] = now.startedRequests
+		copy(e.recentRequestCounts[1:], e.recentRequestCounts[:])
+		e.recentRequestCounts[0] = now.startedRequests
 	}
-	c.requestTotalsAtLastLivenessCheck.active = active
-	if c.requestTotalsAtLastLivenessCheck.ticks++; c.requestTotalsAtLastLivenessCheck.ticks%livenessTicksPerMinute ==
+	c.previousRequestCounts.active = active
+	if c.previousRequestCounts.ticks++; c.previousRequestCounts.ticks%livenessTicksPerMinute ==
 		0 {
-		c.decayRaisedHostDownThresholds(v)
+		c.halveGracePeriodForSlowHosts(v)
 	}
 	var changes []livenessChange
 	for _, h := range v.hosts {
@@ -198,7 +198,7 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		switch s := &h.liveness; {
 		case h.shouldSkipDial():
 			s.pendingDials.cancelAll(ErrHostUnreachable)
-		case s.previousObservation.hboneConnsIgnorePings:
+		case s.responseHistory.areTunnelPingsUnanswered:
 			s.pendingDials.cancelAll(errTunnelStalled)
 		}
 		keepWatching = keepWatching || h.Liveness() != Responsive
@@ -211,29 +211,29 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 // grants extra time when a host that seemed down turns out to be only slow. The
 // method is called once a minute, so the limits gradually return to their
 // defaults.
-func (c *Cluster) decayRaisedHostDownThresholds(v *configAndHostsSnapshot) {
-	if n := c.dialTicksUntilHostUnreachable.Load(); n > 0 {
-		c.dialTicksUntilHostUnreachable.Store(n / 2)
+func (c *Cluster) halveGracePeriodForSlowHosts(v *configAndHostsSnapshot) {
+	if n := c.slowDialThresholdTicks.Load(); n > 0 {
+		c.slowDialThresholdTicks.Store(n / 2)
 	}
 	for _, h := range v.hosts {
-		h.liveness.previousObservation.checksBeforeMarkingUnresponsive /= 2
+		h.liveness.responseHistory.unresponsiveThresholdTicks /= 2
 	}
 }
 
 // evaluateLiveness determines whether the host h is now responsive, unreachable
 // or unresponsive. It also advances the schedules for the host's PINGs and
 // recovery probes.
-func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) Liveness {
+func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) HostLiveness {
 	s := &h.liveness
-	dialGrace := max(int(c.dialTicksUntilHostUnreachable.Load()), livenessTicksPerSecond)
-	s.previousObservation.hboneConnsIgnorePings = c.pingTunnelConns(h)
-	unreachable := s.pendingDials.incrementAttemptAges(dialGrace) || s.previousObservation.hboneConnsIgnorePings
-	connected := s.connectedSinceLastCheck.Swap(false)
+	dialGrace := max(int(c.slowDialThresholdTicks.Load()), livenessTicksPerSecond)
+	s.responseHistory.areTunnelPingsUnanswered = c.pingTunnelConns(h)
+	unreachable := s.pendingDials.tickAndCheckForStuckDials(dialGrace) || s.responseHistory.areTunnelPingsUnanswered
+	connected := s.hadRecentSuccessfulDial.Swap(false)
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
-		return s.recoveryProbe.hostStateIfConnectSucceeds
-	case was == Unreachable && s.previousObservation.respondedBetweenLastTwoChecks &&
-		s.recoveryProbe.lastProbeHitMaxConnections.Load():
+		return s.recoveryProbe.livenessAfterSuccessfulDial
+	case was == Unreachable && s.responseHistory.respondedInLastInterval &&
+		s.recoveryProbe.wasBlockedByMaxConnections.Load():
 		// max_connections prevents a probe, so accept a response as proof of
 		// recovery.
 		return Responsive
@@ -242,10 +242,10 @@ func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) Liveness 
 		return was
 	case unreachable:
 		return Unreachable
-	case was == Unresponsive && s.previousObservation.respondedBetweenLastTwoChecks:
+	case was == Unresponsive && s.responseHistory.respondedInLastInterval:
 		// The host may always be this slow.
-		s.previousObservation.checksBeforeMarkingUnresponsive = min(
-			max(2*s.previousObservation.checksBeforeMarkingUnresponsive,
+		s.responseHistory.unresponsiveThresholdTicks = min(
+			max(2*s.responseHistory.unresponsiveThresholdTicks,
 				2*livenessTicksPerSecond),
 			maxResponseGraceTicks)
 		return Responsive
@@ -265,19 +265,19 @@ func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) Liveness 
 // of their requests in the same period that slow requests are a very unlikely
 // explanation.
 func (c *Cluster) isUnresponsive(h *Host) bool {
-	e := &h.liveness.previousObservation
+	e := &h.liveness.responseHistory
 	// Only requests at least a second old.
-	old := e.requestTotalsAtRecentChecks[livenessTicksPerSecond]
-	if old < e.totalRequestsWhenLastResponded+minRequestsWithoutResponse ||
-		e.ticksSinceResponse < e.checksBeforeMarkingUnresponsive {
+	old := e.recentRequestCounts[livenessTicksPerSecond]
+	if old < e.requestCountAtLastResponse+minRequestsWithoutResponse ||
+		e.ticksSinceResponse < e.unresponsiveThresholdTicks {
 		return false
 	}
-	all, own := c.requestTotalsAtLastLivenessCheck.sub(e.requestCountsBeforeHostWentQuiet.all),
-		e.requestCounts.sub(e.requestCountsBeforeHostWentQuiet.own)
+	all, own := c.previousRequestCounts.sub(e.countersBeforeLastResponse.all),
+		e.requestAndResponseCounts.sub(e.countersBeforeLastResponse.own)
 	others := float64(all.startedRequests - own.startedRequests +
-		uint64(max(e.requestCountsBeforeHostWentQuiet.activeElsewhere, 0)))
+		uint64(max(e.countersBeforeLastResponse.activeElsewhere, 0)))
 	waiting := max(others-float64(all.respondedRequests-own.respondedRequests), 0)
-	return float64(old-e.totalRequestsWhenLastResponded)*math.Log((waiting+
+	return float64(old-e.requestCountAtLastResponse)*math.Log((waiting+
 		1)/(others+1)) < lnFalseUnresponsiveProbability
 }
 
@@ -286,23 +286,23 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 // connections are stalled. The interval between PINGs grows to a minute,
 // because sessions and streams may legitimately be idle for hours.
 func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
-	e := &h.liveness.previousObservation
+	e := &h.liveness.responseHistory
 	// Requests that have already timed out also count as waiting, because a
 	// rate limit service may allow only 20 ms.
-	if e.requestTotalsAtRecentChecks[1] <= e.totalRequestsWhenLastResponded {
-		e.ticksWithoutResponse, e.noResponseTicksBeforeNextPing, e.pingSent = 0, 0, false
+	if e.recentRequestCounts[1] <= e.requestCountAtLastResponse {
+		e.ticksWithoutResponse, e.nextPingDueAtTick, e.isAwaitingPingResult = 0, 0, false
 		return false
 	}
 	hops := h.Endpoint().Hops
-	if e.ticksWithoutResponse++; e.ticksWithoutResponse <= e.noResponseTicksBeforeNextPing || len(hops) == 0 ||
+	if e.ticksWithoutResponse++; e.ticksWithoutResponse <= e.nextPingDueAtTick || len(hops) == 0 ||
 		hops[len(hops)-1].Connect == nil {
 		return false
 	}
-	if e.pingSent = !e.pingSent; e.pingSent {
-		e.noResponseTicksBeforeNextPing = e.ticksWithoutResponse + livenessTicksPerSecond
-		return c.manager.hboneConnPool.pingConnGroup(poolKeyForAddressTLSAndTunnels(hops[:len(hops)-1]))
+	if e.isAwaitingPingResult = !e.isAwaitingPingResult; e.isAwaitingPingResult {
+		e.nextPingDueAtTick = e.ticksWithoutResponse + livenessTicksPerSecond
+		return c.manager.hboneConnPool.pingConnGroup(computeConnPoolKey(hops[:len(hops)-1]))
 	}
-	e.noResponseTicksBeforeNextPing = e.ticksWithoutResponse +
+	e.nextPingDueAtTick = e.ticksWithoutResponse +
 		min(max(2*e.ticksWithoutResponse, 5*livenessTicksPerSecond), livenessTicksPerMinute)
-	return c.manager.hboneConnPool.allConnsUnresponsiveToPing(poolKeyForAddressTLSAndTunnels(hops[:len(hops)-1]))
+	return c.manager.hboneConnPool.allConnsUnresponsiveToPing(computeConnPoolKey(hops[:len(hops)-1]))
 }

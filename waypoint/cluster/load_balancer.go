@@ -58,7 +58,7 @@ var ErrNoHealthyHost = errors.New("no healthy upstream")
 func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 	v := c.snapshot.Load()
 	if v.warmingState != nil {
-		v.warmingState.wait()
+		v.warmingState.waitUntilWarmOrDeadline()
 		v = c.snapshot.Load()
 	}
 	if v.originalDstHosts != nil {

@@ -72,7 +72,7 @@ func TestPriorityTrafficShares(t *testing.T) {
 
 // pickedHostSequence picks a host n times and returns the last octets of the
 // picked addresses.
-func pickedHostSequence(c *Cluster, n int, p PickContext) (s string) {
+func pickHostsNTimes(c *Cluster, n int, p PickContext) (s string) {
 	for range n {
 		if h, err := c.PickHost(&p); err == nil {
 			s += fmt.Sprint(h.Endpoint().Address.Addr().As4()[3])
@@ -108,14 +108,14 @@ func TestRoundRobinOrder(t *testing.T) {
 		},
 	} {
 		_, cluster := newSingleCluster(t, &compiled.Cluster{Endpoints: c.endpoints, LB: c.lb})
-		if got := pickedHostSequence(cluster, 8, PickContext{}); got != c.want {
+		if got := pickHostsNTimes(cluster, 8, PickContext{}); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}
 	// Times that previous hosts are skipped.
 	for attempts, want := range []string{"2", "3", "1", "1"} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3), LB: robin})
-		if got := pickedHostSequence(c, 1,
+		if got := pickHostsNTimes(c, 1,
 			PickContext{PreviouslyTriedHosts: c.Hosts()[1:], MaxHostSelectionRetries: attempts}); got != want {
 			t.Errorf("%d attempts: %s, want %s", attempts, got, want)
 		}
@@ -138,7 +138,7 @@ func TestLeastRequestByWeight(t *testing.T) {
 			}})
 		cluster.Hosts()[0].inFlightCount.Store(1)
 		cluster.Hosts()[1].inFlightCount.Store(int64(c.active))
-		got := float64(strings.Count(pickedHostSequence(cluster, 400, PickContext{}), "2")) / 400
+		got := float64(strings.Count(pickHostsNTimes(cluster, 400, PickContext{}), "2")) / 400
 		if math.Abs(got-c.want) > 0.01 {
 			t.Errorf("%+v: the second host got %v", c, got)
 		}
@@ -274,8 +274,8 @@ func TestComputeLoadWeights(t *testing.T) {
 		for i, w := range c.weights {
 			if l := &hosts[i].loadReportWeight; w > 0 {
 				l.weight.Store(w)
-				l.firstReportAt.Store(100)
-				l.lastReportAt.Store(100)
+				l.firstLoadReportUnixNanos.Store(100)
+				l.lastLoadReportUnixNanos.Store(100)
 			}
 		}
 		if got := fmt.Sprint(computeLoadWeights(hosts, c.now, cfg)); got != c.want {

@@ -74,7 +74,7 @@ type outlierState struct {
 	consecutiveServerErrors, consecutiveGatewayErrors, consecutiveLocalFailures atomic.Uint32
 	ejected                                                                     atomic.Bool
 	// Per interval, for the failure percentage.
-	responseCounts, connectAttempts outcomeCounts
+	responseCounts, connectAttempts outlierDetectionCounters
 
 	// The remaining fields are guarded by Cluster.mu.
 	ejectionMultiplier int // multiplies the base ejection time
@@ -285,9 +285,9 @@ func (c *Cluster) checkOutliers() {
 }
 
 // outcomeCounts counts a host's outcomes during one outlier detection interval.
-type outcomeCounts struct{ total, failed atomic.Uint32 }
+type outlierDetectionCounters struct{ total, failed atomic.Uint32 }
 
-func (t *outcomeCounts) add(failed bool) {
+func (t *outlierDetectionCounters) add(failed bool) {
 	t.total.Add(1)
 	if failed {
 		t.failed.Add(1)
@@ -328,10 +328,10 @@ func (h *Host) recordFailurePercentageSample(o OutlierDetectionResult) {
 // requests in the interval.
 func (c *Cluster) ejectByFailurePercentage(v *configAndHostsSnapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := v.cfg.Outlier.FailurePercentage
-	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responseCounts },
-		func(o *outlierState) *outcomeCounts { return &o.connectAttempts }
+	responses, attempts := func(o *outlierState) *outlierDetectionCounters { return &o.responseCounts },
+		func(o *outlierState) *outlierDetectionCounters { return &o.connectAttempts }
 	for _, kind := range []struct {
-		of             func(*outlierState) *outcomeCounts
+		of             func(*outlierState) *outlierDetectionCounters
 		enforcePercent uint32
 	}{{responses, cfg.Enforce}, {attempts, cfg.EnforceLocal}} {
 		eligibleHosts := uint32(0)

@@ -43,8 +43,8 @@ func TestParseTextLoadReport(t *testing.T) {
 			t.Errorf("%q: %v", c.text, err)
 		}
 		if field, value, ok := strings.Cut(c.want, "="); ok &&
-			fmt.Sprint(maxLoadMetric(r, []string{"none", field})) != value {
-			t.Errorf("%q: %s is %v", c.text, field, maxLoadMetric(r, []string{field}))
+			fmt.Sprint(findLargestORCAMetric(r, []string{"none", field})) != value {
+			t.Errorf("%q: %s is %v", c.text, field, findLargestORCAMetric(r, []string{field}))
 		}
 	}
 	r := &orcav3.OrcaLoadReport{RequestCost: map[string]float64{"a": 2, "b": 3}}
@@ -52,7 +52,7 @@ func TestParseTextLoadReport(t *testing.T) {
 		"request_cost.a": 2, "request_cost.*": 3, "request_cost.a request_cost.b": 3, "request_cost.c": 0,
 		"request_cost": 0,
 	} {
-		if got := maxLoadMetric(r, strings.Fields(names)); got != want {
+		if got := findLargestORCAMetric(r, strings.Fields(names)); got != want {
 			t.Errorf("%s: %v, want %v", names, got, want)
 		}
 	}

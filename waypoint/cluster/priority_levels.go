@@ -47,7 +47,7 @@ const overprovisioningFactor = 1.4
 // not be picked. The caller must hold c.mu.
 func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []lbPriorityLevel {
 	c.pendingEjections.Store(0)
-	excludeDownHostsFromLoadBalancing(hosts, c.ejectedHostCount, cfg.Outlier)
+	markDownHostsAsExcluded(hosts, c.ejectedHostCount, cfg.Outlier)
 	lb := &cfg.LB
 	var ls []lbPriorityLevel
 	for _, h := range hosts {
@@ -65,7 +65,7 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 			ls[p].add(h)
 		}
 	}
-	setCapacityAndPanicMode(ls, lb.PanicThreshold)
+	computePriorityLevelHealth(ls, lb.PanicThreshold)
 	for i := range ls {
 		l := &ls[i]
 		if l.inPanicMode {
@@ -105,7 +105,7 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 //
 // As in Envoy, no level panics while the levels together can accept all
 // traffic. If all levels panic, each gets traffic in proportion to its size.
-func setCapacityAndPanicMode(levels []lbPriorityLevel, panicThreshold float64) {
+func computePriorityLevelHealth(levels []lbPriorityLevel, panicThreshold float64) {
 	capacity, hosts := 0.0, 0
 	for i := range levels {
 		l := &levels[i]

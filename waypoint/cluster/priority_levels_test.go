@@ -12,7 +12,7 @@ func TestRetryAvoidsExcludedPriorities(t *testing.T) {
 			{loadBalancerHostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostCount: 1},
 		},
 	}
-	setCapacityAndPanicMode(v.priorityLevels, 0)
+	computePriorityLevelHealth(v.priorityLevels, 0)
 	for _, c := range []struct {
 		skip uint16
 		want int

@@ -25,12 +25,12 @@ type hostRecoveryProbe struct {
 	// hostStateIfConnectSucceeds is the state to which the host returns when it
 	// accepts a connection. That is not always Responsive, because a hung
 	// process accepts connections until its backlog is full.
-	hostStateIfConnectSucceeds Liveness
+	livenessAfterSuccessfulDial HostLiveness
 
 	inFlight atomic.Bool
 	cancel   atomic.Pointer[context.CancelFunc] // cancels the probe's dial
 	// max_connections prevented the last probe.
-	lastProbeHitMaxConnections atomic.Bool
+	wasBlockedByMaxConnections atomic.Bool
 }
 
 // These are the limits of the delay between attempts to connect to a host that
@@ -49,12 +49,12 @@ const (
 
 // start begins probing the host h, which has just gone down. prevState is the
 // host's previous liveness state.
-func (p *hostRecoveryProbe) start(h *Host, prevState Liveness) {
-	p.ticksUntilNextProbe, p.backoffTicks, p.hostStateIfConnectSucceeds = 0, minProbeBackoffTicks, prevState
+func (p *hostRecoveryProbe) start(h *Host, prevState HostLiveness) {
+	p.ticksUntilNextProbe, p.backoffTicks, p.livenessAfterSuccessfulDial = 0, minProbeBackoffTicks, prevState
 	if h.Liveness() == Unresponsive {
 		p.ticksUntilNextProbe = maxProbeBackoffTicks
 	}
-	p.lastProbeHitMaxConnections.Store(false)
+	p.wasBlockedByMaxConnections.Store(false)
 	p.probeIfDue(h)
 }
 
@@ -104,7 +104,7 @@ func (p *hostRecoveryProbe) resetBackoff() {
 // host to load balancing.
 func (h *Host) recordConnectSuccess() {
 	if h.Liveness() == Unreachable {
-		h.liveness.connectedSinceLastCheck.Store(true)
+		h.liveness.hadRecentSuccessfulDial.Store(true)
 	}
 }
 
@@ -127,7 +127,7 @@ func (h *Host) probeConnect() bool {
 			return true
 		}
 		if retried {
-			c.dialTicksUntilHostUnreachable.Store(max(c.dialTicksUntilHostUnreachable.Load(), 3*ticks))
+			c.slowDialThresholdTicks.Store(max(c.slowDialThresholdTicks.Load(), 3*ticks))
 			return true
 		}
 	}
@@ -138,7 +138,7 @@ func (h *Host) dialToCheckRecovery() bool {
 	defer cancel()
 	h.liveness.recoveryProbe.cancel.Store(&cancel)
 	full := !h.reserveConnection()
-	h.liveness.recoveryProbe.lastProbeHitMaxConnections.Store(full)
+	h.liveness.recoveryProbe.wasBlockedByMaxConnections.Store(full)
 	if full {
 		return false
 	}
@@ -146,7 +146,7 @@ func (h *Host) dialToCheckRecovery() bool {
 	// to other endpoints would be rejected in the meantime.
 	h.releaseConnection()
 	conn, err := h.dialAndHandshakeOnce(ctx, dialParams{
-		sniAndClientPoolKey: h.cluster.SNIAndClientPoolKeyForTCP(netip.AddrPort{}, netip.AddrPort{}),
+		connPoolKey: h.cluster.ConnPoolKeyForTCP(netip.AddrPort{}, netip.AddrPort{}),
 	})
 	if err == nil {
 		_ = conn.Close() // nothing was sent

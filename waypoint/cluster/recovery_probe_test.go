@@ -83,7 +83,7 @@ func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (n
 
 // dialTimesAndLogSinceLastCall returns the times at which the first endpoint
 // was dialed and the log output, both since the previous call.
-func (w *livenessFixture) dialTimesAndLogSinceLastCall() (dialed, log string) {
+func (w *livenessFixture) collectNewDialsAndLogs() (dialed, log string) {
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,7 +96,7 @@ func (w *livenessFixture) dialTimesAndLogSinceLastCall() (dialed, log string) {
 // advanceUntilLivenessState advances the clock tick by tick until the first
 // endpoint is in state s, and returns the elapsed time. It stops after a
 // minute.
-func (w *livenessFixture) advanceUntilLivenessState(s Liveness) (d time.Duration) {
+func (w *livenessFixture) advanceUntilLivenessState(s HostLiveness) (d time.Duration) {
 	for synctest.Wait(); w.hostUnderTest.Liveness() != s && d < time.Minute; synctest.Wait() {
 		time.Sleep(livenessTickInterval)
 		d += livenessTickInterval
@@ -147,7 +147,7 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			time.Sleep(25 * time.Second)
-			dialed, log := w.dialTimesAndLogSinceLastCall()
+			dialed, log := w.collectNewDialsAndLogs()
 			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" ||
 				!strings.Contains(log,
 					`sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
@@ -155,7 +155,7 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			}
 			w.setDialResult(0, back)
 			took := w.advanceUntilLivenessState(Responsive)
-			if _, log = w.dialTimesAndLogSinceLastCall(); took != 6500*time.Millisecond ||
+			if _, log = w.collectNewDialsAndLogs(); took != 6500*time.Millisecond ||
 				w.hostUnderTest.IsExcludedFromLoadBalancing() ||
 				!strings.Contains(log, "is responding again") {
 				t.Errorf("back after %v; the log has %s", took, log)
@@ -177,7 +177,7 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 // unreachable endpoint is back. Only one such dial per endpoint may be in
 // progress. A dial that has been pending for long must be restarted when
 // another endpoint recovers.
-func TestProbesOneAtATime(t *testing.T) {
+func TestOnlyOneRecoveryProbeRunsPerEndpoint(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
 		w.setDialResult(time.Hour, nil)
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
@@ -192,7 +192,7 @@ func TestProbesOneAtATime(t *testing.T) {
 		w.updateHostLivenessStates([]livenessChange{{w.healthyHost, Responsive}})
 		w.manager.livenessChecker.mu.Unlock()
 		time.Sleep(time.Second)
-		if dialed, _ := w.dialTimesAndLogSinceLastCall(); dialed != "0s 1.25s 12.25s 15.25s" {
+		if dialed, _ := w.collectNewDialsAndLogs(); dialed != "0s 1.25s 12.25s 15.25s" {
 			t.Errorf("dialled at %s", dialed)
 		}
 	})
@@ -209,15 +209,15 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 			t.Errorf("at first: %v", err)
 		}
 		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
-			int(w.dialTicksUntilHostUnreachable.Load()) != 6*livenessTicksPerSecond {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.dialTicksUntilHostUnreachable.Load())
+			int(w.slowDialThresholdTicks.Load()) != 6*livenessTicksPerSecond {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
 		}
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
 			t.Errorf("then: %v", err)
 		}
 		w.healthyHost.BeginRequest()
-		if time.Sleep(time.Minute); int(w.dialTicksUntilHostUnreachable.Load()) != 3*livenessTicksPerSecond {
-			t.Errorf("a minute later: patience for %d rounds", w.dialTicksUntilHostUnreachable.Load())
+		if time.Sleep(time.Minute); int(w.slowDialThresholdTicks.Load()) != 3*livenessTicksPerSecond {
+			t.Errorf("a minute later: patience for %d rounds", w.slowDialThresholdTicks.Load())
 		}
 	})
 	// An interruption adds no grace.
@@ -227,8 +227,8 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 		synctest.Wait()
 		w.setDialResult(800*time.Millisecond, nil)
 		if took := w.advanceUntilLivenessState(Responsive); took != 3*time.Second ||
-			w.dialTicksUntilHostUnreachable.Load() != 0 {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.dialTicksUntilHostUnreachable.Load())
+			w.slowDialThresholdTicks.Load() != 0 {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
 		}
 	})
 }
@@ -271,7 +271,7 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 		func(w *livenessFixture) {
 			w.setDialResult(time.Hour, nil)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
-			if dialed, _ := w.dialTimesAndLogSinceLastCall(); dialed != "0s 1.25s" {
+			if dialed, _ := w.collectNewDialsAndLogs(); dialed != "0s 1.25s" {
 				t.Fatalf("dialled at %s: no probe is under way", dialed)
 			}
 			if !w.healthyHost.TryBeginTCPSession() || w.healthyHost.TryBeginTCPSession() {
@@ -356,7 +356,7 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 					tried = append(tried, time.Since(start).String())
 				}
 			}
-			dialed, log := w.dialTimesAndLogSinceLastCall()
+			dialed, log := w.collectNewDialsAndLogs()
 			if got := strings.Join(tried, " "); got != want || dialed != "" ||
 				!strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
@@ -403,7 +403,7 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 // at increasing intervals while a tunnel is open but the endpoint sends
 // nothing. The PINGs must stop when the endpoint responds.
 func TestPingBackoffDuringIdleSession(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		h.BeginRequest()
 		f.openTunnel(h)
 		pingTimes := func(lasts time.Duration) (at []string) {
@@ -437,13 +437,13 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 // Kubernetes node has died, those connections are useless even after the node
 // is replaced.
 func TestUnreachableHostClosesIdleConnections(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		f.checkRequestUsesConn(h, nil, "1")
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
 		if synctest.Wait(); h.Liveness() != Unreachable || h.IsExcludedFromLoadBalancing() ||
-			f.tunnels[0].closeReasonAndTime != "closed at 1.25s" {
-			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].closeReasonAndTime)
+			f.tunnels[0].closeDescription != "closed at 1.25s" {
+			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].closeDescription)
 		}
 	})
 }
@@ -451,7 +451,7 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 // TestMarkAvoidedHosts verifies that max_ejection_percent limits the sum of the
 // hosts that outlier detection ejects and the hosts that are skipped as
 // unresponsive.
-func TestMarkAvoidedHosts(t *testing.T) {
+func TestMaxEjectionPercentIncludesUnresponsiveHosts(t *testing.T) {
 	for _, c := range []struct {
 		hosts   string // w: well, s: down, e: ejected, b: s and e
 		percent uint32 // 0 if not set
@@ -472,7 +472,7 @@ func TestMarkAvoidedHosts(t *testing.T) {
 				ejected++
 			}
 		}
-		excludeDownHostsFromLoadBalancing(hosts, ejected,
+		markDownHostsAsExcluded(hosts, ejected,
 			&compiled.OutlierDetection{LimitsUnresponsive: c.percent > 0, MaxEjectionPercent: c.percent})
 		got := ""
 		for _, h := range hosts {
@@ -500,7 +500,7 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 				w.manager.livenessLog.logChange(w.hostUnderTest, Responsive)
 				time.Sleep(time.Second)
 			}
-			_, log := w.dialTimesAndLogSinceLastCall()
+			_, log := w.collectNewDialsAndLogs()
 			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines ||
 				!strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
 				t.Errorf("%+v: %s", c, log)

@@ -18,7 +18,7 @@ type warmingState struct {
 // first endpoints (warming) under the new configuration cfg. It returns nil if
 // the cluster need not wait. The argument last is the wait in progress, or nil.
 // A wait in progress keeps its deadline.
-func (c *Cluster) warmingStateAfterConfigUpdate(last *warmingState, cfg *compiled.Cluster) *warmingState {
+func (c *Cluster) computeNextWarmingState(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
 	case cfg.Warm || c.manager.opts.ClusterWarmingTimeout == 0:
 		return nil
@@ -29,7 +29,7 @@ func (c *Cluster) warmingStateAfterConfigUpdate(last *warmingState, cfg *compile
 }
 
 // wait blocks until the cluster is warm or the deadline has passed.
-func (w *warmingState) wait() {
+func (w *warmingState) waitUntilWarmOrDeadline() {
 	select {
 	case <-w.done:
 	case <-time.After(time.Until(w.deadline)):

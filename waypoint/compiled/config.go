@@ -120,7 +120,7 @@ type Chain struct {
 	// terminal filter.
 	NetworkFilters []filter.NetworkFilter
 	// NetworkPlan describes the network filters for a recheck after a push.
-	NetworkPlan *recheck.AccessControlFilters
+	NetworkPlan *recheck.AccessControlFilterList
 	// ReadsServerName is true if a network filter uses the server name from the
 	// client's TLS ClientHello.
 	ReadsServerName bool
@@ -131,7 +131,7 @@ type Chain struct {
 	ConfigErr error
 	// History is a cache that requests update atomically. It is the only field
 	// that changes after compilation.
-	History history.ServiceCountersCache
+	History history.CachedServiceCounters
 }
 
 // An HTTPManager is a compiled http_connection_manager.
@@ -223,7 +223,7 @@ type HTTPManager struct {
 	// router.
 	Filters []Filter
 	// RecheckPlan describes the filters for a recheck after a push.
-	RecheckPlan *recheck.AccessControlFilters
+	RecheckPlan *recheck.AccessControlFilterList
 
 	Routes     *route.Config
 	AccessLogs []filter.AccessLogger

@@ -33,15 +33,15 @@ type ResourceValidator struct {
 	// recentValidConfigHashes and olderValidConfigHashes are the two
 	// generations of the cache of valid parts.
 	recentValidConfigHashes, olderValidConfigHashes map[uint64]struct{}
-	needsDeepValidationByType                       map[protoreflect.FullName]bool
-	protoFieldSplitter
+	typeCanContainAnyOrRegex                        map[protoreflect.FullName]bool
+	serializedProtoSplitter
 }
 
 // NewResourceValidator returns a ResourceValidator with an empty cache.
 func NewResourceValidator() *ResourceValidator {
 	return &ResourceValidator{
 		hashSeed: maphash.MakeSeed(), recentValidConfigHashes: map[uint64]struct{}{},
-		needsDeepValidationByType: map[protoreflect.FullName]bool{},
+		typeCanContainAnyOrRegex: map[protoreflect.FullName]bool{},
 	}
 }
 
@@ -82,7 +82,7 @@ func (c *ResourceValidator) markValid(h uint64) {
 // checkUnlessCached calls the function check unless the piece of configuration
 // with hash h is known to be valid. If that function adds no error to v, h is
 // cached as valid.
-func (c *ResourceValidator) checkUnlessCached(v *validationErrorCollector, h uint64, check func()) {
+func (c *ResourceValidator) validateUnlessKnownValid(v *validationErrorCollector, h uint64, check func()) {
 	if c.isKnownValid(h) {
 		return
 	}
@@ -110,7 +110,7 @@ var errUnsupportedType = errors.New("unsupported resource type")
 func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 	if r.lazyListener != nil {
 		for i := range r.lazyListener.undecodedFilterChains {
-			own, _ := errors.AsType[validationErrors](r.lazyListener.undecodedFilterChains[i].validationErr)
+			own, _ := errors.AsType[multiValidationError](r.lazyListener.undecodedFilterChains[i].validationErr)
 			problems = append(problems, own...)
 		}
 	}
@@ -127,10 +127,10 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 // active.
 func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
 	// Normally only listeners are large.
-	if r.SerializedTopLevelFields != nil && typeURL != TypeListener {
-		r = Resource{Serialized: bytes.Join(r.SerializedTopLevelFields, nil)}
+	if r.SerializedProtoFields != nil && typeURL != TypeListener {
+		r = Resource{Serialized: bytes.Join(r.SerializedProtoFields, nil)}
 	}
-	v := &validationErrorCollector{needsDeepValidationByType: c.needsDeepValidationByType}
+	v := &validationErrorCollector{typeCanContainAnyOrRegex: c.typeCanContainAnyOrRegex}
 	v.onExtension = func(a *anypb.Any) bool { return c.checkExtension(v, a) }
 	var err error
 	switch typeURL {
@@ -190,7 +190,7 @@ func (c *ResourceValidator) checkListener(
 			if h := c.validationCacheKey(validationCacheKindChain, raw); !c.isKnownValid(h) {
 				ch.validationErr = c.validateFilterChain(v, i, raw, h)
 			}
-			ch.nameHash, ch.passedValidation = c.hashChainName(raw), ch.validationErr == nil
+			ch.nameHash, ch.passedValidation = c.computeFilterChainNameHash(raw), ch.validationErr == nil
 		}
 		names[ch.nameHash] = struct{}{}
 	}
@@ -206,7 +206,7 @@ func (c *ResourceValidator) checkListener(
 
 // hashChainName returns the hash of a serialized filter chain's name, or 0 if
 // it has no name.
-func (c *ResourceValidator) hashChainName(chain []byte) uint64 {
+func (c *ResourceValidator) computeFilterChainNameHash(chain []byte) uint64 {
 	name := chainName(chain)
 	if len(name) == 0 {
 		return 0
@@ -221,20 +221,20 @@ func (c *ResourceValidator) hashChainName(chain []byte) uint64 {
 func (c *ResourceValidator) validateFilterChain(v *validationErrorCollector, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {
-		return validationErrors{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
+		return multiValidationError{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
 	}
 	others := v.errs
 	defer func() { v.errs = others }()
 	v.errs = nil
 	if v.checkChain(i, fc); len(v.errs) > 0 {
-		return validationErrors(v.errs)
+		return multiValidationError(v.errs)
 	}
 	c.markValid(h)
 	return nil
 }
 
 func (c *ResourceValidator) checkCluster(v *validationErrorCollector, name string, raw []byte) error {
-	if _, _, err := c.extractFieldsByNumber(raw, clusterSpecificFieldNumbers); err != nil {
+	if _, _, err := c.partitionByFieldNumber(raw, protoFieldsUniqueToCluster); err != nil {
 		return err
 	}
 	h := c.validationCacheKey(validationCacheKindCluster, c.remainingFields)
@@ -273,7 +273,7 @@ func (c *ResourceValidator) checkExtension(v *validationErrorCollector, a *anypb
 	case typeIPMatcher:
 		return c.isValidIPMatcher(v, a)
 	}
-	c.checkUnlessCached(v,
+	c.validateUnlessKnownValid(v,
 		c.validationCacheKey(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
 		func() { v.checkAny(a) })
 	return true
@@ -284,7 +284,7 @@ func (c *ResourceValidator) checkExtension(v *validationErrorCollector, a *anypb
 // are validated. checkHCM returns false, and validates nothing, if the message
 // is malformed or has no inline route_config.
 func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) bool {
-	if _, _, err := c.extractFieldsByNumber(a.GetValue(), hcmRouteFieldNumbers); err != nil {
+	if _, _, err := c.partitionByFieldNumber(a.GetValue(), hcmRouteFieldNumbers); err != nil {
 		return false
 	}
 	routes := &hcmv3.HttpConnectionManager{}
@@ -293,7 +293,7 @@ func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) 
 	}
 	h := c.validationCacheKey(validationCacheKindHCM, c.remainingFields)
 	if !c.isKnownValid(h) {
-		c.checkUnlessCached(v, h, func() { v.checkAny(a) })
+		c.validateUnlessKnownValid(v, h, func() { v.checkAny(a) })
 		return true
 	}
 	v.checkNestedMessage(fieldPathSegment{field: "route_config", listIndex: noListIndex}, routes.GetRouteConfig())
@@ -307,7 +307,7 @@ func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) 
 func (c *ResourceValidator) isValidIPMatcher(v *validationErrorCollector, a *anypb.Any) bool {
 	before, i := len(v.errs), 0
 	rest, err := extractProtoFields(a.GetValue(), rangeMatchersFieldNumber, func(_, raw []byte) {
-		c.checkUnlessCached(v, c.validationCacheKey(validationCacheKindIPRange, raw), func() {
+		c.validateUnlessKnownValid(v, c.validationCacheKey(validationCacheKindIPRange, raw), func() {
 			r := &matcherv3.IPMatcher_IPRangeMatcher{}
 			if err := proto.Unmarshal(raw, r); err != nil {
 				v.addError("", "%v", err) // discarded below; the caller reports it

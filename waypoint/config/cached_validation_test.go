@@ -25,7 +25,7 @@ func formatErrors(ps []*ValidationError) string {
 
 // allValidationErrors returns the validation errors of a serialized resource,
 // including those of its filter chains.
-func (c *ResourceValidator) allValidationErrors(typeURL, name string, raw []byte) []*ValidationError {
+func (c *ResourceValidator) validateResourceAndChains(typeURL, name string, raw []byte) []*ValidationError {
 	r, problems := c.ValidateUpdate(typeURL, name, Resource{Serialized: raw}, Resource{})
 	return append(problems, filterChainValidationErrors(r)...)
 }
@@ -33,7 +33,7 @@ func (c *ResourceValidator) allValidationErrors(typeURL, name string, raw []byte
 // validateUncached is the reference implementation for testing the
 // ResourceValidator. It validates a fully decoded message without caching.
 func validateUncached(name string, m proto.Message) []*ValidationError {
-	v := &validationErrorCollector{needsDeepValidationByType: map[protoreflect.FullName]bool{}}
+	v := &validationErrorCollector{typeCanContainAnyOrRegex: map[protoreflect.FullName]bool{}}
 	if l, ok := m.(*listenerv3.Listener); ok {
 		v.checkListener(l, len(l.GetFilterChains()))
 		seen := map[string]bool{}
@@ -76,7 +76,7 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 				err := proto.Unmarshal(r.Serialized, m)
 				before := base.ByType(typeURL, false)[name].Serialized
 				replacing := NewResourceValidator()
-				replacing.allValidationErrors(typeURL, name, before)
+				replacing.validateResourceAndChains(typeURL, name, before)
 				for variant, c := range map[string]*ResourceValidator{
 					"new": NewResourceValidator(), "old": old, "again": old, "replacing": replacing,
 				} {
@@ -127,7 +127,7 @@ func BenchmarkCheck(b *testing.B) {
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
-				if ps := c.allValidationErrors(typeURL, name, r.Serialized); len(ps) > 0 {
+				if ps := c.validateResourceAndChains(typeURL, name, r.Serialized); len(ps) > 0 {
 					b.Fatal(name, ps)
 				}
 			}
@@ -144,7 +144,7 @@ func BenchmarkCheck(b *testing.B) {
 		b.SetBytes(int64(len(res.Listeners["main_internal"].Serialized)))
 		b.ResetTimer()
 		for range b.N {
-			c.allValidationErrors(TypeListener, "main_internal", res.Listeners["main_internal"].Serialized)
+			c.validateResourceAndChains(TypeListener, "main_internal", res.Listeners["main_internal"].Serialized)
 		}
 	})
 }

@@ -27,11 +27,11 @@ const (
 
 // chainWarmingState is the state of a filter chain that is waiting for
 // resources.
-type chainWarmingState struct {
+type warmingFilterChain struct {
 	startedAt time.Time
 	// chainServingUntilWarm serves until the chain is warm. It is nil if the
 	// chain is new or its previous version failed closed.
-	chainServingUntilWarm *compiled.Chain
+	previousActiveChain *compiled.Chain
 }
 
 // startChainWarming marks the newly compiled filter chain ch as warming if it
@@ -41,14 +41,14 @@ func startChainWarming(ch, last *compiledFilterChain) {
 	switch {
 	case len(ch.pendingResources) == 0:
 	case last == nil:
-		ch.warmingState = &chainWarmingState{startedAt: time.Now()}
+		ch.warmingState = &warmingFilterChain{startedAt: time.Now()}
 	case last.warmingState != nil:
 		// Further pushes do not extend the wait.
 		ch.warmingState = last.warmingState
 	case last.runtimeChain.ConfigErr == nil:
-		ch.warmingState = &chainWarmingState{startedAt: time.Now(), chainServingUntilWarm: last.runtimeChain}
+		ch.warmingState = &warmingFilterChain{startedAt: time.Now(), previousActiveChain: last.runtimeChain}
 	case !slices.Equal(ch.pendingResources, last.pendingResources):
-		ch.warmingState = &chainWarmingState{startedAt: time.Now()}
+		ch.warmingState = &warmingFilterChain{startedAt: time.Now()}
 	}
 }
 
@@ -76,7 +76,7 @@ func (c *Compiler) updateWarmingChains(ls *compiledListener, p *compiled.Config)
 		if p.WarmingChains == nil {
 			p.WarmingChains = map[*compiled.Chain]*compiled.Chain{}
 		}
-		p.WarmingChains[ch.runtimeChain] = ch.warmingState.chainServingUntilWarm
+		p.WarmingChains[ch.runtimeChain] = ch.warmingState.previousActiveChain
 		if c.nextWarmingDeadline.IsZero() || deadline.Before(c.nextWarmingDeadline) {
 			c.nextWarmingDeadline = deadline
 		}

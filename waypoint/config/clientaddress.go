@@ -18,7 +18,7 @@ import (
 
 // compileAddressDetectors compiles original_ip_detection_extensions. Any error
 // makes the chain fail closed, because policies depend on the client's address.
-func (c *filterChainCompiler) compileAddressDetectors(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
+func (c *filterChainCompiler) compileOriginalIPDetection(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
 	extensions := m.GetOriginalIpDetectionExtensions()
 	if len(extensions) > 0 && (h.UseRemoteAddress || h.XFFTrustedHops > 0) {
 		c.addError("original_ip_detection_extensions: cannot be combined with use_remote_address or " +

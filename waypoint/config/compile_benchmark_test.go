@@ -114,7 +114,7 @@ func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 		}
 		fields, raw = append(fields, sharedFields[string(raw[:n])]), raw[n:]
 	}
-	return Resource{SerializedTopLevelFields: fields}
+	return Resource{SerializedProtoFields: fields}
 }
 
 func TestGeneratedLargeConfigCompiles(t *testing.T) {

@@ -26,8 +26,8 @@ type compiledResourceCache struct {
 	// Clusters that lead to an internal listener.
 	internalListenerClusters map[string]*compiled.Cluster
 	// Clusters held back until a secret arrives.
-	clustersAwaitingSecrets map[string]bool
-	clustersWithProblems    map[string]bool // clusters with faults to report
+	clustersAwaitingSecrets    map[string]bool
+	clustersWithIssuesToReport map[string]bool // clusters with faults to report
 	// Number of clusters using each secret.
 	secretRefCounts map[SecretRef]int
 
@@ -42,7 +42,7 @@ func newCompileCache() compiledResourceCache {
 	return compiledResourceCache{
 		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
 		internalListenerClusters: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
-		clustersWithProblems: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
+		clustersWithIssuesToReport: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
 		clustersByEDSName: map[string][]string{}, previousEDSSubscriptions: map[string]bool{},
 	}
 }
@@ -50,9 +50,9 @@ func newCompileCache() compiledResourceCache {
 // A contentDigest identifies the serialized bytes of a piece of configuration,
 // such as one of thousands of endpoints. It is the first half of their SHA-256
 // hash.
-type contentDigest [16]byte
+type serializedConfigHash [16]byte
 
-func computeDigest(b []byte) (d contentDigest) {
+func computeDigest(b []byte) (d serializedConfigHash) {
 	sum := sha256.Sum256(b)
 	copy(d[:], sum[:])
 	return d
@@ -63,9 +63,9 @@ func computeDigest(b []byte) (d contentDigest) {
 // compiled chain or cluster can be reused until one of these dependencies
 // changes.
 type resourceDependencies struct {
-	resourceLookups         []xdsResourceDependency
-	internalListenersUsed   []internalListenerDependency
-	resourcesFiltersWaitFor []*filter.AwaitedResource
+	resourceLookups           []xdsResourceDependency
+	internalListenersUsed     []internalListenerLookup
+	resourcesAwaitedByFilters []*filter.AwaitedResource
 }
 
 // A xdsResourceDependency records the result of looking up a resource, which
@@ -79,7 +79,7 @@ type xdsResourceDependency struct {
 // An internalListenerDependency records that the compiler looked up an internal
 // listener by name, and which listener it found. A later push repeats the
 // lookup to detect whether the listener has changed.
-type internalListenerDependency struct {
+type internalListenerLookup struct {
 	listenerName string
 	resolvedInternalListener
 }
@@ -90,8 +90,8 @@ type internalListenerDependency struct {
 // set if the listener sends them into a CONNECT tunnel, as connect_originate
 // does. Both are nil if the listener does not exist.
 type resolvedInternalListener struct {
-	chainSelectingListener *compiled.InternalListener
-	tunnelingListener      *tunnelingListener
+	listenerWithFilterChains *compiled.InternalListener
+	tunnelingListener        *tunnelingListener
 }
 
 // A dependencyRecorder looks up xDS resources and internal listeners for the
@@ -113,7 +113,7 @@ func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, boo
 // records the result as a dependency of the filter chain or cluster that is
 // being compiled.
 func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalListener {
-	inputs := internalListenerDependency{listener, r.internalListenersByName[listener]}
+	inputs := internalListenerLookup{listener, r.internalListenersByName[listener]}
 	// A cluster's endpoints usually refer to the same listener.
 	if !slices.Contains(r.dependenciesSoFar.internalListenersUsed, inputs) {
 		r.dependenciesSoFar.internalListenersUsed = append(r.dependenciesSoFar.internalListenersUsed, inputs)
@@ -136,8 +136,8 @@ func (g *configCompilation) dependenciesUnchanged(inputs *resourceDependencies) 
 		}
 		prev.serializedResource = r.Serialized
 	}
-	return !slices.ContainsFunc(inputs.resourcesFiltersWaitFor,
-		func(p *filter.AwaitedResource) bool { return p.IsLoadedOrFailed() }) &&
+	return !slices.ContainsFunc(inputs.resourcesAwaitedByFilters,
+		func(p *filter.AwaitedResource) bool { return p.IsDoneLoading() }) &&
 		g.referencedListenersUnchanged(inputs)
 }
 
@@ -145,7 +145,7 @@ func (g *configCompilation) dependenciesUnchanged(inputs *resourceDependencies) 
 // compiled filter chain or cluster depends on still resolve to the same
 // compiled listener or tunnel forwarder.
 func (g *configCompilation) referencedListenersUnchanged(inputs *resourceDependencies) bool {
-	return !slices.ContainsFunc(inputs.internalListenersUsed, func(prev internalListenerDependency) bool {
+	return !slices.ContainsFunc(inputs.internalListenersUsed, func(prev internalListenerLookup) bool {
 		return g.internalListenersByName[prev.listenerName] != prev.resolvedInternalListener
 	})
 }
@@ -173,15 +173,15 @@ func (g *configCompilation) clustersToRecompile(changed ChangedResourceNames) ma
 		}
 	}
 	for name := range g.clustersAwaitingSecrets {
-		if g.secretsArrivedOrTimedOut(g.clusters[name].settingsWithoutEndpoints) {
+		if g.isDoneWaitingForSecrets(g.clusters[name].settingsWithoutEndpoints) {
 			touched[name] = true
 		}
 	}
 	// Resolving a forwarder may already have replaced the base of its cluster.
 	for _, t := range g.internalListenersByName {
 		if t.tunnelingListener != nil {
-			if c := g.clusters[t.tunnelingListener.destinationCluster.name]; c != nil && c.clusterWithEndpoints == nil {
-				touched[t.tunnelingListener.destinationCluster.name] = true
+			if c := g.clusters[t.tunnelingListener.upstreamCluster.name]; c != nil && c.clusterWithEndpoints == nil {
+				touched[t.tunnelingListener.upstreamCluster.name] = true
 			}
 		}
 	}
@@ -202,7 +202,7 @@ func (m *compiledResourceCache) storeCluster(name string, raw []byte, b *compile
 		m.markEDSSubscriptionChanged(b.edsName)
 		m.clustersByEDSName[b.edsName] = append(m.clustersByEDSName[b.edsName], name)
 	}
-	if b.lastGoodFallback != nil && len(b.lastGoodFallback.awaitedSecrets) > 0 {
+	if b.fallbackToOlderVersion != nil && len(b.fallbackToOlderVersion.awaitedSecrets) > 0 {
 		m.clustersAwaitingSecrets[name] = true
 	}
 	return now
@@ -217,7 +217,7 @@ func (m *compiledResourceCache) removeCluster(name string) {
 	delete(m.clusters, name)
 	delete(m.clustersAwaitingSecrets, name)
 	delete(m.internalListenerClusters, name)
-	delete(m.clustersWithProblems, name)
+	delete(m.clustersWithIssuesToReport, name)
 	for _, s := range old.settingsWithoutEndpoints.secrets {
 		if m.secretRefCounts[s]--; m.secretRefCounts[s] == 0 {
 			delete(m.secretRefCounts, s)

@@ -21,7 +21,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		Endpoints: maps.Clone(base.Endpoints),
 	}
 	hinted, unhinted := New(fakeOptions()), New(fakeOptions())
-	hinted.neverKeepLastGoodConfig, unhinted.neverKeepLastGoodConfig = true, true
+	hinted.disableFallbackToOldConfig, unhinted.disableFallbackToOldConfig = true, true
 	hinted.Compile(res)
 	unhinted.Compile(res)
 	for step := range randomTestIterations(300) {

@@ -29,12 +29,12 @@ type compiledCluster struct {
 	settingsWithoutEndpoints *compiledClusterSettings
 	// clusterWithEndpoints is the cluster built from base and inputs. It is nil
 	// until the endpoints have been compiled.
-	clusterWithEndpoints  *compiled.Cluster
-	dependencies          resourceDependencies
-	endpointXDSFieldStats *xdsFieldSupportStats // nil if there is no EDS assignment
+	clusterWithEndpoints *compiled.Cluster
+	dependencies         resourceDependencies
+	edsFieldSupportStats *xdsFieldSupportStats // nil if there is no EDS assignment
 	// endpointCache holds the compiled endpoints of a large assignment for
 	// reuse.
-	endpointCache map[contentDigest]compiledEndpoint
+	endpointCache map[serializedConfigHash]compiledEndpoint
 }
 
 // A compiledClusterSettings is the compiled form of an xDS Cluster resource
@@ -55,7 +55,7 @@ type compiledClusterSettings struct {
 	reportNotes            []string
 	// lastGoodFallback is non-nil if this is an older version, kept because the
 	// newest one cannot be applied.
-	lastGoodFallback *clusterVersionFallback
+	fallbackToOlderVersion *pendingClusterUpdate
 	// securitySettingsFailedToCompile is true if the settings that secure
 	// upstream connections could not be compiled.
 	securitySettingsFailedToCompile bool
@@ -76,7 +76,7 @@ func (g *configCompilation) compileCluster(name string) *compiled.Cluster {
 	if c.settingsWithoutEndpoints.edsName != "" {
 		if r, ok := from.lookupResource(TypeEndpoint, c.settingsWithoutEndpoints.edsName); ok &&
 			len(r.Serialized) >= largeLoadAssignmentThresholdBytes {
-			large, err = r.splitLoadAssignment()
+			large, err = r.decodeLoadAssignmentLazily()
 			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
 		} else if ok {
 			if cla, err = decodeResource(r, &endpointv3.ClusterLoadAssignment{}); err == nil {
@@ -86,17 +86,17 @@ func (g *configCompilation) compileCluster(name string) *compiled.Cluster {
 	}
 	out := c.settingsWithoutEndpoints.buildCluster(cla, from)
 	if large != nil && err == nil {
-		usage, err = g.compileLargeAssignment(c, out, large, from)
+		usage, err = g.compileEndpointsIncrementally(c, out, large, from)
 	}
 	if err == nil && usage != nil {
-		err = unsafeUnsupportedFieldsError(usage)
+		err = checkForFieldsUnsafeToIgnore(usage)
 	}
 	if err != nil {
 		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
 	}
-	c.clusterWithEndpoints, c.dependencies, c.endpointXDSFieldStats = out, from.dependenciesSoFar, usage
-	if delete(g.clustersWithProblems, name); c.hasProblems() {
-		g.clustersWithProblems[name] = true
+	c.clusterWithEndpoints, c.dependencies, c.edsFieldSupportStats = out, from.dependenciesSoFar, usage
+	if delete(g.clustersWithIssuesToReport, name); c.hasProblems() {
+		g.clustersWithIssuesToReport[name] = true
 	}
 	if delete(g.internalListenerClusters, name); out.InternalListener != nil {
 		g.internalListenerClusters[name] = out
@@ -113,7 +113,7 @@ func (g *configCompilation) updateCachedClusterSettings(name string, r Resource)
 	if old == nil {
 		return g.storeCluster(name, raw, g.compileClusterSettings(name, raw))
 	}
-	if equalBytes(old.serializedCluster, raw) && !g.secretsArrivedOrTimedOut(old.settingsWithoutEndpoints) {
+	if equalBytes(old.serializedCluster, raw) && !g.isDoneWaitingForSecrets(old.settingsWithoutEndpoints) {
 		old.serializedCluster = raw
 		return old
 	}
@@ -134,11 +134,11 @@ func (g *configCompilation) compileClusterSettings(name string, raw []byte) *com
 			securitySettingsFailedToCompile: true,
 		}
 	}
-	own, rest, err := g.commonSettingsCache.extractFieldsByNumber(raw, clusterSpecificFieldNumbers)
+	own, rest, err := g.commonSettingsCache.partitionByFieldNumber(raw, protoFieldsUniqueToCluster)
 	if err != nil {
 		return failed(err)
 	}
-	shared := g.commonSettingsCache.clusters[string(rest)]
+	shared := g.commonSettingsCache.clusterSettingsByConfig[string(rest)]
 	if shared == nil {
 		m := &clusterv3.Cluster{}
 		if err := proto.Unmarshal(rest, m); err != nil {
@@ -148,18 +148,18 @@ func (g *configCompilation) compileClusterSettings(name string, raw []byte) *com
 		shared = d.compileCommonClusterFields(m)
 		shared.xdsFieldStats = []*xdsFieldSupportStats{g.fieldCounter.countFields(d, m)}
 		shared.clusterTemplate.ConfigErr = errors.Join(shared.clusterTemplate.ConfigErr,
-			unsafeUnsupportedFieldsError(shared.xdsFieldStats...))
-		g.commonSettingsCache.clusters[string(rest)] = shared
+			checkForFieldsUnsafeToIgnore(shared.xdsFieldStats...))
+		g.commonSettingsCache.clusterSettingsByConfig[string(rest)] = shared
 	}
 	m := &clusterv3.Cluster{}
 	if err := proto.Unmarshal(own, m); err != nil {
 		return failed(err)
 	}
-	b := shared.copyForCluster(m)
+	b := shared.cloneWithNameAndEndpoints(m)
 	b.clusterTemplate.Name = name
 	b.xdsFieldStats = append(slices.Clip(shared.xdsFieldStats), g.fieldCounter.countFields(newAnyDecoder(), m))
 	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr,
-		unsafeUnsupportedFieldsError(b.xdsFieldStats[1:]...))
+		checkForFieldsUnsafeToIgnore(b.xdsFieldStats[1:]...))
 	return b
 }
 
@@ -167,7 +167,7 @@ func (g *configCompilation) compileClusterSettings(name string, raw []byte) *com
 // Cluster fields that differ from cluster to cluster, such as the name. The
 // remaining fields are often identical, for example for all Services without a
 // DestinationRule. The compiler compiles identical remaining fields only once.
-var clusterSpecificFieldNumbers = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
+var protoFieldsUniqueToCluster = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
 	"load_assignment", "metadata")
 
 // compileCommonClusterFields compiles the fields of c that are often identical
@@ -203,7 +203,7 @@ func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *comp
 		b.transportSocketMatches = append(b.transportSocketMatches, transportSocketMatch{m.GetName(), match, t})
 	}
 	if out.DynamicDNS != nil {
-		b.setDynamicDNSTransportAndPort()
+		b.configureDynamicDNSDialing()
 	}
 	if c.GetTransportSocketMatcher() != nil {
 		errs = append(errs, errors.New("transport_socket_matcher is not supported"))
@@ -234,7 +234,7 @@ func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *comp
 // source of the cluster c filled in. The receiver b holds only the settings
 // that many clusters have in common. See [clusterSpecificFieldNumbers] for the
 // fields that come from c.
-func (b *compiledClusterSettings) copyForCluster(c *clusterv3.Cluster) *compiledClusterSettings {
+func (b *compiledClusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *compiledClusterSettings {
 	clone := *b
 	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),
 		c.GetAltStatName(), c.GetMetadata()

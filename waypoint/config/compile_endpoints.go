@@ -39,7 +39,7 @@ func (b *compiledClusterSettings) compileEndpoints(
 	c.Endpoints = make([]*compiled.Endpoint, 0, total)
 	list := endpointBuilder{
 		clusterSettings: b, cluster: c, dependencyRecorder: from, seenEndpointKeys: map[string]bool{},
-		hasSingleEndpoint: total == 1,
+		clusterHasOneEndpoint: total == 1,
 	}
 	for _, loc := range cla.GetEndpoints() {
 		for _, lb := range loc.GetLbEndpoints() {
@@ -51,11 +51,11 @@ func (b *compiledClusterSettings) compileEndpoints(
 
 // An endpointBuilder compiles endpoints and adds them to a cluster.
 type endpointBuilder struct {
-	clusterSettings    *compiledClusterSettings
-	cluster            *compiled.Cluster
-	dependencyRecorder *dependencyRecorder
-	seenEndpointKeys   map[string]bool // as in Envoy, the first duplicate wins
-	hasSingleEndpoint  bool            // the assignment has exactly one endpoint
+	clusterSettings       *compiledClusterSettings
+	cluster               *compiled.Cluster
+	dependencyRecorder    *dependencyRecorder
+	seenEndpointKeys      map[string]bool // as in Envoy, the first duplicate wins
+	clusterHasOneEndpoint bool            // the assignment has exactly one endpoint
 }
 
 // add compiles the endpoint lb of the locality loc. It returns the endpoint if
@@ -200,13 +200,13 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 	switch to := l.dependencyRecorder.lookupListener(listener); {
 	case to.tunnelingListener != nil:
 		return l.addHBONEEndpoint(ep, to.tunnelingListener, t)
-	case to.chainSelectingListener == nil:
+	case to.listenerWithFilterChains == nil:
 		return fmt.Errorf("internal listener %q does not exist", listener)
-	case !l.hasSingleEndpoint:
+	case !l.clusterHasOneEndpoint:
 		return fmt.Errorf("internal listener %q selects a filter chain per connection, so it must be the cluster's "+
 			"only endpoint", listener)
 	default:
-		l.cluster.InternalListener = to.chainSelectingListener
+		l.cluster.InternalListener = to.listenerWithFilterChains
 		return nil
 	}
 }
@@ -217,12 +217,12 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 func (l *endpointBuilder) addHBONEEndpoint(
 	ep *compiled.Endpoint, p *tunnelingListener, t *transportSocket,
 ) (err error) {
-	env := internalConnectionAttributes{endpointMetadata: ep.Metadata, internalUpstreamTransport: t}
-	if l.hasSingleEndpoint && !t.forwardsMetadataNamespace(originalDstNamespace) {
-		l.cluster.OriginalDst, err = forwardToOriginalDst(p, t)
+	env := internalListenerConnInfo{endpointMetadata: ep.Metadata, upstreamTransportSocket: t}
+	if l.clusterHasOneEndpoint && !t.isInPassthroughMetadata(originalDstNamespace) {
+		l.cluster.OriginalDst, err = compileTunnelToOriginalDst(p, t)
 		return err
 	}
-	hops, err := p.computeConnectionLayers(env)
+	hops, err := p.buildDialStepsToEndpoint(env)
 	if err != nil {
 		return err
 	}
@@ -239,11 +239,11 @@ func (l *endpointBuilder) addHBONEEndpoint(
 // cluster. The only endpoint of such a cluster is the internal listener p,
 // which opens the CONNECT tunnel. The argument t is the cluster's transport
 // socket.
-func forwardToOriginalDst(p *tunnelingListener, t *transportSocket) (*compiled.OriginalDst, error) {
+func compileTunnelToOriginalDst(p *tunnelingListener, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
-		h, err := p.computeConnectionLayers(internalConnectionAttributes{
-			internalUpstreamTransport: t,
-			filterState:               map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
+		h, err := p.buildDialStepsToEndpoint(internalListenerConnInfo{
+			upstreamTransportSocket: t,
+			filterState:             map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
 		})
 		if err != nil {
 			return nil, err

@@ -65,7 +65,7 @@ func FuzzCompile(f *testing.F) {
 		c.Compile(base)
 		p, _ := c.Compile(res)
 		checkRBACFiltersPresent(t, res, c)
-		checkFailClosedResourcesUnusable(t, p)
+		assertFailedResourcesCannotServe(t, p)
 		for typeURL, set := range map[string]ResourceSet{
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
@@ -87,12 +87,12 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 			continue
 		}
 		ls := c.listeners[name]
-		if len(ls.chains) < len(raws) && ls.tunnelingBeforeClusterLookup == nil {
+		if len(ls.chains) < len(raws) && ls.unresolvedTunnelListener == nil {
 			t.Errorf("listener %s: %d chains of %d", name, len(ls.chains), len(raws))
 		}
 		for i, raw := range raws {
 			fc, err := decodeChain(raw)
-			if err != nil || ls.tunnelingBeforeClusterLookup != nil {
+			if err != nil || ls.unresolvedTunnelListener != nil {
 				continue
 			}
 			out := ls.chains[i].runtimeChain
@@ -140,7 +140,7 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 // checkFailClosedResourcesUnusable verifies that the resources in p that fail
 // closed cannot serve traffic, even if a caller forgets to check their
 // ConfigErr.
-func checkFailClosedResourcesUnusable(t *testing.T, p *compiled.Config) {
+func assertFailedResourcesCannotServe(t *testing.T, p *compiled.Config) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {
 			if ep.ConfigErr == nil && len(ep.Hops) == 0 || ep.ConfigErr != nil && len(ep.Hops) > 0 {

@@ -28,14 +28,14 @@ type compiledListener struct {
 	// socketListener is set for a listener with an address, and internal for a
 	// listener that selects chains for tunnels. Both are set if the Listener
 	// could not be decoded.
-	socketListener   *compiled.Listener
-	internalListener *compiled.InternalListener
-	matcherIPRanges  []*compiledIPRange // the matcher's IP ranges, for reuse
-	xdsFieldStats    []*xdsFieldSupportStats
-	reportNotes      []string
+	socketListener         *compiled.Listener
+	internalListener       *compiled.InternalListener
+	ipRangesOfChainMatcher []*compiledIPRange // the matcher's IP ranges, for reuse
+	fieldSupportStats      []*xdsFieldSupportStats
+	configWarnings         []string
 
-	tunnelingBeforeClusterLookup *tunnelingListener // destination cluster not resolved
-	tunnelingListener            *tunnelingListener // destination cluster resolved
+	unresolvedTunnelListener *tunnelingListener // destination cluster not resolved
+	tunnelingListener        *tunnelingListener // destination cluster resolved
 
 	wasPreviouslyValid bool // an earlier version did not fail closed
 }
@@ -46,8 +46,8 @@ type compiledListener struct {
 // cluster are not included either.
 func (l *compiledListener) configErr() error {
 	switch {
-	case l.tunnelingBeforeClusterLookup != nil:
-		return l.tunnelingBeforeClusterLookup.err
+	case l.unresolvedTunnelListener != nil:
+		return l.unresolvedTunnelListener.err
 	case l.internalListener != nil:
 		return l.internalListener.ConfigErr
 	}
@@ -81,8 +81,8 @@ func (g *configCompilation) compileListener(name string, r Resource, old *compil
 	c.compileChains(chains)
 	c.compileDefaultChain()
 	logs, notes, err := c.opt.compileAccessLogs(l.GetAccessLog())
-	if out.reportNotes = notes; err != nil {
-		out.reportNotes = append(out.reportNotes, "access_log: "+err.Error())
+	if out.configWarnings = notes; err != nil {
+		out.configWarnings = append(out.configWarnings, "access_log: "+err.Error())
 	}
 	if l.GetInternalListener() == nil {
 		c.compileSocketListener(l)
@@ -108,20 +108,20 @@ func (c *listenerCompiler) compileIfTunnelingListener(chain *serializedFilterCha
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.protoAnyDecoder) {
 		return false
 	}
-	p := c.compileTunnelForwarder(c.listener, fc, c.opt.LocalPeerBaggageHeader)
-	c.result.xdsFieldStats = []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, c.listener, fc)}
-	if err := errors.Join(chain.validationErr, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...)); err != nil &&
+	p := c.compileTunnelingListener(c.listener, fc, c.opt.LocalPeerBaggageHeader)
+	c.result.fieldSupportStats = []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, c.listener, fc)}
+	if err := errors.Join(chain.validationErr, checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...)); err != nil &&
 		p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
 	}
-	c.result.tunnelingBeforeClusterLookup = p
+	c.result.unresolvedTunnelListener = p
 	return true
 }
 
 // compileChains compiles the listener's filter_chains, reusing those that have
 // not changed.
 func (c *listenerCompiler) compileChains(fields []serializedFilterChain) {
-	before := previousListenerIndex[compiledFilterChain]{
+	before := previouslyCompiledItems[compiledFilterChain]{
 		elements: c.previousListener.filterChains(), keyOf: func(ch *compiledFilterChain) string { return ch.name },
 	}
 	c.result.chains = make([]*compiledFilterChain, 0, len(fields)+1)
@@ -137,7 +137,7 @@ func (c *listenerCompiler) compileChains(fields []serializedFilterChain) {
 			if ch.name == "" && len(c.previousListener.filterChains()) != 1 {
 				last = nil
 			}
-			c.fallBackToLastGoodRoutesAndWarm(ch, last)
+			c.applyRouteFallbackAndWarming(ch, last)
 		}
 		// Refer to the new bytes, so that the old listener can be freed.
 		ch.serializedChain = raw
@@ -160,7 +160,7 @@ func (c *listenerCompiler) compileDefaultChain() {
 		// A later invalid version then has no routes to fall back to.
 		ch.serializedChain = nil
 	}
-	c.fallBackToLastGoodRoutesAndWarm(ch, c.previousListener.defaultChain())
+	c.applyRouteFallbackAndWarming(ch, c.previousListener.defaultChain())
 	c.addChain(ch)
 }
 
@@ -225,9 +225,9 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
 				"supports only a single catch-all chain", len(chains)))
 	}
-	c.result.socketListener, c.result.xdsFieldStats = out,
+	c.result.socketListener, c.result.fieldSupportStats = out,
 		[]*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)}
-	out.ConfigErr = errors.Join(append(errs, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...))...)
+	out.ConfigErr = errors.Join(append(errs, checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...))...)
 }
 
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
@@ -266,8 +266,8 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	m := &matcherCompiler{
 		configCompilation: c.configCompilation, listener: c.result, decoder: c.protoAnyDecoder, listenerBeingBuilt: out,
 		chainsByName: make(map[string]*compiledFilterChain, len(chains)),
-		prevIPRanges: previousListenerIndex[compiledIPRange]{
-			elements: c.previousListener.matcherIPRanges,
+		ipRangesFromPreviousPush: previouslyCompiledItems[compiledIPRange]{
+			elements: c.previousListener.ipRangesOfChainMatcher,
 			keyOf:    func(r *compiledIPRange) string { return r.serializedRange },
 		},
 	}
@@ -306,11 +306,11 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	if out.Addresses == nil {
 		out.Addresses = compiled.NewAddressTable(0)
 	}
-	c.result.internalListener, c.result.matcherIPRanges = out, m.ipRanges
-	c.result.xdsFieldStats = slices.Concat(m.ipMatcherFieldStats,
+	c.result.internalListener, c.result.ipRangesOfChainMatcher = out, m.ipRanges
+	c.result.fieldSupportStats = slices.Concat(m.ipMatcherFieldStats,
 		[]*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)})
-	c.result.reportNotes = append(c.result.reportNotes, m.chainSelectionErrors...)
-	out.ConfigErr = errors.Join(append(errs, unsafeUnsupportedFieldsError(c.result.xdsFieldStats...))...)
+	c.result.configWarnings = append(c.result.configWarnings, m.chainSelectionErrors...)
+	out.ConfigErr = errors.Join(append(errs, checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...))...)
 }
 
 func catchAllMatch(ch *compiledFilterChain) *compiled.PortMatch {

@@ -20,7 +20,7 @@ func TestEveryCompiledXDSSettingIsReadAtRuntime(t *testing.T) {
 	l := getPackageIndex(t)
 	read := func(where string, hook bool) bool {
 		pkg, field, _ := strings.Cut(where, ".")
-		for path, used := range l.usedIdentifiersByPackage {
+		for path, used := range l.symbolsUsedByEachPackage {
 			if path == modulePath+"waypoint/config" || hook && path == modulePath+"waypoint/"+pkg {
 				continue
 			}
@@ -34,7 +34,7 @@ func TestEveryCompiledXDSSettingIsReadAtRuntime(t *testing.T) {
 	for path, r := range xdsfields.LoadFieldSupportTable().Rules {
 		needs, _, _ := strings.Cut(r.Reason, ": ")
 		for i, id := range strings.Split(needs, " + ") {
-			if r.Class == xdsfields.Supported && strings.Count(id, ".") == 2 && !read(id, i > 0) {
+			if r.SupportLevel == xdsfields.Supported && strings.Count(id, ".") == 2 && !read(id, i > 0) {
 				unread[id] = append(unread[id], path)
 			}
 		}

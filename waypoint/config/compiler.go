@@ -62,7 +62,7 @@ type Compiler struct {
 	compiledResourceCache
 	opt                   Options
 	fieldCounter          *xdsFieldCounter
-	internalListenerLoops internalListenerLoops
+	internalListenerLoops routingLoopDetector
 	latestConfig          *compiled.Config
 	// fullReport and problemsOnlyReport describe the latest Config. They are
 	// computed on first use.
@@ -73,7 +73,7 @@ type Compiler struct {
 	// nextWarmingDeadline is when the first warming chain times out, or zero.
 	nextWarmingDeadline time.Time
 
-	neverKeepLastGoodConfig bool // for tests: never use a last good version
+	disableFallbackToOldConfig bool // for tests: never use a last good version
 }
 
 // New returns a Compiler with an empty cache.
@@ -117,7 +117,7 @@ func (c *Compiler) CompileIncrementally(res Resources, changed ChangedResourceNa
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
 		g.compileListeners()
 	}
-	g.resolveInternalListeners()
+	g.classifyInternalListeners()
 	p := &compiled.Config{
 		Version: c.latestConfig.Version + 1, InternalListeners: map[string]*compiled.InternalListener{},
 	}
@@ -149,13 +149,13 @@ func (c *Compiler) RecompiledClusterNames() []string { return c.changedClusterNa
 type configCompilation struct {
 	*Compiler
 	resources               *Resources
-	commonSettingsCache     *commonSettingsCache
+	commonSettingsCache     *compiledSettingsCache
 	internalListenersByName map[string]resolvedInternalListener // by internal listener name
 }
 
 func (c *Compiler) newResourceGraph(res *Resources) *configCompilation {
 	return &configCompilation{
-		Compiler: c, resources: res, commonSettingsCache: newSharedCompileCache(),
+		Compiler: c, resources: res, commonSettingsCache: newCompiledSettingsCache(),
 		internalListenersByName: map[string]resolvedInternalListener{},
 	}
 }

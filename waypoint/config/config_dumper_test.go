@@ -87,25 +87,25 @@ func (d *configDumper) writeCluster(c *compiled.Cluster) {
 		d.writeLine(1, "endpoint %s priority=%d weight=%d health=%d workload=%q", ep.DisplayName, ep.Priority,
 			ep.Weight, ep.Health, ep.Workload)
 		d.writeError(2, ep.ConfigErr)
-		d.writeConnectionLayers(2, ep.Hops)
+		d.printUpstreamDialSteps(2, ep.Hops)
 	}
 	if c.DNS != nil {
 		for _, n := range c.DNS.Names {
 			d.writeLine(1, "resolve %s port %d every %v", n.Host, n.Port, c.DNS.RefreshRate)
-			d.writeConnectionLayers(2, n.Template.Hops)
+			d.printUpstreamDialSteps(2, n.Template.Hops)
 		}
 	}
 	if o := c.OriginalDst; o != nil {
 		dst := netip.MustParseAddrPort("10.9.8.7:80")
 		d.writeLine(1, "original destination, say %s: %s", dst, o.DisplayName(dst))
-		d.writeConnectionLayers(2, o.Hops(dst))
+		d.printUpstreamDialSteps(2, o.Hops(dst))
 	}
 	if c.InternalListener != nil {
 		d.writeInternalListener(1, c.InternalListener)
 	}
 }
 
-func (d *configDumper) writeConnectionLayers(depth int, hops []compiled.Hop) {
+func (d *configDumper) printUpstreamDialSteps(depth int, hops []compiled.Hop) {
 	for _, h := range hops {
 		switch {
 		case h.Dial != "":

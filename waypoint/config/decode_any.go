@@ -47,16 +47,18 @@ type protoAnyDecoder struct {
 	cache map[*anypb.Any]decodedAny
 	// skipWhenCountingFields holds the Anys that the field counter must skip,
 	// because their content is counted separately.
-	skipWhenCountingFields map[*anypb.Any]bool
+	anysExcludedFromFieldCounts map[*anypb.Any]bool
 }
 
 func newAnyDecoder() *protoAnyDecoder {
-	return &protoAnyDecoder{cache: map[*anypb.Any]decodedAny{}, skipWhenCountingFields: map[*anypb.Any]bool{}}
+	return &protoAnyDecoder{cache: map[*anypb.Any]decodedAny{}, anysExcludedFromFieldCounts: map[*anypb.Any]bool{}}
 }
 
 // excludeFromXDSFieldCounts marks the Any message a so that the search for
 // unsupported xDS fields skips its contents.
-func (d *protoAnyDecoder) excludeFromXDSFieldCounts(a *anypb.Any) { d.skipWhenCountingFields[a] = true }
+func (d *protoAnyDecoder) skipUnsupportedFieldCheck(a *anypb.Any) {
+	d.anysExcludedFromFieldCounts[a] = true
+}
 
 // unpack decodes the given Any, unwrapping a TypedStruct, and caches the
 // result. A type that is not linked in is not an error; the result's Message is
@@ -109,7 +111,7 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 		value = &structpb.Struct{}
 	}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)
-	if err != nil || typedStructTypes[e.TypeName] || xdsfields.LoadFieldSupportTable().ListedProtoMessageNames["struct:"+e.TypeName] {
+	if err != nil || typedStructTypes[e.TypeName] || xdsfields.LoadFieldSupportTable().KnownProtoMessageTypes["struct:"+e.TypeName] {
 		e.Message = value
 		return e, nil //nolint:nilerr // keep the Struct
 	}

@@ -46,7 +46,7 @@ func (b *compiledClusterSettings) compileDynamicDNS(d *protoAnyDecoder, ct *clus
 // dynamic DNS cluster adds on top of TCP. It also sets the cluster's default
 // port. As in Envoy, that port is 443 if the connection uses TLS, and 80
 // otherwise.
-func (b *compiledClusterSettings) setDynamicDNSTransportAndPort() {
+func (b *compiledClusterSettings) configureDynamicDNSDialing() {
 	d := b.clusterTemplate.DynamicDNS
 	d.Hops, d.DefaultPort = b.defaultTransportSocket.tlsAndProxyProtocolLayers, 80
 	for i := range d.Hops {

@@ -37,9 +37,9 @@ func (c *filterChainCompiler) compileWithMatcher(
 	if err != nil {
 		return nil, fmt.Errorf("extension_config: %w", err)
 	}
-	f := &withmatcher.ExtensionWithMatcher{InstanceName: filter.InstanceName(name)}
+	f := &withmatcher.ExtensionWithMatcher{ConfiguredFilterName: filter.ConfiguredFilterName(name)}
 	if e.TypeName != compositeFilterTypeName {
-		if f.DefaultAction.Filters, err = c.appendFilterNestedInMatcher(nil, name, packed, h); err != nil {
+		if f.DefaultAction.Filters, err = c.compileAndAppendNestedFilter(nil, name, packed, h); err != nil {
 			return nil, fmt.Errorf("extension_config: %w", err)
 		}
 	}
@@ -82,7 +82,7 @@ func (c *filterChainCompiler) compileRouteMatcher(
 		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
 	}
 	if m.GetXdsMatcher() == nil {
-		return filter.EnabledOnRoute(true), nil
+		return filter.PerRouteEnabledFlag(true), nil
 	}
 	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chainBeingBuilt.runtimeChain.HTTP)
 }
@@ -93,14 +93,14 @@ func (c *filterChainCompiler) compileRouteMatcher(
 func (c *filterChainCompiler) compileFilterMatcher(
 	name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager,
 ) (*withmatcher.FilterSelector, error) {
-	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.MatchAction, error) {
+	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.FiltersToRunOnMatch, error) {
 		e, err := c.unpack(config)
 		if err != nil {
 			return nil, err
 		}
 		switch action := e.Message.(type) {
 		case *actionv3.SkipFilter:
-			return &withmatcher.MatchAction{}, nil
+			return &withmatcher.FiltersToRunOnMatch{}, nil
 		case *compositev3.ExecuteFilterAction:
 			if innerType != compositeFilterTypeName {
 				return nil, errors.New("ExecuteFilterAction requires the composite filter")
@@ -119,21 +119,21 @@ func (c *filterChainCompiler) compileFilterMatcher(
 // to.
 func (c *filterChainCompiler) compileExecuteAction(
 	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
-) (*withmatcher.MatchAction, error) {
+) (*withmatcher.FiltersToRunOnMatch, error) {
 	// The field counter skips matchers.
-	c.referencedXDSMessages = append(c.referencedXDSMessages, m)
+	c.protosFromOtherResources = append(c.protosFromOtherResources, m)
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
 		configs = append(configs, m.GetTypedConfig())
 	}
-	action := new(withmatcher.MatchAction)
+	action := new(withmatcher.FiltersToRunOnMatch)
 	if p := m.GetSamplePercent(); p != nil {
 		numerator, denominator := xdsvalue.Fraction(p.GetDefaultValue())
 		action.SkipFiltersProbability = 1 - float64(numerator)/float64(denominator)
 	}
 	for _, config := range configs {
 		var err error
-		if action.Filters, err = c.appendFilterNestedInMatcher(action.Filters, name, config.GetTypedConfig(),
+		if action.Filters, err = c.compileAndAppendNestedFilter(action.Filters, name, config.GetTypedConfig(),
 			h); err != nil {
 			return nil, fmt.Errorf("filter %q: %w", config.GetName(), err)
 		}
@@ -143,7 +143,7 @@ func (c *filterChainCompiler) compileExecuteAction(
 
 // appendFilterNestedInMatcher compiles a filter inside an ExtensionWithMatcher
 // and appends it to list, unless it has no effect.
-func (c *filterChainCompiler) appendFilterNestedInMatcher(
+func (c *filterChainCompiler) compileAndAppendNestedFilter(
 	list []filter.HTTPFilter, name string, packed *anypb.Any, h *compiled.HTTPManager,
 ) ([]filter.HTTPFilter, error) {
 	e, f, err := c.compileHTTPFilter(name, packed, h)

@@ -47,7 +47,7 @@ type compiledFilterChain struct {
 	lastGoodRoutes     *lastGoodRoutes            // set if its newest routes are invalid
 	wasPreviouslyValid bool                       // an earlier version did not fail closed
 	pendingResources   []compiled.PendingResource // referenced but not yet received
-	warmingState       *chainWarmingState         // non-nil while it waits for pendingResources
+	warmingState       *warmingFilterChain        // non-nil while it waits for pendingResources
 }
 
 // A filterChainCompiler holds the state for compiling one filter chain.
@@ -58,7 +58,7 @@ type filterChainCompiler struct {
 	errs               []error
 	// referencedXDSMessages holds messages from other resources whose fields
 	// are counted as part of this chain.
-	referencedXDSMessages []proto.Message
+	protosFromOtherResources []proto.Message
 	// sniDynamicForwardProxyPort is the port of the sni_dynamic_forward_proxy
 	// filter, or 0 if the chain has none.
 	sniDynamicForwardProxyPort uint16
@@ -71,7 +71,7 @@ type filterChainCompiler struct {
 	disabledFilters        []string
 	filtersToggledByRoutes map[string]bool
 	// filterRecheckInfos has one element for each compiled HTTP filter.
-	filterRecheckInfos []filterRecheckInfo
+	accessControlInfoPerFilter []filterAccessControlInfo
 	// filtersWithPerRouteConfig holds the names of the filters that a route
 	// configures.
 	filtersWithPerRouteConfig map[string]bool
@@ -123,9 +123,9 @@ func (g *configCompilation) compileChain(fc *listenerv3.FilterChain) *compiledFi
 	c.compileNetworkFilters(fc.GetFilters())
 	c.chainBeingBuilt.dependencies = c.dependencyRecorder.dependenciesSoFar
 	c.chainBeingBuilt.xdsFieldStats = append(c.chainBeingBuilt.xdsFieldStats,
-		g.fieldCounter.countFields(c.protoAnyDecoder, append(c.referencedXDSMessages, fc)...))
+		g.fieldCounter.countFields(c.protoAnyDecoder, append(c.protosFromOtherResources, fc)...))
 	if err := errors.Join(append(c.errs,
-		unsafeUnsupportedFieldsError(c.chainBeingBuilt.xdsFieldStats...))...); err != nil {
+		checkForFieldsUnsafeToIgnore(c.chainBeingBuilt.xdsFieldStats...))...); err != nil {
 		c.chainBeingBuilt.failClosed(err)
 	}
 	return c.chainBeingBuilt
@@ -157,7 +157,7 @@ func (c *filterChainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 			c.addError("%s: %w", where, err)
 		}
 	}
-	c.failIfReadsMongoOrZKMetadata(fs)
+	c.rejectMongoOrZooKeeperMetadata(fs)
 	if c.chainBeingBuilt.runtimeChain.HTTP == nil && c.chainBeingBuilt.runtimeChain.TCP == nil && len(c.errs) == 0 {
 		c.addError("filters: the last filter must be http_connection_manager or tcp_proxy")
 	}
@@ -173,7 +173,7 @@ func (c *filterChainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 // mongo_proxy filter. gowaypoint does not parse those protocols and never sets
 // that metadata. A DENY rule that depends on the metadata would therefore never
 // match.
-func (c *filterChainCompiler) failIfReadsMongoOrZKMetadata(fs []*listenerv3.Filter) {
+func (c *filterChainCompiler) rejectMongoOrZooKeeperMetadata(fs []*listenerv3.Filter) {
 	for i, f := range fs {
 		var namespace string
 		switch messageNameFromURL(f.GetTypedConfig().GetTypeUrl()) {
@@ -209,7 +209,7 @@ func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, 
 		return nil
 	}
 	if messageNameFromURL(packed.GetTypeUrl()) == typeHCM {
-		c.excludeFromXDSFieldCounts(packed)
+		c.skipUnsupportedFieldCheck(packed)
 		return terminal(func() { c.compileHCM(packed.GetValue()) })
 	}
 	e, err := c.unpack(packed)
@@ -222,7 +222,7 @@ func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, 
 		if err != nil {
 			return err
 		}
-		c.excludeFromXDSFieldCounts(packed)
+		c.skipUnsupportedFieldCheck(packed)
 		return terminal(func() { c.compileHCM(raw) })
 	case *tcpv3.TcpProxy:
 		return terminal(func() { c.compileTCPProxy(m) })
@@ -252,11 +252,11 @@ func (c *filterChainCompiler) compileNetworkFilter(name, where string, e decoded
 	if entry := newFilterRecheckInfo(n, e, packed); entry.accessControlRole != filterRolePassive ||
 		entry.rbacPolicy != nil {
 		if c.chainBeingBuilt.runtimeChain.NetworkPlan == nil {
-			c.chainBeingBuilt.runtimeChain.NetworkPlan = new(recheck.AccessControlFilters)
+			c.chainBeingBuilt.runtimeChain.NetworkPlan = new(recheck.AccessControlFilterList)
 		}
-		entry.addToAccessFilters(c.chainBeingBuilt.runtimeChain.NetworkPlan)
+		entry.appendToAccessControlList(c.chainBeingBuilt.runtimeChain.NetworkPlan)
 	}
-	if r, ok := n.(filter.SNIReader); ok && r.ReadsServerName() {
+	if r, ok := n.(filter.FilterThatReadsSNI); ok && r.ReadsServerName() {
 		c.chainBeingBuilt.runtimeChain.ReadsServerName = true
 	}
 	return nil
@@ -314,6 +314,6 @@ func (c *filterChainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 		c.addError("tcp_proxy: access_log: %w", err)
 	}
 	c.chainBeingBuilt.reportNotes = append(c.chainBeingBuilt.reportNotes, notes...)
-	out.AccessLogs, out.LogDetails = logs, filter.OptionalFieldsUsedByAccessLogs(logs)
+	out.AccessLogs, out.LogDetails = logs, filter.FieldsNeededByAccessLogs(logs)
 	c.chainBeingBuilt.runtimeChain.TCP = out
 }

@@ -20,13 +20,13 @@ import (
 // filter can deny requests, can change request attributes that later filters
 // read, or does neither. When a push changes the filter, the class determines
 // whether in-flight requests are affected. See package recheck.
-type filterAccessControlRole uint8
+type filterEffectOnAuthorization uint8
 
 const (
 	// filterRoleAccessControl is for a filter that can deny a request based on
 	// its attributes. It is the default, so that a newly implemented filter is
 	// safe.
-	filterRoleAccessControl filterAccessControlRole = iota
+	filterRoleAccessControl filterEffectOnAuthorization = iota
 	// filterRoleChangesAttributes is for a filter that changes attributes that
 	// a later policy or guard can read.
 	filterRoleChangesAttributes
@@ -41,7 +41,7 @@ const (
 // attributes, or has no effect on access. An unlisted type is assumed to deny
 // requests. The class determines whether a change to the filter affects
 // in-flight requests.
-func accessControlRoleOfFilterType(configType string) filterAccessControlRole {
+func accessControlRoleOfFilterType(configType string) filterEffectOnAuthorization {
 	switch configType {
 	case "envoy.extensions.filters.http.decompressor.v3.Decompressor",
 		"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
@@ -80,10 +80,10 @@ func accessControlRoleOfFilterType(configType string) filterAccessControlRole {
 // hash of the filter's configuration, and whether the filter can deny or modify
 // requests. The entries of a chain are collected in a
 // [recheck.AccessControlFilters].
-type filterRecheckInfo struct {
-	filterConfigHash  recheck.FilterConfigHash
-	accessControlRole filterAccessControlRole
-	rbacPolicy        filter.ReevaluablePolicy // nil unless the filter can be evaluated again
+type filterAccessControlInfo struct {
+	configHash        recheck.FilterConfigHash
+	accessControlRole filterEffectOnAuthorization
+	rbacPolicy        filter.StatelessAuthzFilter // nil unless the filter can be evaluated again
 }
 
 // newFilterRecheckInfo classifies the filter f by whether it can deny or modify
@@ -91,12 +91,12 @@ type filterRecheckInfo struct {
 // uses the result to decide whether in-flight requests may continue. The
 // arguments e and packed are the filter's configuration in decoded and
 // serialized form.
-func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterRecheckInfo {
-	entry := filterRecheckInfo{accessControlRole: accessControlRoleOfFilterType(e.TypeName)}
-	if _, ok := f.(filter.NeverDeniesAccess); ok {
+func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterAccessControlInfo {
+	entry := filterAccessControlInfo{accessControlRole: accessControlRoleOfFilterType(e.TypeName)}
+	if _, ok := f.(filter.NonAuthzHTTPFilter); ok {
 		entry.accessControlRole = filterRolePassive
 	}
-	if p, ok := f.(filter.ReevaluablePolicy); ok {
+	if p, ok := f.(filter.StatelessAuthzFilter); ok {
 		entry.rbacPolicy, entry.accessControlRole = p, filterRolePassive
 		if p.WritesRequestMetadata() {
 			entry.accessControlRole = filterRoleChangesAttributes
@@ -113,7 +113,7 @@ func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterRecheckI
 	} else {
 		hashMessage(h, e.Message)
 	}
-	copy(entry.filterConfigHash[:], h.Sum(nil))
+	copy(entry.configHash[:], h.Sum(nil))
 	return entry
 }
 
@@ -121,15 +121,15 @@ func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterRecheckI
 // configuration change, the proxy compares the old and new p to decide whether
 // in-flight requests may continue. The result is true if the filter was added
 // as one that can reject requests or change their attributes.
-func (e filterRecheckInfo) addToAccessFilters(p *recheck.AccessControlFilters) (isStage bool) {
+func (e filterAccessControlInfo) appendToAccessControlList(p *recheck.AccessControlFilterList) (isStage bool) {
 	if e.rbacPolicy != nil {
-		p.AddRBACFilter(e.filterConfigHash, e.rbacPolicy)
+		p.AddRBACFilter(e.configHash, e.rbacPolicy)
 	}
 	switch e.accessControlRole {
 	case filterRoleAccessControl:
-		p.AddRejectingFilter(e.filterConfigHash)
+		p.AppendFilterThatCanDeny(e.configHash)
 	case filterRoleChangesAttributes:
-		p.AddRequestMutatingFilter(e.filterConfigHash)
+		p.AddRequestMutatingFilter(e.configHash)
 	case filterRolePassive:
 	}
 	return e.accessControlRole != filterRolePassive
@@ -145,12 +145,12 @@ func (e filterRecheckInfo) addToAccessFilters(p *recheck.AccessControlFilters) (
 // to a filter's per-route settings therefore counts as a change to the whole
 // filter. For the same reason, an RBAC filter with per-route settings is not
 // evaluated again, and is treated like any other access control filter.
-func (c *filterChainCompiler) addRouteConfigToAccessFilters(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
+func (c *filterChainCompiler) trackPerRouteFilterConfig(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
 	if len(c.disabledFilters) == 0 && len(c.filtersWithPerRouteConfig) == 0 {
 		return
 	}
-	h.RecheckPlan, h.Filters = new(recheck.AccessControlFilters), slices.Clone(h.Filters)
-	for i, entry := range c.filterRecheckInfos {
+	h.RecheckPlan, h.Filters = new(recheck.AccessControlFilterList), slices.Clone(h.Filters)
+	for i, entry := range c.accessControlInfoPerFilter {
 		name := h.Filters[i].Name()
 		off := slices.Contains(c.disabledFilters, name)
 		if off && !c.filtersToggledByRoutes[name] {
@@ -161,9 +161,9 @@ func (c *filterChainCompiler) addRouteConfigToAccessFilters(h *compiled.HTTPMana
 			if entry.rbacPolicy != nil {
 				entry.rbacPolicy, entry.accessControlRole = nil, filterRoleAccessControl
 			}
-			entry.filterConfigHash = hashFilterAndPerRouteConfig(entry.filterConfigHash, name, off, rc)
+			entry.configHash = hashFilterAndPerRouteConfig(entry.configHash, name, off, rc)
 		}
-		h.Filters[i].IsRecheckStage = entry.addToAccessFilters(h.RecheckPlan)
+		h.Filters[i].IsRecheckStage = entry.appendToAccessControlList(h.RecheckPlan)
 	}
 }
 

@@ -26,9 +26,9 @@ type compiledIPRange struct {
 	prefixes        []cidrPrefixMatch
 	err             error
 	// chainRefs lists the filter chains that the range's leaves name.
-	chainRefs            []filterChainRef
-	chainSelectionErrors []string
-	xdsFieldStats        *xdsFieldSupportStats
+	chainRefs              []filterChainRef
+	filterChainMatchErrors []string
+	xdsFieldStats          *xdsFieldSupportStats
 }
 
 // A filterChainRef records which filter chain a name in a filter chain matcher
@@ -41,14 +41,14 @@ type filterChainRef struct {
 // A cidrPrefixMatch is one CIDR prefix of an IPMatcher, together with the
 // filter chains for that prefix by destination port.
 type cidrPrefixMatch struct {
-	prefix                       netip.Prefix
-	notInheritedByLongerPrefixes bool
-	chainsByPort                 *compiled.PortMatch
+	prefix                    netip.Prefix
+	appliesOnlyAsLongestMatch bool
+	chainsByPort              *compiled.PortMatch
 }
 
 // serializedIPMatcher returns the serialized IPMatcher in a, unwrapping a
 // TypedStruct if necessary.
-func (m *matcherCompiler) serializedIPMatcher(a *anypb.Any) ([]byte, error) {
+func (m *matcherCompiler) extractIPMatcherBytes(a *anypb.Any) ([]byte, error) {
 	if messageNameFromURL(a.GetTypeUrl()) == typeIPMatcher {
 		return a.GetValue(), nil
 	}
@@ -63,12 +63,12 @@ func (m *matcherCompiler) serializedIPMatcher(a *anypb.Any) ([]byte, error) {
 // and returns all of its prefixes. It also counts the matcher's xDS fields for
 // the unsupported-configuration report.
 func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch, error) {
-	raw, err := m.serializedIPMatcher(packed)
+	raw, err := m.extractIPMatcherBytes(packed)
 	if err != nil {
 		return nil, err
 	}
-	m.decoder.excludeFromXDSFieldCounts(packed)
-	prefixMatches := make([]cidrPrefixMatch, 0, len(m.prevIPRanges.elements)+1)
+	m.decoder.skipUnsupportedFieldCheck(packed)
+	prefixMatches := make([]cidrPrefixMatch, 0, len(m.ipRangesFromPreviousPush.elements)+1)
 	var failed error
 	n := 0
 	rest, err := extractProtoFields(raw, rangeMatchersFieldNumber, func(_, one []byte) {
@@ -76,7 +76,7 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 		if r.err != nil && failed == nil {
 			failed = fmt.Errorf("range_matchers[%d]: %w", n, r.err)
 		}
-		m.chainSelectionErrors = append(m.chainSelectionErrors, r.chainSelectionErrors...)
+		m.chainSelectionErrors = append(m.chainSelectionErrors, r.filterChainMatchErrors...)
 		m.ipMatcherFieldStats = append(m.ipMatcherFieldStats, r.xdsFieldStats)
 		prefixMatches = append(prefixMatches, r.prefixes...)
 		n++
@@ -101,8 +101,8 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 // maps CIDR ranges to filter chains. If the entry and the chains that it refers
 // to are unchanged since the previous push, the previous result is reused.
 func (m *matcherCompiler) compileIPRangeCached(raw []byte) *compiledIPRange {
-	r := m.prevIPRanges.findByKey(raw)
-	if r == nil || !m.stillSelectsSameChains(r) {
+	r := m.ipRangesFromPreviousPush.findByKey(raw)
+	if r == nil || !m.canReuseCompiledIPRange(r) {
 		r = m.compileRange(raw)
 		r.serializedRange = string(raw)
 	}
@@ -113,7 +113,7 @@ func (m *matcherCompiler) compileIPRangeCached(raw []byte) *compiledIPRange {
 // stillSelectsSameChains reports whether the IP matcher entry r, compiled for
 // an earlier push, can be reused. That is the case if each filter chain name in
 // r still refers to the same compiled chain.
-func (m *matcherCompiler) stillSelectsSameChains(r *compiledIPRange) bool {
+func (m *matcherCompiler) canReuseCompiledIPRange(r *compiledIPRange) bool {
 	for _, l := range r.chainRefs {
 		// If the chain is still in the listener and names are unique, its name
 		// must resolve to it.
@@ -135,7 +135,7 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	x := &matcherCompiler{chainsByName: m.chainsByName, decoder: newAnyDecoder()}
 	to := x.compilePorts(one.GetOnMatch())
 	r := &compiledIPRange{
-		chainRefs: x.chainRefs, chainSelectionErrors: x.chainSelectionErrors,
+		chainRefs: x.chainRefs, filterChainMatchErrors: x.chainSelectionErrors,
 		xdsFieldStats: m.fieldCounter.countFields(x.decoder, one),
 	}
 	for _, c := range one.GetRanges() {
@@ -180,10 +180,10 @@ func buildAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortM
 	var lengths []int
 	for _, r := range prefixMatches {
 		l := byPrefix[r.prefix]
-		if l.own == nil || !r.notInheritedByLongerPrefixes {
+		if l.own == nil || !r.appliesOnlyAsLongestMatch {
 			l.own = mergePorts(l.own, r.chainsByPort)
 		}
-		if !r.notInheritedByLongerPrefixes {
+		if !r.appliesOnlyAsLongestMatch {
 			l.inherited = mergePorts(l.inherited, r.chainsByPort)
 		}
 		byPrefix[r.prefix] = l

@@ -32,59 +32,59 @@ const secretWaitTimeout = 15 * time.Second
 
 // clusterVersionFallback records why a cluster uses its last good version
 // instead of the newest one.
-type clusterVersionFallback struct {
-	newestVersionErr       error
-	secretsOfActiveVersion []SecretRef // needed by the active version
+type pendingClusterUpdate struct {
+	newestVersionErr error
+	tlsSecretsInUse  []SecretRef // needed by the active version
 	// awaitedSecrets is set if the newest version is valid and becomes active
 	// once these secrets arrive.
 	awaitedSecrets []SecretRef
 	// tlsSecretsDeadline is when the newest version becomes active even without
 	// its secrets. Zero means never.
-	tlsSecretsDeadline time.Time
+	stopWaitingForSecretsAt time.Time
 }
 
 // timedOutWaitingForSecrets reports whether the cluster has waited too long for
 // its TLS secrets. Its newest version then becomes active without them.
-func (h *clusterVersionFallback) timedOutWaitingForSecrets() bool {
-	return !h.tlsSecretsDeadline.IsZero() && !time.Now().Before(h.tlsSecretsDeadline)
+func (h *pendingClusterUpdate) hasSecretWaitTimedOut() bool {
+	return !h.stopWaitingForSecretsAt.IsZero() && !time.Now().Before(h.stopWaitingForSecretsAt)
 }
 
 // newestOrLastGoodCluster decides which version of a cluster to activate. It
 // normally returns the newest version, b. It keeps the previous version if that
 // one is usable and b is unsupported or is missing TLS secrets.
 func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledClusterSettings) *compiledClusterSettings {
-	if previous.clusterTemplate.ConfigErr != nil || g.neverKeepLastGoodConfig {
+	if previous.clusterTemplate.ConfigErr != nil || g.disableFallbackToOldConfig {
 		return b
 	}
-	h := &clusterVersionFallback{
-		newestVersionErr: b.clusterTemplate.ConfigErr, secretsOfActiveVersion: previous.secretsOfActiveVersion(),
+	h := &pendingClusterUpdate{
+		newestVersionErr: b.clusterTemplate.ConfigErr, tlsSecretsInUse: previous.listTLSSecretsInUse(),
 	}
 	out := *previous
 	if h.newestVersionErr != nil {
 		if !out.copySecuritySettingsFrom(b) {
 			return b
 		}
-		h.secretsOfActiveVersion = out.secrets
+		h.tlsSecretsInUse = out.secrets
 	} else {
 		if h.newestVersionErr = g.checkSecrets(b.secrets); h.newestVersionErr == nil ||
-			g.checkSecrets(h.secretsOfActiveVersion) != nil {
+			g.checkSecrets(h.tlsSecretsInUse) != nil {
 			return b
 		}
 		if previous.securitySettingsKey() != b.securitySettingsKey() {
-			h.tlsSecretsDeadline = time.Now().Add(secretWaitTimeout)
+			h.stopWaitingForSecretsAt = time.Now().Add(secretWaitTimeout)
 			// A further update does not extend the wait, because the old
 			// security settings are still active.
-			if previous.lastGoodFallback != nil && !previous.lastGoodFallback.tlsSecretsDeadline.IsZero() {
-				h.tlsSecretsDeadline = previous.lastGoodFallback.tlsSecretsDeadline
+			if previous.fallbackToOlderVersion != nil && !previous.fallbackToOlderVersion.stopWaitingForSecretsAt.IsZero() {
+				h.stopWaitingForSecretsAt = previous.fallbackToOlderVersion.stopWaitingForSecretsAt
 			}
-			if h.timedOutWaitingForSecrets() {
+			if h.hasSecretWaitTimedOut() {
 				return b
 			}
 		}
 		h.awaitedSecrets = b.secrets
 	}
-	out.lastGoodFallback, out.xdsFieldStats = h, b.xdsFieldStats
-	out.secrets = slices.Clone(h.secretsOfActiveVersion)
+	out.fallbackToOlderVersion, out.xdsFieldStats = h, b.xdsFieldStats
+	out.secrets = slices.Clone(h.tlsSecretsInUse)
 	for _, s := range b.secrets { // request them, to keep the wait short
 		if !slices.Contains(out.secrets, s) {
 			out.secrets = append(out.secrets, s)
@@ -111,7 +111,7 @@ func (b *compiledClusterSettings) copySecuritySettingsFrom(newest *compiledClust
 	if b.clusterTemplate.DynamicDNS != nil {
 		own := *b.clusterTemplate.DynamicDNS
 		b.clusterTemplate.DynamicDNS = &own
-		b.setDynamicDNSTransportAndPort()
+		b.configureDynamicDNSDialing()
 	}
 	return true
 }
@@ -146,9 +146,9 @@ func (b *compiledClusterSettings) securitySettingsKey() string {
 
 // secretsOfActiveVersion returns the secrets that the active version of the
 // cluster needs.
-func (b *compiledClusterSettings) secretsOfActiveVersion() []SecretRef {
-	if b.lastGoodFallback != nil {
-		return b.lastGoodFallback.secretsOfActiveVersion
+func (b *compiledClusterSettings) listTLSSecretsInUse() []SecretRef {
+	if b.fallbackToOlderVersion != nil {
+		return b.fallbackToOlderVersion.tlsSecretsInUse
 	}
 	return b.secrets
 }
@@ -170,19 +170,19 @@ func (g *configCompilation) checkSecrets(secrets []SecretRef) error {
 
 // secretsArrivedOrTimedOut reports whether the cluster b was waiting for
 // secrets and they have now arrived, or the wait has timed out.
-func (g *configCompilation) secretsArrivedOrTimedOut(b *compiledClusterSettings) bool {
-	return b.lastGoodFallback != nil && len(b.lastGoodFallback.awaitedSecrets) > 0 &&
-		(b.lastGoodFallback.timedOutWaitingForSecrets() || g.checkSecrets(b.lastGoodFallback.awaitedSecrets) == nil)
+func (g *configCompilation) isDoneWaitingForSecrets(b *compiledClusterSettings) bool {
+	return b.fallbackToOlderVersion != nil && len(b.fallbackToOlderVersion.awaitedSecrets) > 0 &&
+		(b.fallbackToOlderVersion.hasSecretWaitTimedOut() || g.checkSecrets(b.fallbackToOlderVersion.awaitedSecrets) == nil)
 }
 
 // NextResourceWaitDeadline returns the earliest time at which a cluster stops
 // waiting for its secrets, or a filter chain for its missing resources. The
 // caller must compile again at that time. It returns the zero time if nothing
 // is waiting.
-func (c *Compiler) NextResourceWaitDeadline() time.Time {
+func (c *Compiler) NextWarmingDeadline() time.Time {
 	next := c.nextWarmingDeadline
 	for name := range c.clustersAwaitingSecrets {
-		if until := c.clusters[name].settingsWithoutEndpoints.lastGoodFallback.tlsSecretsDeadline; !until.IsZero() &&
+		if until := c.clusters[name].settingsWithoutEndpoints.fallbackToOlderVersion.stopWaitingForSecretsAt; !until.IsZero() &&
 			(next.IsZero() || until.Before(next)) {
 			next = until
 		}

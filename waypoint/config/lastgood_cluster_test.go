@@ -116,7 +116,7 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 func TestUnsupportedListenerFailsClosed(t *testing.T) {
 	typo := &listenerv3.ListenerFilter{
 		Name:       "typo",
-		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, "example.com.Typo")},
+		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: newEmptyFilterConfigOfType(t, "example.com.Typo")},
 	}
 	for _, name := range []string{"main_internal", "connect_terminate", "connect_originate"} {
 		c, res := New(fakeOptions()), loadSampleResources(t)
@@ -130,7 +130,7 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 			t.Errorf("%s: a waypoint that starts now gives something else: %s", name, firstDifference(want, got))
 		}
 		if !slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool {
-			return b.Name == name && b.NotifyIstiod && !b.ServesLastGoodVersion && strings.Contains(b.Reason, "typo")
+			return b.Name == name && b.ShouldReportToIstiod && !b.ServesLastGoodVersion && strings.Contains(b.Reason, "typo")
 		}) {
 			t.Errorf("%s: %+v", name, report.UnappliedResources)
 		}
@@ -235,27 +235,27 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		if got := firstEndpointTLSSecretNames(push()); got != nil {
 			t.Errorf("at once: %v", got)
 		}
-		wait := time.Until(c.NextResourceWaitDeadline())
+		wait := time.Until(c.NextWarmingDeadline())
 		time.Sleep(wait / 2)
 		setClientCertificate(t, res, "missing too") // does not restart the wait
 		push()
-		if time.Sleep(wait / 2); !c.NextResourceWaitDeadline().Equal(time.Now()) {
-			t.Errorf("the wait ends in %v", time.Until(c.NextResourceWaitDeadline()))
+		if time.Sleep(wait / 2); !c.NextWarmingDeadline().Equal(time.Now()) {
+			t.Errorf("the wait ends in %v", time.Until(c.NextWarmingDeadline()))
 		}
 		if p := c.CompileIncrementally(res,
 			ChangedResourceNames{}); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) ||
 			wait != secretWaitTimeout {
 			t.Errorf("after %v: %v", wait, firstEndpointTLSSecretNames(p))
 		}
-		if !c.NextResourceWaitDeadline().IsZero() {
+		if !c.NextWarmingDeadline().IsZero() {
 			t.Error("something still waits")
 		}
 		setClientCertificate(t, res, "there")
 		push()
 		setClientCertificate(t, res, "missing")
 		if got := firstEndpointTLSSecretNames(push()); !slices.Equal(got, []string{"there"}) ||
-			!c.NextResourceWaitDeadline().IsZero() {
-			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextResourceWaitDeadline())
+			!c.NextWarmingDeadline().IsZero() {
+			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextWarmingDeadline())
 		}
 	})
 }
@@ -267,7 +267,7 @@ func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 	c.Compile(res)
 	setClientCertificate(t, res, "there")
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
-		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
+		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: newEmptyFilterConfigOfType(t, "example.com.Typo")}}
 	})
 	p, report := c.Compile(res)
 	if requireLastGoodVersionInUse(t, report); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"there"}) ||
@@ -277,7 +277,7 @@ func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{
 			Name: "odd", ConfigType: &corev3.TransportSocket_TypedConfig{
-				TypedConfig: emptyTypedStruct(t, "example.com.Typo"),
+				TypedConfig: newEmptyFilterConfigOfType(t, "example.com.Typo"),
 			},
 		}
 	})

@@ -39,7 +39,7 @@ import (
 // last valid routes. If ch needs a resource that has not arrived, it marks ch
 // as waiting (warming). The argument last is the previous version of the chain,
 // or nil.
-func (g *configCompilation) fallBackToLastGoodRoutesAndWarm(ch, last *compiledFilterChain) {
+func (g *configCompilation) applyRouteFallbackAndWarming(ch, last *compiledFilterChain) {
 	if last != nil {
 		if ch.failedValidation {
 			g.applyLastGoodRoutes(ch, last)
@@ -74,7 +74,7 @@ func (g *configCompilation) applyLastGoodRoutes(ch, last *compiledFilterChain) {
 		good = m.GetRouteConfig()
 	}
 	fc, m := decodeChainAndHCM(ch.serializedChain)
-	if g.neverKeepLastGoodConfig || good == nil || m.GetRouteConfig() == nil {
+	if g.disableFallbackToOldConfig || good == nil || m.GetRouteConfig() == nil {
 		return
 	}
 	ch.lastGoodRoutes = &lastGoodRoutes{config: good}
@@ -175,6 +175,6 @@ func (g *configCompilation) isPlainForwardingRoute(r *routev3.Route) bool {
 	}
 	return !slices.ContainsFunc(g.fieldCounter.countFields(newAnyDecoder(), r).unsupportedFields,
 		func(f unsupportedFieldOccurrences) bool {
-			return f.Class == xdsfields.FailClosed
+			return f.SupportLevel == xdsfields.FailClosed
 		})
 }

@@ -33,7 +33,7 @@ func newPushSimulator(t *testing.T) *pushSimulator {
 
 // editHCM applies change to the connection manager of the named chain of
 // main_internal.
-func (p *pushSimulator) editHCM(chain string, change func(*hcmv3.HttpConnectionManager)) {
+func (p *pushSimulator) editHTTPConnManager(chain string, change func(*hcmv3.HttpConnectionManager)) {
 	p.t.Helper()
 	found := false
 	editResource(p.t, p.resources.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
@@ -132,7 +132,7 @@ func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
 // to be harmless. An unsupported route fails only the requests that match it.
 // The push still updates other Services, and istiod is notified of the error.
 func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
-	typo := newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo"))
+	typo := newHTTPFilter(t, "typo", newEmptyFilterConfigOfType(t, "example.com.Typo"))
 	const none, some, all = "nobody is served", "a route refuses", "all are served"
 	for name, x := range map[string]struct {
 		serves string
@@ -141,11 +141,11 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 		"an unknown filter": {none, prependFilters(typo)},
 		"passwords": {
 			none, prependFilters(newHTTPFilter(t, "basic",
-				emptyTypedStruct(t, "envoy.extensions.filters.http.basic_auth.v3.BasicAuth"))),
+				newEmptyFilterConfigOfType(t, "envoy.extensions.filters.http.basic_auth.v3.BasicAuth"))),
 		},
 		"an external processor": {
 			none, prependFilters(newHTTPFilter(t, "ext",
-				emptyTypedStruct(t, "envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor"))),
+				newEmptyFilterConfigOfType(t, "envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor"))),
 		},
 		"policy without its rest": {none, prependFilters(typo, newDenyFilter(t, "new", anyPrincipal))},
 		"a policy that is none": {
@@ -158,16 +158,16 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 			})},
 		"a filter that decides nothing": {
 			all, prependFilters(newHTTPFilter(t, "inert",
-				emptyTypedStruct(t, "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig"))),
+				newEmptyFilterConfigOfType(t, "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig"))),
 		},
 		"an option that decides nothing": {all, func(m *hcmv3.HttpConnectionManager) { m.Via = "new" }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPushSimulator(t)
 			p.compile()
-			p.editHCM(helloworldClusterName, x.change)
+			p.editHTTPConnManager(helloworldClusterName, x.change)
 			other := "inbound-vip|7000|http|helloworld.default.svc.cluster.local"
-			p.editHCM(other, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
+			p.editHTTPConnManager(other, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
 			chains, report := p.compile()
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
 			fresh.compile()
@@ -185,7 +185,7 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.UnappliedResources)
 			}
 			if serves != all {
-				if b := report.UnappliedResources; len(b) != 1 || b[0].ServesLastGoodVersion || !b[0].NotifyIstiod ||
+				if b := report.UnappliedResources; len(b) != 1 || b[0].ServesLastGoodVersion || !b[0].ShouldReportToIstiod ||
 					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
 					t.Errorf("the report has %+v", b)
 				}
@@ -235,7 +235,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			prependFilters(newDenyFilter(t, "new", anyPrincipal)),
 		},
 		"beside an unknown filter": {
-			both(replaced, prependFilters(newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo")))), nil,
+			both(replaced, prependFilters(newHTTPFilter(t, "typo", newEmptyFilterConfigOfType(t, "example.com.Typo")))), nil,
 		},
 		"beside another mistake": {both(replaced, func(m *hcmv3.HttpConnectionManager) { m.StatPrefix = "" }), nil},
 		"beside a new way in": {
@@ -274,11 +274,11 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPushSimulator(t)
 			p.compile()
-			p.editHCM(helloworldClusterName, x.change)
+			p.editHTTPConnManager(helloworldClusterName, x.change)
 			chains, report := p.compile()
 			if len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].ServesLastGoodVersion != (x.equivalent != nil) ||
-				!report.UnappliedResources[0].NotifyIstiod {
+				!report.UnappliedResources[0].ShouldReportToIstiod {
 				t.Errorf("the report has %+v", report.UnappliedResources)
 			}
 			if x.equivalent == nil {
@@ -287,19 +287,19 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				}
 			} else {
 				want := newPushSimulator(t)
-				want.editHCM(helloworldClusterName, x.equivalent)
+				want.editHTTPConnManager(helloworldClusterName, x.equivalent)
 				want.compile()
 				if got, want := dumpConfig(p.compiler.latestConfig),
 					dumpConfig(want.compiler.latestConfig); got != want {
 					t.Error(firstDifference(want, got))
 				}
 				held := chains[helloworldClusterName]
-				p.editHCM("inbound-vip|7000|http|helloworld.default.svc.cluster.local",
+				p.editHTTPConnManager("inbound-vip|7000|http|helloworld.default.svc.cluster.local",
 					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
 				if chains, _ = p.compile(); chains[helloworldClusterName] != held {
 					t.Error("a push that is about others changes it")
 				}
-				p.editHCM(helloworldClusterName, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
+				p.editHTTPConnManager(helloworldClusterName, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
 				if chains, _ = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 					chains[helloworldClusterName].HTTP.ServerName != "newer" {
 					t.Error("the next push with the same mistake takes it down, or is not in force")
@@ -326,7 +326,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	p := newPushSimulator(t)
 	p.compile()
-	p.editHCM(helloworldClusterName, prependRoutes(invalidRegexRoute()))
+	p.editHTTPConnManager(helloworldClusterName, prependRoutes(invalidRegexRoute()))
 	broken := p.resources.Listeners["main_internal"]
 	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr != nil {
 		t.Fatal("nothing is held")

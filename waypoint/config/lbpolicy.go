@@ -84,7 +84,7 @@ func (d *protoAnyDecoder) compileLBPolicyList(
 	for _, one := range p.GetPolicies() {
 		a := one.GetTypedExtensionConfig().GetTypedConfig()
 		if found {
-			d.excludeFromXDSFieldCounts(a)
+			d.skipUnsupportedFieldCheck(a)
 			continue
 		}
 		more, ok := d.compileLBExtension(lb, a, nested)
@@ -94,7 +94,7 @@ func (d *protoAnyDecoder) compileLBPolicyList(
 				e, _ := d.unpack(a) //nolint:errcheck // the policy is unsupported either way
 				unknown = e.TypeName
 			}
-			d.excludeFromXDSFieldCounts(a)
+			d.skipUnsupportedFieldCheck(a)
 		}
 	}
 	if !found {

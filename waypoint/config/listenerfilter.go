@@ -34,7 +34,7 @@ func (d *protoAnyDecoder) compileListenerFilter(out *compiled.InternalListener, 
 	if err != nil {
 		return err
 	}
-	off, err := portsWithListenerFilterDisabled(f.GetFilterDisabled())
+	off, err := findPortsMatchingPredicate(f.GetFilterDisabled())
 	if err != nil {
 		return fmt.Errorf("filter_disabled: %w", err)
 	}
@@ -61,7 +61,7 @@ const numPorts = 1 << 16
 // match p, the filter_disabled predicate of a listener filter. Instead of
 // testing every port, it evaluates p only at the start and end of each port
 // range in p, because the result cannot change in between.
-func portsWithListenerFilterDisabled(
+func findPortsMatchingPredicate(
 	p *listenerv3.ListenerFilterChainMatchPredicate,
 ) (out compiled.PortSet, err error) {
 	if p == nil {

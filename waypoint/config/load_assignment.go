@@ -42,16 +42,16 @@ type lazyLoadAssignment struct {
 
 // A serializedLbEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
 type serializedLbEndpoint struct {
-	protoBytes              []byte
-	localityIndex           int
-	endpointAndLocalityHash contentDigest // covers the endpoint and its locality
+	protoBytes            []byte
+	localityIndex         int
+	hashIncludingLocality serializedConfigHash // covers the endpoint and its locality
 }
 
 func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
 	a := &lazyLoadAssignment{}
 	var localities []*endpointv3.LocalityLbEndpoints
 	var inner error
-	var splitter protoFieldSplitter
+	var splitter serializedProtoSplitter
 	var digestInput []byte
 	rest, err := extractProtoFields(raw, localitiesFieldNumber, func(_, value []byte) {
 		first := len(a.endpoints)
@@ -67,11 +67,11 @@ func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
 		for i := range a.endpoints[first:] {
 			ep := &a.endpoints[first+i]
 			// Only metadata contains maps.
-			metadata, others, err := splitter.extractFieldsByNumber(ep.protoBytes, metadataFieldNumber)
+			metadata, others, err := splitter.partitionByFieldNumber(ep.protoBytes, metadataFieldNumber)
 			inner = cmp.Or(inner, err)
 			digestInput = appendProtoWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata,
 				lbEndpointDescriptor)
-			ep.endpointAndLocalityHash = computeDigest(digestInput)
+			ep.hashIncludingLocality = computeDigest(digestInput)
 		}
 	})
 	a.ClusterLoadAssignment = &endpointv3.ClusterLoadAssignment{}
@@ -136,7 +136,7 @@ func sortByteRanges(b []byte, parts [][2]int) {
 // endpoints, which stay serialized. If a [ResourceValidator] has already done
 // this work, the first call returns that result and removes it from r. Later
 // calls decode the resource again.
-func (r Resource) splitLoadAssignment() (*lazyLoadAssignment, error) {
+func (r Resource) decodeLoadAssignmentLazily() (*lazyLoadAssignment, error) {
 	if r.lazyLoadAssignment != nil && r.lazyLoadAssignment.endpoints != nil {
 		a := *r.lazyLoadAssignment
 		*r.lazyLoadAssignment = lazyLoadAssignment{}
@@ -162,10 +162,10 @@ func (c *ResourceValidator) checkAssignment(
 }
 
 func (c *ResourceValidator) isValidLoadAssignment(name string, a *lazyLoadAssignment) bool {
-	v := &validationErrorCollector{needsDeepValidationByType: c.needsDeepValidationByType}
+	v := &validationErrorCollector{typeCanContainAnyOrRegex: c.typeCanContainAnyOrRegex}
 	v.checkResource(name, a.ClusterLoadAssignment)
 	for _, s := range a.endpoints {
-		h := c.validationCacheKey(validationCacheKindEndpoint, s.endpointAndLocalityHash[:])
+		h := c.validationCacheKey(validationCacheKindEndpoint, s.hashIncludingLocality[:])
 		if c.isKnownValid(h) {
 			continue
 		}
@@ -197,24 +197,24 @@ type compiledEndpoint struct {
 // internal listener that they refer to has changed. The result counts the xDS
 // fields that a sets, for the report of unsupported configuration.
 // [compiledClusterSettings.compileEndpoints] handles small resources.
-func (g *configCompilation) compileLargeAssignment(
+func (g *configCompilation) compileEndpointsIncrementally(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
 ) (*xdsFieldSupportStats, error) {
 	before := c.endpointCache
 	if !g.referencedListenersUnchanged(&c.dependencies) {
 		before = nil
 	}
-	c.endpointCache = make(map[contentDigest]compiledEndpoint, len(a.endpoints))
+	c.endpointCache = make(map[serializedConfigHash]compiledEndpoint, len(a.endpoints))
 	usages := make([]*xdsFieldSupportStats, 0, len(a.endpoints)+1)
 	usages = append(usages, g.fieldCounter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
 	list := endpointBuilder{
 		clusterSettings: c.settingsWithoutEndpoints, cluster: out, dependencyRecorder: from,
-		seenEndpointKeys:  make(map[string]bool, len(a.endpoints)),
-		hasSingleEndpoint: len(a.endpoints) == 1,
+		seenEndpointKeys:      make(map[string]bool, len(a.endpoints)),
+		clusterHasOneEndpoint: len(a.endpoints) == 1,
 	}
 	out.Endpoints = make([]*compiled.Endpoint, 0, len(a.endpoints))
 	for _, s := range a.endpoints {
-		entry := before[s.endpointAndLocalityHash]
+		entry := before[s.hashIncludingLocality]
 		if entry.endpoint != nil {
 			list.addCachedEndpoint(entry.endpoint)
 		} else {
@@ -226,7 +226,7 @@ func (g *configCompilation) compileLargeAssignment(
 				list.add(a.Endpoints[s.localityIndex], lb), g.fieldCounter.countFields(newAnyDecoder(), lb),
 			}
 		}
-		c.endpointCache[s.endpointAndLocalityHash], usages = entry, append(usages, entry.xdsFieldStats)
+		c.endpointCache[s.hashIncludingLocality], usages = entry, append(usages, entry.xdsFieldStats)
 	}
 	if before != nil {
 		for _, t := range c.dependencies.internalListenersUsed {

@@ -34,7 +34,7 @@ func mustAny(t *testing.T, m proto.Message) *anypb.Any {
 
 // emptyTypedStruct returns an empty TypedStruct configuration of the named
 // type.
-func emptyTypedStruct(t *testing.T, name string) *anypb.Any {
+func newEmptyFilterConfigOfType(t *testing.T, name string) *anypb.Any {
 	t.Helper()
 	return mustAny(t, &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: &structpb.Struct{}})
 }
@@ -66,14 +66,14 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 	}
 	types := []string{"example.com.unknown.Filter"}
 	for name, r := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
-		if r.Class == xdsfields.FailClosed && strings.HasPrefix(name, "envoy.extensions.filters.http.") {
+		if r.SupportLevel == xdsfields.FailClosed && strings.HasPrefix(name, "envoy.extensions.filters.http.") {
 			types = append(types, name)
 		}
 	}
 	for _, name := range types {
 		err := compileFiltersAndReturnError(t, &hcmv3.HttpFilter{
 			Name: "f", IsOptional: true,
-			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, name)},
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: newEmptyFilterConfigOfType(t, name)},
 		})
 		if err == nil || !strings.Contains(err.Error(), name+" is not supported") {
 			t.Errorf("%s: %v", name, err)
@@ -81,7 +81,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 	}
 	inert := "envoy.extensions.filters.http.dynamic_forward_proxy.v3.FilterConfig"
 	if err := compileFiltersAndReturnError(t, &hcmv3.HttpFilter{Name: "f",
-		ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, inert)}}); err != nil {
+		ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: newEmptyFilterConfigOfType(t, inert)}}); err != nil {
 		t.Errorf("%s: %v", inert, err)
 	}
 }
@@ -93,7 +93,7 @@ func TestBuiltInFiltersAreNotListedAsUnsupported(t *testing.T) {
 	for name, line := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
 		_, http := r.HTTP[name]
 		_, network := r.Network[name]
-		if (http || network) && line.Class == xdsfields.FailClosed {
+		if (http || network) && line.SupportLevel == xdsfields.FailClosed {
 			t.Errorf("%s is built in by now: replace its line by one per field", name)
 		}
 	}

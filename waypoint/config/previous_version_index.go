@@ -9,7 +9,7 @@ import "slices"
 // A listener may have 10,000 such elements, and a push usually keeps their
 // order. A lookup therefore first tries the element after the last one found. A
 // map is built only if that guess fails repeatedly.
-type previousListenerIndex[T any] struct {
+type previouslyCompiledItems[T any] struct {
 	elements             []*T
 	keyOf                func(*T) string
 	nextExpectedPosition int
@@ -24,14 +24,14 @@ const maxLinearSearchesBeforeIndexing = 4
 
 // findByKey returns the filter chain or IP range with the given key that was
 // compiled for the previous push. It returns nil if there is none.
-func (e *previousListenerIndex[T]) findByKey(key []byte) *T {
+func (e *previouslyCompiledItems[T]) findByKey(key []byte) *T {
 	has := func(part *T) bool { return e.keyOf(part) == string(key) }
 	at := e.nextExpectedPosition
 	if at >= len(e.elements) || !has(e.elements[at]) {
 		if e.lookupMissCount++; e.lookupMissCount <= maxLinearSearchesBeforeIndexing {
 			at = slices.IndexFunc(e.elements, has)
 		} else {
-			at = e.getOrBuildPositionMap()[string(key)] - 1
+			at = e.getOrBuildIndexByKey()[string(key)] - 1
 		}
 	}
 	if at < 0 {
@@ -44,7 +44,7 @@ func (e *previousListenerIndex[T]) findByKey(key []byte) *T {
 // getOrBuildPositionMap returns a map from each key to its index in e.elements
 // plus one, so that 0 means not found. For a duplicate key, the first element
 // wins. The map is built on first use.
-func (e *previousListenerIndex[T]) getOrBuildPositionMap() map[string]int {
+func (e *previouslyCompiledItems[T]) getOrBuildIndexByKey() map[string]int {
 	if e.positionByKey == nil {
 		e.positionByKey = make(map[string]int, len(e.elements))
 		for i, part := range slices.Backward(e.elements) {

@@ -15,7 +15,7 @@ import (
 // both halves decode as the original type.
 
 // A WireField is one field of a serialized protobuf message.
-type WireField struct {
+type SerializedProtoField struct {
 	Number       protowire.Number
 	BytesWithTag []byte // the whole field, including its tag
 	Value        []byte // nil unless it is length-delimited
@@ -23,7 +23,7 @@ type WireField struct {
 
 // ForEachWireField calls f for each field of the serialized message raw, in
 // wire order. It stops at the first malformed field and returns an error.
-func ForEachWireField(raw []byte, f func(WireField)) error {
+func ForEachWireField(raw []byte, f func(SerializedProtoField)) error {
 	for len(raw) > 0 {
 		number, kind, tag := protowire.ConsumeTag(raw)
 		if tag < 0 {
@@ -39,7 +39,7 @@ func ForEachWireField(raw []byte, f func(WireField)) error {
 		if n < 0 {
 			return protowire.ParseError(n)
 		}
-		f(WireField{number, raw[: tag+n : tag+n], value})
+		f(SerializedProtoField{number, raw[: tag+n : tag+n], value})
 		raw = raw[tag+n:]
 	}
 	return nil
@@ -48,16 +48,16 @@ func ForEachWireField(raw []byte, f func(WireField)) error {
 // A protoFieldSplitter divides a serialized protobuf message into selected
 // fields and all other fields. It reuses its two output buffers for each
 // message.
-type protoFieldSplitter struct{ selectedFields, remainingFields []byte }
+type serializedProtoSplitter struct{ selectedFields, remainingFields []byte }
 
 // extractFieldsByNumber separates the fields of raw that have the given numbers
 // from the rest, preserving their order. The results are valid until the next
 // call.
-func (c *protoFieldSplitter) extractFieldsByNumber(
+func (c *serializedProtoSplitter) partitionByFieldNumber(
 	raw []byte, numbers []protowire.Number,
 ) (selected, rest []byte, err error) {
 	c.selectedFields, c.remainingFields = c.selectedFields[:0], c.remainingFields[:0]
-	err = ForEachWireField(raw, func(f WireField) {
+	err = ForEachWireField(raw, func(f SerializedProtoField) {
 		if slices.Contains(numbers, f.Number) {
 			c.selectedFields = append(c.selectedFields, f.BytesWithTag...)
 		} else {
@@ -71,7 +71,7 @@ func (c *protoFieldSplitter) extractFieldsByNumber(
 // the given number, passing the whole field and its value. It returns the
 // remaining fields, which may alias raw.
 func extractProtoFields(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
-	err = ForEachWireField(raw, func(field WireField) {
+	err = ForEachWireField(raw, func(field SerializedProtoField) {
 		switch {
 		case field.Number == number && field.Value != nil:
 			f(field.BytesWithTag, field.Value)

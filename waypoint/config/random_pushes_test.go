@@ -30,7 +30,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 		all := generateMeshResources(t, 9)
 		in := Resources{}
 		check, c := NewResourceValidator(), New(fakeOptions())
-		c.neverKeepLastGoodConfig = true
+		c.disableFallbackToOldConfig = true
 		var trail []string
 		shared := map[string][]byte{}
 		older := map[*compiled.Config]string{}

@@ -12,13 +12,13 @@ import (
 // internal listeners. In a loop, a listener routes to a cluster that leads back
 // to the same listener, directly or through other listeners. Clusters that are
 // part of a loop fail closed.
-type internalListenerLoops struct {
+type routingLoopDetector struct {
 	// internalListenerClusters holds the clusters whose endpoint is a
 	// chain-selecting internal listener. Only these can be on a cycle.
-	internalListenerClusters map[string]*compiled.Cluster
+	clustersToInternalListeners map[string]*compiled.Cluster
 	// loopingClusterReplacements holds the fail-closed replacements for the
 	// clusters on a cycle.
-	loopingClusterReplacements map[string]*compiled.Cluster
+	failClosedClustersByName map[string]*compiled.Cluster
 }
 
 var errRoutingLoop = errors.New("internal listeners form a routing loop")
@@ -26,10 +26,10 @@ var errRoutingLoop = errors.New("internal listeners form a routing loop")
 // breakRoutingCycles replaces each cluster of p that is on a routing cycle with
 // a version that fails closed.
 func (g *configCompilation) breakRoutingCycles(p *compiled.Config) {
-	if !maps.Equal(g.internalListenerClusters, g.internalListenerLoops.internalListenerClusters) {
+	if !maps.Equal(g.internalListenerClusters, g.internalListenerLoops.clustersToInternalListeners) {
 		g.findRoutingCycles(p)
 	}
-	for name, c := range g.internalListenerLoops.loopingClusterReplacements {
+	for name, c := range g.internalListenerLoops.failClosedClustersByName {
 		// Otherwise the map may be shared with the previous Config, which
 		// requests are reading.
 		if p.Clusters[name] != c {
@@ -39,7 +39,7 @@ func (g *configCompilation) breakRoutingCycles(p *compiled.Config) {
 }
 
 func (g *configCompilation) findRoutingCycles(p *compiled.Config) {
-	for name := range g.internalListenerLoops.loopingClusterReplacements {
+	for name := range g.internalListenerLoops.failClosedClustersByName {
 		if c := g.clusters[name]; c != nil { // it may no longer be on a cycle
 			p.Clusters[name] = c.clusterWithEndpoints
 			g.changedClusterNames = append(g.changedClusterNames, name)
@@ -55,14 +55,14 @@ func (g *configCompilation) findRoutingCycles(p *compiled.Config) {
 			}
 		}
 	}
-	g.internalListenerLoops = internalListenerLoops{
+	g.internalListenerLoops = routingLoopDetector{
 		maps.Clone(g.internalListenerClusters), map[string]*compiled.Cluster{},
 	}
 	for name, c := range g.internalListenerClusters {
 		if canReachListener(c.InternalListener, c.InternalListener, successors, map[*compiled.InternalListener]bool{}) {
 			failed := *c
 			failed.InternalListener, failed.ConfigErr = nil, errors.Join(c.ConfigErr, errRoutingLoop)
-			g.internalListenerLoops.loopingClusterReplacements[name] = &failed
+			g.internalListenerLoops.failClosedClustersByName[name] = &failed
 			g.changedClusterNames = append(g.changedClusterNames, name)
 		}
 	}

@@ -58,7 +58,7 @@ type UnappliedResource struct {
 	// NotifyIstiod is true if the failure should be reported to istiod, because
 	// Envoy would also reject the part or because an earlier version of it
 	// worked.
-	NotifyIstiod bool
+	ShouldReportToIstiod bool
 	// TypeURL and Name identify the xDS resource that is or contains the part.
 	TypeURL, Name string
 }
@@ -74,7 +74,7 @@ type IgnoredSettingWarning struct {
 // A UnsupportedFieldInResource is one use of an unsupported xDS field, together
 // with the resource and filter chain that set it. [Report.UnsupportedFields]
 // aggregates these by field.
-type UnsupportedFieldInResource struct {
+type UnsupportedFieldOccurrence struct {
 	UnsupportedField
 	// TypeURL and Name identify the xDS resource. Part names the filter chain
 	// that contains the field, if any.
@@ -117,7 +117,7 @@ func (s configCompileStatus) hasErrorsOrWarnings() bool {
 	return s.configErr != nil || s.invalidRoutesErr != nil || s.newestVersionErr != nil || len(s.reportNotes) > 0 ||
 		slices.ContainsFunc(s.xdsFieldStats, func(t *xdsFieldSupportStats) bool {
 			return slices.ContainsFunc(t.unsupportedFields, func(f unsupportedFieldOccurrences) bool {
-				return f.Class == xdsfields.IgnoredAndReported || f.Class == xdsfields.FailClosed
+				return f.SupportLevel == xdsfields.IgnoredAndReported || f.SupportLevel == xdsfields.FailClosed
 			})
 		})
 }
@@ -128,50 +128,50 @@ func (s configCompileStatus) hasErrorsOrWarnings() bool {
 // clusters and filter chains that were applied exactly as configured are
 // skipped.
 func (c *Compiler) forEachCompileStatus(onlyFaulty bool, visit func(configCompileStatus)) {
-	for _, name := range slices.Sorted(maps.Keys(c.internalListenerLoops.loopingClusterReplacements)) {
+	for _, name := range slices.Sorted(maps.Keys(c.internalListenerLoops.failClosedClustersByName)) {
 		visit(configCompileStatus{
 			resourceKind: "Cluster", resourceName: name,
-			configErr: c.internalListenerLoops.loopingClusterReplacements[name].ConfigErr,
+			configErr: c.internalListenerLoops.failClosedClustersByName[name].ConfigErr,
 		})
 	}
 	// The endpoints of a forwarder's cluster need not be usable by themselves.
 	forwarded := map[string]bool{}
 	for _, t := range c.previousInternalListeners {
 		if t.tunnelingListener != nil {
-			forwarded[t.tunnelingListener.destinationCluster.name] = true
+			forwarded[t.tunnelingListener.upstreamCluster.name] = true
 		}
 	}
 	clusters := maps.Keys(c.clusters)
 	if onlyFaulty {
-		clusters = maps.Keys(c.clustersWithProblems)
+		clusters = maps.Keys(c.clustersWithIssuesToReport)
 	}
 	for _, name := range slices.Sorted(clusters) {
-		c.clusters[name].forEachCompileStatus(name, forwarded[name], visit)
+		c.clusters[name].visitErrorsAndWarnings(name, forwarded[name], visit)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
-		c.listeners[name].forEachCompileStatus(name, onlyFaulty, visit)
+		c.listeners[name].visitErrorsAndWarnings(name, onlyFaulty, visit)
 	}
 }
 
 func (c *compiledCluster) hasProblems() (found bool) {
-	c.forEachCompileStatus("", false, func(s configCompileStatus) { found = found || s.hasErrorsOrWarnings() })
+	c.visitErrorsAndWarnings("", false, func(s configCompileStatus) { found = found || s.hasErrorsOrWarnings() })
 	return found
 }
 
-func (c *compiledCluster) forEachCompileStatus(name string, forwarded bool, visit func(configCompileStatus)) {
+func (c *compiledCluster) visitErrorsAndWarnings(name string, forwarded bool, visit func(configCompileStatus)) {
 	s := configCompileStatus{
 		resourceKind: "Cluster", resourceName: name, xdsFieldStats: c.settingsWithoutEndpoints.xdsFieldStats,
 		reportNotes: c.settingsWithoutEndpoints.reportNotes,
 		configErr:   c.clusterWithEndpoints.ConfigErr,
 	}
-	if c.settingsWithoutEndpoints.lastGoodFallback != nil {
-		s.newestVersionErr = c.settingsWithoutEndpoints.lastGoodFallback.newestVersionErr
+	if c.settingsWithoutEndpoints.fallbackToOlderVersion != nil {
+		s.newestVersionErr = c.settingsWithoutEndpoints.fallbackToOlderVersion.newestVersionErr
 	}
 	visit(s)
-	if c.endpointXDSFieldStats != nil {
+	if c.edsFieldSupportStats != nil {
 		visit(configCompileStatus{
 			resourceKind: "ClusterLoadAssignment", resourceName: c.settingsWithoutEndpoints.edsName,
-			xdsFieldStats: []*xdsFieldSupportStats{c.endpointXDSFieldStats},
+			xdsFieldStats: []*xdsFieldSupportStats{c.edsFieldSupportStats},
 		})
 	}
 	for _, ep := range c.clusterWithEndpoints.Endpoints {
@@ -185,9 +185,9 @@ func (c *compiledCluster) forEachCompileStatus(name string, forwarded bool, visi
 	}
 }
 
-func (l *compiledListener) forEachCompileStatus(name string, onlyFaulty bool, visit func(configCompileStatus)) {
+func (l *compiledListener) visitErrorsAndWarnings(name string, onlyFaulty bool, visit func(configCompileStatus)) {
 	s := configCompileStatus{
-		resourceKind: "Listener", resourceName: name, xdsFieldStats: l.xdsFieldStats, reportNotes: l.reportNotes,
+		resourceKind: "Listener", resourceName: name, xdsFieldStats: l.fieldSupportStats, reportNotes: l.configWarnings,
 		configErr:  l.configErr(),
 		shouldNACK: l.wasPreviouslyValid,
 	}
@@ -260,7 +260,7 @@ func (c *Compiler) buildReport(onlyFaulty bool) *UnsupportedConfigReport {
 				e := entries[f.FieldSupportRule]
 				if e == nil {
 					e = &UnsupportedField{
-						Path: f.Path, Class: f.Class, Reason: f.Reason, Resource: s.String(),
+						Path: f.Path, Class: f.SupportLevel, Reason: f.Reason, Resource: s.String(),
 						ExampleValue: f.exampleValue,
 					}
 					entries[f.FieldSupportRule] = e
@@ -275,8 +275,8 @@ func (c *Compiler) buildReport(onlyFaulty bool) *UnsupportedConfigReport {
 			if reason != nil {
 				r.UnappliedResources = append(r.UnappliedResources, UnappliedResource{
 					Resource: s.String(), Reason: reason.Error(), ServesLastGoodVersion: i == 2,
-					NotifyIstiod: s.shouldNACK,
-					TypeURL:      s.typeURL(), Name: s.resourceName,
+					ShouldReportToIstiod: s.shouldNACK,
+					TypeURL:              s.typeURL(), Name: s.resourceName,
 				})
 			}
 		}
@@ -295,12 +295,12 @@ func (c *Compiler) buildReport(onlyFaulty bool) *UnsupportedConfigReport {
 
 // UnsupportedFieldFindings returns the unsupported xDS fields of the last
 // compilation, separately for each resource and filter chain.
-func (c *Compiler) UnsupportedFieldFindings() (out []UnsupportedFieldInResource) {
+func (c *Compiler) UnsupportedFieldFindings() (out []UnsupportedFieldOccurrence) {
 	c.forEachCompileStatus(false, func(s configCompileStatus) {
 		for _, f := range mergeXDSFieldStats(s.xdsFieldStats).unsupportedFields {
-			out = append(out, UnsupportedFieldInResource{
+			out = append(out, UnsupportedFieldOccurrence{
 				UnsupportedField: UnsupportedField{
-					Path: f.Path, Class: f.Class, Reason: f.Reason, Count: f.count, Resource: s.String(),
+					Path: f.Path, Class: f.SupportLevel, Reason: f.Reason, Count: f.count, Resource: s.String(),
 					ExampleValue: f.exampleValue,
 				},
 				TypeURL: s.typeURL(), Name: s.resourceName, FilterChainName: s.subresourceName,

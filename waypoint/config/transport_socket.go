@@ -35,7 +35,7 @@ type transportSocket struct {
 // forwardsMetadataNamespace reports whether namespace is listed in the
 // transport socket's passthrough_metadata. An internal listener can read an
 // endpoint's metadata only in the listed namespaces.
-func (t *transportSocket) forwardsMetadataNamespace(namespace string) bool {
+func (t *transportSocket) isInPassthroughMetadata(namespace string) bool {
 	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
 }
 

@@ -38,7 +38,7 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *pro
 // [configCompilation.resolveTunnelingListener]. The argument baggage is the
 // value of the baggage header that describes this proxy, for filters that send
 // it upstream.
-func (d *protoAnyDecoder) compileTunnelForwarder(
+func (d *protoAnyDecoder) compileTunnelingListener(
 	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
 ) *tunnelingListener {
 	p := &tunnelingListener{listenerName: l.GetName()}
@@ -73,7 +73,7 @@ func (d *protoAnyDecoder) compileTunnelForwarder(
 		}
 		switch m := e.Message.(type) {
 		case *setstatev3.Config:
-			errs = append(errs, p.addFilterState(m))
+			errs = append(errs, p.compileSetFilterStateConfig(m))
 		case *tcpv3.TcpProxy:
 			if i != len(filters)-1 {
 				errs = append(errs, fmt.Errorf("filters[%d]: tcp_proxy must be the last filter", i))
@@ -109,7 +109,7 @@ func (p *tunnelingListener) addBaggage(e decodedAny, baggage string) {
 // addFilterState compiles m, the configuration of a set_filter_state network
 // filter. It adds the filter's keys and values to p, an internal listener that
 // opens CONNECT tunnels.
-func (p *tunnelingListener) addFilterState(m *setstatev3.Config) error {
+func (p *tunnelingListener) compileSetFilterStateConfig(m *setstatev3.Config) error {
 	for _, v := range append(m.GetOnNewConnection(), m.GetOnDownstreamTlsHandshake()...) {
 		f, err := parseFormatString(v.GetFormatString().GetTextFormatSource().GetInlineString())
 		if err != nil {
@@ -132,11 +132,11 @@ func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error 
 	if tcp.GetCluster() == "" {
 		return errors.New("tcp_proxy: an internal listener can only forward to a single cluster")
 	}
-	p.destinationCluster.name = tcp.GetCluster()
+	p.upstreamCluster.name = tcp.GetCluster()
 	t := tcp.GetTunnelingConfig()
 	p.usePOSTInsteadOfCONNECT, p.readsPeerHeadersFromResponse = t.GetUsePost(), t.GetPropagateResponseHeaders()
 	var err error
-	if p.connectAuthority, err = parseFormatString(t.GetHostname()); err != nil {
+	if p.authorityHeaderTemplate, err = parseFormatString(t.GetHostname()); err != nil {
 		return fmt.Errorf("tunneling_config.hostname: %w", err)
 	}
 	for i, h := range t.GetHeadersToAdd() {
@@ -153,12 +153,12 @@ func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error 
 // resolveInternalListeners determines for each internal listener whether it
 // selects a filter chain or sends connections into a CONNECT tunnel. It stores
 // the results in g.internalListenersByName.
-func (g *configCompilation) resolveInternalListeners() {
+func (g *configCompilation) classifyInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {
 		case ls.internalListener != nil:
-			g.internalListenersByName[name] = resolvedInternalListener{chainSelectingListener: ls.internalListener}
-		case ls.tunnelingBeforeClusterLookup != nil:
+			g.internalListenersByName[name] = resolvedInternalListener{listenerWithFilterChains: ls.internalListener}
+		case ls.unresolvedTunnelListener != nil:
 			g.internalListenersByName[name] = resolvedInternalListener{
 				tunnelingListener: g.resolveTunnelingListener(name, nil),
 			}
@@ -180,7 +180,7 @@ func (g *configCompilation) resolveTunnelingListener(name string, visiting []str
 		}
 	}
 	ls := g.listeners[name]
-	if ls == nil || ls.tunnelingBeforeClusterLookup == nil {
+	if ls == nil || ls.unresolvedTunnelListener == nil {
 		return &tunnelingListener{
 			listenerName: name,
 			err:          fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name),
@@ -189,14 +189,14 @@ func (g *configCompilation) resolveTunnelingListener(name string, visiting []str
 	if t, ok := g.internalListenersByName[name]; ok {
 		return t.tunnelingListener
 	}
-	p := *ls.tunnelingBeforeClusterLookup
+	p := *ls.unresolvedTunnelListener
 	if p.err == nil {
 		p.err = g.resolveConnectTunnelCluster(&p, append(visiting, name))
 	}
 	if last := ls.tunnelingListener; last == nil ||
-		last.destinationCluster.clusterSettings != p.destinationCluster.clusterSettings ||
-		last.destinationCluster.nextTunnelingListener != p.destinationCluster.nextTunnelingListener ||
-		!equalBytes(last.destinationCluster.serializedLoadAssignment, p.destinationCluster.serializedLoadAssignment) ||
+		last.upstreamCluster.clusterSettings != p.upstreamCluster.clusterSettings ||
+		last.upstreamCluster.targetInternalListener != p.upstreamCluster.targetInternalListener ||
+		!equalBytes(last.upstreamCluster.serializedLoadAssignment, p.upstreamCluster.serializedLoadAssignment) ||
 		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
 		ls.tunnelingListener = &p
 	}
@@ -207,7 +207,7 @@ func (g *configCompilation) resolveTunnelingListener(name string, visiting []str
 // listener that opens CONNECT tunnels. It stores the cluster's endpoint in p.
 // The endpoint is either a socket address or another such listener.
 func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, visiting []string) error {
-	to := &p.destinationCluster
+	to := &p.upstreamCluster
 	res, ok := g.resources.Clusters[to.name]
 	if !ok {
 		return fmt.Errorf("listener %q: cluster %q does not exist", p.listenerName, to.name)
@@ -240,13 +240,13 @@ func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, vi
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_EnvoyInternalAddress:
 		next := a.EnvoyInternalAddress.GetServerListenerName()
-		to.nextTunnelingListener, to.nextListenerEndpointMetadata = g.resolveTunnelingListener(next, visiting),
+		to.targetInternalListener, to.internalEndpointMetadata = g.resolveTunnelingListener(next, visiting),
 			lb.GetMetadata()
 	case *corev3.Address_SocketAddress:
 		if err := checkSocketAddress(a.SocketAddress, false); err != nil {
 			return fmt.Errorf("cluster %q: %w", to.name, err)
 		}
-		to.endpointSocketAddr = socketHostPort(a.SocketAddress)
+		to.endpointHostPort = socketHostPort(a.SocketAddress)
 	default:
 		return fmt.Errorf("cluster %q: endpoint has no reachable address", to.name)
 	}

@@ -14,7 +14,7 @@ func TestIstiodSampleResourcesAreValid(t *testing.T) {
 	res := loadSampleResources(t)
 	for _, typeURL := range []string{TypeListener, TypeCluster, TypeEndpoint} {
 		for name, r := range res.ByType(typeURL, false) {
-			if problems := NewResourceValidator().allValidationErrors(typeURL, name,
+			if problems := NewResourceValidator().validateResourceAndChains(typeURL, name,
 				r.Serialized); len(problems) > 0 {
 				t.Errorf("%s: %v", name, problems)
 			}
@@ -91,7 +91,7 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 			t.Fatalf("%s: %v", tc.in, err)
 		}
 		var got []string
-		for _, p := range NewResourceValidator().allValidationErrors(a.GetTypeUrl(), "res", a.GetValue()) {
+		for _, p := range NewResourceValidator().validateResourceAndChains(a.GetTypeUrl(), "res", a.GetValue()) {
 			got = append(got, p.Error())
 		}
 		slices.Sort(got)
@@ -108,17 +108,17 @@ func TestResourceNameMismatchIsRejected(t *testing.T) {
 		TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: helloworldClusterName,
 	} {
 		raw := res.ByType(typeURL, false)[name].Serialized
-		if got := formatErrors(NewResourceValidator().allValidationErrors(typeURL, "other",
+		if got := formatErrors(NewResourceValidator().validateResourceAndChains(typeURL, "other",
 			raw)); !strings.Contains(got,
 			`the name inside the resource, "`+name+`", differs`) {
 			t.Errorf("%s: %s", name, got)
 		}
 	}
-	if len(NewResourceValidator().allValidationErrors(TypeListener, "encap",
+	if len(NewResourceValidator().validateResourceAndChains(TypeListener, "encap",
 		res.Clusters["encap"].Serialized)) == 0 {
 		t.Error("a cluster is a valid listener")
 	}
-	if len(NewResourceValidator().allValidationErrors(TypeCluster, "x", nil)) == 0 {
+	if len(NewResourceValidator().validateResourceAndChains(TypeCluster, "x", nil)) == 0 {
 		t.Error("nothing is valid")
 	}
 }

@@ -36,7 +36,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 	l := getPackageIndex(t)
 	for _, path := range slices.Sorted(maps.Keys(xdsfields.LoadFieldSupportTable().Rules)) {
 		r := xdsfields.LoadFieldSupportTable().Rules[path]
-		if r.Class != xdsfields.Supported || strings.HasPrefix(path, "struct:") {
+		if r.SupportLevel != xdsfields.Supported || strings.HasPrefix(path, "struct:") {
 			continue
 		}
 		where, _, _ := strings.Cut(r.Reason, ": ")
@@ -52,7 +52,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 		if path == "envoy.config.listener.v3.Listener.filter_chains" {
 			continue // splitRawListener reads the wire format
 		}
-		dirs, err := l.packagesToSearchForXDSField(where)
+		dirs, err := l.findPackagesImplementingField(where)
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 			continue
@@ -63,7 +63,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 			continue
 		}
 		if !slices.ContainsFunc(dirs, func(d string) bool {
-			return slices.ContainsFunc(names, func(n string) bool { return l.usedIdentifiersByPackage[d][n] })
+			return slices.ContainsFunc(names, func(n string) bool { return l.symbolsUsedByEachPackage[d][n] })
 		}) {
 			t.Errorf("%s: %q does not read it (%v)", path, where, names)
 		}
@@ -78,7 +78,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 // For a name in package config or compiled, the result is just package config.
 // For other names, the result is the named package and the packages of this
 // module that it imports.
-func (l *typeCheckedPackages) packagesToSearchForXDSField(where string) ([]string, error) {
+func (l *goSourceIndex) findPackagesImplementingField(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {
 		kind, _, _ = strings.Cut(where, ".")
@@ -137,12 +137,12 @@ func goFieldNameForProtoField(t reflect.Type, field string) (string, bool) {
 
 // A typeCheckedPackages holds the results of type-checking this module's
 // packages.
-type typeCheckedPackages struct {
+type goSourceIndex struct {
 	imports map[string][]string
 	// usedIdentifiersByPackage maps each package to the identifiers that it
 	// uses, in the forms "import path.Type.Method", "import path.Type.Field"
 	// and "import path.Type".
-	usedIdentifiersByPackage map[string]map[string]bool
+	symbolsUsedByEachPackage map[string]map[string]bool
 }
 
 type goListPackage struct {
@@ -150,7 +150,7 @@ type goListPackage struct {
 	GoFiles, Imports        []string
 }
 
-func getPackageIndex(t *testing.T) *typeCheckedPackages {
+func getPackageIndex(t *testing.T) *goSourceIndex {
 	t.Helper()
 	if cachedPackageIndex == nil {
 		cachedPackageIndex = loadPackages(t)
@@ -159,9 +159,9 @@ func getPackageIndex(t *testing.T) *typeCheckedPackages {
 }
 
 // cachedPackageIndex is loaded once for all tests, which run sequentially.
-var cachedPackageIndex *typeCheckedPackages
+var cachedPackageIndex *goSourceIndex
 
-func loadPackages(t *testing.T) *typeCheckedPackages {
+func loadPackages(t *testing.T) *goSourceIndex {
 	t.Helper()
 	// Use the same flags as make test, so that most packages are already in the
 	// build cache.
@@ -183,7 +183,7 @@ func loadPackages(t *testing.T) *typeCheckedPackages {
 		}
 		all[p.ImportPath] = p
 	}
-	l := &typeCheckedPackages{imports: map[string][]string{}, usedIdentifiersByPackage: map[string]map[string]bool{}}
+	l := &goSourceIndex{imports: map[string][]string{}, symbolsUsedByEachPackage: map[string]map[string]bool{}}
 	fset := token.NewFileSet()
 	imp := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
 		return os.Open(all[path].Export)
@@ -191,7 +191,7 @@ func loadPackages(t *testing.T) *typeCheckedPackages {
 	for path, p := range all {
 		if strings.HasPrefix(path, modulePath) {
 			l.imports[path] = p.Imports
-			l.usedIdentifiersByPackage[path] = collectUsedNames(t, fset, imp, p)
+			l.symbolsUsedByEachPackage[path] = collectUsedNames(t, fset, imp, p)
 		}
 	}
 	return l
@@ -199,8 +199,8 @@ func loadPackages(t *testing.T) *typeCheckedPackages {
 
 // transitiveImports returns path and all packages of this module that it
 // imports, directly or indirectly.
-func (l *typeCheckedPackages) transitiveImports(path string) ([]string, error) {
-	if l.usedIdentifiersByPackage[path] == nil {
+func (l *goSourceIndex) transitiveImports(path string) ([]string, error) {
+	if l.symbolsUsedByEachPackage[path] == nil {
 		return nil, fmt.Errorf("there is no package %s", path)
 	}
 	out := []string{path}

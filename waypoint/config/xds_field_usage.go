@@ -36,15 +36,15 @@ type xdsFieldCounter struct {
 	rulesByPath  map[string]*xdsfields.FieldSupportRule
 	// cachedStatsByFieldCounts interns the results that have no unsupported
 	// fields, by their counts.
-	cachedStatsByFieldCounts map[fieldCountBySupportLevel]*xdsFieldSupportStats
+	internedStats map[fieldCountBySupportLevel]*xdsFieldSupportStats
 }
 
 func newFieldCounter() *xdsFieldCounter {
 	return &xdsFieldCounter{
-		fieldSupportTable:        xdsfields.LoadFieldSupportTable(),
-		rulesByField:             map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule{},
-		rulesByPath:              map[string]*xdsfields.FieldSupportRule{},
-		cachedStatsByFieldCounts: map[fieldCountBySupportLevel]*xdsFieldSupportStats{},
+		fieldSupportTable: xdsfields.LoadFieldSupportTable(),
+		rulesByField:      map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule{},
+		rulesByPath:       map[string]*xdsfields.FieldSupportRule{},
+		internedStats:     map[fieldCountBySupportLevel]*xdsFieldSupportStats{},
 	}
 }
 
@@ -69,12 +69,12 @@ type unsupportedFieldOccurrences struct {
 // unsupported xDS field that is unsafe to ignore. The argument ts records which
 // fields are set. The error lists all such fields, except those for which other
 // code, such as the route compiler, already fails closed.
-func unsafeUnsupportedFieldsError(ts ...*xdsFieldSupportStats) error {
+func checkForFieldsUnsafeToIgnore(ts ...*xdsFieldSupportStats) error {
 	var errs []error
 	for _, t := range ts {
 		first := len(errs)
 		for _, f := range t.unsupportedFields {
-			if f.Class == xdsfields.FailClosed && !f.CompilerHandlesFailClosed {
+			if f.SupportLevel == xdsfields.FailClosed && !f.IsFailClosedByCompiler {
 				errs = append(errs, fmt.Errorf("field %s: %s", f.Path, f.Reason))
 			}
 		}
@@ -114,12 +114,12 @@ func (c *xdsFieldCounter) countFields(d *protoAnyDecoder, ms ...proto.Message) *
 	for _, m := range ms {
 		w.walkMessage(m.ProtoReflect())
 	}
-	t := &xdsFieldSupportStats{fieldCountBySupportLevel: w.countsBySupportClass}
+	t := &xdsFieldSupportStats{fieldCountBySupportLevel: w.fieldsPerSupportLevel}
 	if len(w.unsupportedFields) == 0 { // similar parts often have equal counts
-		if shared := c.cachedStatsByFieldCounts[t.fieldCountBySupportLevel]; shared != nil {
+		if shared := c.internedStats[t.fieldCountBySupportLevel]; shared != nil {
 			return shared
 		}
-		c.cachedStatsByFieldCounts[t.fieldCountBySupportLevel] = t
+		c.internedStats[t.fieldCountBySupportLevel] = t
 		return t
 	}
 	for _, r := range slices.SortedFunc(maps.Keys(w.unsupportedFields), func(a, b *xdsfields.FieldSupportRule) int {
@@ -135,14 +135,14 @@ func (c *xdsFieldCounter) countFields(d *protoAnyDecoder, ms ...proto.Message) *
 // call.
 type xdsFieldWalker struct {
 	*xdsFieldCounter
-	decoder              *protoAnyDecoder
-	countsBySupportClass fieldCountBySupportLevel
-	unsupportedFields    map[*xdsfields.FieldSupportRule]*unsupportedFieldOccurrences
+	decoder               *protoAnyDecoder
+	fieldsPerSupportLevel fieldCountBySupportLevel
+	unsupportedFields     map[*xdsfields.FieldSupportRule]*unsupportedFieldOccurrences
 }
 
 func (w *xdsFieldWalker) recordField(r *xdsfields.FieldSupportRule, example func() string) {
-	w.countsBySupportClass[r.Class]++
-	if r.Class == xdsfields.Supported {
+	w.fieldsPerSupportLevel[r.SupportLevel]++
+	if r.SupportLevel == xdsfields.Supported {
 		return
 	}
 	f := w.unsupportedFields[r]
@@ -174,7 +174,7 @@ func (c *xdsFieldCounter) ruleForPath(path string, message protoreflect.FullName
 	}
 	r := c.rulesByPath[path]
 	if r == nil {
-		r = c.fieldSupportTable.DefaultRuleForUnlistedField(message, path)
+		r = c.fieldSupportTable.RuleForUnknownField(message, path)
 		c.rulesByPath[path] = r
 	}
 	return r
@@ -202,14 +202,14 @@ func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
 		if len(r.OverridesByFieldValue) > 0 {
 			value := formatScalar(fd, v)
 			if fd.IsList() {
-				value = repeatedFieldRuleLabel(m.Interface())
+				value = selectRuleKeyForHeadersToAdd(m.Interface())
 			}
 			if x := r.OverridesByFieldValue[value]; x != nil {
 				r = x
 			}
 		}
 		w.recordField(r, func() string { return formatExampleValue(fd, v) })
-		if r.Class == xdsfields.Supported && !r.AppliesToNestedFields {
+		if r.SupportLevel == xdsfields.Supported && !r.AppliesToNestedFields {
 			w.walkField(fd, v)
 		}
 		return true
@@ -241,7 +241,7 @@ func (w *xdsFieldWalker) walkField(fd protoreflect.FieldDescriptor, v protorefle
 // walkAny counts the fields of the extension in a. An extension whose type is
 // not linked in is counted once, under its type name.
 func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
-	if w.decoder.skipWhenCountingFields[a] {
+	if w.decoder.anysExcludedFromFieldCounts[a] {
 		return
 	}
 	e, err := w.decoder.unpack(a)
@@ -270,21 +270,21 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 // connection)" in fields.txt, the table of supported xDS fields. That line
 // applies if the value of a CONNECT request header could differ for each
 // connection, which the proxy does not support.
-const perConnectionHeaderValueLabel = "(per connection)"
+const dynamicHeaderRuleKey = "(per connection)"
 
 // repeatedFieldRuleLabel returns "(per connection)" if m is a tunneling_config
 // that adds a header whose value could differ for each connection. Otherwise it
 // returns "". A non-empty result selects a separate line for headers_to_add in
 // fields.txt, the table of supported xDS fields.
-func repeatedFieldRuleLabel(m proto.Message) string {
+func selectRuleKeyForHeadersToAdd(m proto.Message) string {
 	t, ok := m.(*tcpv3.TcpProxy_TunnelingConfig)
 	if !ok {
 		return ""
 	}
 	for _, h := range t.GetHeadersToAdd() {
 		f, err := parseFormatString(h.GetHeader().GetValue())
-		if err == nil && f.variesPerConnection() { // a parse error already fails the listener
-			return perConnectionHeaderValueLabel
+		if err == nil && f.readsUnknownFilterState() { // a parse error already fails the listener
+			return dynamicHeaderRuleKey
 		}
 	}
 	return ""

@@ -61,7 +61,7 @@ func TestFieldTableNamesExistingFields(t *testing.T) {
 // too.
 func TestFieldTableCoversReachableMessages(t *testing.T) {
 	tab := xdsfields.LoadFieldSupportTable()
-	for message := range tab.ListedProtoMessageNames {
+	for message := range tab.KnownProtoMessageTypes {
 		if strings.HasPrefix(message, "struct:") {
 			continue
 		}
@@ -72,7 +72,7 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 		for i := range d.Fields().Len() {
 			fd := d.Fields().Get(i)
 			r := tab.Rules[message+"."+string(fd.Name())]
-			if r == nil || r.Class != xdsfields.Supported || r.AppliesToNestedFields {
+			if r == nil || r.SupportLevel != xdsfields.Supported || r.AppliesToNestedFields {
 				continue
 			}
 			below := fd.Message()
@@ -80,7 +80,7 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 				below = fd.MapValue().Message()
 			}
 			if below == nil || below.ParentFile().Package() == "google.protobuf" ||
-				tab.ListedProtoMessageNames[string(below.FullName())] {
+				tab.KnownProtoMessageTypes[string(below.FullName())] {
 				continue
 			}
 			t.Errorf("%s is honoured, but there is no [%s]", r.Path, below.FullName())
@@ -99,7 +99,7 @@ func TestFieldTableNamesExistingIdentifiers(t *testing.T) {
 	tab := xdsfields.LoadFieldSupportTable()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		r := tab.Rules[path]
-		if r.Class != xdsfields.Supported {
+		if r.SupportLevel != xdsfields.Supported {
 			continue
 		}
 		where, _, _ := strings.Cut(r.Reason, ":")
@@ -175,7 +175,7 @@ func TestUnsupportedTunnelHeaderIsReported(t *testing.T) {
 		got := xdsfields.Supported
 		for _, f := range newFieldCounter().countFields(newAnyDecoder(), m).unsupportedFields {
 			if strings.HasPrefix(f.Path, path) {
-				got = f.Class
+				got = f.SupportLevel
 			}
 		}
 		if got != want {

@@ -85,7 +85,7 @@ func (c *FailedRequestInfo) DiagnoseFailure() *failures.Failure {
 	}
 	if c.Route != nil {
 		f.Rule = kubeObjectForRoute(c.Route)
-		f.Setting = timeoutFieldName(f.Rule, c.LimitSettingName)
+		f.Setting = userFacingNameOfTimeout(f.Rule, c.LimitSettingName)
 	}
 	f.Sent, f.Begun = r.Timing.UpstreamFirstTx != 0, r.Timing.UpstreamFirstRx != 0
 	if c.Cluster != nil {
@@ -119,7 +119,7 @@ func (c *FailedRequestInfo) DiagnoseFailure() *failures.Failure {
 		f.ReusedConnection = f.Cause == failures.EndpointReset && c.isKeepAliveRace(f)
 	case failures.NoAnswer, failures.IdleTimeout, failures.DurationLimit:
 		if c.LimitSettingName != recheck.DrainSettingName {
-			c.diagnoseSlowestRequestPhase(f)
+			c.identifyCauseOfDelay(f)
 		}
 	case failures.ConfiguredAnswer:
 		f.RedirectLoop = c.IsRedirectLoop

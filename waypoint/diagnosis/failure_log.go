@@ -60,12 +60,12 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 		reason++
 	}
 	k := eventlog.EventGroupKey{
-		Cause: f.Cause.String(), ClusterChainOrClient: cmp.Or(r.UpstreamCluster, r.FilterChain),
+		Cause: f.Cause.String(), AffectedResourceOrClient: cmp.Or(r.UpstreamCluster, r.FilterChain),
 		FilterChainName: r.FilterChain,
 		Route:           r.RouteName, ReasonHash: reason,
 	}
 	if example := l.eventLog.CountEvent(k); example != nil {
-		example.SetExampleAndQueueLogLine(newLogEntry(r, f))
+		example.EnqueueEventForLogging(newLogEntry(r, f))
 	}
 }
 

@@ -93,7 +93,7 @@ func (c *FailedRequestInfo) diagnoseNoRoute(f *failures.Failure) {
 // timeoutFieldName returns the name under which the user configures a timeout
 // in the route object o, which is a VirtualService or an HTTPRoute. For
 // example, the setting "timeout" is called "timeouts.request" in an HTTPRoute.
-func timeoutFieldName(o failures.Object, setting string) string {
+func userFacingNameOfTimeout(o failures.Object, setting string) string {
 	virtualService := o.Kind == "VirtualService"
 	switch {
 	case setting == "timeout" && !virtualService:

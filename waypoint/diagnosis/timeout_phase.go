@@ -22,7 +22,7 @@ const (
 // fault delay and a slow upload by the client. If so, it stores the source of
 // the delay in f.Phase. If the client disconnected while waiting, it may also
 // change f.Cause to match the delay.
-func (c *FailedRequestInfo) diagnoseSlowestRequestPhase(f *failures.Failure) {
+func (c *FailedRequestInfo) identifyCauseOfDelay(f *failures.Failure) {
 	r := c.TelemetryRecord
 	if f.Session || f.Begun {
 		return

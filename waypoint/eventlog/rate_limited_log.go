@@ -40,11 +40,11 @@ const (
 // counted together. ReasonHash is the only field that may depend on text that a
 // client chooses.
 type EventGroupKey struct {
-	Cause                string // the failure cause, or the policy
-	ClusterChainOrClient string // cluster, filter chain or client identity
-	FilterChainName      string // the filter chain, which separates Services
-	Route                string
-	ReasonHash           uint64 // from [HashReason]; 0 if unused
+	Cause                    string // the failure cause, or the policy
+	AffectedResourceOrClient string // cluster, filter chain or client identity
+	FilterChainName          string // the filter chain, which separates Services
+	Route                    string
+	ReasonHash               uint64 // from [HashReason]; 0 if unused
 }
 
 // A LoggableEvent is one occurrence, such as a failed or denied request, that
@@ -66,12 +66,12 @@ type RateLimitedLog struct {
 	counters           map[EventGroupKey]*EventGroupCounter
 	lastLogTimeByCause map[EventGroupKey]*time.Time // keyed by Cause and ReasonHash only
 	// Distinct reasons per cause and location.
-	reasonCountByCause map[EventGroupKey]int
+	distinctReasonsPerGroup map[EventGroupKey]int
 	// Counters with a line to write, in order.
-	countersAwaitingLogLine    []*EventGroupCounter
-	repeatedEventRateLimiter   tokenBucket
-	firstOccurrenceLineLimiter tokenBucket
-	lastCleanupTime            time.Time
+	groupsWaitingToBeLogged  []*EventGroupCounter
+	limiterForRepeatedEvents tokenBucket
+	limiterForNewEvents      tokenBucket
+	lastCleanupTime          time.Time
 }
 
 // An EventGroupCounter counts the events of one [EventGroupKey].
@@ -82,11 +82,11 @@ type EventGroupCounter struct {
 	lastEventAt       time.Time
 	latestSampleEvent LoggableEvent // returned by RateLimitedLog.Summaries
 
-	countSinceLastLine    int
-	eventForNextLogLine   LoggableEvent // for the next line
-	exampleEventRequested bool          // until the next line is written
-	lastLoggedAt          time.Time     // time of the last line
-	sameCauseLastLoggedAt *time.Time    // shared by kinds with this cause and reason
+	countSinceLastLine      int
+	nextEventToLog          LoggableEvent // for the next line
+	wasSampleEventRequested bool          // until the next line is written
+	lastLoggedAt            time.Time     // time of the last line
+	lastLogTimeForCause     *time.Time    // shared by kinds with this cause and reason
 }
 
 // An EventGroupSummary describes all events so far that have the same
@@ -106,10 +106,10 @@ func New(log *slog.Logger) *RateLimitedLog {
 	}
 	return &RateLimitedLog{
 		log: log, wakeWriter: make(chan struct{}, 1), counters: map[EventGroupKey]*EventGroupCounter{},
-		lastLogTimeByCause:         map[EventGroupKey]*time.Time{},
-		reasonCountByCause:         map[EventGroupKey]int{},
-		repeatedEventRateLimiter:   tokenBucket{capacity: repeatedEventLineBurst},
-		firstOccurrenceLineLimiter: tokenBucket{capacity: newCauseLineBurst},
+		lastLogTimeByCause:       map[EventGroupKey]*time.Time{},
+		distinctReasonsPerGroup:  map[EventGroupKey]int{},
+		limiterForRepeatedEvents: tokenBucket{capacity: repeatedEventLineBurst},
+		limiterForNewEvents:      tokenBucket{capacity: newCauseLineBurst},
 	}
 }
 
@@ -128,21 +128,21 @@ func (l *RateLimitedLog) CountEvent(k EventGroupKey) *EventGroupCounter {
 	t.count++
 	t.countSinceLastLine++
 	t.lastEventAt = now
-	if t.exampleEventRequested {
+	if t.wasSampleEventRequested {
 		return nil
 	}
-	t.exampleEventRequested = true
+	t.wasSampleEventRequested = true
 	return t
 }
 
 // SetExampleAndQueueLogLine sets e as the example event to show in the
 // counter's next log line, and queues that line for writing. Call it when
 // [RateLimitedLog.CountEvent] returns a counter.
-func (t *EventGroupCounter) SetExampleAndQueueLogLine(e LoggableEvent) {
+func (t *EventGroupCounter) EnqueueEventForLogging(e LoggableEvent) {
 	l := t.log
 	l.mu.Lock()
-	t.eventForNextLogLine, t.latestSampleEvent = e, e
-	l.countersAwaitingLogLine = append(l.countersAwaitingLogLine, t)
+	t.nextEventToLog, t.latestSampleEvent = e, e
+	l.groupsWaitingToBeLogged = append(l.groupsWaitingToBeLogged, t)
 	l.mu.Unlock()
 	select {
 	case l.wakeWriter <- struct{}{}:
@@ -168,18 +168,18 @@ func (l *RateLimitedLog) getOrCreateCounterLocked(k EventGroupKey, now time.Time
 	location.ReasonHash = 0
 	if len(l.counters) >= maxEventKeys {
 		k = EventGroupKey{Cause: k.Cause}
-	} else if k.ReasonHash != 0 && l.reasonCountByCause[location] >= maxReasonsPerCause {
+	} else if k.ReasonHash != 0 && l.distinctReasonsPerGroup[location] >= maxReasonsPerCause {
 		k = location
 	}
 	if t := l.counters[k]; t != nil {
 		return t
 	}
-	l.reasonCountByCause[location]++
+	l.distinctReasonsPerGroup[location]++
 	cause := EventGroupKey{Cause: k.Cause, ReasonHash: k.ReasonHash}
 	if l.lastLogTimeByCause[cause] == nil {
 		l.lastLogTimeByCause[cause] = new(time.Time)
 	}
-	t := &EventGroupCounter{log: l, key: k, sameCauseLastLoggedAt: l.lastLogTimeByCause[cause]}
+	t := &EventGroupCounter{log: l, key: k, lastLogTimeForCause: l.lastLogTimeByCause[cause]}
 	l.counters[k] = t
 	return t
 }
@@ -189,14 +189,14 @@ func (l *RateLimitedLog) getOrCreateCounterLocked(k EventGroupKey, now time.Time
 func (l *RateLimitedLog) removeExpiredCountersLocked(now time.Time) {
 	l.lastCleanupTime = now
 	maps.DeleteFunc(l.counters, func(_ EventGroupKey, t *EventGroupCounter) bool {
-		return !t.exampleEventRequested && now.Sub(t.lastEventAt) > eventKeyTTL
+		return !t.wasSampleEventRequested && now.Sub(t.lastEventAt) > eventKeyTTL
 	})
-	clear(l.reasonCountByCause)
+	clear(l.distinctReasonsPerGroup)
 	used := map[*time.Time]bool{}
 	for k, t := range l.counters {
 		k.ReasonHash = 0
-		l.reasonCountByCause[k]++
-		used[t.sameCauseLastLoggedAt] = true
+		l.distinctReasonsPerGroup[k]++
+		used[t.lastLogTimeForCause] = true
 	}
 	maps.DeleteFunc(l.lastLogTimeByCause, func(_ EventGroupKey, at *time.Time) bool { return !used[at] })
 }
@@ -244,32 +244,32 @@ func (l *RateLimitedLog) dequeueLogLine(
 	defer l.mu.Unlock()
 	wait = time.Hour
 	first, next := -1, -1 // candidates with a new and a known cause
-	for i, t := range l.countersAwaitingLogLine {
+	for i, t := range l.groupsWaitingToBeLogged {
 		left := t.lastLoggedAt.Add(repeatedEventLogInterval).Sub(now)
 		switch {
 		case left > 0:
 			wait = min(wait, left)
-		case now.Sub(*t.sameCauseLastLoggedAt) > eventKeyTTL && first < 0:
+		case now.Sub(*t.lastLogTimeForCause) > eventKeyTTL && first < 0:
 			first = i
-		case next < 0 || t.lastLoggedAt.IsZero() && !l.countersAwaitingLogLine[next].lastLoggedAt.IsZero():
+		case next < 0 || t.lastLoggedAt.IsZero() && !l.groupsWaitingToBeLogged[next].lastLoggedAt.IsZero():
 			next = i
 		}
 	}
 	var i int
 	switch {
-	case first >= 0 && l.firstOccurrenceLineLimiter.take(now):
+	case first >= 0 && l.limiterForNewEvents.take(now):
 		i = first
-	case next >= 0 && l.repeatedEventRateLimiter.take(now):
+	case next >= 0 && l.limiterForRepeatedEvents.take(now):
 		i = next
 	case first >= 0 || next >= 0:
 		return nil, 0, nil, time.Second / linesPerSecond
 	default:
 		return nil, 0, nil, wait
 	}
-	t = l.countersAwaitingLogLine[i]
-	l.countersAwaitingLogLine = slices.Delete(l.countersAwaitingLogLine, i, i+1)
-	times, event = t.countSinceLastLine, t.eventForNextLogLine
-	t.eventForNextLogLine, t.countSinceLastLine, t.exampleEventRequested, t.lastLoggedAt, *t.sameCauseLastLoggedAt = nil,
+	t = l.groupsWaitingToBeLogged[i]
+	l.groupsWaitingToBeLogged = slices.Delete(l.groupsWaitingToBeLogged, i, i+1)
+	times, event = t.countSinceLastLine, t.nextEventToLog
+	t.nextEventToLog, t.countSinceLastLine, t.wasSampleEventRequested, t.lastLoggedAt, *t.lastLogTimeForCause = nil,
 		0, false, now, now
 	return t, times, event, 0
 }

@@ -49,7 +49,7 @@ func (e testEvent) LogLine() (slog.Level, string, []slog.Attr) { return slog.Lev
 
 func recordEvent(l *RateLimitedLog, k EventGroupKey, text string) {
 	if t := l.CountEvent(k); t != nil {
-		t.SetExampleAndQueueLogLine(testEvent(text))
+		t.EnqueueEventForLogging(testEvent(text))
 	}
 }
 
@@ -58,7 +58,7 @@ func recordEvent(l *RateLimitedLog, k EventGroupKey, text string) {
 // example.
 func TestFirstEventLoggedThenAggregated(t *testing.T) {
 	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
-		a := EventGroupKey{Cause: "no_endpoints", ClusterChainOrClient: "a"}
+		a := EventGroupKey{Cause: "no_endpoints", AffectedResourceOrClient: "a"}
 		recordEvent(l, a, "first")
 		synctest.Wait()
 		if len(b.lines) != 1 || !strings.Contains(b.lines[0], "msg=first") || strings.Contains(b.lines[0], "times=") {
@@ -86,13 +86,13 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
 		for range 600 {
 			for s := range 40 {
-				recordEvent(l, EventGroupKey{Cause: "no_endpoints", ClusterChainOrClient: fmt.Sprint("service", s)}, "old")
+				recordEvent(l, EventGroupKey{Cause: "no_endpoints", AffectedResourceOrClient: fmt.Sprint("service", s)}, "old")
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 		for _, kind := range []EventGroupKey{
-			{Cause: "endpoint_reset", ClusterChainOrClient: "service1"},
-			{Cause: "no_endpoints", ClusterChainOrClient: "service1", ReasonHash: HashReason("another")},
+			{Cause: "endpoint_reset", AffectedResourceOrClient: "service1"},
+			{Cause: "no_endpoints", AffectedResourceOrClient: "service1", ReasonHash: HashReason("another")},
 		} {
 			recordEvent(l, kind, "new")
 			synctest.Wait()
@@ -111,7 +111,7 @@ func TestLineRateIsLimited(t *testing.T) {
 		for range 60 {
 			for cause := range 50 {
 				for s := range 40 {
-					recordEvent(l, EventGroupKey{Cause: fmt.Sprint("cause", cause), ClusterChainOrClient: fmt.Sprint("service", s)}, "x")
+					recordEvent(l, EventGroupKey{Cause: fmt.Sprint("cause", cause), AffectedResourceOrClient: fmt.Sprint("service", s)}, "x")
 				}
 			}
 			time.Sleep(time.Second)
@@ -132,10 +132,10 @@ func TestLineRateIsLimited(t *testing.T) {
 func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
 		for i := range 10_000 {
-			recordEvent(l, EventGroupKey{Cause: "token_refused", ClusterChainOrClient: "a", ReasonHash: uint64(i + 1)},
+			recordEvent(l, EventGroupKey{Cause: "token_refused", AffectedResourceOrClient: "a", ReasonHash: uint64(i + 1)},
 				"made up") // i is small
 		}
-		recordEvent(l, EventGroupKey{Cause: "token_refused", ClusterChainOrClient: "b", ReasonHash: 7}, "other")
+		recordEvent(l, EventGroupKey{Cause: "token_refused", AffectedResourceOrClient: "b", ReasonHash: 7}, "other")
 		if n := len(l.counters); n != maxReasonsPerCause+2 {
 			t.Errorf("%d kinds", n)
 		}

@@ -47,7 +47,7 @@ func runAddressDetector(d *compiled.AddressDetector, fields *header.Fields, peer
 	if !trusted(peer) {
 		return netip.Addr{}, false
 	}
-	list, _ := fields.Joined("x-forwarded-for")
+	list, _ := fields.GetCommaJoinedValues("x-forwarded-for")
 	for {
 		comma := strings.LastIndexByte(list, ',')
 		client, ok := parseClientIP(list[comma+1:])
@@ -70,7 +70,7 @@ func (e *exchange) appendPeerToXFF() {
 	if !peer.IsValid() {
 		return
 	}
-	list, _ := e.req.Fields.Joined("x-forwarded-for")
+	list, _ := e.req.Fields.GetCommaJoinedValues("x-forwarded-for")
 	if list != "" {
 		list += ","
 	}

@@ -60,7 +60,7 @@ func TestResolveClientAddress(t *testing.T) {
 					list += ",7.7.7.7"
 				}
 			}
-			if got, _ := e.req.Fields.Joined("x-forwarded-for"); got != list {
+			if got, _ := e.req.Fields.GetCommaJoinedValues("x-forwarded-for"); got != list {
 				t.Errorf("%+v, skip %v: x-forwarded-for %q, want %q", c, skip, got, list)
 			}
 			if got := e.req.Fields.Value(header.XEnvoyExternalAddress); got != external {

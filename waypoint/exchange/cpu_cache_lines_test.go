@@ -16,9 +16,9 @@ const cacheLineSize = 64
 // A cpuCacheLineUsageLog measures how many CPU cache lines a request uses. It
 // is installed as an access log, and records which cache lines of the request's
 // exchange struct are non-zero when the request is logged.
-type cpuCacheLineUsageLog struct{ usedCacheLines []int }
+type cacheLineCountingAccessLogger struct{ usedCacheLines []int }
 
-func (l *cpuCacheLineUsageLog) Log(r *telemetry.Record) {
+func (l *cacheLineCountingAccessLogger) Log(r *telemetry.Record) {
 	e := (*exchange)(unsafe.Add(unsafe.Pointer(r), -int(unsafe.Offsetof(exchange{}.rec))))
 	all := unsafe.Slice((*byte)(unsafe.Pointer(e)), unsafe.Sizeof(*e))
 	for i := 0; i < len(all); i += cacheLineSize {
@@ -37,7 +37,7 @@ func (l *cpuCacheLineUsageLog) Log(r *telemetry.Record) {
 // lower them when you shrink the struct.
 func TestExchangeCacheFootprint(t *testing.T) {
 	const maxLines, maxBytes = 31, 3888
-	l := &cpuCacheLineUsageLog{}
+	l := &cacheLineCountingAccessLogger{}
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
 		w.endpointScript = []string{"200 hello"}

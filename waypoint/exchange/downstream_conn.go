@@ -37,7 +37,7 @@ type FilterChainResolver interface {
 	ChainForNewRequest() *compiled.Chain
 	// ChainAndRecheckResult returns the chain, or nil if there is none, and the
 	// recheck result for the connection itself. It does not block.
-	ChainAndRecheckResult() (*compiled.Chain, recheck.Decision)
+	RecheckFilterChain() (*compiled.Chain, recheck.Decision)
 }
 
 // isDraining reports whether the client should stop using the connection c and
@@ -45,7 +45,7 @@ type FilterChainResolver interface {
 // shutting down. It is also the case after certain configuration pushes, such
 // as one that changes an access control filter of c.
 func (env *HTTPProxy) isDraining(c *DownstreamConn) bool {
-	_, result := c.ChainResolver.ChainAndRecheckResult()
+	_, result := c.ChainResolver.RecheckFilterChain()
 	return env.Draining.Load() || result.Action != recheck.Keep
 }
 
@@ -56,8 +56,8 @@ var ErrIdleConnReleasedGoroutine = errors.New("parked")
 
 // A goroutineReleasingConn is a connection that can release its goroutine while
 // it is idle; see [h2.GoroutineReleasingHandler].
-type goroutineReleasingConn interface {
-	WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) (parked bool)
+type idleSuspendableConn interface {
+	WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) (parked bool)
 	// SetIdleTimeout closes the connection once it has been idle for the given
 	// duration. Zero means never.
 	SetIdleTimeout(after time.Duration)
@@ -75,11 +75,11 @@ func (env *HTTPProxy) ServeConn(c *DownstreamConn) error {
 	if c.IsHTTP2 {
 		return env.serveHTTP2(c, chain.HTTP)
 	}
-	var used connLifetimeUsage
+	var used connAgeAndRequestCount
 	if age, _ := chain.HTTP.Lifetime.JitteredLimits(); age > 0 {
 		used.maxConnAgeDeadline = time.Now().Add(age)
 	}
-	if p, ok := c.Conn.(goroutineReleasingConn); ok && chain.HTTP.IdleTimeout > 0 {
+	if p, ok := c.Conn.(idleSuspendableConn); ok && chain.HTTP.IdleTimeout > 0 {
 		// As in Envoy, where an idle connection drains before it is closed.
 		p.SetIdleTimeout(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
 	}
@@ -100,11 +100,11 @@ func (env *HTTPProxy) ServeConn(c *DownstreamConn) error {
 // new connection, and again on a new goroutine when an idle connection that had
 // released its goroutine receives data. The argument used holds the
 // connection's request count so far and its expiry time.
-func (env *HTTPProxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connLifetimeUsage) error {
+func (env *HTTPProxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connAgeAndRequestCount) error {
 	l := http1LoopPool.Get().(*http1Loop)
-	l.env, l.c, l.connLifetimeUsage = env, c, used
+	l.env, l.c, l.connAgeAndRequestCount = env, c, used
 	l.codec.Reset(c.Conn, o)
-	l.suspendableConn, _ = c.Conn.(goroutineReleasingConn)
+	l.suspendableConn, _ = c.Conn.(idleSuspendableConn)
 	return l.run()
 }
 
@@ -114,13 +114,13 @@ type http1Loop struct {
 	env             *HTTPProxy
 	c               *DownstreamConn
 	codec           h1.ServerConn
-	suspendableConn goroutineReleasingConn // nil if suspension is unsupported
-	connLifetimeUsage
+	suspendableConn idleSuspendableConn // nil if suspension is unsupported
+	connAgeAndRequestCount
 }
 
 // connLifetimeUsage tracks a connection's request count and age against their
 // limits.
-type connLifetimeUsage struct {
+type connAgeAndRequestCount struct {
 	requestCount       uint32    // counted only if there is a limit
 	maxConnAgeDeadline time.Time // zero if there is no age limit
 }
@@ -184,7 +184,7 @@ func (l *http1Loop) Suspend() (resume func()) {
 	if l.codec.HasPartialHeaders() {
 		return func() { _ = l.run() }
 	}
-	env, c, o, used := l.env, l.c, l.codec.Options(), l.connLifetimeUsage
+	env, c, o, used := l.env, l.c, l.codec.Options(), l.connAgeAndRequestCount
 	c.Conn.OnReset(nil)
 	return func() { _ = env.serveHTTP1(c, o, used) }
 }
@@ -208,7 +208,7 @@ func (l *http1Loop) serveOneRequest() (bool, error) {
 		s.Reset(message.ConnectError)
 		return false, errors.New("no filter chain matches the connection after a configuration update")
 	}
-	if l.env.isDraining(l.c) || l.countRequestAndCheckLimits(chain.HTTP.Lifetime.MaxRequests) {
+	if l.env.isDraining(l.c) || l.addRequestAndCheckLimits(chain.HTTP.Lifetime.MaxRequests) {
 		l.codec.CloseAfterNextResponse()
 	}
 	l.env.serveRequest(s, l.c.ConnInfo, false, chain, l.c.ChainResolver)
@@ -218,7 +218,7 @@ func (l *http1Loop) serveOneRequest() (bool, error) {
 // countRequestAndCheckLimits counts a request and reports whether the
 // connection has reached its maximum age or its limit of requests. A limit of 0
 // means unlimited.
-func (l *connLifetimeUsage) countRequestAndCheckLimits(requests uint32) bool {
+func (l *connAgeAndRequestCount) addRequestAndCheckLimits(requests uint32) bool {
 	if requests > 0 {
 		l.requestCount++
 	}
@@ -246,7 +246,7 @@ func (env *HTTPProxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) 
 		}
 		env.serveRequest(s, c.ConnInfo, false, chain, c.ChainResolver)
 	})
-	return conn.ServeWithPrefix(c.AlreadyReadBytes)
+	return conn.ServeWithAlreadyReadBytes(c.AlreadyReadBytes)
 }
 
 // ServeStream serves one HTTP request on the stream s, such as a CONNECT

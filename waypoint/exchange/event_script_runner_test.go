@@ -106,31 +106,31 @@ func runTestScriptSection(t *testing.T, section string) string {
 // simulated endpoints exchange data through the proxy, one step at a time.
 type testScriptRunner struct {
 	*testEnv
-	env                *HTTPProxy
-	startTime          time.Time
-	done               chan struct{}
-	activeChain        atomic.Pointer[compiled.Chain]
-	connInfo           filter.Conn
-	proxyConn          *h2.Conn              // proxy side of the HBONE connection
-	clientTunnel       message.TransportConn // client side of the tunnel
-	clientConn         *h2.Conn              // used if the client uses HTTP/2
-	proxyEventRecorder *scriptedPeer
-	tapWatcher         *tap.Watcher
+	env           *HTTPProxy
+	startTime     time.Time
+	done          chan struct{}
+	activeChain   atomic.Pointer[compiled.Chain]
+	connInfo      filter.Conn
+	proxyConn     *h2.Conn              // proxy side of the HBONE connection
+	clientTunnel  message.TransportConn // client side of the tunnel
+	clientConn    *h2.Conn              // used if the client uses HTTP/2
+	proxyEventLog *scriptedPeer
+	tapWatcher    *tap.Watcher
 
 	// The following fields are guarded by testEnv.mu.
-	peers                  []*scriptedPeer
-	latestPeerByRole       map[string]*scriptedPeer
-	connCounts             map[string]int
-	connectDelayOrRefusal  string
-	writeOperationToFail   string
-	pipes                  []net.Conn
-	usedExchanges          []*exchange
-	lastTunnelRecheckState *TunnelAuthzState // of the last CONNECT request
+	peers                []*scriptedPeer
+	latestPeerByRole     map[string]*scriptedPeer
+	connCounts           map[string]int
+	upstreamDialBehavior string
+	writeOperationToFail string
+	remotePipeEnds       []net.Conn
+	usedExchanges        []*exchange
+	lastTunnelAuthzState *TunnelAuthzState // of the last CONNECT request
 }
 
 func (d *testScriptRunner) ChainForNewRequest() *compiled.Chain { return d.activeChain.Load() }
 
-func (d *testScriptRunner) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+func (d *testScriptRunner) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	return d.ChainForNewRequest(), recheck.Decision{}
 }
 
@@ -158,7 +158,7 @@ func (d *testScriptRunner) pushClusters() {
 // startProxy starts the proxy and connects the client.
 func (d *testScriptRunner) startProxy() {
 	d.compileConfiguredRoute()
-	d.proxyEventRecorder = d.addPeer("log", nil, nil)
+	d.proxyEventLog = d.addPeer("log", nil, nil)
 	d.httpManager.AccessLogs, d.chain.Name = []filter.AccessLogger{d}, "chain"
 	d.activeChain.Store(&d.chain)
 	d.cluster.AltStatName, d.cluster.Service.Host = "short", "service"
@@ -197,7 +197,7 @@ func (d *testScriptRunner) startProxy() {
 		d.connInfo.TunnelStartUnixNanos, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
 			telemetry.WantPolicyTime
 	}
-	local, remote := d.newPipe()
+	local, remote := d.newInMemoryConnPair()
 	d.proxyConn = h2.NewServer(local, h2.Options{Logger: discardLogger}, d.serveHBONEStream)
 	d.clientConn = h2.NewClient(remote, h2.Options{})
 	d.serveInBackground(d.proxyConn)
@@ -225,11 +225,11 @@ func (d *testScriptRunner) startProxy() {
 // ignores the connection's error, because errors surface on the streams.
 func (d *testScriptRunner) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
 
-func (d *testScriptRunner) newPipe() (local, remote net.Conn) {
+func (d *testScriptRunner) newInMemoryConnPair() (local, remote net.Conn) {
 	local, remote = net.Pipe()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.pipes = append(d.pipes, remote)
+	d.remotePipeEnds = append(d.remotePipeEnds, remote)
 	return local, remote
 }
 
@@ -253,7 +253,7 @@ func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 		return
 	}
 	if err := d.env.ServeConn(c); errors.Is(err, ErrIdleConnReleasedGoroutine) {
-		d.proxyEventRecorder.recordEvent("the connection is parked", false)
+		d.proxyEventLog.recordEvent("the connection is parked", false)
 	}
 }
 
@@ -268,7 +268,7 @@ func (d *testScriptRunner) newTunnelHandler(
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.lastTunnelRecheckState = a; x.Conn == &d.connInfo || x.Conn.ID != d.connInfo.ID || a.Conn != &d.connInfo {
+	if d.lastTunnelAuthzState = a; x.Conn == &d.connInfo || x.Conn.ID != d.connInfo.ID || a.HBONEConn != &d.connInfo {
 		d.t.Error("a CONNECT needs its own copy of the connection, and its admission the connection itself")
 	}
 	return echoHandler{}
@@ -292,7 +292,7 @@ func (d *testScriptRunner) addPeer(name string, tunnel message.TransportConn, s 
 
 // DialContext connects to the simulated node that hosts all endpoints.
 func (d *testScriptRunner) DialContext(context.Context, string, string) (net.Conn, error) {
-	local, remote := d.newPipe()
+	local, remote := d.newInMemoryConnPair()
 	d.serveInBackground(h2.NewServer(remote, h2.Options{Logger: discardLogger}, d.serveEndpointTunnel))
 	return local, nil
 }
@@ -305,7 +305,7 @@ func (d *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	}
 	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "copy", "10.0.0.3:80": "spare"}[h.Authority]
 	d.mu.Lock()
-	behavior := d.connectDelayOrRefusal
+	behavior := d.upstreamDialBehavior
 	d.mu.Unlock()
 	h = message.Head{Status: 200, Fields: parseHeaderFields([]string{"baggage:told"})}
 	if delay, err := time.ParseDuration(behavior); err == nil && role == "endpoint" {
@@ -341,7 +341,7 @@ func (d *testScriptRunner) runStep(word, rest string) {
 	case "tunnels":
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.connectDelayOrRefusal = rest
+		d.upstreamDialBehavior = rest
 	case "fails":
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -353,8 +353,8 @@ func (d *testScriptRunner) runStep(word, rest string) {
 	case "drain":
 		d.env.Draining.Store(true)
 	case "park":
-		d.proxyConn.SuspendIdleHandlers() // the first call only marks idle streams
-		d.proxyConn.SuspendIdleHandlers()
+		d.proxyConn.ReleaseGoroutinesOfIdleStreams() // the first call only marks idle streams
+		d.proxyConn.ReleaseGoroutinesOfIdleStreams()
 	default:
 		d.runPeerStep(word, rest)
 	}
@@ -365,7 +365,7 @@ func (d *testScriptRunner) runPeerStep(role, line string) {
 	if begins {
 		s, err := d.clientConn.Open()
 		if err != nil {
-			d.proxyEventRecorder.recordEvent("the client's connection takes no more requests", false)
+			d.proxyEventLog.recordEvent("the client's connection takes no more requests", false)
 			return
 		}
 		d.addPeer(role, d.clientTunnel, s)
@@ -374,7 +374,7 @@ func (d *testScriptRunner) runPeerStep(role, line string) {
 	p := d.latestPeerByRole[role]
 	d.mu.Unlock()
 	if p == nil {
-		d.proxyEventRecorder.recordEvent("there is no "+role, false)
+		d.proxyEventLog.recordEvent("there is no "+role, false)
 		return
 	}
 	go func() {
@@ -410,13 +410,13 @@ func (d *testScriptRunner) pushConfig(spec string) {
 func (d *testScriptRunner) applyNewConfigToOpenTraffic() {
 	d.env.RecheckInFlightRequests()
 	d.mu.Lock()
-	a := d.lastTunnelRecheckState
+	a := d.lastTunnelAuthzState
 	d.mu.Unlock()
 	if a == nil {
 		return
 	}
-	if r := a.CheckAgainstNewConfig(d.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
-		d.proxyEventRecorder.recordEvent("the tunnel is denied: "+r.PolicyDenial.TerminationDetails, false)
+	if r := a.ReauthorizeWithNewConfig(d.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
+		d.proxyEventLog.recordEvent("the tunnel is denied: "+r.PolicyDenial.TerminationDetails, false)
 	}
 }
 
@@ -448,7 +448,7 @@ func (d *testScriptRunner) formatEvents(before time.Duration) (out string) {
 // counters, reservations or data behind.
 func (d *testScriptRunner) close() {
 	d.mu.Lock()
-	pipes := d.pipes
+	pipes := d.remotePipeEnds
 	d.mu.Unlock()
 	for _, p := range pipes {
 		_ = p.Close()
@@ -458,9 +458,9 @@ func (d *testScriptRunner) close() {
 	d.env.Clusters.Close()
 	time.Sleep(time.Hour) // let blocked goroutines and timers finish
 	synctest.Wait()
-	checkGaugesZero(d.t, &d.env.Stats)
-	checkGaugesZero(d.t, &c.Stats)
-	checkGaugesZero(d.t, &copied.Stats)
+	assertAllGaugesAreZero(d.t, &d.env.Stats)
+	assertAllGaugesAreZero(d.t, &c.Stats)
+	assertAllGaugesAreZero(d.t, &copied.Stats)
 	if n := d.memoryBudget.HeldBytes(); n != 0 {
 		d.t.Errorf("%d bytes are still counted when all is over", n)
 	}

@@ -22,7 +22,7 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotSharedWithUpstream)
 	e.req.Fields.AppendByID(header.Authorization, "Bearer somebody")
 	e.resp.CopyFrom(&e.req)
-	e.checkedChain = e.chain
+	e.lastCheckedFilterChain = e.chain
 	e.release()
 	if v := e.x.Metadata.Get("envoy.filters.http.jwt_authn", "sub"); v != nil {
 		t.Errorf("the claims of the last request: %v", v)
@@ -33,7 +33,7 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	if n := e.req.Fields.Len() + e.resp.Fields.Len(); n > 0 {
 		t.Errorf("%d fields of the last request", n)
 	}
-	if e.checkedChain != nil || e.chainResolver != nil || e.x.Conn != nil {
+	if e.lastCheckedFilterChain != nil || e.chainResolver != nil || e.x.Conn != nil {
 		t.Error("the configuration or the connection of the last request")
 	}
 }

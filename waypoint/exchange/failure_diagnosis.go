@@ -38,7 +38,7 @@ type requestFailureInfo struct {
 
 // recordReplyFailure records the local reply r as a failure if it has an HTTP
 // or gRPC error status. A route may be configured to reply with any status.
-func (e *exchange) recordReplyFailure(r *filter.Reply) {
+func (e *exchange) recordFailureIfErrorReply(r *filter.Reply) {
 	code, _ := r.GRPCStatus.Code()
 	if r.Status >= http.StatusBadRequest || code > 0 {
 		t := e.getOrAllocRarelyUsedState()
@@ -81,7 +81,7 @@ func (e *exchange) diagnoseFailure() {
 		c.TunnelDst, _ = netip.ParseAddrPort(e.req.Authority)
 		c.Listener = e.cluster.Config().InternalListener
 	}
-	c.ExpiredTimeout, c.LimitSettingName = e.exceededLimitValueAndName()
+	c.ExpiredTimeout, c.LimitSettingName = e.findExceededTimeoutOrLimit()
 	e.env.FailureLog.Diagnose(&c)
 }
 
@@ -111,14 +111,14 @@ func (e *exchange) checkRedirectLoop(status int) {
 // such as "idle_timeout", of the timeout that failed the request. If the
 // request failed because of a connection pool limit instead, the duration is 0
 // and the name is that of the limit.
-func (e *exchange) exceededLimitValueAndName() (limit time.Duration, setting string) {
+func (e *exchange) findExceededTimeoutOrLimit() (limit time.Duration, setting string) {
 	var forward route.Forward
 	if e.route != nil && e.route.Forward != nil {
 		forward = *e.route.Forward
 	}
-	k := e.rarelyUsed.timeoutEndReason
+	k := e.optionalState.timeoutEndReason
 	if k != nil {
-		setting = k.failureLogExplanation
+		setting = k.explanationForLog
 	}
 	switch k {
 	case endReasonRouteTimeout:
@@ -145,10 +145,10 @@ func (e *exchange) exceededLimitValueAndName() (limit time.Duration, setting str
 	case endReasonRequestTimeout:
 		limit = e.httpConnManager.RequestTimeout
 	default:
-		if e.rarelyUsed.cause == failures.SlowClient {
+		if e.optionalState.cause == failures.SlowClient {
 			return e.httpConnManager.RequestHeadersTimeout, "request_headers_timeout"
 		}
-		return 0, e.rarelyUsed.exceededPoolLimitName
+		return 0, e.optionalState.exceededPoolLimitName
 	}
 	return limit, setting
 }

@@ -10,7 +10,7 @@ import (
 
 // TestLocalReplyFailureDependsOnStatus verifies that a local reply counts as a
 // failure if its HTTP or gRPC status is an error, regardless of its cause.
-func TestLocalReplyFailureDependsOnStatus(t *testing.T) {
+func TestLocalReplyWithErrorStatusCountsAsFailure(t *testing.T) {
 	for _, c := range []struct {
 		reply  filter.Reply
 		failed bool
@@ -23,7 +23,7 @@ func TestLocalReplyFailureDependsOnStatus(t *testing.T) {
 		{filter.Reply{Status: 200, GRPCStatus: telemetry.GRPC(0)}, false},
 	} {
 		e := &exchange{requestState: requestState{phase: phaseComplete}}
-		e.recordReplyFailure(&c.reply)
+		e.recordFailureIfErrorReply(&c.reply)
 		if e.hasFailed() != c.failed {
 			t.Errorf("%+v: failed is %v", c.reply, e.hasFailed())
 		}

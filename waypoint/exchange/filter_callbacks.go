@@ -107,10 +107,10 @@ func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
 		e.responseFilters = &bodyFilterChain{}
 	}
 	// A local reply's body is complete.
-	if e.rarelyUsed != nil && e.rarelyUsed.pendingLocalReplyBody != "" {
+	if e.optionalState != nil && e.optionalState.pendingLocalReplyBody != "" {
 		e.responseFilters.buffered, e.responseFilters.complete = append(e.responseFilters.buffered,
-			e.rarelyUsed.pendingLocalReplyBody...), true
-		e.rarelyUsed.pendingLocalReplyBody = ""
+			e.optionalState.pendingLocalReplyBody...), true
+		e.optionalState.pendingLocalReplyBody = ""
 	}
 	return e.responseFilters
 }
@@ -155,7 +155,7 @@ func (e *exchange) TryReserveMemory(n int) bool {
 	if !e.env.MemoryBudget.TryReserve(int64(n)) {
 		return false
 	}
-	e.getOrAllocRarelyUsedState().bytesReservedByFilters += int64(n)
+	e.getOrAllocRarelyUsedState().memoryReservedByFilters += int64(n)
 	return true
 }
 

@@ -16,11 +16,11 @@ import (
 // A bodyTakenByFilters tracks a body that filters have detached from its
 // message with [filter.Callbacks.TakeBody]. If several filters take the body,
 // each reads the output of the previous one.
-type bodyTakenByFilters struct {
-	filterBodyReaders []*filterBodyReader
+type filterOwnedBody struct {
+	readersGivenToFilters []*filterBodyReader
 	// bodyToSendInstead is the body to send instead. It is nil until a filter
 	// calls SetBodySource.
-	bodyToSendInstead filter.BodySource
+	replacementBody filter.BodySource
 }
 
 // A filterBodyReader is the [filter.BodySource] that TakeBody returns to a
@@ -49,7 +49,7 @@ var errBodyReadAfterEnd = errors.New("message has already ended")
 // stream.
 func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func(), budget *h2.MemoryBudget) *filterBodyReader {
 	t := &filterBodyReader{unbufferedSource: src, afterEachRead: onRead, memoryBudget: budget}
-	p.readErr = p.runLateFiltersOnBufferedBody()
+	p.readErr = p.applyNewFiltersToBuffer()
 	t.bodyFilterChain = *p
 	t.detached = nil
 	if p.trailer != nil { // the trailers may point into p
@@ -57,11 +57,11 @@ func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func(), budget 
 	}
 	*p = bodyFilterChain{detached: p.detached}
 	if p.detached == nil {
-		p.detached = &bodyTakenByFilters{}
-	} else if p.detached.bodyToSendInstead != nil {
-		t.unbufferedSource, t.afterEachRead = p.detached.bodyToSendInstead, func() {}
+		p.detached = &filterOwnedBody{}
+	} else if p.detached.replacementBody != nil {
+		t.unbufferedSource, t.afterEachRead = p.detached.replacementBody, func() {}
 	}
-	p.detached.filterBodyReaders = append(p.detached.filterBodyReaders, t)
+	p.detached.readersGivenToFilters = append(p.detached.readersGivenToFilters, t)
 	return t
 }
 
@@ -148,31 +148,31 @@ func (t *filterBodyReader) Close() {
 // upstream. Filters may still be reading on other goroutines, so
 // closeFilterReaders must be called before the request's state is reused. d may
 // be nil.
-func (d *bodyTakenByFilters) closeFilterReaders() (read uint64) {
+func (d *filterOwnedBody) closeAllReaders() (read uint64) {
 	if d == nil {
 		return 0
 	}
-	for _, t := range d.filterBodyReaders {
+	for _, t := range d.readersGivenToFilters {
 		t.Close()
 	}
-	if d.bodyToSendInstead != nil {
-		d.bodyToSendInstead.Close()
+	if d.replacementBody != nil {
+		d.replacementBody.Close()
 	}
-	if len(d.filterBodyReaders) > 0 {
-		read = d.filterBodyReaders[0].bytesReadFromSource
+	if len(d.readersGivenToFilters) > 0 {
+		read = d.readersGivenToFilters[0].bytesReadFromSource
 	}
-	d.filterBodyReaders = nil
+	d.readersGivenToFilters = nil
 	return read
 }
 
 // isOriginalBodyFullyRead reports whether the filter that took over the body
 // has read all of it from the client or upstream. It returns true if no filter
 // has taken the body.
-func (d *bodyTakenByFilters) isOriginalBodyFullyRead() bool {
-	if len(d.filterBodyReaders) == 0 {
+func (d *filterOwnedBody) hasSourceReachedEOF() bool {
+	if len(d.readersGivenToFilters) == 0 {
 		return true
 	}
-	t := d.filterBodyReaders[0]
+	t := d.readersGivenToFilters[0]
 	if !t.mu.TryLock() { // a Read is waiting for more
 		return false
 	}
@@ -183,7 +183,7 @@ func (d *bodyTakenByFilters) isOriginalBodyFullyRead() bool {
 // hasReplacementBody reports whether a filter supplies the body through
 // SetBodySource.
 func (p *bodyFilterChain) hasReplacementBody() bool {
-	return p.detached != nil && p.detached.bodyToSendInstead != nil
+	return p.detached != nil && p.detached.replacementBody != nil
 }
 
 // replacedOrOriginalBody returns the reader for the body to forward. If a
@@ -191,7 +191,7 @@ func (p *bodyFilterChain) hasReplacementBody() bool {
 // the argument peer, the client's or upstream's stream with the original body.
 func (p *bodyFilterChain) replacedOrOriginalBody(peer message.Stream) bodyReader {
 	if p.hasReplacementBody() {
-		return p.detached.bodyToSendInstead
+		return p.detached.replacementBody
 	}
 	return peer
 }
@@ -205,7 +205,7 @@ func (p *bodyFilterChain) isFilterOrMemoryError(err error) bool {
 	}
 	d := p.detached
 	return p.filterFailed || errors.Is(err, errNoMemory) ||
-		d != nil && len(d.filterBodyReaders) > 0 && !d.filterBodyReaders[0].sourceReadFailed.Load()
+		d != nil && len(d.readersGivenToFilters) > 0 && !d.readersGivenToFilters[0].sourceReadFailed.Load()
 }
 
 // A streamBodySource adapts a [message.Stream] to [filter.BodySource].
@@ -241,7 +241,7 @@ func (e *exchange) TakeBody() filter.BodySource {
 
 // SetBodySource implements [filter.Callbacks.SetBodySource].
 func (e *exchange) SetBodySource(s filter.BodySource) {
-	e.currentBodyFilterChain().detached.bodyToSendInstead = s
+	e.currentBodyFilterChain().detached.replacementBody = s
 }
 
 // SetBody implements [filter.Callbacks.SetBody].
@@ -269,7 +269,7 @@ func (p *bodyFilterChain) replaceBody(b []byte) error {
 		p.filters = append(p.filters, &bodyReplacingFilter{body: b})
 		return nil
 	}
-	err := p.runLateFiltersOnBufferedBody()
+	err := p.applyNewFiltersToBuffer()
 	p.buffered, p.filtersApplied = b, len(p.filters)
 	return err
 }

@@ -49,7 +49,7 @@ func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 		e.sendRedirectOrDirectResponse(endReasonDirectResponse, r.Direct.Status, r.Direct.Body,
 			r.Direct.Location(&e.req))
 	case e.routeForbidsUpgrade(r.Forward):
-		e.sendLocalReply(endReasonUpgradeRejected.localReplyWithLogReason(e.req.Upgrade))
+		e.sendLocalReply(endReasonUpgradeRejected.newLocalReplyWithExplanation(e.req.Upgrade))
 	default:
 		return false
 	}
@@ -165,7 +165,7 @@ func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 	e.resp.Status = http.StatusOK
 	e.rec.ResponseCodeDetails = "via_upstream"
 	e.rec.Attempts, e.rec.UpstreamHost, e.rec.Link = 1,
-		internalHostPrefix+e.cluster.Config().InternalListener.Name+"/", internalUpstreamConnTelemetry
+		internalHostPrefix+e.cluster.Config().InternalListener.Name+"/", connInfoForInternalListener
 	// Send only :status and the headers that filters add, as Envoy does.
 	// ztunnel fails if the response has content-length.
 	if !e.runResponseFilters(&e.resp, true) {
@@ -187,7 +187,7 @@ const internalHostPrefix = "envoy://"
 
 // internalUpstreamConnTelemetry is the upstream connection that is logged for a
 // CONNECT request routed to an internal listener. It matches what Envoy logs.
-var internalUpstreamConnTelemetry = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
+var connInfoForInternalListener = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
 
 // A tunnelCapableStream is a stream that can be converted to a tunnel.
 type tunnelCapableStream interface{ AsTunnelConn() message.TransportConn }
@@ -220,7 +220,7 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 	}
 	e.applyRouteTimeouts(f)
 	pick := e.newLoadBalancerContext(f)
-	e.connReuseConstraint = e.cluster.SNIAndClientPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+	e.connPoolKey = e.cluster.ConnPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 	for e.perTryTimeout = perTry; ; e.attemptIndex++ {
 		isRetry := e.retry.holdsRetrySlot
 		e.retry.holdsRetrySlot = false
@@ -285,7 +285,7 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 	if expired == nil && e.chainResolver != nil {
 		// This must follow attachUpstream, after which
 		// HTTPProxy.RecheckInFlightRequests sees the request.
-		if chain, tunnel := e.chainResolver.ChainAndRecheckResult(); chain != e.chain || tunnel.Action != recheck.Keep {
+		if chain, tunnel := e.chainResolver.RecheckFilterChain(); chain != e.chain || tunnel.Action != recheck.Keep {
 			expired = e.checkStillAllowedBeforeSending(chain, tunnel)
 		}
 	}
@@ -316,13 +316,13 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 		// The client has received a 1xx response from this attempt and may act
 		// on it, for example by sending its body. As in Envoy, that rules out
 		// retries.
-		e.retry.retryOn, e.retry.maxRetries, e.retry.resentOutsideRetryPolicy = 0, 0, true
+		e.retry.retryOn, e.retry.maxRetries, e.retry.disallowTransparentRetry = 0, 0, true
 	}
 	if f != nil {
 		return f
 	}
 	e.recordResponse()
-	e.hasLoadReport = e.lease.Host.RecordLoadReport(&e.resp.Fields)
+	e.gotORCAReportInHeaders = e.lease.Host.RecordLoadReport(&e.resp.Fields)
 	if e.shouldRetryResponse(&e.resp) {
 		e.retry.retryAfterDelay = e.retry.policy.ResetDelay(&e.resp, time.Now())
 		if !end {
@@ -362,7 +362,7 @@ func (e *exchange) rejectInvalidEnvoyHeader() bool {
 		if !ok || isValidEnvoyHeader(name, v) {
 			continue
 		}
-		r := endReasonStrictHeaderCheck.localReplyWithLogReason("a filter set header " + name + " to an invalid value")
+		r := endReasonStrictHeaderCheck.newLocalReplyWithExplanation("a filter set header " + name + " to an invalid value")
 		r.Body, r.ResponseCodeDetails = fmt.Sprintf("invalid header '%s' with value '%s'", name, v),
 			r.ResponseCodeDetails+"{"+name+"}"
 		e.sendLocalReply(r)

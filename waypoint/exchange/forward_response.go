@@ -30,8 +30,8 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	}
 	e.recordResponseHeaders(h, since, end)
 	e.rec.ResponseCodeDetails = cmp.Or(e.rec.ResponseCodeDetails, "via_upstream")
-	if e.rarelyUsed != nil {
-		for _, c := range e.rarelyUsed.hashCookies {
+	if e.optionalState != nil {
+		for _, c := range e.optionalState.hashCookies {
 			h.Fields.Append("set-cookie", c)
 		}
 	}
@@ -50,7 +50,7 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	}
 	proceed := e.runResponseFilters(h, end)
 	if e.responseFilters != nil && e.responseFilters.detached != nil {
-		defer func() { e.rec.UpstreamWireBytesReceived += e.responseFilters.detached.closeFilterReaders() }()
+		defer func() { e.rec.UpstreamWireBytesReceived += e.responseFilters.detached.closeAllReaders() }()
 	}
 	if !proceed {
 		up.Reset(message.Cancel)
@@ -68,7 +68,7 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 		return
 	}
 	if e.responseFilters != nil && e.responseFilters.hasReplacementBody() {
-		replacement := e.responseFilters.detached.bodyToSendInstead
+		replacement := e.responseFilters.detached.replacementBody
 		// Once the upstream has finished, nothing else would interrupt a read
 		// from the filter.
 		e.OnAbort(replacement.Close)
@@ -202,7 +202,7 @@ func (e *exchange) forwardChunk(p message.Chunk, up message.Stream) bool {
 // read ahead. It returns false if that was the whole body or if sending failed.
 func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
 	p := e.responseFilters
-	if err := p.runLateFiltersOnBufferedBody(); err != nil {
+	if err := p.applyNewFiltersToBuffer(); err != nil {
 		e.abortResponse(err)
 		return false
 	}
@@ -298,7 +298,7 @@ func (e *exchange) switchProtocols(up message.Stream) {
 		// short.
 		if up.Version() != message.HTTP2 {
 			e.recordFlagAndDetails(endReasonConnTerminated.responseFlag,
-				endReasonConnTerminated.detailsForResetDuringResponse())
+				endReasonConnTerminated.formatMidResponseResetDetails())
 		}
 		// The endpoint may still be reading, because a WebSocket server closes
 		// its side first (RFC 6455, 7.1.1).

@@ -112,16 +112,16 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 // HTTP/1.1 response on a plain TCP socket. It always reports zero buffered
 // bytes and does not support zero-copy reads, so the proxy must call Read to
 // get the body.
-type socketResponseStream struct {
+type fakeUnbufferedUpstreamStream struct {
 	resetRecordingStream
 	remainingBytes, readCount int
 }
 
-func (s *socketResponseStream) Buffered() (int, bool) { return 0, s.remainingBytes == 0 }
+func (s *fakeUnbufferedUpstreamStream) Buffered() (int, bool) { return 0, s.remainingBytes == 0 }
 
-func (s *socketResponseStream) ReadBlock(int64) (message.Block, error) { return nil, nil }
+func (s *fakeUnbufferedUpstreamStream) ReadBlock(int64) (message.Block, error) { return nil, nil }
 
-func (s *socketResponseStream) Read(p []byte) (int, error) {
+func (s *fakeUnbufferedUpstreamStream) Read(p []byte) (int, error) {
 	if s.remainingBytes == 0 {
 		return 0, io.EOF
 	}
@@ -139,7 +139,7 @@ func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	e, up := &exchange{
 		requestState: requestState{httpConnManager: &compiled.HTTPManager{}, downstream: &slowClientStream{}},
 	},
-		&socketResponseStream{remainingBytes: size}
+		&fakeUnbufferedUpstreamStream{remainingBytes: size}
 	e.copyResponseBody(up)
 	if e.phase != phaseComplete || e.rec.BytesSent != size || up.readCount > size/maxFilterChunkBytes+1 {
 		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.readCount, e.phase == phaseComplete)

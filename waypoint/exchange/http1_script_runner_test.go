@@ -206,8 +206,8 @@ func newTestEnv(t *testing.T) *testEnv {
 	w := &testEnv{t: t}
 	w.cluster = &compiled.Cluster{Name: "c",
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: unreachableCircuitBreakerLimit, MaxPending: unreachableCircuitBreakerLimit,
-			MaxRequests: unreachableCircuitBreakerLimit, MaxRetries: unreachableCircuitBreakerLimit,
+			MaxConnections: veryHighCircuitBreakerLimit, MaxPending: veryHighCircuitBreakerLimit,
+			MaxRequests: veryHighCircuitBreakerLimit, MaxRetries: veryHighCircuitBreakerLimit,
 		},
 		Endpoints: []*compiled.Endpoint{{
 			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
@@ -223,7 +223,7 @@ func newTestEnv(t *testing.T) *testEnv {
 
 // unreachableCircuitBreakerLimit is a circuit breaker limit that tests never
 // reach.
-const unreachableCircuitBreakerLimit = 1 << 30
+const veryHighCircuitBreakerLimit = 1 << 30
 
 // compileRoute compiles a virtual host with one route. action and host are JSON
 // fields of the route and the virtual host.
@@ -245,7 +245,7 @@ func (w *testEnv) compileRoute(action, host string) {
 
 func (w *testEnv) ChainForNewRequest() *compiled.Chain { return &w.chain }
 
-func (w *testEnv) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+func (w *testEnv) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	return &w.chain, recheck.Decision{}
 }
 
@@ -257,7 +257,7 @@ func (w *testEnv) Log(r *telemetry.Record) {
 }
 
 // popScriptAction removes and returns the first action of script.
-func (w *testEnv) popScriptAction(script *[]string) string {
+func (w *testEnv) takeNextScriptedAction(script *[]string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(*script) == 0 {
@@ -282,10 +282,10 @@ func (w *testEnv) DialContext(ctx context.Context, _, address string) (net.Conn,
 	w.mu.Unlock()
 	switch action {
 	case "refuses":
-		w.popScriptAction(script)
+		w.takeNextScriptedAction(script)
 		return nil, errors.New("connection refused")
 	case "hangs":
-		w.popScriptAction(script)
+		w.takeNextScriptedAction(script)
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -315,7 +315,7 @@ func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 					r.RequestURI, r.Host, abbreviateTrailingRepeat(string(body)))))
 			w.mu.Unlock()
 		}
-		action, rest, _ := strings.Cut(w.popScriptAction(script), " ")
+		action, rest, _ := strings.Cut(w.takeNextScriptedAction(script), " ")
 		switch action {
 		case "closes":
 			return
@@ -411,9 +411,9 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	m.Close()
 	w.activeConnsWaitGroup.Wait()
 	synctest.Wait() // a mirror may still be releasing its stream
-	checkGaugesZero(w.t, &env.Stats)
-	checkGaugesZero(w.t, &c.Stats)
-	checkGaugesZero(w.t, &copied.Stats)
+	assertAllGaugesAreZero(w.t, &env.Stats)
+	assertAllGaugesAreZero(w.t, &c.Stats)
+	assertAllGaugesAreZero(w.t, &copied.Stats)
 	if w.memoryBudget != nil && (w.memoryBudget.HeldBytes() != 0 || w.memoryBudget.QueuedBytes() != 0) {
 		w.t.Errorf("%d and %d bytes are still counted when all is over", w.memoryBudget.HeldBytes(),
 			w.memoryBudget.QueuedBytes())
@@ -432,7 +432,7 @@ func (t readStoppingConn) StopReading() bool { return t.c.SetReadDeadline(time.U
 
 // checkGaugesZero fails the test unless every atomic.Int64 field of the struct
 // that stats points to is zero.
-func checkGaugesZero(t *testing.T, stats any) {
+func assertAllGaugesAreZero(t *testing.T, stats any) {
 	t.Helper()
 	v := reflect.ValueOf(stats).Elem()
 	for i := range v.NumField() {

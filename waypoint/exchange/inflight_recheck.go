@@ -25,19 +25,19 @@ import (
 // from the other per-request state, so that the frequently used fields fit in
 // fewer CPU cache lines.
 type recheckState struct {
-	chainResolver          FilterChainResolver // nil if the request is never rechecked
-	originalDownstreamConn *filter.Conn        // the original of exchange.connCopy
-	requestSnapshots       recheck.SavedRequestAttributes
+	chainResolver            FilterChainResolver // nil if the request is never rechecked
+	downstreamConnBeforeCopy *filter.Conn        // the original of exchange.connCopy
+	requestSnapshots         recheck.SavedRequestAttributes
 	// responseStarted is set just before the headers of a response with a body
 	// are sent to the client.
 	responseStarted atomic.Bool
 
 	// The following fields are guarded by deadlines.mu.
 
-	checkedChain *compiled.Chain // the chain that result applies to
-	result       recheck.Decision
-	denial       *filter.Denial // the latest denial, for the response and the log
-	drainTimer   recheck.DrainTimer
+	lastCheckedFilterChain *compiled.Chain // the chain that result applies to
+	result                 recheck.Decision
+	denial                 *filter.Denial // the latest denial, for the response and the log
+	drainTimer             recheck.DrainTimer
 }
 
 // RecheckInFlightRequests applies the current configuration to requests that
@@ -47,8 +47,8 @@ type recheckState struct {
 // The method does not block on the network.
 func (env *HTTPProxy) RecheckInFlightRequests() {
 	for _, e := range env.exchangePool.liveExchanges() {
-		if generation, chains := e.reuseCountAndChainResolver(); chains != nil {
-			chain, tunnel := chains.ChainAndRecheckResult()
+		if generation, chains := e.prepareForConfigRecheck(); chains != nil {
+			chain, tunnel := chains.RecheckFilterChain()
 			e.recheckAgainstNewConfig(generation, chain, tunnel, true)
 		}
 	}
@@ -59,7 +59,7 @@ func (env *HTTPProxy) RecheckInFlightRequests() {
 // because e is pooled and later reused for other requests. The resolver chains
 // looks up the request's current filter chain. It is nil unless e holds a
 // request with an upstream stream.
-func (e *exchange) reuseCountAndChainResolver() (generation uint64, chains FilterChainResolver) {
+func (e *exchange) prepareForConfigRecheck() (generation uint64, chains FilterChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -77,7 +77,7 @@ func (e *exchange) reuseCountAndChainResolver() (generation uint64, chains Filte
 // retries. It returns nil if the request may proceed, and the reason for ending
 // it otherwise.
 func (e *exchange) checkStillAllowedBeforeSending(chain *compiled.Chain, tunnel recheck.Decision) *requestEndReason {
-	generation, _ := e.reuseCountAndChainResolver()
+	generation, _ := e.prepareForConfigRecheck()
 	e.recheckAgainstNewConfig(generation, chain, tunnel, e.wasSentUpstream())
 	return e.whichTimeoutExpired()
 }
@@ -103,7 +103,7 @@ func (e *exchange) recheckAgainstNewConfig(
 	}
 	result := tunnel.StricterOf(e.checkAgainstNewChainLocked(chain))
 	resetNow := result.Action == recheck.Deny && (!sent || e.requestSnapshots.IsUpgrade() || e.responseStarted.Load())
-	if !e.lease.ConnSettingsVersion().MeetsCurrentTLSRequirements() {
+	if !e.lease.ConnSettingsVersion().SatisfiesCurrentTLSConfig() {
 		// The upstream now requires stricter TLS than this connection has.
 		result = result.StricterOf(recheck.Decision{Action: recheck.Drain})
 		resetNow = resetNow || e.requestSnapshots.IsUpgrade()
@@ -129,11 +129,11 @@ func (e *exchange) checkAgainstNewChainLocked(chain *compiled.Chain) recheck.Dec
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Decision{Action: recheck.Drain}
 	}
-	if chain != e.checkedChain {
-		e.checkedChain = chain
+	if chain != e.lastCheckedFilterChain {
+		e.lastCheckedFilterChain = chain
 		e.result = recheck.CheckRequest(e.httpConnManager.RecheckPlan, chain.HTTP.RecheckPlan, &e.requestSnapshots,
-			recheck.AttributesUnchangedByFilters{
-				Conn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
+			recheck.ImmutableRequestAttributes{
+				DownstreamConn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
 				UntrustedClientAddr: e.x.UntrustedClientAddr, IgnorePathParameters: e.x.IgnorePathParameters,
 			})
 	}
@@ -179,15 +179,15 @@ func (e *exchange) denyOrResetAfterConfigChange() {
 type TunnelAuthzState struct {
 	// ConnectChainResolver finds the chain that would serve the CONNECT request
 	// now.
-	ConnectChainResolver FilterChainResolver
+	ChainResolverForCONNECT FilterChainResolver
 	// Conn is the HBONE connection. Other tunnels may share it.
-	Conn *filter.Conn
+	HBONEConn *filter.Conn
 	// PassedNetworkFilters describes the network filters that Conn has passed.
-	PassedNetworkFilters *recheck.AccessControlFilters
+	NetworkFiltersAtAdmission *recheck.AccessControlFilterList
 
-	passedHTTPFilters *recheck.AccessControlFilters
+	httpFiltersAtAdmission *recheck.AccessControlFilterList
 	// read-only, and possibly shared with other tunnels.
-	requestSnapshots *recheck.SavedRequestAttributes
+	savedCONNECTAttributes *recheck.SavedRequestAttributes
 }
 
 // saveTunnelAuthzState returns the state needed to check the current CONNECT
@@ -195,12 +195,12 @@ type TunnelAuthzState struct {
 // reused.
 func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 	a := &TunnelAuthzState{
-		ConnectChainResolver: e.chainResolver, Conn: e.x.Conn, PassedNetworkFilters: e.chain.NetworkPlan,
-		passedHTTPFilters: e.httpConnManager.RecheckPlan,
-		requestSnapshots:  e.env.connectAttributesCache.CloneOrReuseEqual(e.x.Conn.ID, &e.requestSnapshots),
+		ChainResolverForCONNECT: e.chainResolver, HBONEConn: e.x.Conn, NetworkFiltersAtAdmission: e.chain.NetworkPlan,
+		httpFiltersAtAdmission: e.httpConnManager.RecheckPlan,
+		savedCONNECTAttributes: e.env.savedCONNECTRequests.GetDeduplicatedCopy(e.x.Conn.ID, &e.requestSnapshots),
 	}
-	if a.Conn == &e.connCopy {
-		a.Conn = e.originalDownstreamConn
+	if a.HBONEConn == &e.connCopy {
+		a.HBONEConn = e.downstreamConnBeforeCopy
 	}
 	return a
 }
@@ -209,7 +209,7 @@ func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 // reset after a configuration push. The argument h is the new HTTP connection
 // manager. The method compares the filters of h with the filters that
 // originally allowed the tunnel's CONNECT request.
-func (a *TunnelAuthzState) CheckAgainstNewConfig(h *compiled.HTTPManager) recheck.Decision {
-	return recheck.CheckRequest(a.passedHTTPFilters, h.RecheckPlan, a.requestSnapshots,
-		recheck.AttributesUnchangedByFilters{Conn: a.Conn})
+func (a *TunnelAuthzState) ReauthorizeWithNewConfig(h *compiled.HTTPManager) recheck.Decision {
+	return recheck.CheckRequest(a.httpFiltersAtAdmission, h.RecheckPlan, a.savedCONNECTAttributes,
+		recheck.ImmutableRequestAttributes{DownstreamConn: a.HBONEConn})
 }

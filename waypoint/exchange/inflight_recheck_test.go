@@ -24,7 +24,7 @@ import (
 // in-flight requests.
 func addTestFilterFromSpec(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
-		h.RecheckPlan = new(recheck.AccessControlFilters)
+		h.RecheckPlan = new(recheck.AccessControlFilterList)
 	}
 	sum := sha256.Sum256([]byte(spec))
 	key := recheck.FilterConfigHash(sum[:])
@@ -37,7 +37,7 @@ func addTestFilterFromSpec(h *compiled.HTTPManager, spec string) {
 	default:
 		f := testFilterByName(spec)
 		f.IsRecheckStage = true
-		h.RecheckPlan.AddRejectingFilter(key)
+		h.RecheckPlan.AppendFilterThatCanDeny(key)
 		h.Filters = append(h.Filters, f)
 	}
 }
@@ -115,14 +115,14 @@ func TestPolicyRecheckIgnoresReusedExchange(t *testing.T) {
 	}
 }
 
-func TestConfigPushRechecksOnlyRequestsWithUpstreamStream(t *testing.T) {
+func TestOnlyForwardedRequestsAreReauthorized(t *testing.T) {
 	e := newExchange()
 	e.chainResolver, e.generation = newTestEnv(t), 5
-	if _, chains := e.reuseCountAndChainResolver(); chains != nil || e.hasTimers {
+	if _, chains := e.prepareForConfigRecheck(); chains != nil || e.hasTimers {
 		t.Error("a request without an upstream stream was pinned")
 	}
 	e.upstream = resetRecordingStream{}
-	if generation, chains := e.reuseCountAndChainResolver(); generation != 5 || chains == nil {
+	if generation, chains := e.prepareForConfigRecheck(); generation != 5 || chains == nil {
 		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
 	}
 	if e.deadlines.release(); e.generation == 5 {

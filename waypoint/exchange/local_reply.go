@@ -49,7 +49,7 @@ func (e *exchange) sendReplacementReply() {
 // and the failure cause of the local reply r in the telemetry record.
 func (e *exchange) recordLocalReplyTelemetry(r *filter.Reply) {
 	e.recordFlagAndDetails(r.ResponseFlag, r.ResponseCodeDetails)
-	e.recordReplyFailure(r)
+	e.recordFailureIfErrorReply(r)
 }
 
 // buildLocalReply builds the headers of the local reply r in e.resp, and
@@ -177,10 +177,10 @@ func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, 
 		return []byte(body), nil, true
 	}
 	if p.readErr == nil {
-		p.readErr = p.runLateFiltersOnBufferedBody()
+		p.readErr = p.applyNewFiltersToBuffer()
 	}
 	if p.readErr == nil && p.hasReplacementBody() {
-		p.readErr = p.readAhead(p.detached.bodyToSendInstead, math.MaxInt32, e.env.MemoryBudget, func(int, error) {})
+		p.readErr = p.readAhead(p.detached.replacementBody, math.MaxInt32, e.env.MemoryBudget, func(int, error) {})
 	}
 	return p.buffered, p.trailer, p.readErr == nil
 }
@@ -202,5 +202,5 @@ type http1Stream interface {
 // unsupported and cannot safely be ignored. err describes the configuration.
 func (e *exchange) failClosed(err error) {
 	e.env.Stats.Refused.Add(1)
-	e.sendLocalReply(endReasonUnsupportedConfig.localReplyWithLogReason(err.Error()))
+	e.sendLocalReply(endReasonUnsupportedConfig.newLocalReplyWithExplanation(err.Error()))
 }

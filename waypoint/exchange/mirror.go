@@ -47,7 +47,7 @@ func (e *exchange) startMirrors(f *route.Forward) {
 		}
 		e.env.Stats.Mirrors.Add(1)
 		// Uses the authority without "-shadow".
-		bound := c.SNIAndClientPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+		bound := c.ConnPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 		go sendMirror(c,
 			cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.req.Authority}, bound, head,
 			e.body.newMirrorBody(), e.body.none, e.downstream.Version())
@@ -55,7 +55,7 @@ func (e *exchange) startMirrors(f *route.Forward) {
 }
 
 func sendMirror(
-	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.SNIAndClientPoolKey, head *message.Head,
+	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.ConnPoolKey, head *message.Head,
 	body *mirrorBody,
 	noBody bool, v message.Version,
 ) {

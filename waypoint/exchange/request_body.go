@@ -300,7 +300,7 @@ func (b *requestBody) mayFitRetryBuffer() bool {
 // supports zero-copy reads.
 func (b *requestBody) readChunk() (message.Chunk, error) {
 	if b.hasReplacementBody() {
-		return message.ReadChunk(b.detached.bodyToSendInstead.Read, maxFilterChunkBytes)
+		return message.ReadChunk(b.detached.replacementBody.Read, maxFilterChunkBytes)
 	}
 	blocks, _ := b.e.downstream.(message.ZeroCopyReader)
 	if p, ok := message.ReadChunkZeroCopy(blocks, b.maxChunkSize()); ok {
@@ -362,7 +362,7 @@ func (b *requestBody) recordReadError(err error) {
 	} else if r, ok := errors.AsType[*filter.Reply](err); ok {
 		b.errorReply.Store(r)
 	} else if b.filterFailed {
-		b.errorReply.Store(new(endReasonFilterError.localReplyWithLogReason(err.Error())))
+		b.errorReply.Store(new(endReasonFilterError.newLocalReplyWithExplanation(err.Error())))
 	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.ResetByPeer || r.ConnLost) &&
 		// A timeout also interrupts the read, but is not a client reset.
 		b.e.whichTimeoutExpired() == nil {
@@ -380,7 +380,7 @@ func (b *requestBody) isPartiallyRead() bool {
 	case b.none:
 		return false
 	case b.detached != nil:
-		return !b.detached.isOriginalBodyFullyRead()
+		return !b.detached.hasSourceReachedEOF()
 	case b.filterFailed:
 		return true
 	case b.pumpStarted:
@@ -431,7 +431,7 @@ func (b *requestBody) stopBackgroundCopy() {
 // from TakeBody. Afterward, goroutines started by those filters can no longer
 // access the client's stream or the request's telemetry record.
 func (b *requestBody) closeFilterOwnedBodies() {
-	b.e.rec.BytesReceived += b.detached.closeFilterReaders()
+	b.e.rec.BytesReceived += b.detached.closeAllReaders()
 }
 
 // waitForUploadEnd waits up to delayedCloseTimeout for the client to finish

@@ -15,13 +15,13 @@ import (
 )
 
 // A completeBodyStream is a downstream stream whose body has fully arrived.
-type completeBodyStream struct {
+type streamWithFullyReceivedBody struct {
 	resetRecordingStream
 	body *strings.Reader
 }
 
-func (s completeBodyStream) Read(p []byte) (int, error)       { return s.body.Read(p) }
-func (s completeBodyStream) Buffered() (n int, complete bool) { return s.body.Len(), true }
+func (s streamWithFullyReceivedBody) Read(p []byte) (int, error)       { return s.body.Read(p) }
+func (s streamWithFullyReceivedBody) Buffered() (n int, complete bool) { return s.body.Len(), true }
 
 // A writeRecordingUpstream is a fake upstream stream that logs its calls to a
 // string. Written body bytes appear verbatim, and other calls appear in
@@ -51,7 +51,7 @@ func (s *writeRecordingUpstream) Reset(message.ResetCode)         { s.WriteStrin
 func newExchangeWithBody(body string) *exchange {
 	e := newExchange()
 	e.env, e.downstream = &HTTPProxy{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
-		completeBodyStream{body: strings.NewReader(body)}
+		streamWithFullyReceivedBody{body: strings.NewReader(body)}
 	return e
 }
 
@@ -74,7 +74,7 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 // is sent upstream. A body of at most smallRequestBodyMaxBytes is sent with the
 // headers and kept for retries. A larger body is sent by a background goroutine
 // and then freed, so it cannot be sent again.
-func TestOnlyLargeBodyIsSentByGoroutine(t *testing.T) {
+func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{
 			0: "(end)", 1: "x(end)", smallRequestBodyMaxBytes: "x*65536(end)",

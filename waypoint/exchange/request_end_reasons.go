@@ -32,17 +32,17 @@ type requestEndReason struct {
 	cause               failures.Cause // for the failure log
 	// failureLogExplanation is added to the failure log. For a timeout, it is
 	// the name of the setting.
-	failureLogExplanation   string
-	flags                   requestEndReasonFlags
-	matchingRetryConditions route.RetryOn // retry conditions that match this reason
+	explanationForLog string
+	failureCategories failureCategorySet
+	retryOnConditions route.RetryOn // retry conditions that match this reason
 }
 
 // requestEndReasonFlags is a set of flags that classify why a request failed,
 // for example whether the failure is a per-try timeout or a stream timeout.
-type requestEndReasonFlags uint8
+type failureCategorySet uint8
 
 const (
-	reasonIsTimeout requestEndReasonFlags = 1 << iota // a timer ended the request or attempt
+	reasonIsTimeout failureCategorySet = 1 << iota // a timer ended the request or attempt
 	// A per-try timeout; a retry may follow.
 	reasonIsPerTryTimeout
 	reasonIsStreamTimeout // a timeout of the whole stream
@@ -176,7 +176,7 @@ var allEndReasons []*requestEndReason
 // make up the local reply. The argument flag is an Envoy response flag such as
 // "UT", and details is the response code details.
 func newEndReason(
-	status int, flag, details, text string, cause failures.Cause, explanation string, kind requestEndReasonFlags,
+	status int, flag, details, text string, cause failures.Cause, explanation string, kind failureCategorySet,
 	retry route.RetryOn,
 ) *requestEndReason {
 	f, err := telemetry.ParseFlag(flag)
@@ -188,8 +188,8 @@ func newEndReason(
 	return k
 }
 
-func (k *requestEndReason) hasFlag(class requestEndReasonFlags) bool {
-	return k != nil && k.flags&class != 0
+func (k *requestEndReason) hasFlag(class failureCategorySet) bool {
+	return k != nil && k.failureCategories&class != 0
 }
 
 // localReply returns the local reply that the client receives when its request
@@ -203,7 +203,7 @@ func (k *requestEndReason) localReply() filter.Reply {
 		Body: k.replyBody, Cause: k.cause,
 	}
 	if !k.hasFlag(reasonIsTimeout) {
-		a.Reason = k.failureLogExplanation
+		a.Reason = k.explanationForLog
 	}
 	return a
 }
@@ -211,7 +211,7 @@ func (k *requestEndReason) localReply() filter.Reply {
 // localReplyWithLogReason returns the local reply for the failure k, with a
 // custom explanation for the failure log. The string argument replaces the
 // default explanation of k.
-func (k *requestEndReason) localReplyWithLogReason(reason string) filter.Reply {
+func (k *requestEndReason) newLocalReplyWithExplanation(reason string) filter.Reply {
 	r := k.localReply()
 	r.Reason = reason
 	return r
@@ -237,7 +237,7 @@ func (k *requestEndReason) localReplyForUpstreamReset(transport string, retried 
 
 // detailsForResetDuringResponse returns the response code details for an
 // attempt that was reset after its response had started.
-func (k *requestEndReason) detailsForResetDuringResponse() string {
+func (k *requestEndReason) formatMidResponseResetDetails() string {
 	if k.responseCodeDetails != "{}" {
 		return k.responseCodeDetails
 	}
@@ -294,10 +294,10 @@ type upstreamAttemptFailure struct {
 	requestNotSent bool
 	// endpointUnresponsive is true if the endpoint was found to be unresponsive
 	// while the request waited for a connection, and other endpoints exist.
-	endpointUnresponsive  bool
-	host                  *cluster.Host // the host that failed to connect or respond
-	err                   error         // the connection or response error
-	exceededPoolLimitName string        // the connection pool limit that was hit
+	endpointUnresponsive      bool
+	host                      *cluster.Host // the host that failed to connect or respond
+	err                       error         // the connection or response error
+	trippedCircuitBreakerName string        // the connection pool limit that was hit
 }
 
 // waitForRetry decides whether to retry after the failed attempt f. If so, it
@@ -318,11 +318,11 @@ func (e *exchange) waitForRetry(f *upstreamAttemptFailure) bool {
 	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
 		return false
 	case (f.requestNotSent || f.reusedConnWasClosed && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
-		!s.resentOutsideRetryPolicy:
-		s.resentOutsideRetryPolicy = true
+		!s.disallowTransparentRetry:
+		s.disallowTransparentRetry = true
 		e.env.Stats.Retries.Add(1)
 		return true
-	case s.retryOn&f.matchingRetryConditions == 0 || !e.acquireRetrySlot():
+	case s.retryOn&f.retryOnConditions == 0 || !e.acquireRetrySlot():
 		return false
 	}
 	e.env.Stats.Retries.Add(1)
@@ -417,9 +417,9 @@ func (e *exchange) replyWithFailure(f *upstreamAttemptFailure) {
 		return
 	}
 	t := e.getOrAllocRarelyUsedState()
-	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.exceededPoolLimitName
+	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.trippedCircuitBreakerName
 	// Two in a row are not a race.
-	t.reusedConnection = f.reusedConnWasClosed && !e.retry.resentOutsideRetryPolicy
+	t.reusedConnection = f.reusedConnWasClosed && !e.retry.disallowTransparentRetry
 	var r filter.Reply
 	switch {
 	case f.requestEndReason == endReasonConfigChanged:
@@ -467,7 +467,7 @@ func (e *exchange) abortResponse(err error) {
 		if reason == endReasonConnTerminated && e.lease.Stream.Version() != message.HTTP2 {
 			reason = endReasonProtocolError // the HTTP/1.1 body ended prematurely
 		}
-		e.recordFlagAndDetails(reason.responseFlag, reason.detailsForResetDuringResponse())
+		e.recordFlagAndDetails(reason.responseFlag, reason.formatMidResponseResetDetails())
 	}
 	e.lease.Stream.Reset(message.Cancel)
 	e.downstream.Reset(message.InternalError)
@@ -476,7 +476,7 @@ func (e *exchange) abortResponse(err error) {
 // recordBodyFilterError records why the response body could not be passed
 // through the filters.
 func (e *exchange) recordBodyFilterError(err error) {
-	r := endReasonFilterError.localReplyWithLogReason("a filter failed to process the response body: " + err.Error())
+	r := endReasonFilterError.newLocalReplyWithExplanation("a filter failed to process the response body: " + err.Error())
 	if errors.Is(err, errNoMemory) {
 		r = endReasonOverloaded.localReply()
 	} else if reported, ok := errors.AsType[*filter.Reply](err); ok {

@@ -35,11 +35,11 @@ func TestResetRepliesMatchEnvoy(t *testing.T) {
 			"remote connection failure" {
 		t.Errorf("%+v", r)
 	}
-	if got := endReasonConnTerminated.detailsForResetDuringResponse(); got !=
+	if got := endReasonConnTerminated.formatMidResponseResetDetails(); got !=
 		"upstream_reset_after_response_started{connection_termination}" {
 		t.Error(got)
 	}
-	if got := endReasonStreamIdleTimeout.detailsForResetDuringResponse(); got != "stream_idle_timeout" {
+	if got := endReasonStreamIdleTimeout.formatMidResponseResetDetails(); got != "stream_idle_timeout" {
 		t.Error(got)
 	}
 	if got := endReasonConnPoolOverflow.localReply().Body; got !=

@@ -55,11 +55,11 @@ type requestState struct {
 	noResponseBody   bool // the response ends with its headers
 	// hasLoadReport is true if the response headers had the endpoint's load
 	// report, so the trailers are not checked for one.
-	hasLoadReport   bool
-	filtersRunCount int // filters that have seen the request
+	gotORCAReportInHeaders bool
+	filtersRunCount        int // filters that have seen the request
 
 	weightedCluster *route.WeightedCluster
-	rarelyUsed      *rarelyUsedRequestState // nil until it is needed
+	optionalState   *optionalRequestState // nil until it is needed
 
 	span tracing.Span
 	// spanNameFromGateway is the span name that a downstream gateway assigned
@@ -86,31 +86,31 @@ const (
 
 // rarelyUsedRequestState holds the state that few requests need. It is
 // allocated on demand.
-type rarelyUsedRequestState struct {
-	requestFailureInfo              // set if the request fails
-	hashCookies            []string // Set-Cookie values from hash policies
-	pendingLocalReplyBody  string   // held here until a filter accesses it
-	bytesReservedByFilters int64    // reserved by filters from HTTPProxy.MemoryBudget
-	endCallbacks           []func() // registered by filters with OnEnd
+type optionalRequestState struct {
+	requestFailureInfo               // set if the request fails
+	hashCookies             []string // Set-Cookie values from hash policies
+	pendingLocalReplyBody   string   // held here until a filter accesses it
+	memoryReservedByFilters int64    // reserved by filters from HTTPProxy.MemoryBudget
+	endCallbacks            []func() // registered by filters with OnEnd
 }
 
 // getOrAllocRarelyUsedState returns the state that few requests need, and
 // allocates it on first use.
-func (e *exchange) getOrAllocRarelyUsedState() *rarelyUsedRequestState {
-	if e.rarelyUsed == nil {
-		e.rarelyUsed = new(rarelyUsedRequestState)
+func (e *exchange) getOrAllocRarelyUsedState() *optionalRequestState {
+	if e.optionalState == nil {
+		e.optionalState = new(optionalRequestState)
 	}
-	return e.rarelyUsed
+	return e.optionalState
 }
 
 // releaseFilterResources calls the filters' OnEnd callbacks and releases the
 // memory that they reserved.
 func (e *exchange) releaseFilterResources() {
-	if e.rarelyUsed != nil {
-		for _, f := range e.rarelyUsed.endCallbacks {
+	if e.optionalState != nil {
+		for _, f := range e.optionalState.endCallbacks {
 			f()
 		}
-		e.env.MemoryBudget.Release(e.rarelyUsed.bytesReservedByFilters)
+		e.env.MemoryBudget.Release(e.optionalState.memoryReservedByFilters)
 	}
 }
 
@@ -132,7 +132,7 @@ func (env *HTTPProxy) serveRequest(
 ) {
 	e := env.exchangePool.get()
 	if e.x.Conn = conn; shared {
-		e.connCopy, e.originalDownstreamConn = *conn, conn
+		e.connCopy, e.downstreamConnBeforeCopy = *conn, conn
 		e.x.Conn = &e.connCopy
 	}
 	e.env, e.downstream, e.chain, e.httpConnManager, e.chainResolver = env, down, chain, chain.HTTP, chains
@@ -215,7 +215,7 @@ func (e *exchange) runRequestFilters() bool {
 	if !e.body.none {
 		// A body filter failed, either now or when a later filter read or
 		// replaced the body.
-		if e.body.recordReadError(e.body.runLateFiltersOnBufferedBody()); e.body.errorReply.Load() != nil {
+		if e.body.recordReadError(e.body.applyNewFiltersToBuffer()); e.body.errorReply.Load() != nil {
 			e.abandonRequest()
 			return false
 		}
@@ -310,7 +310,7 @@ func (e *exchange) release() {
 		e.responseFilters.release(env.MemoryBudget)
 	}
 	if e.x.Conn == &e.connCopy {
-		e.connCopy, e.originalDownstreamConn = filter.Conn{}, nil
+		e.connCopy, e.downstreamConnBeforeCopy = filter.Conn{}, nil
 	}
 	e.x.Reset()
 	e.requestState = requestState{}
@@ -326,7 +326,7 @@ func (s *recheckState) reset() {
 		s.responseStarted.Store(false)
 	}
 	s.drainTimer.Stop()
-	s.chainResolver, s.checkedChain, s.result, s.denial = nil, nil, recheck.Decision{}, nil
+	s.chainResolver, s.lastCheckedFilterChain, s.result, s.denial = nil, nil, recheck.Decision{}, nil
 }
 
 // An exchangePool reuses exchanges across requests. It holds a weak pointer to

@@ -119,7 +119,7 @@ func (e *exchange) checkUpgrade() bool {
 	if r := e.matchRoute(); r != nil && r.Forward != nil && r.Forward.Upgrades[strings.ToLower(token)] {
 		return true // the route allows it
 	}
-	e.sendLocalReply(endReasonUpgradeRejected.localReplyWithLogReason(token))
+	e.sendLocalReply(endReasonUpgradeRejected.newLocalReplyWithExplanation(token))
 	return false
 }
 
@@ -195,7 +195,7 @@ var internalHeaderNames = [...]string{
 // downstreamServiceHeaderNames are headers that identify the calling service.
 // They are removed if use_remote_address is set, because the client is then
 // outside the mesh.
-var downstreamServiceHeaderNames = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
+var headersIdentifyingCaller = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
 
 // sanitizeHeaders removes the headers that a client must not set, and sets
 // x-forwarded-proto, x-forwarded-port and the scheme.
@@ -207,7 +207,7 @@ func (e *exchange) sanitizeHeaders() {
 	h.Fields.DelFunc(func(f *header.Field) bool {
 		if f.WellKnownID == header.Other {
 			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) ||
-				e.httpConnManager.UseRemoteAddress && slices.Contains(downstreamServiceHeaderNames[:], f.Name)
+				e.httpConnManager.UseRemoteAddress && slices.Contains(headersIdentifyingCaller[:], f.Name)
 		}
 		return internalHeaders.Has(f.WellKnownID) ||
 			f.WellKnownID == header.XForwardedClientCert && !e.forwardsClientCertHeader()
@@ -351,7 +351,7 @@ func addressFromXFF(fields *header.Fields, skip int) (netip.Addr, bool) {
 	if skip < 0 || !fields.Has(header.XForwardedFor) {
 		return netip.Addr{}, false
 	}
-	list, _ := fields.Joined("x-forwarded-for")
+	list, _ := fields.GetCommaJoinedValues("x-forwarded-for")
 	for ; skip > 0; skip-- {
 		comma := strings.LastIndexByte(list, ',')
 		if comma < 0 {

@@ -5,7 +5,7 @@ import "testing"
 // TestRetryExcludesTriedPrioritiesEverySecondAttempt verifies that with
 // update_frequency 2, which istiod sends for retryRemoteLocalities, the
 // excluded priorities are updated after every second attempt.
-func TestRetryExcludesTriedPrioritiesEverySecondAttempt(t *testing.T) {
+func TestRetryPriorityHonorsUpdateFrequency(t *testing.T) {
 	p := retryPriorityTracker{updateFrequency: 2}
 	for i, step := range []struct {
 		skip     uint16 // priorities that the attempt excludes

@@ -29,7 +29,7 @@ func TestRetryOnMatchesResets(t *testing.T) {
 	} {
 		s := &retryState{retryOn: route.ParseRetryOn(on), maxRetries: 2}
 		for _, k := range allEndReasons {
-			if got := s.retryOn&k.matchingRetryConditions != 0; got != slices.Contains(want, k) {
+			if got := s.retryOn&k.retryOnConditions != 0; got != slices.Contains(want, k) {
 				t.Errorf("%q: %s %s: %v", on, k.responseCodeDetails, k.replyBody, got)
 			}
 		}

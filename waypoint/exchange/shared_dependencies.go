@@ -62,9 +62,9 @@ type HTTPProxy struct {
 	// Tap streams finished requests to live watchers. It may be nil.
 	Tap *tap.Tap
 
-	dateHeaderCache        dateHeaderCache
-	exchangePool           exchangePool
-	connectAttributesCache recheck.ConnectAttributesCache
+	dateHeaderCache      dateHeaderCache
+	exchangePool         exchangePool
+	savedCONNECTRequests recheck.CONNECTRequestCache
 }
 
 // A ConnectTunnelHandler serves the traffic inside a CONNECT tunnel.

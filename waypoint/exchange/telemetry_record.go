@@ -61,7 +61,7 @@ func (e *exchange) recordResponseEnd(trailer *header.Fields) {
 		return
 	}
 	e.recordGRPCStatus(trailer)
-	if !e.hasLoadReport {
+	if !e.gotORCAReportInHeaders {
 		e.lease.Host.RecordLoadReport(trailer)
 	}
 	e.rec.UpstreamHeaderBytesReceived += headerNamesAndValuesSize(trailer)
@@ -129,7 +129,7 @@ func (e *exchange) emitTelemetry() {
 	r.WireBytesSent += r.BytesSent
 	if e.hasFailed() {
 		e.diagnoseFailure()
-	} else if diagnosis.StatusMayBeFromProxyOrApp(r.ResponseCode) && r.FromApplication() {
+	} else if diagnosis.IsStatusOriginAmbiguous(r.ResponseCode) && r.FromApplication() {
 		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailedRequestInfo{
 			TelemetryRecord: r, Route: e.route, Cluster: e.cluster,
 		})
@@ -228,7 +228,7 @@ func headerNamesAndValuesSize(f *header.Fields) uint64 {
 // hasFailed reports whether the request ended with an error that must be
 // diagnosed.
 func (e *exchange) hasFailed() bool {
-	return e.rarelyUsed != nil && e.rarelyUsed.status != 0 || e.phase != phaseComplete ||
+	return e.optionalState != nil && e.optionalState.status != 0 || e.phase != phaseComplete ||
 		e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
 }
 
@@ -368,10 +368,12 @@ func (c *traceCarrier) Get(name string) (string, bool) {
 	return (*message.Head)(c).Get(name)
 }
 
-func (c *traceCarrier) Set(h tracing.Header, value string) { c.Fields.Set(traceHeaderIDs[h], value) }
-func (c *traceCarrier) Del(h tracing.Header)               { c.Fields.Del(traceHeaderIDs[h]) }
+func (c *traceCarrier) Set(h tracing.Header, value string) {
+	c.Fields.Set(headerIDByTracingHeader[h], value)
+}
+func (c *traceCarrier) Del(h tracing.Header) { c.Fields.Del(headerIDByTracingHeader[h]) }
 
-var traceHeaderIDs = [...]header.ID{
+var headerIDByTracingHeader = [...]header.ID{
 	tracing.B3: header.B3, tracing.B3TraceID: header.XB3TraceID, tracing.B3SpanID: header.XB3SpanID,
 	tracing.B3ParentSpanID: header.XB3ParentSpanID,
 	tracing.B3Sampled:      header.XB3Sampled, tracing.Traceparent: header.Traceparent,

@@ -40,8 +40,8 @@ type attemptState struct {
 	cluster *cluster.Cluster
 	// connReuseConstraint restricts which upstream connections may carry the
 	// request.
-	connReuseConstraint *cluster.SNIAndClientPoolKey
-	attemptIndex        uint32 // number of earlier attempts
+	connPoolKey  *cluster.ConnPoolKey
+	attemptIndex uint32 // number of earlier attempts
 	// perTryTimeout is the time allowed for the response headers, or 0 for no
 	// limit.
 	perTryTimeout time.Duration
@@ -69,7 +69,7 @@ func (a *attempt) release() {
 func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamAttemptFailure) {
 	a.rec.Attempts = int(a.attemptIndex) + 1
 	pick.PreviouslyTriedHosts, pick.ExcludedPriorityMask = a.retry.triedHosts,
-		a.retry.triedEndpointPriorities.nextExcludedPriorities()
+		a.retry.previousPriorityLevels.nextExcludedPriorities()
 	host, err := a.cluster.PickHost(pick)
 	switch n, unknown := errors.AsType[*cluster.DNSNameError](err); {
 	case unknown && n.IsDNSCacheOverflow:
@@ -82,7 +82,7 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamA
 		return nil, &upstreamAttemptFailure{requestEndReason: endReasonNoHealthyUpstream}
 	}
 	endpoint := host.Endpoint()
-	a.retry.triedEndpointPriorities.recordAttempt(endpoint.Priority)
+	a.retry.previousPriorityLevels.recordAttempt(endpoint.Priority)
 	if a.retry.policy.SkipPreviousHosts {
 		a.retry.triedHosts = append(a.retry.triedHosts, host)
 	}
@@ -92,7 +92,7 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamA
 	}
 	if !host.TryBeginRequest() {
 		return nil, &upstreamAttemptFailure{
-			requestEndReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxRequestsSetting,
+			requestEndReason: endReasonConnPoolOverflow, trippedCircuitBreakerName: diagnosis.MaxRequestsSetting,
 		}
 	}
 	return host, nil
@@ -120,7 +120,7 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *upstream
 	timing.PoolWait = telemetry.At(a.elapsed())
 	timing.PoolReady = timing.PoolWait
 	var ok bool
-	if a.lease, ok = host.TryAcquireStream(version, a.connReuseConstraint); !ok {
+	if a.lease, ok = host.TryAcquireStream(version, a.connPoolKey); !ok {
 		var err error
 		if a.lease, err = a.dial(host, version); err != nil {
 			return a.classifyDialError(host, err)
@@ -153,7 +153,7 @@ func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.Res
 			&cluster.ConnectError{FailedDialOrHandshakeStep: "dial", Err: context.Canceled}
 	}
 	defer a.OnAbort(nil)
-	return host.AcquireStream(ctx, version, a.connReuseConstraint)
+	return host.AcquireStream(ctx, version, a.connPoolKey)
 }
 
 // classifyDialError converts a connection error to a failure. It reports the
@@ -171,7 +171,7 @@ func (a *attempt) classifyDialError(host *cluster.Host, err error) *upstreamAtte
 		return &upstreamAttemptFailure{requestEndReason: expired}
 	case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
 		return &upstreamAttemptFailure{
-			requestEndReason: endReasonConnPoolOverflow, exceededPoolLimitName: diagnosis.MaxPendingSetting,
+			requestEndReason: endReasonConnPoolOverflow, trippedCircuitBreakerName: diagnosis.MaxPendingSetting,
 		}
 	case a.hasClientAborted():
 	case errors.Is(err, cluster.ErrHostUnreachable):

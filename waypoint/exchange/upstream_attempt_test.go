@@ -43,7 +43,7 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 // TestHeadersAreFlushedImmediately verifies that the headers are flushed for a
 // request without a body, and for an upgrade, whose data must wait for the
 // response.
-func TestHeadersAreFlushedImmediately(t *testing.T) {
+func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 	for _, upgrade := range []string{"", "websocket"} {
 		up := &writeRecordingUpstream{}
 		a := &attempt{attemptState: attemptState{route: &route.Route{}}}

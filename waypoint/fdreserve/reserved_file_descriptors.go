@@ -52,7 +52,7 @@ func NewReserve(log *slog.Logger) *ConnLimiter {
 // failIfUsesReservedFD returns an error if the socket c uses one of the file
 // descriptors that are kept free for health probes and other non-proxy uses. It
 // logs the condition at most once a minute.
-func (r *ConnLimiter) failIfUsesReservedFD(c syscall.RawConn) error {
+func (r *ConnLimiter) rejectSocketOnReservedFD(c syscall.RawConn) error {
 	if r.maxConnFD == 0 {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (r *ConnLimiter) failIfUsesReservedFD(c syscall.RawConn) error {
 func (r *ConnLimiter) NewLimitedDialer() *net.Dialer {
 	return &net.Dialer{
 		KeepAlive: 15 * time.Second,
-		Control:   func(_, _ string, c syscall.RawConn) error { return r.failIfUsesReservedFD(c) },
+		Control:   func(_, _ string, c syscall.RawConn) error { return r.rejectSocketOnReservedFD(c) },
 	}
 }
 
@@ -100,7 +100,7 @@ func (l fdLimitedListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		if s, ok := c.(syscall.Conn); ok {
-			if raw, err := s.SyscallConn(); err == nil && l.limiter.failIfUsesReservedFD(raw) != nil {
+			if raw, err := s.SyscallConn(); err == nil && l.limiter.rejectSocketOnReservedFD(raw) != nil {
 				_ = c.Close() // the client retries, maybe on another pod
 				continue
 			}

@@ -68,8 +68,8 @@ type Conn struct {
 	// Filters write it when the connection opens and after a configuration
 	// change. OptionalFieldsUsedByAccessLogs selects the optional details that
 	// they must include.
-	LastAuthzDecision telemetry.Authz
-	NeededLogDetails  telemetry.Details
+	LastAuthzDecision  telemetry.Authz
+	LogFieldsToCollect telemetry.Details
 
 	// FilterState is the connection's filter state: named strings that filters
 	// store for later filters and for the tunneled connection.
@@ -81,7 +81,7 @@ type Conn struct {
 	// PendingExtAuthzChecks are the checks that network filters have deferred.
 	// PassedExtAuthzCheckKeys holds the keys of the checks that have allowed
 	// the connection. See [DeferredExtAuthzCheck].
-	PendingExtAuthzChecks   []DeferredExtAuthzCheck
+	PendingExtAuthzChecks   []PendingExtAuthzCheck
 	PassedExtAuthzCheckKeys []string
 
 	// ClientWorkload is the client's workload, or nil while it is unknown. It
@@ -90,10 +90,10 @@ type Conn struct {
 
 	// AllowedByNetworkFilters is true once the connection has passed all
 	// network filters.
-	AllowedByNetworkFilters bool
+	HasPassedAllNetworkFilters bool
 	// filtersThatCountedConn lists the filters that have called
 	// CountOncePerFilter.
-	filtersThatCountedConn []NetworkFilter
+	alreadyCountedByFilters []NetworkFilter
 }
 
 // Clone returns a copy that network filters can modify without affecting c. The
@@ -101,8 +101,8 @@ type Conn struct {
 func (c *Conn) Clone() *Conn {
 	clone := *c
 	clone.FilterState, clone.Metadata = c.FilterState.Clone(), DynamicMetadata{}
-	clone.PassedExtAuthzCheckKeys, clone.filtersThatCountedConn = slices.Clip(c.PassedExtAuthzCheckKeys),
-		slices.Clip(c.filtersThatCountedConn)
+	clone.PassedExtAuthzCheckKeys, clone.alreadyCountedByFilters = slices.Clip(c.PassedExtAuthzCheckKeys),
+		slices.Clip(c.alreadyCountedByFilters)
 	return &clone
 }
 
@@ -111,21 +111,21 @@ func (c *Conn) Clone() *Conn {
 // should count c now, which happens at most once per filter. This prevents
 // double counting when filters run again for an open connection. Once c has
 // passed all network filters, the result is always false.
-func (c *Conn) CountOncePerFilter(f NetworkFilter) bool {
-	if c.AllowedByNetworkFilters || slices.Contains(c.filtersThatCountedConn, f) {
+func (c *Conn) TryMarkCountedByFilter(f NetworkFilter) bool {
+	if c.HasPassedAllNetworkFilters || slices.Contains(c.alreadyCountedByFilters, f) {
 		return false
 	}
-	c.filtersThatCountedConn = append(c.filtersThatCountedConn, f)
+	c.alreadyCountedByFilters = append(c.alreadyCountedByFilters, f)
 	return true
 }
 
 // A DeferredExtAuthzCheck is a call to an external service that must allow the
 // connection. [Network.Connect] must not block, so a network filter appends the
 // call to Conn.PendingExtAuthzChecks instead of making it.
-type DeferredExtAuthzCheck struct {
+type PendingExtAuthzCheck struct {
 	// ServiceAndPolicyKey identifies the service and the policy. A check whose
 	// key is in Conn.PassedExtAuthzCheckKeys is not repeated.
-	ServiceAndPolicyKey string
+	DeduplicationKey string
 	// CallService calls the service and returns its denial, or nil if the
 	// connection is allowed. ctx is canceled when the client disconnects. Run
 	// must not retain any part of the [Conn].
@@ -138,7 +138,7 @@ type DeferredExtAuthzCheck struct {
 // the connection.
 func RunDeferredExtAuthzChecks(c interface {
 	OnReset(f func(*message.ResetError))
-}, checks []DeferredExtAuthzCheck) *Denial {
+}, checks []PendingExtAuthzCheck) *Denial {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	c.OnReset(func(*message.ResetError) { cancel() })
@@ -254,7 +254,7 @@ func (s *FilterStateMap) Delete(key string) {
 // Typically s is the connection's state and overlay is the request's. If both
 // have the same key, the entry in s is ignored, even if the entry in overlay is
 // not shared. overlay may be nil. dst must not be s or overlay.
-func (s *FilterStateMap) CopySharedWithUpstream(overlay, dst *FilterStateMap) {
+func (s *FilterStateMap) CopyEntriesForUpstreamConn(overlay, dst *FilterStateMap) {
 	if overlay == nil {
 		overlay = &FilterStateMap{}
 	}
@@ -264,11 +264,11 @@ func (s *FilterStateMap) CopySharedWithUpstream(overlay, dst *FilterStateMap) {
 	}
 	for i := range s.entries {
 		if e := &s.entries[i]; !overlay.hasKey(e.key) {
-			dst.copyEntryIfShared(e)
+			dst.appendIfSharedWithUpstream(e)
 		}
 	}
 	for i := range overlay.entries {
-		dst.copyEntryIfShared(&overlay.entries[i])
+		dst.appendIfSharedWithUpstream(&overlay.entries[i])
 	}
 }
 
@@ -277,7 +277,7 @@ func (s *FilterStateMap) hasKey(key string) bool {
 	return ok
 }
 
-func (s *FilterStateMap) copyEntryIfShared(e *filterStateEntry) {
+func (s *FilterStateMap) appendIfSharedWithUpstream(e *filterStateEntry) {
 	switch e.upstreamSharingMode {
 	case SharedWithUpstreamOnce:
 		s.entries = append(s.entries, filterStateEntry{e.key, e.value, NotSharedWithUpstream})

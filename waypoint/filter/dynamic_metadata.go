@@ -31,14 +31,14 @@ type cachedMetadataStruct struct {
 
 // maxRetainedMetadataValues is the largest capacity that Reset keeps for reuse.
 // It exceeds the number of values that a typical filter chain writes.
-const maxRetainedMetadataValues = 16
+const maxMetadataCapacityToReuse = 16
 
 // Reset clears m and keeps its memory for the next request.
 func (m *DynamicMetadata) Reset() {
 	if len(m.entries) == 0 {
 		return
 	}
-	if cap(m.entries) > maxRetainedMetadataValues {
+	if cap(m.entries) > maxMetadataCapacityToReuse {
 		m.entries = nil
 	}
 	clear(m.entries)

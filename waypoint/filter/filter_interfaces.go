@@ -12,7 +12,7 @@ import (
 
 // An AuthzPolicyNameLister is a filter that enforces AuthorizationPolicies.
 // Policies returns their names as namespace/name, for display to operators.
-type AuthzPolicyNameLister interface {
+type FilterWithAuthzPolicies interface {
 	AuthzPolicyNames() []string
 }
 
@@ -36,7 +36,7 @@ type NetworkFilter interface {
 // run, and a connection with an unparsable ClientHello is rejected. Otherwise
 // the session starts without waiting for the client, and the name is recorded
 // for logs when the ClientHello passes through.
-type SNIReader interface {
+type FilterThatReadsSNI interface {
 	ReadsServerName() bool
 }
 
@@ -125,7 +125,7 @@ type AccessLogger interface {
 // OptionalFieldsUsedByAccessLogs returns the set of optional request details
 // that the proxy must collect because at least one of the given access logs
 // prints them.
-func OptionalFieldsUsedByAccessLogs(logs []AccessLogger) telemetry.Details {
+func FieldsNeededByAccessLogs(logs []AccessLogger) telemetry.Details {
 	var all telemetry.Details
 	for _, l := range logs {
 		if w, ok := l.(interface{ Wanted() telemetry.Details }); ok {
@@ -165,10 +165,10 @@ type ConfigWarningReporter interface {
 
 // InstanceName is the name of a filter. A filter embeds it to get a Name
 // method.
-type InstanceName string
+type ConfiguredFilterName string
 
 // Name implements [HTTP] and [Network].
-func (n InstanceName) Name() string { return string(n) }
+func (n ConfiguredFilterName) Name() string { return string(n) }
 
 // A ConfigWarningList holds warning messages about ignored configuration
 // settings. A filter or a per-route configuration embeds it to implement
@@ -181,7 +181,7 @@ func (n ConfigWarningList) ConfigWarnings() []string { return n }
 // Noop is a placeholder for a configured filter that has no effect in this
 // proxy. The warnings in its ConfigWarningList explain why.
 type Noop struct {
-	InstanceName
+	ConfiguredFilterName
 	ConfigWarningList
 }
 

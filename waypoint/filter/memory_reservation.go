@@ -16,7 +16,7 @@ type MemoryBudget interface {
 // covers one read of a streamed body. Streaming filters therefore keep working
 // when other filters have used up the limit. The total stays bounded because
 // load shedding limits the number of requests.
-const unmeteredBytesPerReservation = 32 << 10
+const bufferBytesExemptFromLimit = 32 << 10
 
 // A MemoryReservation tracks the size of one buffer that a filter uses during a
 // request. The size counts against the [MemoryBudget], which is the memory
@@ -50,7 +50,7 @@ func (r *MemoryReservation) Grow(n int) bool {
 }
 
 func (r *MemoryReservation) trySetReservedBytes(n int) bool {
-	switch more := int64(max(n, unmeteredBytesPerReservation) - max(r.sizeBytes, unmeteredBytesPerReservation)); {
+	switch more := int64(max(n, bufferBytesExemptFromLimit) - max(r.sizeBytes, bufferBytesExemptFromLimit)); {
 	case more < 0:
 		r.budget.Release(-more)
 	case more > 0 && (r.closed || !r.budget.TryReserve(more)):

@@ -13,7 +13,7 @@ type AwaitedResource struct {
 	DisplayName string
 	// IsLoadedOrFailed reports whether the resource has arrived or is known to
 	// be unavailable for now. It may be called from any goroutine.
-	IsLoadedOrFailed func() bool
+	IsDoneLoading func() bool
 	// DelaysConfigActivation is true if a push that needs the filter also waits
 	// for the resource, for a limited time. Otherwise a substitute serves
 	// traffic in the meantime.

@@ -4,7 +4,7 @@ package filter
 // function of a request's attributes. After a configuration push, it is the
 // only kind of filter that is evaluated again for in-flight requests and open
 // connections.
-type ReevaluablePolicy interface {
+type StatelessAuthzFilter interface {
 	// Reevaluate returns the denial for x, or nil if the policy allows it. For
 	// a connection, only x.Conn is set. Reevaluate does not block, modify x or
 	// change a counter.
@@ -26,4 +26,4 @@ type ReevaluablePolicy interface {
 //
 // The wrapper is needed only for a filter type that can also be configured for
 // access control. The wrapped filter sees only request headers.
-type NeverDeniesAccess struct{ HTTPFilter }
+type NonAuthzHTTPFilter struct{ HTTPFilter }

@@ -42,9 +42,9 @@ type Exchange struct {
 	// filter counts them. The filter that sets it must clear it in Finish.
 	GRPCMessages *GRPCMessageCounts
 
-	perFilterValues []filterPrivateData
-	pendingReply    Reply
-	bodyLimit       int // set by SetBodyBufferLimit; 0 if it was not called
+	privateDataByFilter []perFilterRequestState
+	pendingReply        Reply
+	bodyLimit           int // set by SetBodyBufferLimit; 0 if it was not called
 }
 
 // ErrNoMemory is the error of ReadBody when the memory budget is exhausted.
@@ -73,19 +73,19 @@ type GRPCMessageCounts struct {
 	// PoolReuseCount changes before the counters are reused for another
 	// request. A reader on another goroutine must check it after reading the
 	// counters.
-	PoolReuseCount atomic.Uint64
+	ReuseGeneration atomic.Uint64
 }
 
 // A filterPrivateData is the per-request state of one filter.
-type filterPrivateData struct{ owner, value any }
+type perFilterRequestState struct{ owner, value any }
 
 // FilterPrivateData returns the private value that a filter has stored for this
 // request with [Exchange.SetFilterPrivateData], or nil if there is none. The
 // argument owner is the key, which is usually the filter itself.
 func (x *Exchange) FilterPrivateData(owner any) any {
-	for i := range x.perFilterValues {
-		if x.perFilterValues[i].owner == owner {
-			return x.perFilterValues[i].value
+	for i := range x.privateDataByFilter {
+		if x.privateDataByFilter[i].owner == owner {
+			return x.privateDataByFilter[i].value
 		}
 	}
 	return nil
@@ -95,8 +95,8 @@ func (x *Exchange) FilterPrivateData(owner any) any {
 // the limit set with SetBodyBufferLimit. It is called when the request has
 // ended.
 func (x *Exchange) ClearFilterPrivateData() {
-	clear(x.perFilterValues)
-	x.perFilterValues, x.bodyLimit = x.perFilterValues[:0], 0
+	clear(x.privateDataByFilter)
+	x.privateDataByFilter, x.bodyLimit = x.privateDataByFilter[:0], 0
 }
 
 // Reset clears everything that a request has stored in x, and keeps the
@@ -113,22 +113,22 @@ func (x *Exchange) Reset() {
 // SetFilterPrivateData may be called only from Request, Response and Finish,
 // because the request body is processed on another goroutine.
 func (x *Exchange) SetFilterPrivateData(owner, value any) {
-	for i := range x.perFilterValues {
-		if x.perFilterValues[i].owner != owner {
+	for i := range x.privateDataByFilter {
+		if x.privateDataByFilter[i].owner != owner {
 			continue
 		}
 		if value == nil {
-			last := len(x.perFilterValues) - 1
-			x.perFilterValues[i] = x.perFilterValues[last]
-			x.perFilterValues[last] = filterPrivateData{}
-			x.perFilterValues = x.perFilterValues[:last]
+			last := len(x.privateDataByFilter) - 1
+			x.privateDataByFilter[i] = x.privateDataByFilter[last]
+			x.privateDataByFilter[last] = perFilterRequestState{}
+			x.privateDataByFilter = x.privateDataByFilter[:last]
 			return
 		}
-		x.perFilterValues[i].value = value
+		x.privateDataByFilter[i].value = value
 		return
 	}
 	if value != nil {
-		x.perFilterValues = append(x.perFilterValues, filterPrivateData{owner, value})
+		x.privateDataByFilter = append(x.privateDataByFilter, perFilterRequestState{owner, value})
 	}
 }
 

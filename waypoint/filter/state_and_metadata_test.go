@@ -21,8 +21,8 @@ func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
 	outer.Set("gone", "5", SharedWithUpstreamTransitively)
 	outer.Delete("gone")
 	inner.Set("left from before", "6", SharedWithUpstreamTransitively)
-	outer.CopySharedWithUpstream(nil, &inner)
-	inner.CopySharedWithUpstream(nil, &next)
+	outer.CopyEntriesForUpstreamConn(nil, &inner)
+	inner.CopyEntriesForUpstreamConn(nil, &next)
 	for _, c := range []struct {
 		s         *FilterStateMap
 		key, want string
@@ -46,7 +46,7 @@ func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
 // connection inherits when a request and its connection set the same key. The
 // request's entry takes precedence. If the request's entry is not shared with
 // the upstream, neither entry is inherited.
-func TestRequestStateHidesConnState(t *testing.T) {
+func TestRequestFilterStateOverridesConnFilterState(t *testing.T) {
 	var conn, request, inner FilterStateMap
 	conn.Set("of the connection", "1", SharedWithUpstreamOnce)
 	conn.Set("both", "2", SharedWithUpstreamOnce)
@@ -54,7 +54,7 @@ func TestRequestStateHidesConnState(t *testing.T) {
 	request.Set("both", "4", SharedWithUpstreamOnce)
 	request.Set("hidden", "", NotSharedWithUpstream)
 	request.Set("of the request", "5", SharedWithUpstreamTransitively)
-	conn.CopySharedWithUpstream(&request, &inner)
+	conn.CopyEntriesForUpstreamConn(&request, &inner)
 	for key, want := range map[string]string{
 		"of the connection": "1", "both": "4", "hidden": "-", "of the request": "5",
 	} {
@@ -96,11 +96,11 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 	if m.Get("a", "k") != nil || m.Get("a") != nil || m.NamespaceAsStruct("a") != nil {
 		t.Errorf("after Reset: %v", m.NamespaceAsStruct("a"))
 	}
-	for i := range 2 * maxRetainedMetadataValues {
+	for i := range 2 * maxMetadataCapacityToReuse {
 		m.SetString(strconv.Itoa(i), "k", "v")
 	}
 	m.Reset()
-	if cap(m.entries) > maxRetainedMetadataValues {
+	if cap(m.entries) > maxMetadataCapacityToReuse {
 		t.Errorf("memory for %d values is kept", cap(m.entries))
 	}
 }
@@ -144,7 +144,7 @@ func TestPerFilterValuesAreIndependent(t *testing.T) {
 		t.Errorf("%v, %v", x.FilterPrivateData(a), x.FilterPrivateData(b))
 	}
 	x.SetFilterPrivateData(b, nil)
-	if len(x.perFilterValues) != 0 {
+	if len(x.privateDataByFilter) != 0 {
 		t.Error("something is left")
 	}
 }
@@ -170,7 +170,7 @@ func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
 	held := make(chan struct{})
 	listens := make(chan func(*message.ResetError), 2)
 	go func() {
-		(&Denial{CloseDelay: time.Hour}).WaitCloseDelay(resetCallbackChan(listens))
+		(&Denial{CloseDelay: time.Hour}).WaitCloseDelay(fakeStreamResetNotifier(listens))
 		close(held)
 	}()
 	(<-listens)(nil)
@@ -179,9 +179,9 @@ func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
 }
 
 // A resetCallbackChan receives each callback passed to its OnReset method.
-type resetCallbackChan chan func(*message.ResetError)
+type fakeStreamResetNotifier chan func(*message.ResetError)
 
-func (r resetCallbackChan) OnReset(f func(*message.ResetError)) { r <- f }
+func (r fakeStreamResetNotifier) OnReset(f func(*message.ResetError)) { r <- f }
 
 func TestTakeReplyClearsLocalReply(t *testing.T) {
 	var x Exchange

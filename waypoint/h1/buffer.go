@@ -45,7 +45,7 @@ func (b *connBuffer) unread() []byte { return b.data[b.readPos:] }
 // bytesNextReadWillAllocate returns the number of additional bytes that the
 // next call of [buffer.fill] will allocate. It returns 0 if the buffer has free
 // space before or after the unread bytes.
-func (b *connBuffer) bytesNextReadWillAllocate() int64 {
+func (b *connBuffer) growthNeededForNextRead() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
 		return 0
 	}
@@ -67,7 +67,7 @@ func (b *connBuffer) ensureOneFreeByte() {
 // fill blocks until it has read more bytes from c into the buffer.
 func (b *connBuffer) fill(c message.TransportConn) error {
 	b.ensureOneFreeByte()
-	n, err := readSome(c, b.data[len(b.data):cap(b.data)])
+	n, err := readAtLeastOneByte(c, b.data[len(b.data):cap(b.data)])
 	b.data = b.data[:len(b.data)+n]
 	return err
 }
@@ -75,7 +75,7 @@ func (b *connBuffer) fill(c message.TransportConn) error {
 // readSome reads at least one byte or returns an error. It drops an error that
 // is returned together with data, because the next Read returns that error
 // again.
-func readSome(c message.TransportConn, p []byte) (int, error) {
+func readAtLeastOneByte(c message.TransportConn, p []byte) (int, error) {
 	for range 100 {
 		n, err := c.Read(p)
 		if n > 0 {

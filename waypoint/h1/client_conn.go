@@ -13,14 +13,14 @@ import (
 // A [ClientConn] is reused only if its connection is a ReadPoller. Otherwise
 // unsolicited bytes could be mistaken for the response to the next request,
 // which would leak one client's data to another.
-type ReadPoller interface {
+type ConnWithReadinessCheck interface {
 	CanReadWithoutBlocking() bool
 }
 
 // A ReadableWaiter is a connection that can wait until Read would not block, so
 // that the caller needs no buffer while it waits. Await returns nil if data is
 // available, or else the error that Read would return.
-type ReadableWaiter interface {
+type ConnWithWaitReadable interface {
 	WaitReadable() error
 }
 
@@ -59,7 +59,7 @@ func (s *ClientConn) Reusable() bool {
 		s.hasStartedExchange && (!s.keepAlive || !s.ExchangeComplete()) {
 		return false
 	}
-	p, ok := s.conn.(ReadPoller)
+	p, ok := s.conn.(ConnWithReadinessCheck)
 	if !ok {
 		return !s.hasStartedExchange
 	}
@@ -140,7 +140,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 		w.bodyKind = chunkedBody
 	}
 	w.remainingBodyBytes = n
-	w.messageComplete.Store(end)
+	w.isMessageFullyWritten.Store(end)
 	return s.resetCauseOrError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
 }
 
@@ -203,7 +203,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	end = s.reader.beginBody(&fr)
 	if fr.bodyKind == upgradedConnectionBody {
 		s.writer.bodyKind = upgradedConnectionBody
-		s.writer.messageComplete.Store(false)
+		s.writer.isMessageFullyWritten.Store(false)
 	}
 	s.keepAlive = fr.keepAlive
 	return end, nil

@@ -216,7 +216,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 		if _, err = s.ReadHead(h); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(newReaderVerifyingBufferedCount(s), make([]byte, c.read)); err != nil {
+		if _, err := io.ReadFull(withBufferedLenAssertions(s), make([]byte, c.read)); err != nil {
 			t.Fatal(err)
 		}
 		respondOK(s, h, true)
@@ -231,7 +231,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
 	wire := &memConn{unreadInput: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")}
 	sc, s, h := startExchange(t, wire, Options{})
-	if _, err := io.Copy(io.Discard, newReaderVerifyingBufferedCount(s)); err != nil {
+	if _, err := io.Copy(io.Discard, withBufferedLenAssertions(s)); err != nil {
 		t.Fatal(err)
 	}
 	if sc.currentStream.reader.buf != nil {
@@ -379,7 +379,7 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 		if c.Reusable() {
 			t.Error("usable before the body was read")
 		}
-		if b, err := io.ReadAll(newReaderVerifyingBufferedCount(s)); string(b) != "ok" || err != nil {
+		if b, err := io.ReadAll(withBufferedLenAssertions(s)); string(b) != "ok" || err != nil {
 			t.Fatal(b, err)
 		}
 	}

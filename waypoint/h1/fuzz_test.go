@@ -57,7 +57,7 @@ func describeRequests(in []byte, step int, o Options) string {
 		}
 		fmt.Fprintf(&out, "%s %q %q %q %q %v", h.Method, h.Scheme, h.Authority, h.Path, h.Upgrade, end)
 		describeFields(&out, &h)
-		body, err := io.ReadAll(newReaderVerifyingBufferedCount(s))
+		body, err := io.ReadAll(withBufferedLenAssertions(s))
 		fmt.Fprintf(&out, "%q", body)
 		if err != nil {
 			out.WriteString("broken\n")
@@ -145,7 +145,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			if err != nil || h.Method == "CONNECT" {
 				return
 			}
-			if netURLMayRejectPath(h.Path) {
+			if mayBeRejectedByGoURLParser(h.Path) {
 				// net/http requires a valid URL, while this package, like
 				// Envoy, requires only visible ASCII.
 				return
@@ -165,7 +165,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 					t.Fatalf("%s: %q, Go %q", fd.Name, fd.Value, r.Header.Values(fd.Name))
 				}
 			}
-			body, err := io.ReadAll(newReaderVerifyingBufferedCount(s))
+			body, err := io.ReadAll(withBufferedLenAssertions(s))
 			want, wantErr := io.ReadAll(r.Body)
 			if err == nil && wantErr != nil {
 				if strings.Contains(wantErr.Error(), "trailer") {
@@ -191,7 +191,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 
 // netURLMayRejectPath reports whether Go's URL parser may reject the path p,
 // which this package accepts.
-func netURLMayRejectPath(p string) bool {
+func mayBeRejectedByGoURLParser(p string) bool {
 	return strings.ContainsAny(p, "%#[]^|{}\"<>\\`") || strings.HasPrefix(p, "//")
 }
 
@@ -218,7 +218,7 @@ func FuzzResponses(f *testing.F) {
 				if end {
 					return h, "", nil
 				}
-				body, err := io.ReadAll(newReaderVerifyingBufferedCount(s))
+				body, err := io.ReadAll(withBufferedLenAssertions(s))
 				return h, string(body), err
 			}
 		}

@@ -135,7 +135,7 @@ func TestChunkedCodingLimits(t *testing.T) {
 			unreadInput: []byte("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" +
 				c.body + "0\r\n\r\n"),
 		}, Options{})
-		n, err := io.Copy(io.Discard, newReaderVerifyingBufferedCount(s))
+		n, err := io.Copy(io.Discard, withBufferedLenAssertions(s))
 		if message.AsMalformed(err) != nil {
 			n, err = -1, nil
 		}

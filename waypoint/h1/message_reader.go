@@ -14,7 +14,7 @@ import (
 // fields.
 type messageReader struct {
 	conn          message.TransportConn
-	readWaiter    ReadableWaiter // conn, if it implements ReadableWaiter
+	readWaiter    ConnWithWaitReadable // conn, if it implements ReadableWaiter
 	opts          *Options
 	buf           *connBuffer // nil while nothing is buffered
 	reservedBytes int64       // held from opts.Budget for this exchange
@@ -26,12 +26,12 @@ type messageReader struct {
 	headerScanPos          int   // scan position in the next header block
 	err                    error // sticky error for Read, including io.EOF
 
-	anyBodyByteRead     lowWriteAtomicBool // a body byte has been returned
-	reachedEndOfMessage lowWriteAtomicBool // the message is complete
+	hasStartedReadingBody singleWriterAtomicBool // a body byte has been returned
+	isMessageFullyRead    singleWriterAtomicBool // the message is complete
 	// bodyMalformedOrTruncated is true if the body was malformed or truncated,
 	// so that later bytes on the connection are meaningless.
-	bodyMalformedOrTruncated lowWriteAtomicBool
-	protocolUpgraded         lowWriteAtomicBool // read returns raw bytes
+	hasBodyFramingError singleWriterAtomicBool
+	isConnUpgraded      singleWriterAtomicBool // read returns raw bytes
 }
 
 // buffer returns the read buffer, and takes one from the pool if r has none.
@@ -68,7 +68,7 @@ func (r *messageReader) awaitAndFillBuffer() error {
 // [Options.Budget].
 func (r *messageReader) fillBuffer() error {
 	b := r.buffer()
-	if more := b.bytesNextReadWillAllocate(); more > 0 && r.opts.Budget != nil {
+	if more := b.growthNeededForNextRead(); more > 0 && r.opts.Budget != nil {
 		if !r.opts.Budget.TryReserve(more) {
 			return newMalformedError(http.StatusServiceUnavailable, detailOverload,
 				"not enough memory for large headers")
@@ -155,10 +155,10 @@ func (r *messageReader) skip(n int) {
 func (r *messageReader) beginBody(fr *framing) (end bool) {
 	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerEndSearchOffset, r.err = fr.bodyKind, fr.contentLength,
 		chunkDecoder{isResponse: fr.isResponse}, 0, nil
-	r.anyBodyByteRead.Store(false)
-	r.reachedEndOfMessage.Store(false)
-	r.bodyMalformedOrTruncated.Store(false)
-	r.protocolUpgraded.Store(fr.bodyKind == upgradedConnectionBody)
+	r.hasStartedReadingBody.Store(false)
+	r.isMessageFullyRead.Store(false)
+	r.hasBodyFramingError.Store(false)
+	r.isConnUpgraded.Store(fr.bodyKind == upgradedConnectionBody)
 	if r.bodyKind == noBody || r.bodyKind == fixedLengthBody && r.remainingBodyBytes == 0 {
 		r.finish()
 		return true
@@ -168,21 +168,21 @@ func (r *messageReader) beginBody(fr *framing) (end bool) {
 
 func (r *messageReader) fail(err error) error {
 	r.err = err
-	r.bodyMalformedOrTruncated.Store(true)
+	r.hasBodyFramingError.Store(true)
 	return err
 }
 
 func (r *messageReader) finish() {
 	r.err = io.EOF
-	r.reachedEndOfMessage.Store(true)
+	r.isMessageFullyRead.Store(true)
 }
 
 // read implements [message.Stream.Read].
 func (r *messageReader) read(p []byte) (n int, err error) {
 	switch {
-	case r.protocolUpgraded.Load():
+	case r.isConnUpgraded.Load():
 		if n, err = r.readFromBufferOrConn(p); err == io.EOF {
-			r.reachedEndOfMessage.Store(true)
+			r.isMessageFullyRead.Store(true)
 		} else if err != nil {
 			err = connLostError(err)
 		}
@@ -215,12 +215,12 @@ func (r *messageReader) read(p []byte) (n int, err error) {
 
 // countBodyBytes records that n body bytes are being returned to the caller.
 func (r *messageReader) countBodyBytes(n int) {
-	if r.bodyKind == fixedLengthBody && !r.protocolUpgraded.Load() {
+	if r.bodyKind == fixedLengthBody && !r.isConnUpgraded.Load() {
 		if r.remainingBodyBytes -= int64(n); r.remainingBodyBytes == 0 {
 			r.finish()
 		}
 	}
-	r.anyBodyByteRead.Store(true)
+	r.hasStartedReadingBody.Store(true)
 }
 
 // readBodyZeroCopy returns up to limit bytes of the body in the buffer in which
@@ -231,7 +231,7 @@ func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	if !ok || r.buf != nil || r.err != nil {
 		return nil
 	}
-	switch upgraded := r.protocolUpgraded.Load(); {
+	switch upgraded := r.isConnUpgraded.Load(); {
 	case upgraded, r.bodyKind == bodyUntilEOF:
 	case r.bodyKind == fixedLengthBody:
 		limit = min(limit, r.remainingBodyBytes)
@@ -244,7 +244,7 @@ func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	if b == nil || err != nil {
 		return nil
 	}
-	if r.bodyKind == chunkedBody && !r.protocolUpgraded.Load() {
+	if r.bodyKind == chunkedBody && !r.isConnUpgraded.Load() {
 		r.decoder.consume(len(b.Bytes()))
 	}
 	r.countBodyBytes(len(b.Bytes()))
@@ -261,7 +261,7 @@ func (r *messageReader) readFromBufferOrConn(p []byte) (int, error) {
 			return n, nil
 		}
 	}
-	return readSome(r.conn, p)
+	return readAtLeastOneByte(r.conn, p)
 }
 
 // readChunks fills p with the data of all buffered chunks. It blocks only if no
@@ -290,7 +290,7 @@ func (r *messageReader) readChunks(p []byte) (n int, err error) {
 			return 0, r.err
 		case r.decoder.state == chunkInData && r.decoder.remainingChunkBytes >= int64(len(p)):
 			// Read a large chunk directly from the connection into p.
-			if n, err = readSome(r.conn, p); err != nil {
+			if n, err = readAtLeastOneByte(r.conn, p); err != nil {
 				return 0, r.fail(truncatedError(err))
 			}
 			r.decoder.consume(n)
@@ -348,7 +348,7 @@ func (r *messageReader) consumeTrailers(u []byte) (err error) {
 func (r *messageReader) buffered() (n int, complete bool) {
 	u := r.bufferedBytes()
 	switch {
-	case r.protocolUpgraded.Load():
+	case r.isConnUpgraded.Load():
 		return len(u), false
 	case r.err != nil:
 		return 0, r.err == io.EOF

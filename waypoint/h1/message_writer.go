@@ -26,13 +26,13 @@ type messageWriter struct {
 	headersWritten     bool  // the final headers have been written
 	err                error
 
-	messageComplete lowWriteAtomicBool // the message is complete
+	isMessageFullyWritten singleWriterAtomicBool // the message is complete
 }
 
 // beginMessage prepares w for the next message.
 func (w *messageWriter) beginMessage() {
 	w.bodyKind, w.remainingBodyBytes, w.headersWritten, w.err = noBody, 0, false, nil
-	w.messageComplete.Store(false)
+	w.isMessageFullyWritten.Store(false)
 }
 
 // A headerBuilder serializes a header block. It counts the lines that it
@@ -111,7 +111,7 @@ func (w *messageWriter) beginHeaders(casing *header.NameCasing) headerBuilder {
 		w.buf = getBuffer()
 	}
 	if casing == nil && w.opts.HeaderCase.ProperCase {
-		casing = header.ProperCase
+		casing = header.TitleCaseHeaderNames
 	}
 	return headerBuilder{serialized: w.buf.data[:0], casing: casing}
 }
@@ -173,7 +173,7 @@ func (w *messageWriter) writeBodyBypassingBuffer(p []byte, b message.Block) (err
 	if w.bodyKind == chunkedBody {
 		after = crlf
 	}
-	if framed, ok := w.conn.(message.PrefixSuffixWriter); ok && w.buf != nil {
+	if framed, ok := w.conn.(message.FramedBodyWriter); ok && w.buf != nil {
 		before := w.buf
 		w.buf = nil
 		err = framed.WriteFramed(before.data, p, b, after)
@@ -206,7 +206,7 @@ func (w *messageWriter) checkBodyWrite(n int) (drop bool, err error) {
 		return false, w.err
 	case !w.headersWritten:
 		return false, errNoHeaders
-	case w.messageComplete.Load():
+	case w.isMessageFullyWritten.Load():
 		return false, errWriteAfterEnd
 	case w.bodyKind == discardedBody:
 		return true, nil
@@ -266,9 +266,9 @@ func (w *messageWriter) close() error {
 	case !w.headersWritten:
 		return errNoHeaders
 	case w.bodyKind == upgradedConnectionBody: // the headers were already flushed
-		w.messageComplete.Store(true)
+		w.isMessageFullyWritten.Store(true)
 		return w.conn.CloseWrite()
-	case w.messageComplete.Load():
+	case w.isMessageFullyWritten.Load():
 		return nil
 	case w.bodyKind == fixedLengthBody && w.remainingBodyBytes > 0:
 		return w.abort(errBodyTooShort)
@@ -278,7 +278,7 @@ func (w *messageWriter) close() error {
 		}
 		w.buf.data = append(w.buf.data, "0\r\n\r\n"...)
 	}
-	w.messageComplete.Store(true)
+	w.isMessageFullyWritten.Store(true)
 	return w.flush()
 }
 

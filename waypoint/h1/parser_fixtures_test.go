@@ -48,11 +48,11 @@ func runFixtureFile(t *testing.T, file string) {
 		body, want, _ := strings.Cut(part, "\n----\n")
 		in, options := fixtureInput(t, body)
 		got := read(t, in, options, 0)
-		if slow := read(t, in, options, 1); stripRejectionReasons(slow) != stripRejectionReasons(got) {
+		if slow := read(t, in, options, 1); removeErrorDetailsFromOutput(slow) != removeErrorDetailsFromOutput(got) {
 			t.Errorf("%s: byte by byte it is\n%s\nat once it is\n%s", title, slow, got)
 		}
 		if apart := read(t, in, readHeadersIncrementallyOption+options,
-			1); stripRejectionReasons(apart) != stripRejectionReasons(got) {
+			1); removeErrorDetailsFromOutput(apart) != removeErrorDetailsFromOutput(got) {
 			t.Errorf("%s: with heads that are set aside until they are whole it is\n%s\nat once it is\n%s",
 				title, apart, got)
 		}
@@ -70,7 +70,7 @@ func runFixtureFile(t *testing.T, file string) {
 
 // stripRejectionReasons removes the reason from each rejection in out, because
 // reading byte by byte may detect a different error first.
-func stripRejectionReasons(out string) string {
+func removeErrorDetailsFromOutput(out string) string {
 	lines := strings.Split(out, "\n")
 	for i, l := range lines {
 		if strings.HasPrefix(l, "refused ") {
@@ -223,7 +223,7 @@ func readResponse(t *testing.T, in []byte, options string, bytesPerRead int) str
 		n, err := local.TCPConn.Read(make([]byte, 1)) // like Readable, but ignoring EOF
 		again = n == 0 && err == io.EOF
 	}
-	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.reader.reachedEndOfMessage.Load(), again)
+	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.reader.isMessageFullyRead.Load(), again)
 	return out.String()
 }
 
@@ -242,7 +242,7 @@ func describeMessage(out *strings.Builder, s message.Stream, h *message.Head, en
 	if end {
 		return
 	}
-	body, err := io.ReadAll(newReaderVerifyingBufferedCount(s))
+	body, err := io.ReadAll(withBufferedLenAssertions(s))
 	fmt.Fprintf(out, "  body %q\n", body)
 	if err != nil {
 		describeError(out, err)
@@ -265,13 +265,13 @@ func describeError(out *strings.Builder, err error) {
 	}
 }
 
-type bufferedCheckingStream struct{ message.Stream }
+type streamVerifyingBufferedLen struct{ message.Stream }
 
 // Read reads from the wrapped stream and checks that the stream's Buffered
 // method predicted the result. It returns an error if fewer bytes were
 // available than Buffered reported, or if Buffered wrongly reported the end of
 // the body.
-func (r bufferedCheckingStream) Read(p []byte) (int, error) {
+func (r streamVerifyingBufferedLen) Read(p []byte) (int, error) {
 	want, complete := r.Buffered()
 	n, err := r.Stream.Read(p)
 	if want > 0 && n == 0 || n > 0 && want > 0 && n < want && n < len(p) {
@@ -283,4 +283,4 @@ func (r bufferedCheckingStream) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func newReaderVerifyingBufferedCount(s message.Stream) io.Reader { return bufferedCheckingStream{s} }
+func withBufferedLenAssertions(s message.Stream) io.Reader { return streamVerifyingBufferedLen{s} }

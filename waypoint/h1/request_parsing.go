@@ -75,7 +75,7 @@ func parseRequestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int
 	if sp < 0 {
 		return "", target, 0, badRequest("no target in the request line")
 	}
-	if method = knownMethod(text[:sp]); method == "" {
+	if method = lookupSupportedHTTPMethod(text[:sp]); method == "" {
 		return "", target, 0, badRequest("unknown method")
 	}
 	path, version, versioned := bytes.Cut(text[sp+1:], []byte(" "))
@@ -107,7 +107,7 @@ func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 // accepts in HTTP/1.1, and "" otherwise. Using Envoy's list gives a policy that
 // names methods the same effect in both proxies. Envoy accepts other methods
 // only with allow_custom_methods, which istiod never sets.
-func knownMethod(b []byte) string {
+func lookupSupportedHTTPMethod(b []byte) string {
 	for _, m := range knownMethods {
 		if string(b) == m {
 			return m

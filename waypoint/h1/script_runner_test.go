@@ -81,7 +81,7 @@ func runScript(t *testing.T, text string) string {
 			}
 			sc = newScriptRunner(t, first, strings.Fields(rest))
 		case ">":
-			sc.conn.updateWithLock(func(c *scriptConn) {
+			sc.conn.mutateAndWakeWaiters(func(c *scriptConn) {
 				c.unreadInput = append(c.unreadInput, sc.parseBytes(rest)...)
 			})
 		case "*":
@@ -121,7 +121,7 @@ func newScriptRunner(t *testing.T, role string, options []string) *scriptRunner 
 	for _, option := range options {
 		switch name, value, _ := strings.Cut(option, "="); name {
 		case "tunnel":
-			conn = scriptTunnel{sc.conn}
+			conn = fakeZeroCopyTunnel{sc.conn}
 		case "http10":
 			o.AcceptHTTP10 = true
 		case "prefix":

@@ -25,15 +25,15 @@ type ServerConn struct {
 // reused for the connection's next request.
 type ServerStream struct {
 	stream
-	serverConn              *ServerConn
-	reqFraming              framing
-	method                  string
-	wantsUpgrade            bool               // CONNECT or an upgrade request
-	upgradeProtocol         string             // the value of the Upgrade header
-	clientAborted           bool               // disconnected in the middle of the headers
-	closingForOverload      bool               // see CloseForOverload
-	closeAfterResponse      bool               // see CloseAfterNextResponse
-	clientAwaits100Continue lowWriteAtomicBool // the client is waiting for a 100
+	serverConn         *ServerConn
+	reqFraming         framing
+	method             string
+	wantsUpgrade       bool                   // CONNECT or an upgrade request
+	upgradeProtocol    string                 // the value of the Upgrade header
+	clientAborted      bool                   // disconnected in the middle of the headers
+	closingForOverload bool                   // see CloseForOverload
+	closeAfterResponse bool                   // see CloseAfterNextResponse
+	needs100Continue   singleWriterAtomicBool // the client is waiting for a 100
 }
 
 // Reset makes c serve the new connection conn. Any bytes in o.AlreadyReadBytes
@@ -66,7 +66,7 @@ func (c *ServerConn) WaitForNextRequest() (message.Stream, error) {
 	s.clientAborted, s.closeAfterResponse, s.closingForOverload, s.wantsUpgrade, s.method, s.reqFraming = false,
 		false, false,
 		false, "", framing{}
-	s.clientAwaits100Continue.Store(false)
+	s.needs100Continue.Store(false)
 	c.copyPartialHeadersToReadBuffer()
 	if s.reader.buf == nil {
 		if err := s.reader.awaitAndFillBuffer(); err != nil {
@@ -100,7 +100,7 @@ func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 	// Only well-formed headers show where the next request starts.
 	s.keepAlive, s.version = s.reqFraming.keepAlive, s.reqFraming.version
 	end = s.reader.beginBody(&s.reqFraming)
-	s.clientAwaits100Continue.Store(s.reqFraming.expectsContinue && !end)
+	s.needs100Continue.Store(s.reqFraming.expectsContinue && !end)
 	s.upgradeProtocol, s.wantsUpgrade = h.Upgrade, h.Upgrade != "" || h.Method == "CONNECT"
 	return end && !s.wantsUpgrade, nil
 }
@@ -164,7 +164,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	hw.addFields(&h.Fields)
 
 	if h.IsInformational() {
-		s.clientAwaits100Continue.Store(s.clientAwaits100Continue.Load() && h.Status != 100)
+		s.needs100Continue.Store(s.needs100Continue.Load() && h.Status != 100)
 		return s.resetCauseOrError(w.finishHeaders(&hw, -1, true))
 	}
 	w.headersWritten = true
@@ -178,8 +178,8 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 		if err = w.finishHeaders(&hw, -1, true); err != nil {
 			return s.resetCauseOrError(err)
 		}
-		s.reader.reachedEndOfMessage.Store(false)
-		s.reader.protocolUpgraded.Store(true)
+		s.reader.isMessageFullyRead.Store(false)
+		s.reader.isConnUpgraded.Store(true)
 		if end {
 			err = w.close()
 		}
@@ -206,26 +206,26 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 		s.keepAlive = false
 		hw.addField("connection", "close")
 	}
-	w.messageComplete.Store(end)
+	w.isMessageFullyWritten.Store(end)
 	return s.resetCauseOrError(w.finishHeaders(&hw, n, end))
 }
 
 // mustClose reports whether the connection must be closed after this response.
 func (s *ServerStream) mustClose() bool {
 	switch {
-	case !s.keepAlive, s.closeAfterResponse, s.reader.bodyMalformedOrTruncated.Load(),
+	case !s.keepAlive, s.closeAfterResponse, s.reader.hasBodyFramingError.Load(),
 		s.serverConn.closeAfterNextResponse.Load():
 		return true
 	case s.wantsUpgrade:
 		// The upgrade was rejected, and the client may already have sent bytes
 		// of the other protocol.
 		return true
-	case s.reader.anyBodyByteRead.Load():
+	case s.reader.hasStartedReadingBody.Load():
 		// The caller may stop reading the body here, and the client must know
 		// that before it sends its next request. Envoy always closes in this
 		// case.
-		return !s.reader.reachedEndOfMessage.Load()
-	case s.clientAwaits100Continue.Load():
+		return !s.reader.isMessageFullyRead.Load()
+	case s.needs100Continue.Load():
 		// Without a 100 response, it is unknown whether the client will send
 		// the body (RFC 9110, 10.1.1).
 		return true
@@ -244,7 +244,7 @@ func (s *ServerStream) CloseAfterResponse() { s.closeAfterResponse = true }
 // complete response, while the client may still be sending. It does nothing
 // unless CloseAfterNextResponse or CloseForOverload was called.
 func (s *ServerStream) HalfCloseAfterResponse() {
-	if s.closeAfterResponse && s.writer.messageComplete.Load() {
+	if s.closeAfterResponse && s.writer.isMessageFullyWritten.Load() {
 		_ = s.conn.CloseWrite() // fails only if the client has disconnected
 	}
 }
@@ -266,17 +266,17 @@ func (c *ServerConn) FinishRequest() bool {
 	s.OnReset(nil)
 	switch {
 	case s.resetErr.Load() != nil:
-	case s.clientAborted && !s.writer.messageComplete.Load():
+	case s.clientAborted && !s.writer.isMessageFullyWritten.Load():
 		s.Reset(message.NoError) // as in Envoy; this is not an error
-	case !s.writer.messageComplete.Load() || s.writer.err != nil:
+	case !s.writer.isMessageFullyWritten.Load() || s.writer.err != nil:
 		s.Reset(message.InternalError)
 	case s.closingForOverload:
 	case s.writer.bodyKind == upgradedConnectionBody:
-	case s.reader.reachedEndOfMessage.Load():
+	case s.reader.isMessageFullyRead.Load():
 		if s.keepAlive {
 			return s.prepareForReuse()
 		}
-	case s.keepAlive && !s.reader.bodyMalformedOrTruncated.Load() && s.discardBody():
+	case s.keepAlive && !s.reader.hasBodyFramingError.Load() && s.discardBody():
 		return s.prepareForReuse()
 	default:
 		s.lingerBeforeClose()

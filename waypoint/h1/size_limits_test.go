@@ -114,7 +114,7 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 		for _, step := range []int{0, 1000} {
 			wire := &memConn{unreadInput: []byte(post + c.body), maxReadBytes: step}
 			_, s, _ := startExchange(t, wire, Options{})
-			_, err := io.Copy(io.Discard, newReaderVerifyingBufferedCount(s))
+			_, err := io.Copy(io.Discard, withBufferedLenAssertions(s))
 			checkStatus(t, c.name, err, c.status, c.details)
 		}
 	}

@@ -34,7 +34,7 @@ func (s *stream) init(c message.TransportConn, o *Options, defaultHeaderBytes in
 	s.opts.AlreadyReadBytes = nil
 	s.conn, s.version = c, message.HTTP11
 	s.reader.conn, s.reader.opts = c, &s.opts
-	s.reader.readWaiter, _ = c.(ReadableWaiter)
+	s.reader.readWaiter, _ = c.(ConnWithWaitReadable)
 	s.writer.conn, s.writer.opts = c, &s.opts
 	s.resetErr.Store(nil)
 	s.onReset, s.resetCallbackDone = nil, nil
@@ -60,7 +60,7 @@ func (s *stream) beginExchange() {
 
 // isComplete reports whether both the request and the response are complete.
 func (s *stream) isComplete() bool {
-	return s.reader.reachedEndOfMessage.Load() && s.writer.messageComplete.Load()
+	return s.reader.isMessageFullyRead.Load() && s.writer.isMessageFullyWritten.Load()
 }
 
 // releaseBuffers returns all buffers to the pool and discards their contents.
@@ -210,11 +210,11 @@ func (s *stream) Version() message.Version { return s.version }
 // StopReading implements [message.ReadStopper]. The connection cannot be reused
 // afterwards.
 func (s *stream) StopReading() bool {
-	c, ok := s.conn.(message.ReadStopper)
+	c, ok := s.conn.(message.ReadSideCloser)
 	if !ok {
 		return false
 	}
-	s.reader.bodyMalformedOrTruncated.Store(true)
+	s.reader.hasBodyFramingError.Store(true)
 	return c.StopReading()
 }
 
@@ -222,11 +222,11 @@ func (s *stream) StopReading() bool {
 // unchanged. A store costs ten times as much as a load, and each request sets
 // about a dozen such flags, mostly to their current value. Only one goroutine
 // at a time may call Store, but any may call Load.
-type lowWriteAtomicBool struct{ value atomic.Bool }
+type singleWriterAtomicBool struct{ value atomic.Bool }
 
-func (f *lowWriteAtomicBool) Load() bool { return f.value.Load() }
+func (f *singleWriterAtomicBool) Load() bool { return f.value.Load() }
 
-func (f *lowWriteAtomicBool) Store(v bool) {
+func (f *singleWriterAtomicBool) Store(v bool) {
 	if f.value.Load() != v {
 		f.value.Store(v)
 	}

@@ -13,7 +13,7 @@ import (
 
 // A zeroCopyMemConn is an in-memory connection that also supports reading and
 // writing [message.Block] buffers without copying.
-type zeroCopyMemConn struct {
+type fakeZeroCopyConn struct {
 	memConn
 	rng                *rand.Rand
 	zeroCopyReadCount  int
@@ -23,13 +23,13 @@ type zeroCopyMemConn struct {
 
 type testZeroCopyBuffer struct {
 	data []byte
-	conn *zeroCopyMemConn
+	conn *fakeZeroCopyConn
 }
 
 func (b *testZeroCopyBuffer) Bytes() []byte { return b.data }
 func (b *testZeroCopyBuffer) Free()         { b.conn.unfreedBufferCount-- }
 
-func (t *zeroCopyMemConn) ReadBlock(limit int64) (message.Block, error) {
+func (t *fakeZeroCopyConn) ReadBlock(limit int64) (message.Block, error) {
 	n := min(len(t.unreadInput), 1+t.rng.IntN(9000))
 	if n == 0 {
 		return nil, io.EOF
@@ -44,7 +44,7 @@ func (t *zeroCopyMemConn) ReadBlock(limit int64) (message.Block, error) {
 	return b, nil
 }
 
-func (t *zeroCopyMemConn) WriteBlock(b message.Block) error {
+func (t *fakeZeroCopyConn) WriteBlock(b message.Block) error {
 	t.writtenOutput = append(t.writtenOutput, b.Bytes()...)
 	t.zeroCopyWriteCount++
 	b.Free()
@@ -70,8 +70,8 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(3, 4)) // fixed seed
-			up := &zeroCopyMemConn{memConn: memConn{unreadInput: []byte("HTTP/1.1 200 OK\r\n" + response)}, rng: r}
-			down := &zeroCopyMemConn{memConn: memConn{unreadInput: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
+			up := &fakeZeroCopyConn{memConn: memConn{unreadInput: []byte("HTTP/1.1 200 OK\r\n" + response)}, rng: r}
+			down := &fakeZeroCopyConn{memConn: memConn{unreadInput: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
 			cs := NewClientConn(up, Options{}).NewStream()
 			ss, err := newServerConn(down, Options{}).WaitForNextRequest()
 			if err != nil {
@@ -144,7 +144,7 @@ func copyBodyZeroCopy(t *testing.T, dst, src message.Stream) {
 // TestZeroCopyWriteBeyondContentLengthFails verifies that WriteBlock, like
 // Write, fails if it would exceed content-length.
 func TestZeroCopyWriteBeyondContentLengthFails(t *testing.T) {
-	c := &zeroCopyMemConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} // fixed seed
+	c := &fakeZeroCopyConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} // fixed seed
 	s := NewClientConn(c, Options{}).NewStream()
 	h := message.Head{Method: "POST", Path: "/", Authority: "a"}
 	h.Fields.Append("content-length", "10000")

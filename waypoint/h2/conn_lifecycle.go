@@ -332,7 +332,7 @@ func (c *Conn) onTimer() {
 func (c *Conn) onPingAck(data [8]byte) {
 	switch data {
 	case rttProbePing:
-		c.rttStats.onProbeAck(c)
+		c.rttStats.recordRTTFromPingAck(c)
 	case drainPingPayload:
 		c.mu.Lock()
 		if c.lifecycle.finalGoAwayPending && c.lifecycle.drainPingAckAt.IsZero() {

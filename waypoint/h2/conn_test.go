@@ -162,7 +162,7 @@ func writeGet(t testing.TB, fr *http2.Framer, id uint32) {
 	}
 }
 
-func TestClientSeesBlockedOutput(t *testing.T) {
+func TestClientDetectsWritesBlockedByPeer(t *testing.T) {
 	theirs, ours := net.Pipe()
 	c := NewClient(ours, Options{})
 	go func() { _ = c.Serve() }()
@@ -176,13 +176,13 @@ func TestClientSeesBlockedOutput(t *testing.T) {
 	go func() { _, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 1 << 20}) }()
 	testutil.WaitFor(t, "the output is full and stays so", func() bool {
 		time.Sleep(10 * time.Millisecond)
-		return !c.CanOpen()
+		return !c.CanOpenStream()
 	})
 	if _, err := c.Open(); !errors.Is(err, ErrOutputBlocked) {
 		t.Error(err)
 	}
 	go func() { _, _ = io.Copy(io.Discard, theirs) }()
-	testutil.WaitFor(t, "it may open again", c.CanOpen)
+	testutil.WaitFor(t, "it may open again", c.CanOpenStream)
 }
 
 // TestHeadersBypassFlowControl verifies that headers are sent even when other
@@ -344,7 +344,7 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 	for _, s := range all {
 		go func() { heads <- s.WriteHead(long, true) }()
 	}
-	testutil.WaitFor(t, "the output is full", func() bool { return !c.CanOpen() })
+	testutil.WaitFor(t, "the output is full", func() bool { return !c.CanOpenStream() })
 	time.Sleep(10 * time.Millisecond) // let the remaining writes block
 	_ = far.Close()
 	failed := 0
@@ -375,7 +375,7 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 	}
 }
 
-func TestLargeMaxFrameSizeAppliesOnlyToData(t *testing.T) {
+func TestOnlyDATAFramesMayUseRaisedMaxFrameSize(t *testing.T) {
 	done := make(chan error, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
 		done <- NewServer(nc, Options{MaxFrameSize: 1 << 20}, echoHandler).Serve()
@@ -399,7 +399,7 @@ func TestLargeMaxFrameSizeAppliesOnlyToData(t *testing.T) {
 // counts the ended stream any longer.
 func TestStreamSlotIsReusableImmediately(t *testing.T) {
 	const slots = 4
-	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{AssumedPeerMaxStreams: slots},
+	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{MaxStreamsBeforePeerSettings: slots},
 		func(s *Stream) {
 			var h message.Head
 			_, _ = s.ReadHead(&h)

@@ -5,10 +5,10 @@ import "testing"
 // TestSentDataAllowsMoreControlFrames verifies that the rate limit on a peer's
 // control frames is raised for each DATA frame sent to that peer, up to a
 // maximum.
-func TestSentDataAllowsMoreControlFrames(t *testing.T) {
+func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 	c := &Conn{controlFrameLimiter: newTokenBucket(10, 0)}
 	c.writer.dataFramesSent.Add(1000)
-	for i := range 1000*controlFramesAllowedPerDataFrame + 10 {
+	for i := range 1000*controlFrameQuotaPerDataFrame + 10 {
 		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatalf("frame %d: %v", i, err)
 		}
@@ -17,7 +17,7 @@ func TestSentDataAllowsMoreControlFrames(t *testing.T) {
 		t.Error("there is no limit")
 	}
 	c.writer.dataFramesSent.Add(1 << 40)
-	for range maxControlFramesEarnedByData {
+	for range maxExtraControlFrameQuota {
 		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatal(err)
 		}

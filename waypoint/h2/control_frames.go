@@ -104,7 +104,7 @@ func (c *Conn) applyPeerInitialWindow(size int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
-		s.send.peakWindow += delta
+		s.send.largestSendWindowSeen += delta
 		if s.send.window += delta; s.send.window > maxWindow {
 			return newConnError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE overflows a stream window")
 		}
@@ -147,7 +147,7 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 		if o.connSendWindow += n; o.connSendWindow > maxWindow {
 			return newConnError(message.FlowControlError, "the connection's window exceeds 2^31-1")
 		}
-		o.sendWindowFairness.recomputeIfWindowGrew(o.connSendWindow)
+		o.sendWindowFairness.updateIfConnWindowGrew(o.connSendWindow)
 		c.wakeStreamsWaitingForFairShare()
 		o.wakeNextWaiter()
 		return nil

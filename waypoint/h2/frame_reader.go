@@ -24,23 +24,23 @@ type frameReader struct {
 	connRecvWindow          int64 // the connection's receive window
 	pendingConnWindowUpdate int64 // connection credit owed to the peer
 
-	streamsToWake            []*Stream // woken at the end of the batch
-	bytesQueuedInReadBatch   int64     // queued during the current batch
-	bytesQueuedSinceGosched  int64     // queued since the reader last yielded
-	startedHandlerGoroutines int       // for new and suspended streams
-	bytesReadWithoutCopy     int64     // read directly; see enqueueZeroCopyBuffer
-	settingsAcked            bool      // the peer acknowledged local SETTINGS
+	streamsToWake             []*Stream // woken at the end of the batch
+	bytesQueuedInReadBatch    int64     // queued during the current batch
+	bytesQueuedSinceLastYield int64     // queued since the reader last yielded
+	numHandlersStarted        int       // for new and suspended streams
+	bytesReadWithoutCopy      int64     // read directly; see enqueueZeroCopyBuffer
+	settingsAcked             bool      // the peer acknowledged local SETTINGS
 	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
 	// the peer acknowledged the stream limit.
 	streamsRefusedBeforeSettingsAck int
 	// lastEarlyRefusedStreamID is the ID of the last stream counted in
 	// streamsRefusedBeforeSettingsAck.
-	lastEarlyRefusedStreamID uint32
+	lastIDRefusedBeforeSettingsAck uint32
 }
 
 // A dataFrame describes the DATA frame that the reader is currently consuming.
 type dataFrame struct {
-	inProgress            bool
+	isPartiallyRead       bool
 	stream                *Stream // nil if the payload is discarded
 	remainingPayloadBytes int     // payload bytes not yet read
 	padding               int
@@ -141,7 +141,7 @@ func (c *Conn) fillBuffer(buf []byte, buffered int) (n int, err error) {
 		if n, err = c.readDataFramesZeroCopy(buf[:frameHeaderLen]); err != nil || n == frameHeaderLen {
 			return n, err
 		}
-		if !c.reader.currentDataFrame.inProgress {
+		if !c.reader.currentDataFrame.isPartiallyRead {
 			// Read only a frame header. More DATA is likely to follow, and it
 			// can then be read directly.
 			buf = buf[:frameHeaderLen]
@@ -162,7 +162,7 @@ func (c *Conn) maxNonDataFrameSize() int {
 // requiredBufferSize returns the read buffer size, in bytes, needed to process
 // the frame at the start of rest.
 func (c *Conn) requiredBufferSize(rest []byte) int {
-	if c.reader.currentDataFrame.inProgress || c.reader.remainingPreface != "" || len(rest) < frameHeaderLen {
+	if c.reader.currentDataFrame.isPartiallyRead || c.reader.remainingPreface != "" || len(rest) < frameHeaderLen {
 		return frameHeaderLen + 1
 	}
 	h := parseFrameHeader(rest)
@@ -210,7 +210,7 @@ func (c *Conn) processFrame(b []byte) (int, error) {
 		r.remainingPreface = r.remainingPreface[n:]
 		return n, nil
 	}
-	if r.currentDataFrame.inProgress {
+	if r.currentDataFrame.isPartiallyRead {
 		return c.consumeDataPayload(b)
 	}
 	if len(b) < frameHeaderLen {
@@ -316,8 +316,8 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 			return 0, err
 		}
 	} else {
-		c.controlFrameLimiter.refill(controlFramesAllowedPerDataFrame)
-		c.rttStats.recordDataReceived()
+		c.controlFrameLimiter.refill(controlFrameQuotaPerDataFrame)
+		c.rttStats.allowNextPingAfterData()
 	}
 
 	s := c.lookupStream(h.streamID)
@@ -327,7 +327,7 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 			return 0, err
 		}
 	default:
-		ok, err := c.admitDataFrame(s, h.length, data, end)
+		ok, err := c.acceptDataFrameOrResetStream(s, h.length, data, end)
 		if err != nil {
 			return 0, err
 		}
@@ -336,7 +336,7 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 		}
 	}
 	r.currentDataFrame = dataFrame{
-		inProgress: true, stream: s, remainingPayloadBytes: data, padding: padding, endStream: end,
+		isPartiallyRead: true, stream: s, remainingPayloadBytes: data, padding: padding, endStream: end,
 		canReadZeroCopy: h.length >= minZeroCopyBytes && !h.has(flagPadded),
 	}
 	c.finishDataFrame()
@@ -346,7 +346,7 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 // admitDataFrame reports whether the stream s accepts an incoming DATA frame.
 // The two integer arguments are the frame's total length and its payload
 // length, in that order. If it returns false, the stream has been reset.
-func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error) {
+func (c *Conn) acceptDataFrameOrResetStream(s *Stream, frame, data int, end bool) (bool, error) {
 	v := &s.recv
 	v.mu.Lock()
 	ended, closed := v.endStream, v.readClosed
@@ -366,11 +366,11 @@ func (c *Conn) admitDataFrame(s *Stream, frame, data int, end bool) (bool, error
 		return false, c.resetForPeerError(s, message.StreamClosed, "DATA after END_STREAM")
 	case c.isClient && !v.finalHeadersSeen:
 		return false, c.resetForPeerError(s, message.ProtocolError, "DATA before the response headers")
-	case overflow && avail+c.windowChangeAwaitingSettingsAck(s) < 0:
+	case overflow && avail+c.unackedInitialWindowDelta(s) < 0:
 		return false, c.resetForPeerError(s, message.FlowControlError, "stream flow-control window exceeded")
 	case v.contentLength >= 0 && (v.bodyBytes > v.contentLength || end && v.bodyBytes != v.contentLength):
 		return false, c.resetForPeerError(s, message.ProtocolError, "body length does not match content-length")
-	case v.isBodilessResponse && data > 0:
+	case v.responseMustHaveNoBody && data > 0:
 		return false, c.resetForPeerError(s, message.ProtocolError, "unexpected body in a 204, 304 or HEAD response")
 	case closed && data > 0:
 		s.Reset(message.NoError) // closed locally; see tunnel.Close
@@ -462,7 +462,7 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	if r := &c.reader; code == message.RefusedStream && !r.settingsAcked &&
 		r.streamsRefusedBeforeSettingsAck < maxRefusedStreamsBeforeSettingsAck {
 		r.streamsRefusedBeforeSettingsAck++
-		r.lastEarlyRefusedStreamID = id
+		r.lastIDRefusedBeforeSettingsAck = id
 		return nil
 	}
 	return c.rateLimitStreamReset()
@@ -519,7 +519,7 @@ func (c *Conn) closeCauseOf(id uint32) closeCause {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	cause := c.closedStreams.causeOf(id)
-	if cause == causeUnknown && (c.isClient || id <= c.reader.lastEarlyRefusedStreamID) {
+	if cause == causeUnknown && (c.isClient || id <= c.reader.lastIDRefusedBeforeSettingsAck) {
 		return causeLocalReset
 	}
 	return cause

@@ -34,13 +34,13 @@ func TestCompleteFramesAreHandledBeforeBlocking(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, bulk %v", role, bulk), func(t *testing.T) {
 				s := newPeerScript(role == "client", 1<<14, minZeroCopyBytes+10)
 				for first := 0; first < every; first += step {
-					s.sendAndVerify(t, bulk, pauseOffsets(first, len(s.wireBytes), every), 1<<20)
+					s.sendAndVerify(t, bulk, makeEvenlySpacedOffsets(first, len(s.wireBytes), every), 1<<20)
 				}
 				for record := 1; record <= 64; record += step {
-					s.sendAndVerify(t, bulk, pauseOffsets(record*37%every, len(s.wireBytes), every), record)
+					s.sendAndVerify(t, bulk, makeEvenlySpacedOffsets(record*37%every, len(s.wireBytes), every), record)
 				}
 				for _, record := range []int{1000, 4 << 10, 9009, maxTLSRecord} {
-					s.sendAndVerify(t, bulk, pauseOffsets(record%every, len(s.wireBytes), every), record)
+					s.sendAndVerify(t, bulk, makeEvenlySpacedOffsets(record%every, len(s.wireBytes), every), record)
 				}
 			})
 			t.Run(fmt.Sprintf("%s, bulk %v, long frames", role, bulk), func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestCompleteFramesAreHandledBeforeBlocking(t *testing.T) {
 
 const maxTLSRecord = 16 << 10
 
-func pauseOffsets(first, end, every int) (at []int) {
+func makeEvenlySpacedOffsets(first, end, every int) (at []int) {
 	for k := first; k < end; k += every {
 		at = append(at, k)
 	}
@@ -73,12 +73,12 @@ func pauseOffsets(first, end, every int) (at []int) {
 
 // receivedFrameEffects holds the observable effects of the frames that a
 // connection has received.
-type receivedFrameEffects struct {
+type observedConnState struct {
 	pingAcks, settingsAcks int // acknowledgments sent to the peer
-	streams                [6]observedStreamCounts
+	countsPerStream        [6]streamEventCounts
 }
 
-type observedStreamCounts struct {
+type streamEventCounts struct {
 	headerBlockCount, bodyBytes, endStreamCount, trailerCount, resetCount int
 	// Bytes sent with the peer's credit.
 	bodyBytesSent int
@@ -87,15 +87,15 @@ type observedStreamCounts struct {
 // recordReset counts a reset of the stream. It also sets the count of received
 // body bytes to zero, because the test cannot predict how much of the body was
 // read before the reset.
-func (v *observedStreamCounts) recordReset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
+func (v *streamEventCounts) recordReset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
 
 // A scriptedPeerInput holds the bytes that a peer sends and their expected
 // effects.
 type scriptedPeerInput struct {
-	connUnderTestIsClient bool // the connection under test is a client
-	wireBytes             []byte
-	frameEndOffsets       []int // offsets in wire
-	expectedEvents        []expectedStateChange
+	isInputForClient bool // the connection under test is a client
+	wireBytes        []byte
+	frameEndOffsets  []int // offsets in wire
+	expectedEvents   []expectedFrameEffect
 }
 
 // An expectedStateChange describes the expected effect of one frame from the
@@ -105,11 +105,11 @@ type scriptedPeerInput struct {
 //
 // For DATA, bodyBytes bytes of payload start at that position instead. Each of
 // them must be readable from the stream as soon as it arrives.
-type expectedStateChange struct {
-	inputByteOffset      int
-	updateExpectedState  func(*receivedFrameEffects)
-	bodyBytes            int
-	receivingStreamIndex int // the stream that receives the body
+type expectedFrameEffect struct {
+	afterBytesRead    int
+	applyToConnState  func(*observedConnState)
+	dataPayloadLen    int
+	targetStreamIndex int // the stream that receives the body
 }
 
 // streamIDForIndex returns the ID of the client stream with the given
@@ -122,7 +122,7 @@ func streamIDForIndex(index int) uint32 { return uint32(2*index + 1) }
 // client. The two integers are sizes for the DATA frames, and must be large
 // enough to trigger zero-copy reads.
 func newPeerScript(client bool, long, other int) *scriptedPeerInput {
-	s := &scriptedPeerInput{connUnderTestIsClient: client}
+	s := &scriptedPeerInput{isInputForClient: client}
 	var b bytes.Buffer
 	fr := http2.NewFramer(&b, nil)
 	head := []byte{0x83, 0x86, 0x84, 0x41, 1, 'a'} // POST http /, authority a
@@ -131,14 +131,14 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 	} else {
 		b.WriteString(http2.ClientPreface)
 	}
-	add := func(err error, see func(*receivedFrameEffects)) {
+	add := func(err error, see func(*observedConnState)) {
 		if err != nil {
 			panic(err)
 		}
 		s.frameEndOffsets = append(s.frameEndOffsets, b.Len())
 		if see != nil {
 			s.expectedEvents = append(s.expectedEvents,
-				expectedStateChange{inputByteOffset: b.Len(), updateExpectedState: see})
+				expectedFrameEffect{afterBytesRead: b.Len(), applyToConnState: see})
 		}
 	}
 	data := func(index, size, pad int, end bool) {
@@ -149,11 +149,11 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 			padding = make([]byte, pad)
 		}
 		s.expectedEvents = append(s.expectedEvents,
-			expectedStateChange{inputByteOffset: first, bodyBytes: size, receivingStreamIndex: index})
+			expectedFrameEffect{afterBytesRead: first, dataPayloadLen: size, targetStreamIndex: index})
 		add(fr.WriteDataPadded(streamIDForIndex(index), end, make([]byte, size), padding),
-			func(v *receivedFrameEffects) {
+			func(v *observedConnState) {
 				if end {
-					v.streams[index].endStreamCount++
+					v.countsPerStream[index].endStreamCount++
 				}
 			})
 	}
@@ -161,20 +161,20 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 		add(fr.WriteHeaders(http2.HeadersFrameParam{
 			StreamID: streamIDForIndex(index), BlockFragment: head, EndHeaders: true, EndStream: end,
 		}),
-			func(v *receivedFrameEffects) {
-				v.streams[index].headerBlockCount++
+			func(v *observedConnState) {
+				v.countsPerStream[index].headerBlockCount++
 				if end {
-					v.streams[index].endStreamCount++
+					v.countsPerStream[index].endStreamCount++
 				}
 			})
 	}
-	ping := func() { add(fr.WritePing(false, [8]byte{1}), func(v *receivedFrameEffects) { v.pingAcks++ }) }
+	ping := func() { add(fr.WritePing(false, [8]byte{1}), func(v *observedConnState) { v.pingAcks++ }) }
 	settings := func(list ...http2.Setting) {
-		add(fr.WriteSettings(list...), func(v *receivedFrameEffects) { v.settingsAcks++ })
+		add(fr.WriteSettings(list...), func(v *observedConnState) { v.settingsAcks++ })
 	}
 	credit := func(index int, n uint32) {
-		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *receivedFrameEffects) {
-			v.streams[index].bodyBytesSent += int(n)
+		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *observedConnState) {
+			v.countsPerStream[index].bodyBytesSent += int(n)
 		})
 	}
 
@@ -190,8 +190,8 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 	// trailers.
 	add(fr.WriteHeaders(http2.HeadersFrameParam{StreamID: streamIDForIndex(1), BlockFragment: head[:1]}), nil)
 	add(fr.WriteContinuation(streamIDForIndex(1), false, head[1:3]), nil)
-	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *receivedFrameEffects) {
-		v.streams[1].headerBlockCount++
+	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *observedConnState) {
+		v.countsPerStream[1].headerBlockCount++
 	})
 	credit(1, 100)
 	data(1, other, 0, false)
@@ -203,12 +203,12 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 	add(fr.WriteHeaders(http2.HeadersFrameParam{
 		StreamID: streamIDForIndex(1), BlockFragment: []byte{0x5f, 1, 't'}, EndHeaders: true, EndStream: true,
 	}),
-		func(v *receivedFrameEffects) { v.streams[1].endStreamCount++; v.streams[1].trailerCount++ })
+		func(v *observedConnState) { v.countsPerStream[1].endStreamCount++; v.countsPerStream[1].trailerCount++ })
 
 	headers(2, false)
 	data(2, other, 0, false)
 	add(fr.WriteRSTStream(streamIDForIndex(2), http2.ErrCodeCancel),
-		func(v *receivedFrameEffects) { v.streams[2].recordReset() })
+		func(v *observedConnState) { v.countsPerStream[2].recordReset() })
 
 	headers(3, false)
 	data(3, other, 0, false)
@@ -227,12 +227,12 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 // after the connection has read the given number of bytes from the simulated
 // peer. The effects include the acknowledgments sent, and the headers, body
 // bytes and resets seen on each stream.
-func (s *scriptedPeerInput) expectedStateAtInputOffset(at int) (v receivedFrameEffects) {
+func (s *scriptedPeerInput) wantStateAfterReadingBytes(at int) (v observedConnState) {
 	for _, e := range s.expectedEvents {
-		if e.bodyBytes > 0 {
-			v.streams[e.receivingStreamIndex].bodyBytes += min(max(at-e.inputByteOffset, 0), e.bodyBytes)
-		} else if e.updateExpectedState != nil && e.inputByteOffset <= at {
-			e.updateExpectedState(&v)
+		if e.dataPayloadLen > 0 {
+			v.countsPerStream[e.targetStreamIndex].bodyBytes += min(max(at-e.afterBytesRead, 0), e.dataPayloadLen)
+		} else if e.applyToConnState != nil && e.afterBytesRead <= at {
+			e.applyToConnState(&v)
 		}
 	}
 	return v
@@ -245,7 +245,7 @@ func (s *scriptedPeerInput) expectedStateAtInputOffset(at int) (v receivedFrameE
 func (s *scriptedPeerInput) sendAndVerify(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{
-		scriptedPeerInput: s, supportsZeroCopyIO: bulk, inputOffsetsToPauseAt: pauses, tlsRecordSize: record,
+		scriptedPeerInput: s, supportsZeroCopyIO: bulk, pauseReadsAtOffsets: pauses, tlsRecordSize: record,
 		done: make(chan struct{}),
 	}
 	p.observedStateChanged.L = &p.mu
@@ -253,9 +253,9 @@ func (s *scriptedPeerInput) sendAndVerify(t *testing.T, bulk bool, pauses []int,
 		InitialWindow: 16 << 20, ConnWindow: 64 << 20, MaxFrameSize: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 	}
 	var c *Conn
-	if s.connUnderTestIsClient {
+	if s.isInputForClient {
 		c = NewClient(p, o)
-		for i := range len(receivedFrameEffects{}.streams) {
+		for i := range len(observedConnState{}.countsPerStream) {
 			st := openStream(t, c, &message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
 			go p.readStreamAndRecordEvents(st, i)
 		}
@@ -273,22 +273,22 @@ func (s *scriptedPeerInput) sendAndVerify(t *testing.T, bulk bool, pauses []int,
 // observed effects.
 type scriptTransport struct {
 	*scriptedPeerInput
-	supportsZeroCopyIO    bool
-	inputOffsetsToPauseAt []int // offsets of the remaining pauses
-	tlsRecordSize         int
-	inputByteOffset       int
-	failure               string
-	done                  chan struct{}
+	supportsZeroCopyIO  bool
+	pauseReadsAtOffsets []int // offsets of the remaining pauses
+	tlsRecordSize       int
+	inputByteOffset     int
+	failure             string
+	done                chan struct{}
 
 	mu                   sync.Mutex
 	observedStateChanged sync.Cond
-	observed             receivedFrameEffects
+	observedState        observedConnState
 	partialOutgoingFrame []byte // an incomplete outgoing frame
 }
 
-func (p *scriptTransport) updateObservedState(change func(*receivedFrameEffects)) {
+func (p *scriptTransport) updateObservedState(change func(*observedConnState)) {
 	p.mu.Lock()
-	change(&p.observed)
+	change(&p.observedState)
 	p.mu.Unlock()
 	p.observedStateChanged.Broadcast()
 }
@@ -296,29 +296,29 @@ func (p *scriptTransport) updateObservedState(change func(*receivedFrameEffects)
 // readStreamAndRecordEvents reads s to its end and records the headers, body
 // bytes, trailers and resets that it receives.
 func (p *scriptTransport) readStreamAndRecordEvents(s *Stream, index int) {
-	note := func(change func(*observedStreamCounts)) {
-		p.updateObservedState(func(v *receivedFrameEffects) { change(&v.streams[index]) })
+	note := func(change func(*streamEventCounts)) {
+		p.updateObservedState(func(v *observedConnState) { change(&v.countsPerStream[index]) })
 	}
 	defer func() { <-p.done }() // returning early would reset the stream
-	if !p.connUnderTestIsClient && s.WriteHead(okResponse(), false) != nil {
+	if !p.isInputForClient && s.WriteHead(okResponse(), false) != nil {
 		return
 	}
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return // the connection ended first
 	}
-	note(func(v *observedStreamCounts) { v.headerBlockCount++ })
+	note(func(v *streamEventCounts) { v.headerBlockCount++ })
 	if index == 1 {
 		go func() { _, _ = s.Write(make([]byte, 1000)) }() // sends only as much as credit allows
 	}
 	for buf := make([]byte, 64<<10); ; {
 		n, err := s.Read(buf)
 		if n > 0 {
-			note(func(v *observedStreamCounts) { v.bodyBytes += n })
+			note(func(v *streamEventCounts) { v.bodyBytes += n })
 		}
 		switch {
 		case err == io.EOF:
-			note(func(v *observedStreamCounts) {
+			note(func(v *streamEventCounts) {
 				v.endStreamCount++
 				if s.Trailer() != nil {
 					v.trailerCount++
@@ -326,7 +326,7 @@ func (p *scriptTransport) readStreamAndRecordEvents(s *Stream, index int) {
 			})
 			return
 		case err != nil:
-			note((*observedStreamCounts).recordReset)
+			note((*streamEventCounts).recordReset)
 			return
 		}
 	}
@@ -339,20 +339,20 @@ func (p *scriptTransport) Read(b []byte) (int, error) {
 		if !p.waitForExpected() || p.inputByteOffset == len(p.wireBytes) {
 			return 0, io.EOF
 		}
-		p.inputOffsetsToPauseAt = p.inputOffsetsToPauseAt[1:]
+		p.pauseReadsAtOffsets = p.pauseReadsAtOffsets[1:]
 	}
 	return p.readNext(b), nil
 }
 
 func (p *scriptTransport) isPaused() bool {
 	return p.inputByteOffset == len(p.wireBytes) ||
-		len(p.inputOffsetsToPauseAt) > 0 && p.inputOffsetsToPauseAt[0] == p.inputByteOffset
+		len(p.pauseReadsAtOffsets) > 0 && p.pauseReadsAtOffsets[0] == p.inputByteOffset
 }
 
 func (p *scriptTransport) readNext(b []byte) int {
 	end := min(len(p.wireBytes), p.inputByteOffset/p.tlsRecordSize*p.tlsRecordSize+p.tlsRecordSize)
-	if len(p.inputOffsetsToPauseAt) > 0 {
-		end = min(end, p.inputOffsetsToPauseAt[0])
+	if len(p.pauseReadsAtOffsets) > 0 {
+		end = min(end, p.pauseReadsAtOffsets[0])
 	}
 	n := copy(b, p.wireBytes[p.inputByteOffset:end])
 	p.inputByteOffset += n
@@ -362,26 +362,26 @@ func (p *scriptTransport) readNext(b []byte) int {
 // waitForExpected waits up to five seconds for the observed state to match the
 // expected state, and reports whether it did.
 func (p *scriptTransport) waitForExpected() bool {
-	want := p.expectedStateAtInputOffset(p.inputByteOffset)
+	want := p.wantStateAfterReadingBytes(p.inputByteOffset)
 	late := time.AfterFunc(5*time.Second, func() {
-		p.updateObservedState(func(*receivedFrameEffects) { p.failure = "late" })
+		p.updateObservedState(func(*observedConnState) { p.failure = "late" })
 	})
 	defer late.Stop()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.observed != want && p.failure == "" {
+	for p.observedState != want && p.failure == "" {
 		p.observedStateChanged.Wait()
 	}
 	if p.failure != "" {
 		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v",
 			p.inputByteOffset,
-			len(p.wireBytes), p.observed, want)
+			len(p.wireBytes), p.observedState, want)
 		return false
 	}
 	return true
 }
 
-func (p *scriptTransport) SupportsBulkIO() bool { return p.supportsZeroCopyIO }
+func (p *scriptTransport) SupportsVectoredIO() bool { return p.supportsZeroCopyIO }
 
 func (p *scriptTransport) ReadNonBlocking(b []byte) (int, error) {
 	if p.isPaused() {
@@ -410,14 +410,14 @@ func (p *scriptTransport) Write(b []byte) (int, error) {
 			break
 		}
 		p.partialOutgoingFrame = p.partialOutgoingFrame[frameHeaderLen+h.length:]
-		p.updateObservedState(func(v *receivedFrameEffects) {
+		p.updateObservedState(func(v *observedConnState) {
 			switch {
 			case h.typ == framePing && h.has(flagAck):
 				v.pingAcks++
 			case h.typ == frameSettings && h.has(flagAck):
 				v.settingsAcks++
 			case h.typ == frameData:
-				v.streams[h.streamID/2].bodyBytesSent += h.length
+				v.countsPerStream[h.streamID/2].bodyBytesSent += h.length
 			}
 		})
 	}

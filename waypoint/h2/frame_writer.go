@@ -24,17 +24,17 @@ type frameWriter struct {
 	// stream can check whether its last frame is still in buf.
 	bufferSwapCount uint64
 
-	largeBodyTransport   LargeBodyTransport // nil if the transport cannot write blocks
-	queuedZeroCopyChunks []zeroCopyPayload  // sorted by offset in buf
-	reusableZeroCopyList []zeroCopyPayload  // reusable backing array for blocks
-	queuedZeroCopyBytes  int                // total size of blocks
-	vectoredWriteBufs    [][]byte           // scratch space of the writer
+	vectoredWriteTransport LargeBodyTransport // nil if the transport cannot write blocks
+	queuedZeroCopyChunks   []zeroCopyPayload  // sorted by offset in buf
+	reusableZeroCopyList   []zeroCopyPayload  // reusable backing array for blocks
+	queuedZeroCopyBytes    int                // total size of blocks
+	vectoredWriteBufs      [][]byte           // scratch space of the writer
 
-	nextBufferSizeHint     int                // in bytes; sizes the next buffer
-	queuedControlFrames    int                // control frames in buf
-	connSendWindow         int64              // the connection's send window
-	sendWindowFairness     sendWindowFairness // how streams share the window
-	announcedInitialWindow announcedInitialWindow
+	nextBufferSizeHint     int                 // in bytes; sizes the next buffer
+	queuedControlFrames    int                 // control frames in buf
+	connSendWindow         int64               // the connection's send window
+	sendWindowFairness     perStreamSendLimits // how streams share the window
+	announcedInitialWindow initialWindowSetting
 	blockedDataWriters     int // streams waiting on dataWritableCond
 
 	peerInitialWindow         int64 // peer's SETTINGS_INITIAL_WINDOW_SIZE
@@ -42,7 +42,7 @@ type frameWriter struct {
 	peerAllowsExtendedConnect bool // the peer accepts extended CONNECT
 
 	headerEncoder headerEncoder
-	direct        directWriter
+	inlineWrites  inlineWriteState
 
 	writerSleeping      bool      // the writer is waiting on writerCond
 	writerCond          sync.Cond // signals work for the writer
@@ -92,16 +92,16 @@ func freeOutputBuffer(b *outputBuffer) {
 }
 
 func (o *frameWriter) init(bulk LargeBodyTransport) {
-	o.largeBodyTransport = bulk
+	o.vectoredWriteTransport = bulk
 	o.writerCond.L, o.dataWritableCond.L, o.headersWritableCond.L = &o.mu, &o.mu, &o.mu
 	o.connSendWindow, o.peerInitialWindow, o.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
-	o.sendWindowFairness.recomputeIfWindowGrew(defaultWindow)
+	o.sendWindowFairness.updateIfConnWindowGrew(defaultWindow)
 	o.headerEncoder.init(o)
 }
 
 // pendingBuffer returns the buffer to which frames are appended, allocating it
 // if necessary. The caller must hold o.mu.
-func (o *frameWriter) pendingBuffer() *outputBuffer {
+func (o *frameWriter) getOrAllocateOutputBuffer() *outputBuffer {
 	if o.buf == nil {
 		o.buf = newOutputBuffer(o.nextBufferSizeHint)
 	}
@@ -112,7 +112,7 @@ func (o *frameWriter) pendingBuffer() *outputBuffer {
 // caller must hold o.mu. Small writes may skip this call, because append grows
 // the buffer if necessary.
 func (o *frameWriter) reserveBufferSpace(n int) {
-	b := o.pendingBuffer()
+	b := o.getOrAllocateOutputBuffer()
 	if len(b.b)+n <= cap(b.b) {
 		return
 	}
@@ -128,7 +128,7 @@ func (o *frameWriter) reserveBufferSpace(n int) {
 // Write appends p to the pending buffer and never fails. The HPACK encoder
 // writes its output here.
 func (o *frameWriter) Write(p []byte) (int, error) {
-	b := o.pendingBuffer()
+	b := o.getOrAllocateOutputBuffer()
 	b.b = append(b.b, p...)
 	return len(p), nil
 }
@@ -188,7 +188,7 @@ func (o *frameWriter) queueControlFrameLocked(limit int, add func(b []byte) []by
 		return false
 	}
 	o.queuedControlFrames++
-	b := o.pendingBuffer()
+	b := o.getOrAllocateOutputBuffer()
 	b.b = add(b.b)
 	o.wakeWriter()
 	return true
@@ -202,11 +202,11 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for {
-		for o.buf == nil || o.direct.inProgress {
-			if o.direct.err != nil {
-				return o.fail(o.direct.err)
+		for o.buf == nil || o.inlineWrites.isWriteInProgress {
+			if o.inlineWrites.err != nil {
+				return o.fail(o.inlineWrites.err)
 			}
-			if o.closing && !o.direct.inProgress {
+			if o.closing && !o.inlineWrites.isWriteInProgress {
 				o.err = errWriterClosed
 				return nil
 			}
@@ -222,7 +222,7 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		o.buf, o.queuedControlFrames = nil, 0
 		o.queuedZeroCopyChunks, o.queuedZeroCopyBytes, o.reusableZeroCopyList = o.reusableZeroCopyList, 0, nil
 		o.bufferSwapCount++
-		o.direct.recordBatch()
+		o.inlineWrites.updateAllowanceOnFlush()
 		o.wakeNextWaiter()
 		o.headersWritableCond.Broadcast()
 		o.bufferFull.Store(false)
@@ -258,7 +258,7 @@ func (o *frameWriter) close(last func(b []byte) []byte) {
 	if o.closing || o.err != nil {
 		return
 	}
-	b := o.pendingBuffer()
+	b := o.getOrAllocateOutputBuffer()
 	b.b = last(b.b)
 	o.closing = true
 	o.writerCond.Signal()
@@ -270,14 +270,14 @@ func (o *frameWriter) close(last func(b []byte) []byte) {
 // into the output buffer. Its offset is the position in the output buffer at
 // which the data is inserted.
 type zeroCopyPayload struct {
-	insertAtOutputOffset int
+	offsetInOutputBuffer int
 	pooledBuffer         *chunk
 }
 
 // queueZeroCopyChunk queues c after the bytes that are currently in the output.
 // The caller must hold o.mu.
 func (o *frameWriter) queueZeroCopyChunk(c *chunk) {
-	o.queuedZeroCopyChunks = append(o.queuedZeroCopyChunks, zeroCopyPayload{len(o.pendingBuffer().b), c})
+	o.queuedZeroCopyChunks = append(o.queuedZeroCopyChunks, zeroCopyPayload{len(o.getOrAllocateOutputBuffer().b), c})
 	o.queuedZeroCopyBytes += c.len()
 }
 
@@ -290,7 +290,7 @@ func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyPayload
 		return int64(n), err
 	}
 	o.vectoredWriteBufs = buildVectoredWriteBuffers(o.vectoredWriteBufs[:0], b, blocks)
-	n, err := o.largeBodyTransport.WriteBuffers(o.vectoredWriteBufs)
+	n, err := o.vectoredWriteTransport.WriteBuffers(o.vectoredWriteBufs)
 	clear(o.vectoredWriteBufs)
 	for _, p := range blocks {
 		p.pooledBuffer.free()
@@ -317,8 +317,8 @@ func buildVectoredWriteBuffers(bufs [][]byte, b []byte, blocks []zeroCopyPayload
 	from := 0
 	var rest []byte // partial record of the previous block
 	for _, p := range blocks {
-		between := b[from:p.insertAtOutputOffset]
-		from = p.insertAtOutputOffset
+		between := b[from:p.offsetInOutputBuffer]
+		from = p.offsetInOutputBuffer
 		k := p.pooledBuffer
 		if before := len(rest) + len(between); before <= k.readPos {
 			copy(k.buf[k.readPos-len(between):], between)

@@ -19,36 +19,36 @@ import (
 // A fixedInputTransport returns fixed input in reads of at most readSize bytes,
 // followed by io.EOF. If supportsBulkIO is set, every third call to
 // ReadNonBlocking returns ErrWouldBlock.
-type fixedInputTransport struct {
+type fakeTransportWithCannedInput struct {
 	*bytes.Reader
 	readSize       int
 	supportsBulkIO bool
 	readAttempts   int
 }
 
-func (c *fixedInputTransport) SupportsBulkIO() bool { return c.supportsBulkIO }
+func (c *fakeTransportWithCannedInput) SupportsVectoredIO() bool { return c.supportsBulkIO }
 
-func (c *fixedInputTransport) ReadNonBlocking(p []byte) (int, error) {
+func (c *fakeTransportWithCannedInput) ReadNonBlocking(p []byte) (int, error) {
 	if c.readAttempts++; c.readAttempts%3 == 0 {
 		return 0, ErrWouldBlock
 	}
 	return c.Read(p)
 }
 
-func (c *fixedInputTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
+func (c *fakeTransportWithCannedInput) WriteBuffers(bufs [][]byte) (n int64, _ error) {
 	for _, p := range bufs {
 		n += int64(len(p))
 	}
 	return n, nil
 }
 
-func (c *fixedInputTransport) Read(p []byte) (int, error) {
+func (c *fakeTransportWithCannedInput) Read(p []byte) (int, error) {
 	return c.Reader.Read(p[:min(len(p), c.readSize)])
 }
 
-func (c *fixedInputTransport) Write(p []byte) (int, error) { return len(p), nil }
+func (c *fakeTransportWithCannedInput) Write(p []byte) (int, error) { return len(p), nil }
 
-func (c *fixedInputTransport) Close() error { return nil }
+func (c *fakeTransportWithCannedInput) Close() error { return nil }
 
 // FuzzServer feeds a server arbitrary bytes after a valid preface. The server
 // must terminate, leak nothing, and behave the same however the input is split
@@ -88,7 +88,7 @@ func FuzzServer(f *testing.F) {
 		budget := NewBudget(1 << 20)
 		stats := [3]Stats{}
 		for i, size := range []int{int(readSize)%4096 + 1, 1 << 20, int(readSize) + 1} {
-			in := &fixedInputTransport{
+			in := &fakeTransportWithCannedInput{
 				Reader:   bytes.NewReader(append([]byte(http2.ClientPreface+settings), data...)),
 				readSize: size, supportsBulkIO: i == 2,
 			}
@@ -142,7 +142,7 @@ func FuzzClient(f *testing.F) {
 	f.Add(seed.Bytes(), uint16(9))
 	settings := string(appendSettings(nil))
 	f.Fuzz(func(t *testing.T, data []byte, readSize uint16) {
-		in := &fixedInputTransport{
+		in := &fakeTransportWithCannedInput{
 			Reader: bytes.NewReader(append([]byte(settings), data...)), readSize: int(readSize)%4096 + 1,
 			supportsBulkIO: readSize%2 == 0,
 		}
@@ -200,4 +200,4 @@ func FuzzFrameHeader(f *testing.F) {
 	})
 }
 
-var _ io.ReadWriteCloser = (*fixedInputTransport)(nil)
+var _ io.ReadWriteCloser = (*fakeTransportWithCannedInput)(nil)

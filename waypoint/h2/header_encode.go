@@ -20,7 +20,7 @@ const encoderTableSize = 4096
 type headerEncoder struct {
 	hpack *hpack.Encoder
 	out   *frameWriter
-	cache hpackIndexCache
+	cache encodedHeaderCache
 	// tableSizeUpdatePending is set when a dynamic table size update (RFC 7541,
 	// 4.2) must precede the next header. Package hpack writes that update.
 	tableSizeUpdatePending bool
@@ -39,7 +39,7 @@ func (e *headerEncoder) setTableSize(n uint32) {
 // neverIndex is true, the header is written as a literal. All other headers are
 // encoded by package hpack, which maintains the table.
 func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
-	b := e.out.pendingBuffer()
+	b := e.out.getOrAllocateOutputBuffer()
 	if neverIndex && !e.tableSizeUpdatePending {
 		b.b = appendNeverIndexedLiteral(b.b, name, value)
 		return
@@ -55,7 +55,7 @@ func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	at := len(b.b)
 	// WriteField can only return errors from output.Write, which never fails.
 	_ = e.hpack.WriteField(hpack.HeaderField{Name: name, Value: value, Sensitive: neverIndex})
-	b = e.out.pendingBuffer()
+	b = e.out.getOrAllocateOutputBuffer()
 	e.cache.recordEncoding(m, name, value, b.b[at:])
 	if e.tableSizeUpdatePending {
 		e.tableSizeUpdatePending = false
@@ -158,7 +158,7 @@ func formatStatus(status int) string {
 // (RFC 7541, 2.3.3), so it invalidates the whole cache. That is rare on an
 // established connection, because values that change with every message are
 // never added to the table (see isNeverIndexed).
-type hpackIndexCache struct {
+type encodedHeaderCache struct {
 	slots *[indexCacheSlots]hpackIndexCacheSlot // allocated on first use
 	// tableGeneration is the number of times that the HPACK table has changed,
 	// plus one, so that an empty slot is never valid.
@@ -176,7 +176,7 @@ const (
 // addStringToCheapHash adds s to the hash h. It uses only the length, the last
 // byte and the middle byte, which are usually enough to distinguish header
 // strings.
-func addStringToCheapHash(h uint32, s string) uint32 {
+func mixStringIntoHash(h uint32, s string) uint32 {
 	h += uint32(len(s)) // a header length fits
 	if s != "" {
 		h = h<<12 ^ uint32(s[len(s)-1])<<6 ^ uint32(s[len(s)/2])
@@ -193,15 +193,15 @@ type hpackIndexCacheSlot struct {
 
 // slotFor returns the cache slot for a header. The slot may hold a different
 // header; use slotMatchesHeader to check.
-func (m *hpackIndexCache) slotFor(name, value string) *hpackIndexCacheSlot {
+func (m *encodedHeaderCache) slotFor(name, value string) *hpackIndexCacheSlot {
 	if m.slots == nil {
 		m.slots, m.tableGeneration = new([indexCacheSlots]hpackIndexCacheSlot), m.tableGeneration+1
 	}
-	h := addStringToCheapHash(addStringToCheapHash(0, name), value)
+	h := mixStringIntoHash(mixStringIntoHash(0, name), value)
 	return &m.slots[h>>(32-indexCacheBits)]
 }
 
-func (m *hpackIndexCache) slotMatchesHeader(s *hpackIndexCacheSlot, name, value string) bool {
+func (m *encodedHeaderCache) slotMatchesHeader(s *hpackIndexCacheSlot, name, value string) bool {
 	return s.tableGeneration == m.tableGeneration && s.name == name && s.value == value
 }
 
@@ -209,7 +209,7 @@ func (m *hpackIndexCache) slotMatchesHeader(s *hpackIndexCacheSlot, name, value 
 // The last argument holds the encoded bytes. If they are a table index, they
 // are stored in the slot s. If they add the header to the HPACK table, the
 // whole cache is invalidated. The cache retains name and value.
-func (m *hpackIndexCache) recordEncoding(s *hpackIndexCacheSlot, name, value string, code []byte) {
+func (m *encodedHeaderCache) recordEncoding(s *hpackIndexCacheSlot, name, value string, code []byte) {
 	switch {
 	case len(code) == 0:
 	case code[0]&0x80 != 0: // indexed (RFC 7541, 6.1)
@@ -222,7 +222,7 @@ func (m *hpackIndexCache) recordEncoding(s *hpackIndexCacheSlot, name, value str
 	}
 }
 
-func (m *hpackIndexCache) invalidate() { m.tableGeneration++ }
+func (m *encodedHeaderCache) invalidate() { m.tableGeneration++ }
 
 // appendNeverIndexedLiteral appends a header as a never-indexed literal (RFC
 // 7541, 6.2.3). It does not use Huffman coding, which would save a dozen bytes

@@ -281,7 +281,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	if n := c.stats.opened.Add(1); n == int64(c.opts.MaxLifetimeStreams) {
 		c.Shutdown(0)
 	}
-	c.controlFrameLimiter.refill(controlFramesAllowedPerDataFrame)
+	c.controlFrameLimiter.refill(controlFrameQuotaPerDataFrame)
 	c.reader.scheduleStreamWakeup(s)
 }
 
@@ -315,7 +315,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 			return head, c.resetForPeerError(s, message.EnhanceYourCalm, "too many informational responses")
 		}
 	} else {
-		v.finalHeadersSeen, v.isTunnel, v.isBodilessResponse = true, tunnel, bodiless
+		v.finalHeadersSeen, v.isTunnel, v.responseMustHaveNoBody = true, tunnel, bodiless
 		if !bodiless {
 			v.contentLength = b.contentLength
 		}
@@ -330,10 +330,10 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	case v.nextUnreadHeaders == nil:
 		v.nextUnreadHeaders, v.headersHaveEndStream = head, b.endStream
 	default:
-		v.queuedHeads = append(v.queuedHeads, queuedHead{head, b.endStream})
+		v.queuedHeads = append(v.queuedHeads, queuedHeaderBlock{head, b.endStream})
 	}
 	v.mu.Unlock()
-	c.controlFrameLimiter.refill(controlFramesAllowedPerDataFrame)
+	c.controlFrameLimiter.refill(controlFrameQuotaPerDataFrame)
 	if b.endStream {
 		c.onEndStream(s)
 	} else {

@@ -16,11 +16,11 @@ import (
 // waiting since its previous call. When the peer sends data, a new goroutine
 // resumes the handler. Busy streams are not affected.
 type idleHandlerState struct {
-	waitingForPeerData     bool          // blocked in WaitReadableOrReleaseGoroutine
-	wasIdleAtPreviousCheck bool          // already waiting at the last SuspendIdleHandlers
-	suspendRequested       bool          // set by SuspendIdleHandlers
-	resumeHandler          func()        // non-nil while suspended
-	idleTimeout            time.Duration // set by SetIdleTimeout; 0 means none
+	waitingForPeerData bool          // blocked in WaitReadableOrReleaseGoroutine
+	wasIdleAtLastScan  bool          // already waiting at the last SuspendIdleHandlers
+	suspendRequested   bool          // set by SuspendIdleHandlers
+	resumeHandler      func()        // non-nil while suspended
+	idleTimeout        time.Duration // set by SetIdleTimeout; 0 means none
 	// idleSinceUnixNanos is the time, in Unix nanoseconds, at which
 	// SuspendIdleHandlers first found the handler waiting.
 	idleSinceUnixNanos int64
@@ -33,7 +33,7 @@ type idleHandlerState struct {
 // A GoroutineReleasingHandler is a stream handler that can release its
 // goroutine while its tunnel is idle, and continue on a new goroutine when data
 // arrives.
-type GoroutineReleasingHandler interface {
+type SuspendableStreamHandler interface {
 	// Suspend is called on the handler's goroutine just before that goroutine
 	// is released. It frees the resources that an idle tunnel does not need,
 	// and returns the function that later resumes the handler.
@@ -52,13 +52,13 @@ type GoroutineReleasingHandler interface {
 // function from its argument (see [GoroutineReleasingHandler]). A new goroutine
 // calls that function when data, the end of the stream or an error arrives. The
 // function then acts as the stream's handler, under the same rules.
-func (t tunnel) WaitReadableOrReleaseGoroutine(handler GoroutineReleasingHandler) (parked bool) {
+func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler) (parked bool) {
 	r := &t.recv
-	p := &r.idleHandlerState
+	p := &r.handlerSuspension
 	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
-	p.waitingForPeerData, p.wasIdleAtPreviousCheck, p.suspendRequested = true, false, false
-	t.conn.requestIdleScan()
+	p.waitingForPeerData, p.wasIdleAtLastScan, p.suspendRequested = true, false, false
+	t.conn.scheduleIdleStreamCheck()
 	for wouldBlock() && !p.suspendRequested {
 		r.readCond.Wait()
 	}
@@ -71,7 +71,7 @@ func (t tunnel) WaitReadableOrReleaseGoroutine(handler GoroutineReleasingHandler
 	r.mu.Lock()
 	p.resumeHandler = resume
 	p.suspendCount++
-	r.handlerReleasedGoroutine.Store(true)
+	r.isHandlerSuspended.Store(true)
 	readable := !wouldBlock()
 	r.mu.Unlock()
 	if readable { // became readable while Suspend was running
@@ -88,14 +88,14 @@ func (t tunnel) WaitReadableOrReleaseGoroutine(handler GoroutineReleasingHandler
 func (t tunnel) SetIdleTimeout(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	t.recv.idleHandlerState.idleTimeout = after
+	t.recv.handlerSuspension.idleTimeout = after
 }
 
 // requestIdleScan calls [Options.OnIdleScanNeeded], unless it has been called
 // since the last call of SuspendIdleHandlers.
-func (c *Conn) requestIdleScan() {
-	if c.opts.OnIdleScanNeeded != nil && !c.idleScanRequested.Load() && !c.idleScanRequested.Swap(true) {
-		c.opts.OnIdleScanNeeded()
+func (c *Conn) scheduleIdleStreamCheck() {
+	if c.opts.OnStreamHandlerIdle != nil && !c.isIdleStreamCheckPending.Load() && !c.isIdleStreamCheckPending.Swap(true) {
+		c.opts.OnStreamHandlerIdle()
 	}
 }
 
@@ -103,8 +103,8 @@ func (c *Conn) requestIdleScan() {
 // in WaitReadableOrReleaseGoroutine since the previous call, and returns their
 // number. It also enforces the idle timeouts set by SetIdleTimeout, and returns
 // the time until the next one expires, or 0 if there is none.
-func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
-	c.idleScanRequested.Store(false)
+func (c *Conn) ReleaseGoroutinesOfIdleStreams() (parked int, nextTimeout time.Duration) {
+	c.isIdleStreamCheckPending.Store(false)
 	c.mu.Lock()
 	list := slices.Collect(maps.Values(c.streams))
 	c.mu.Unlock()
@@ -112,8 +112,8 @@ func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 	for _, s := range list {
 		r := &s.recv
 		r.mu.Lock()
-		p := &r.idleHandlerState
-		if p.waitingForPeerData && !p.wasIdleAtPreviousCheck {
+		p := &r.handlerSuspension
+		if p.waitingForPeerData && !p.wasIdleAtLastScan {
 			p.idleSinceUnixNanos = now
 		}
 		idle := false
@@ -125,16 +125,16 @@ func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 			}
 		}
 		if idle {
-			r.readClosed, r.onlyReadSideClosed = true, true
+			r.readClosed, r.isClosedForReadingOnly = true, true
 		}
 		if p.waitingForPeerData {
-			if p.suspendRequested = p.wasIdleAtPreviousCheck; p.suspendRequested {
+			if p.suspendRequested = p.wasIdleAtLastScan; p.suspendRequested {
 				parked++
 				r.readCond.Broadcast()
 			} else {
-				c.requestIdleScan()
+				c.scheduleIdleStreamCheck()
 			}
-			p.wasIdleAtPreviousCheck = true
+			p.wasIdleAtLastScan = true
 		}
 		r.mu.Unlock()
 		if idle {
@@ -149,7 +149,7 @@ func (c *Conn) SuspendIdleHandlers() (parked int, nextTimeout time.Duration) {
 // one.
 func (s *Stream) wakeReader() {
 	s.recv.readCond.Broadcast()
-	if s.recv.handlerReleasedGoroutine.Load() {
+	if s.recv.isHandlerSuspended.Load() {
 		s.resumeSuspendedHandler()
 	}
 }
@@ -157,12 +157,12 @@ func (s *Stream) wakeReader() {
 func (s *Stream) resumeSuspendedHandler() {
 	r := &s.recv
 	r.mu.Lock()
-	f := r.idleHandlerState.resumeHandler
-	r.idleHandlerState.resumeHandler = nil
-	r.handlerReleasedGoroutine.Store(false)
+	f := r.handlerSuspension.resumeHandler
+	r.handlerSuspension.resumeHandler = nil
+	r.isHandlerSuspended.Store(false)
 	r.mu.Unlock()
 	if f != nil {
-		s.conn.opts.Workers.start(streamHandlerJob{stream: s, resumeIdleHandler: f})
+		s.conn.opts.Workers.start(workerPoolTask{stream: s, resumeSuspendedHandler: f})
 	}
 }
 
@@ -174,6 +174,6 @@ func (s *Stream) markHandlerGoroutineDone() (last bool) {
 	r := &s.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.idleHandlerState.handlerReturnCount++
-	return r.idleHandlerState.handlerReturnCount > r.idleHandlerState.suspendCount
+	r.handlerSuspension.handlerReturnCount++
+	return r.handlerSuspension.handlerReturnCount > r.handlerSuspension.suspendCount
 }

@@ -19,7 +19,7 @@ import (
 // existing connection. The normal window returns when the load drops.
 func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	b := NewBudget(16 << 20)
-	if upTo, usual := b.FitInitialWindowToRequestCount(64); upTo != 64 || !usual ||
+	if upTo, usual := b.AdjustInitialWindowForLoad(64); upTo != 64 || !usual ||
 		b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
 		t.Errorf("64 requests: windows of %d for up to %d", b.initialWindow(normalInitialWindow, true), upTo)
 	}
@@ -32,7 +32,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	early := openStream(t, client, getRequest("/"), true)
 	testutil.WaitFor(t, "the window is full", func() bool { return b.QueuedBytes() == 1<<16 })
 
-	b.FitInitialWindowToRequestCount(5000)
+	b.AdjustInitialWindowForLoad(5000)
 	const late = 20
 	var streams []*Stream
 	for range late {
@@ -51,7 +51,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 		}
 	}
 
-	b.FitInitialWindowToRequestCount(1)
+	b.AdjustInitialWindowForLoad(1)
 	last := openStream(t, client, getRequest("/"), true)
 	testutil.WaitFor(t, "windows have their usual size", func() bool { return b.QueuedBytes() == (late/2+1)<<16 })
 	readHead(t, last)
@@ -73,7 +73,7 @@ func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 			case <-done:
 				return
 			case <-time.After(time.Millisecond):
-				b.FitInitialWindowToRequestCount(n)
+				b.AdjustInitialWindowForLoad(n)
 			}
 		}
 	})

@@ -35,7 +35,7 @@ func TestAckedKeepalivesKeepConnectionOpen(t *testing.T) {
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
-		if err := errors.Join(server.Err(), client.Err()); err != nil || !client.CanOpen() {
+		if err := errors.Join(server.Err(), client.Err()); err != nil || !client.CanOpenStream() {
 			t.Error(err)
 		}
 		s.Reset(message.Cancel)
@@ -49,12 +49,12 @@ func TestIdleConnectionCloses(t *testing.T) {
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
-		if client.ActiveStreams() != 1 || client.Err() != nil || !client.CanOpen() {
+		if client.ActiveStreams() != 1 || client.Err() != nil || !client.CanOpenStream() {
 			t.Fatal("closed with a stream open")
 		}
 		s.Reset(message.Cancel)
 		time.Sleep(50 * time.Second)
-		if !client.CanOpen() {
+		if !client.CanOpenStream() {
 			t.Error("closed before its time")
 		}
 		time.Sleep(time.Minute)
@@ -100,7 +100,7 @@ func TestMaxConnectionAgeStopsNewStreams(t *testing.T) {
 				s := openStream(t, client, connectHead(), false)
 				readHead(t, s)
 				time.Sleep(50 * time.Second)
-				if !client.CanOpen() {
+				if !client.CanOpenStream() {
 					t.Error("it is not old yet")
 				}
 				time.Sleep(time.Hour)

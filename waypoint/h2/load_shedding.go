@@ -6,7 +6,7 @@ import "github.com/gowaypoint/gowaypoint/waypoint/message"
 // shedding. The first result is the number of streams that are not idle. The
 // second is how many of those are stalled. A stream is stalled if it has data
 // to send, and the peer has accepted none of its data since the previous call.
-func (c *Conn) CountBusyAndStalledStreams() (streams, stalled int) {
+func (c *Conn) CountStreamsForLoadShedding() (streams, stalled int) {
 	c.forEachBusyStream(func(_ *Stream, slow bool) {
 		if streams++; slow {
 			stalled++
@@ -47,15 +47,15 @@ func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
 		s.recv.mu.Lock()
-		idle := s.recv.idleHandlerState.waitingForPeerData || s.recv.idleHandlerState.resumeHandler != nil
+		idle := s.recv.handlerSuspension.waitingForPeerData || s.recv.handlerSuspension.resumeHandler != nil
 		s.recv.mu.Unlock()
 		if idle {
 			continue
 		}
 		w := &s.send
-		last := outputFrameLocation{w.bufferSwapCountAtLastFrame, w.lastFrameOffsetInOutput}
-		do(s, w.writeBlockedOnPeer && w.lastFrameSeenByStallCheck == last)
-		w.lastFrameSeenByStallCheck = last
+		last := outputFrameLocation{w.lastFrameBufferGeneration, w.lastFrameOffsetInWriteBuffer}
+		do(s, w.writeBlockedOnPeer && w.writePositionAtLastCheck == last)
+		w.writePositionAtLastCheck = last
 	}
 }
 
@@ -64,6 +64,6 @@ func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
 // stream's latest frame is the same at two checks, the stream has sent nothing
 // in between.
 type outputFrameLocation struct {
-	bufferSwapCount uint64
-	offset          int32
+	outputBufferGeneration uint64
+	offset                 int32
 }

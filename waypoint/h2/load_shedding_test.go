@@ -26,8 +26,8 @@ func TestStalledStreamsAreShedFirst(t *testing.T) {
 			f.runScriptLine("> DATA " + id + " 0123456789")
 		}
 		f.collectOutput() // wait until sending has stalled
-		f.conn.CountBusyAndStalledStreams()
-		if n, stalled := f.conn.CountBusyAndStalledStreams(); n != 3 || stalled != c.stalled {
+		f.conn.CountStreamsForLoadShedding()
+		if n, stalled := f.conn.CountStreamsForLoadShedding(); n != 3 || stalled != c.stalled {
 			t.Errorf("%v: %d streams, %d of them stalled", c.streams, n, stalled)
 		}
 		var order []string

@@ -32,11 +32,11 @@ import (
 // Actual memory use can be slightly more than twice this total, because buffers
 // may be only half full.
 type MemoryBudget struct {
-	limit                    atomic.Int64
-	recvWindowGrowthBytes    atomic.Int64
-	queuedBytes              atomic.Int64
-	bytesReservedByCallers   atomic.Int64
-	scaledInitialWindowBytes atomic.Int64 // set by FitInitialWindowToRequestCount; 0 if never set
+	limit                       atomic.Int64
+	recvWindowGrowthBytes       atomic.Int64
+	queuedBytes                 atomic.Int64
+	bytesReservedByCallers      atomic.Int64
+	initialWindowForCurrentLoad atomic.Int64 // set by FitInitialWindowToRequestCount; 0 if never set
 
 	// openTunnelCount is the number of tunnels that clients have open. Clients
 	// can fill the windows of all their tunnels before the proxy can react, so
@@ -45,7 +45,7 @@ type MemoryBudget struct {
 	openTunnelCount atomic.Int64
 	// tunnelStreamWindowBytes is the initial window, in bytes, of streams that
 	// clients open. Zero means normalInitialWindow.
-	tunnelStreamWindowBytes atomic.Int64
+	initialWindowForTunnels atomic.Int64
 }
 
 // NewBudget returns a Budget of limit bytes. A quarter of the process's memory
@@ -76,12 +76,12 @@ func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.recvWindowGrowth
 // The results tell the caller when to call again. Call again when the number of
 // requests exceeds upTo. If usual is false, the window has been reduced, so
 // also call again when the number of requests falls.
-func (b *MemoryBudget) FitInitialWindowToRequestCount(requests int64) (upTo int64, usual bool) {
+func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
 		initial /= 2
 	}
-	b.scaledInitialWindowBytes.Store(initial)
+	b.initialWindowForCurrentLoad.Store(initial)
 	if initial == minInitialWindow {
 		return math.MaxInt64, false
 	}
@@ -103,12 +103,12 @@ func (b *MemoryBudget) initialWindow(usual uint32, client bool) int64 {
 	if b == nil {
 		return size
 	}
-	if initial := b.scaledInitialWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
+	if initial := b.initialWindowForCurrentLoad.Load(); initial > 0 && initial < normalInitialWindow {
 		size = min(initial, size)
 	}
 	if !client {
 		// Otherwise the configured window applies.
-		if initial := b.tunnelStreamWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
+		if initial := b.initialWindowForTunnels.Load(); initial > 0 && initial < normalInitialWindow {
 			size = min(initial, size)
 		}
 	}
@@ -124,13 +124,13 @@ func (b *MemoryBudget) adjustTunnelCount(n int64) {
 		return
 	}
 	tunnels := b.openTunnelCount.Add(n)
-	initial := cmp.Or(b.tunnelStreamWindowBytes.Load(), normalInitialWindow)
+	initial := cmp.Or(b.initialWindowForTunnels.Load(), normalInitialWindow)
 	switch {
 	case n > 0 && tunnels*initial > b.limit.Load()/2 && initial > minInitialWindow:
-		b.tunnelStreamWindowBytes.Store(initial / 2)
+		b.initialWindowForTunnels.Store(initial / 2)
 	case n < 0 && initial < normalInitialWindow && tunnels*initial < b.limit.Load()/8:
 		// Hysteresis, to avoid frequent changes.
-		b.tunnelStreamWindowBytes.Store(initial * 2)
+		b.initialWindowForTunnels.Store(initial * 2)
 	}
 }
 
@@ -145,7 +145,7 @@ func (b *MemoryBudget) reserveWindowGrowth(n int64) bool {
 		return true
 	}
 	maxGrowth := b.limit.Load() / 2
-	if initial := b.scaledInitialWindowBytes.Load(); initial > 0 && initial < normalInitialWindow {
+	if initial := b.initialWindowForCurrentLoad.Load(); initial > 0 && initial < normalInitialWindow {
 		maxGrowth /= 4 // many requests are in flight
 	}
 	if b.recvWindowGrowthBytes.Add(n) > maxGrowth {

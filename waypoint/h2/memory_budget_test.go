@@ -48,8 +48,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	w := recvWindow{initialSize: 1 << 16, size: 1 << 16}
 	// half simulates reading half the window within the last round trip.
 	half := func(queued int) {
-		w.availableBytes, w.readRateSampleBytes = w.size/2-int64(queued), 0
-		w.readRateSampleStartNanos = int64(time.Since(c.startTime) - time.Second/2)
+		w.availableBytes, w.bytesReadInCurrentSample = w.size/2-int64(queued), 0
+		w.throughputSampleStartNanos = int64(time.Since(c.startTime) - time.Second/2)
 		w.autotune(queued, c)
 	}
 	half(1 << 14)

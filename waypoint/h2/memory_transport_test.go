@@ -35,7 +35,7 @@ func newMemoryTransport(onWrite func([]byte), onClose func(string)) *memoryTrans
 	return w
 }
 
-func (w *memoryTransport) updateWithLock(f func(*memoryTransport)) {
+func (w *memoryTransport) mutateAndWakeWaiters(f func(*memoryTransport)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f(w)
@@ -84,7 +84,7 @@ func (w *memoryTransport) Write(p []byte) (int, error) {
 }
 
 func (w *memoryTransport) WriteBuffers(bufs [][]byte) (int64, error) {
-	w.updateWithLock(func(w *memoryTransport) {
+	w.mutateAndWakeWaiters(func(w *memoryTransport) {
 		w.lastWriteSizes = nil
 		for _, b := range bufs {
 			w.lastWriteSizes = append(w.lastWriteSizes, len(b))
@@ -94,7 +94,7 @@ func (w *memoryTransport) WriteBuffers(bufs [][]byte) (int64, error) {
 	return int64(n), err
 }
 
-func (w *memoryTransport) SupportsBulkIO() bool { return w.supportsBulkIO }
+func (w *memoryTransport) SupportsVectoredIO() bool { return w.supportsBulkIO }
 
 func (w *memoryTransport) RoundTripTime() time.Duration {
 	w.mu.Lock()
@@ -111,7 +111,7 @@ func (w *memoryTransport) CloseWrite() error {
 }
 
 func (w *memoryTransport) Close() error {
-	w.updateWithLock(func(w *memoryTransport) {
+	w.mutateAndWakeWaiters(func(w *memoryTransport) {
 		if !w.closed {
 			w.closed = true
 			w.onClose("closed")

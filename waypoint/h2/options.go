@@ -20,7 +20,7 @@ type Options struct {
 	// AssumedPeerMaxStreams is the stream limit that a client assumes until the
 	// server's SETTINGS arrive. The default is 100, the minimum that RFC 9113,
 	// 6.5.2 recommends for servers.
-	AssumedPeerMaxStreams uint32
+	MaxStreamsBeforePeerSettings uint32
 
 	// InitialWindow is the receive window of a new stream, in bytes. The
 	// default is 64 KiB, which fits most messages and is small enough for
@@ -103,7 +103,7 @@ type Options struct {
 	// [Conn.SuspendIdleHandlers] should therefore be called. It is called at
 	// most once between two calls of that method, from any goroutine, and must
 	// not block.
-	OnIdleScanNeeded func()
+	OnStreamHandlerIdle func()
 
 	// Logger receives stream errors at debug level and handler panics at error
 	// level. The default is slog.Default().
@@ -112,7 +112,7 @@ type Options struct {
 
 func (o Options) withDefaults() Options {
 	o.MaxConcurrentStreams = cmp.Or(o.MaxConcurrentStreams, 100)
-	o.AssumedPeerMaxStreams = cmp.Or(o.AssumedPeerMaxStreams, 100)
+	o.MaxStreamsBeforePeerSettings = cmp.Or(o.MaxStreamsBeforePeerSettings, 100)
 	o.InitialWindow = cmp.Or(o.InitialWindow, 1<<16)
 	o.MaxWindow = cmp.Or(o.MaxWindow, 4<<20)
 	o.ConnWindow = cmp.Or(o.ConnWindow, 16<<20)
@@ -202,7 +202,7 @@ type tokenBucket struct {
 	// are spent first. They are not capped by burst, because a client that
 	// reads a large download in small reads may respond to one window of DATA
 	// with thousands of WINDOW_UPDATEs before it receives more.
-	tokensEarnedBySendingData int
+	bonusTokens int
 }
 
 func newTokenBucket(burst, perSecond int) tokenBucket {
@@ -210,8 +210,8 @@ func newTokenBucket(burst, perSecond int) tokenBucket {
 }
 
 func (b *tokenBucket) take(n int) bool {
-	if b.tokensEarnedBySendingData >= n {
-		b.tokensEarnedBySendingData -= n
+	if b.bonusTokens >= n {
+		b.bonusTokens -= n
 		return true
 	}
 	b.tokens -= n
@@ -236,7 +236,7 @@ func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 // A golang.org/x/net client can need 16. It may read a 32 KiB DATA frame, the
 // largest size, in eight reads of 4 KiB. After each read it sends one
 // WINDOW_UPDATE for the stream and one for the connection.
-const controlFramesAllowedPerDataFrame = 20
+const controlFrameQuotaPerDataFrame = 20
 
 // minDataSizeToAllowControlFrames protects against a peer that reads a large
 // response one byte at a time (CVE-2019-9511).
@@ -245,22 +245,22 @@ const controlFramesAllowedPerDataFrame = 20
 // frame that the peer's flow-control window has cut to less than this size does
 // not. Otherwise each 1-byte WINDOW_UPDATE would trigger a DATA frame that
 // allows further updates, without end.
-const minDataSizeToAllowControlFrames = 1 << 10
+const minDataFrameSizeToRaiseQuota = 1 << 10
 
 // maxControlFramesEarnedByData caps the allowance of control frames that a peer
 // can accumulate. The allowance grows with each DATA frame sent to the peer.
 // The cap permits two WINDOW_UPDATE frames, for the stream and the connection,
 // for every 4 KiB of the largest possible window (2 GiB).
-const maxControlFramesEarnedByData = 1 << 20
+const maxExtraControlFrameQuota = 1 << 20
 
 // rateLimitControlFrames counts n control frames against the rate limit. If the
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
 	if sent := c.writer.dataFramesSent.Swap(0); sent > 0 {
-		c.controlFrameLimiter.tokensEarnedBySendingData = int(
-			min(int64(c.controlFrameLimiter.tokensEarnedBySendingData)+
-				sent*controlFramesAllowedPerDataFrame,
-				maxControlFramesEarnedByData))
+		c.controlFrameLimiter.bonusTokens = int(
+			min(int64(c.controlFrameLimiter.bonusTokens)+
+				sent*controlFrameQuotaPerDataFrame,
+				maxExtraControlFrameQuota))
 	}
 	if !c.controlFrameLimiter.take(n) {
 		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")

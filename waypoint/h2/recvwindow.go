@@ -16,18 +16,18 @@ type recvWindow struct {
 
 	// readRateSampleStartNanos is the start of the current read rate sample, in
 	// nanoseconds since Conn.startTime.
-	readRateSampleStartNanos int64
-	readRateSampleBytes      int64 // credit returned since readRateSampleStartNanos
-	hasPreviousRateSample    bool  // this is not the stream's first sample
+	throughputSampleStartNanos int64
+	bytesReadInCurrentSample   int64 // credit returned since readRateSampleStartNanos
+	hasPreviousRateSample      bool  // this is not the stream's first sample
 
-	queueEmptiedSinceWindowUpdate bool // queue ran empty since the last credit
-	noMoreDataExpected            bool // queued data may still be read
+	didReaderDrainBuffer bool // queue ran empty since the last credit
+	noMoreDataExpected   bool // queued data may still be read
 }
 
 func newRecvWindow(first int64, c *Conn) recvWindow {
 	return recvWindow{
 		initialSize: first, maxInitialSize: first, size: first, availableBytes: first,
-		readRateSampleStartNanos: int64(time.Since(c.startTime)),
+		throughputSampleStartNanos: int64(time.Since(c.startTime)),
 	}
 }
 
@@ -62,15 +62,15 @@ const maxBytesBeforeWindowUpdate = 256 << 10
 // reaches half the window or maxBytesBeforeWindowUpdate. The argument queued is
 // the number of bytes that remain in the receive queue.
 func (w *recvWindow) nextWindowUpdateIncrement(queued int, c *Conn) uint32 {
-	w.queueEmptiedSinceWindowUpdate = w.queueEmptiedSinceWindowUpdate || queued == 0
+	w.didReaderDrainBuffer = w.didReaderDrainBuffer || queued == 0
 	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxBytesBeforeWindowUpdate) {
 		return 0
 	}
 	w.autotune(queued, c)
-	return w.takeWindowUpdateBytes(queued)
+	return w.replenishAndReturnIncrement(queued)
 }
 
-func (w *recvWindow) takeWindowUpdateBytes(queued int) uint32 {
+func (w *recvWindow) replenishAndReturnIncrement(queued int) uint32 {
 	credit := w.size - w.availableBytes - int64(queued)
 	if credit <= 0 {
 		return 0 // the window has shrunk; withhold credit
@@ -82,13 +82,13 @@ func (w *recvWindow) takeWindowUpdateBytes(queued int) uint32 {
 // autotune grows the window to match the bandwidth-delay product, or shrinks it
 // if the budget is low.
 func (w *recvWindow) autotune(queued int, c *Conn) {
-	w.readRateSampleBytes += w.size - w.availableBytes - int64(queued)
-	emptied := w.queueEmptiedSinceWindowUpdate
-	w.queueEmptiedSinceWindowUpdate = false
+	w.bytesReadInCurrentSample += w.size - w.availableBytes - int64(queued)
+	emptied := w.didReaderDrainBuffer
+	w.didReaderDrainBuffer = false
 	if c.opts.Budget.shouldShrinkWindows() {
 		if smaller := max(w.size/2, min(w.initialSize, lowMemoryWindowSize)); smaller < w.size {
-			c.opts.Budget.releaseWindowGrowth(bytesAboveInitialWindow(w.size,
-				w.initialSize) - bytesAboveInitialWindow(smaller, w.initialSize))
+			c.opts.Budget.releaseWindowGrowth(windowGrowthBeyondInitialSize(w.size,
+				w.initialSize) - windowGrowthBeyondInitialSize(smaller, w.initialSize))
 			w.size = smaller
 		}
 		return
@@ -102,13 +102,13 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	if rtt < int64(highRTTThreshold) {
 		want = w.targetSizeForLowRTT(now, rtt, queued)
 	} else if int64(queued) < w.size/8 || emptied {
-		want = w.desiredSizeOnHighLatencyPath(now, rtt)
+		want = w.computeTargetSizeFromBDP(now, rtt)
 	}
 	want = min(want, int64(c.opts.MaxWindow))
 	for _, larger := range [...]int64{want, min(want, 2*w.size)} { // the budget may only allow less
 		if larger > w.size &&
-			c.opts.Budget.reserveWindowGrowth(bytesAboveInitialWindow(larger,
-				w.initialSize)-bytesAboveInitialWindow(w.size, w.initialSize)) {
+			c.opts.Budget.reserveWindowGrowth(windowGrowthBeyondInitialSize(larger,
+				w.initialSize)-windowGrowthBeyondInitialSize(w.size, w.initialSize)) {
 			w.size = larger
 			return
 		}
@@ -126,11 +126,11 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 //     queue. Data in a long queue drops out of the CPU cache, which makes every
 //     later copy three times slower.
 func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64) {
-	if w.readRateSampleBytes < w.size/2 {
+	if w.bytesReadInCurrentSample < w.size/2 {
 		return 0
 	}
-	fast := w.hasPreviousRateSample && now-w.readRateSampleStartNanos < rtt
-	w.readRateSampleStartNanos, w.readRateSampleBytes, w.hasPreviousRateSample = now, 0, true
+	fast := w.hasPreviousRateSample && now-w.throughputSampleStartNanos < rtt
+	w.throughputSampleStartNanos, w.bytesReadInCurrentSample, w.hasPreviousRateSample = now, 0, true
 	if !fast || int64(queued) >= w.size/8 {
 		return 0
 	}
@@ -148,11 +148,11 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 //
 // On such connections, data arrives in bursts and some is always queued. A
 // reader therefore counts as too slow only if it never empties the queue.
-func (w *recvWindow) desiredSizeOnHighLatencyPath(now, rtt int64) (want int64) {
-	elapsed := max(now-w.readRateSampleStartNanos, rtt)
-	want = min(int64(8*float64(w.readRateSampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
-	if now-w.readRateSampleStartNanos >= rtt {
-		w.readRateSampleStartNanos, w.readRateSampleBytes = now, 0
+func (w *recvWindow) computeTargetSizeFromBDP(now, rtt int64) (want int64) {
+	elapsed := max(now-w.throughputSampleStartNanos, rtt)
+	want = min(int64(8*float64(w.bytesReadInCurrentSample)*float64(rtt)/float64(elapsed)), 4*w.size)
+	if now-w.throughputSampleStartNanos >= rtt {
+		w.throughputSampleStartNanos, w.bytesReadInCurrentSample = now, 0
 	}
 	return want
 }
@@ -161,11 +161,11 @@ func (w *recvWindow) desiredSizeOnHighLatencyPath(now, rtt int64) (want int64) {
 // when the stream ends. It returns the bytes by which the window had grown to
 // the shared memory limit ([MemoryBudget]).
 func (w *recvWindow) releaseReservedMemory(c *Conn) {
-	c.opts.Budget.releaseWindowGrowth(bytesAboveInitialWindow(w.size, w.initialSize))
+	c.opts.Budget.releaseWindowGrowth(windowGrowthBeyondInitialSize(w.size, w.initialSize))
 	w.size, w.noMoreDataExpected = min(w.size, w.initialSize), true
 }
 
-func bytesAboveInitialWindow(size, base int64) int64 { return max(size-base, 0) }
+func windowGrowthBeyondInitialSize(size, base int64) int64 { return max(size-base, 0) }
 
 // Stream credit that was granted with WINDOW_UPDATE cannot be revoked, but
 // lowering SETTINGS_INITIAL_WINDOW_SIZE subtracts the difference from every
@@ -179,20 +179,20 @@ func bytesAboveInitialWindow(size, base int64) int64 { return max(size-base, 0) 
 // announcedInitialWindow tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
 // connection has announced to its peer. It is guarded by the lock of the
 // connection's [frameWriter].
-type announcedInitialWindow struct {
-	size            int64 // value in the last SETTINGS sent
-	awaitingAck     bool  // the peer has not acknowledged size
-	sizeChangeBytes int64 // size minus the previous value
+type initialWindowSetting struct {
+	size                  int64 // value in the last SETTINGS sent
+	isAwaitingSettingsAck bool  // the peer has not acknowledged size
+	deltaFromPreviousSize int64 // size minus the previous value
 	// appliesFromStreamID is, on a client, the ID of the first stream opened
 	// with the new size. Streams with lower IDs started with the previous size.
-	appliesFromStreamID uint32
+	firstStreamIDWithNewSize uint32
 }
 
 // streamStartedWithOldSize reports whether an unacknowledged change of
 // SETTINGS_INITIAL_WINDOW_SIZE must be applied to the stream with the given ID.
 // That is the case if the stream was opened with the old window size.
-func (f *announcedInitialWindow) streamStartedWithOldSize(c *Conn, id uint32) bool {
-	return !c.isClient || id < f.appliesFromStreamID
+func (f *initialWindowSetting) wasStreamOpenedBeforeChange(c *Conn, id uint32) bool {
+	return !c.isClient || id < f.firstStreamIDWithNewSize
 }
 
 // minInitialWindow is the smallest initial stream window, in bytes. It fits the
@@ -207,16 +207,16 @@ func (c *Conn) announceInitialWindow() {
 	o := &c.writer
 	f := &o.announcedInitialWindow
 	size := c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient)
-	if size == f.size || f.awaitingAck || o.err != nil || o.closing {
+	if size == f.size || f.isAwaitingSettingsAck || o.err != nil || o.closing {
 		return
 	}
 	c.mu.Lock()
 	below := c.nextStreamID
 	c.mu.Unlock()
-	*f = announcedInitialWindow{
-		size: size, awaitingAck: true, sizeChangeBytes: size - f.size, appliesFromStreamID: below,
+	*f = initialWindowSetting{
+		size: size, isAwaitingSettingsAck: true, deltaFromPreviousSize: size - f.size, firstStreamIDWithNewSize: below,
 	}
-	b := o.pendingBuffer()
+	b := o.getOrAllocateOutputBuffer()
 	b.b = appendSettings(b.b, settingsFrameEntry{settingInitialWindowSize, uint32(size)})
 	o.wakeWriter()
 }
@@ -226,11 +226,11 @@ func (c *Conn) announceInitialWindow() {
 // yet. It returns 0 if there is none. The change matters before the
 // acknowledgment arrives, because the peer may use the new window as soon as it
 // reads the frame.
-func (c *Conn) windowChangeAwaitingSettingsAck(s *Stream) int64 {
+func (c *Conn) unackedInitialWindowDelta(s *Stream) int64 {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()
-	if f := &c.writer.announcedInitialWindow; f.awaitingAck && f.streamStartedWithOldSize(c, s.id) {
-		return f.sizeChangeBytes
+	if f := &c.writer.announcedInitialWindow; f.isAwaitingSettingsAck && f.wasStreamOpenedBeforeChange(c, s.id) {
+		return f.deltaFromPreviousSize
 	}
 	return 0
 }
@@ -240,16 +240,16 @@ func (c *Conn) windowChangeAwaitingSettingsAck(s *Stream) int64 {
 func (c *Conn) applyAckedWindow() {
 	c.writer.mu.Lock()
 	f := c.writer.announcedInitialWindow
-	c.writer.announcedInitialWindow.awaitingAck = false
+	c.writer.announcedInitialWindow.isAwaitingSettingsAck = false
 	c.writer.mu.Unlock()
-	if !f.awaitingAck || f.sizeChangeBytes == 0 {
+	if !f.isAwaitingSettingsAck || f.deltaFromPreviousSize == 0 {
 		return
 	}
-	c.reader.ackedInitialWindowSize += f.sizeChangeBytes
+	c.reader.ackedInitialWindowSize += f.deltaFromPreviousSize
 	c.mu.Lock()
 	list := make([]*Stream, 0, len(c.streams))
 	for id, s := range c.streams {
-		if f.streamStartedWithOldSize(c, id) {
+		if f.wasStreamOpenedBeforeChange(c, id) {
 			list = append(list, s)
 		}
 	}
@@ -259,13 +259,13 @@ func (c *Conn) applyAckedWindow() {
 		credit := uint32(0)
 		v.mu.Lock()
 		w := &v.window
-		w.initialSize += f.sizeChangeBytes
+		w.initialSize += f.deltaFromPreviousSize
 		w.maxInitialSize = max(w.maxInitialSize, w.initialSize)
-		w.availableBytes += f.sizeChangeBytes
-		w.size = max(w.size+f.sizeChangeBytes, min(w.initialSize, minInitialWindow))
+		w.availableBytes += f.deltaFromPreviousSize
+		w.size = max(w.size+f.deltaFromPreviousSize, min(w.initialSize, minInitialWindow))
 		if !v.endStream && v.err == nil && w.size-w.availableBytes-int64(v.bodyQueue.queuedBytes) >= w.size/2 {
 			// If the queue is empty, no later read would return this credit.
-			credit = w.takeWindowUpdateBytes(v.bodyQueue.queuedBytes)
+			credit = w.replenishAndReturnIncrement(v.bodyQueue.queuedBytes)
 		}
 		v.mu.Unlock()
 		if credit > 0 {

@@ -37,13 +37,13 @@ var rttProbePing = [8]byte{'d', 'i', 's', 't', 'a', 'n', 'c', 'e'}
 type rttEstimator struct {
 	minRTTNanos            atomic.Int64
 	recentProbeRTTNanos    [3]atomic.Int64 // RTTs of the latest PING probes
-	nextProbeIndex         int             // used only by the reader goroutine
+	nextRTTSampleIndex     int             // used only by the reader goroutine
 	probeSentAt            atomic.Int64    // relative to Conn.startTime
 	probePending           atomic.Bool     // a probe awaits its acknowledgment
 	noDataSinceLastPingAck atomic.Bool     // no DATA since the last probe's ack
 
-	transportRTT            atomic.Int64 // last value reported by the transport
-	nextTransportRTTQueryAt atomic.Int64 // relative to Conn.startTime
+	transportRTT          atomic.Int64 // last value reported by the transport
+	nextSocketRTTPollTime atomic.Int64 // relative to Conn.startTime
 }
 
 // recordSample records an RTT sample. Only the shortest sample is kept, because
@@ -58,7 +58,7 @@ func (p *rttEstimator) recordSample(rtt time.Duration) {
 // become slower. If even the fastest of the recent PINGs took much longer than
 // knownRTT, the result is that PING's round-trip time. Otherwise the result is
 // knownRTT.
-func (p *rttEstimator) adjustForRTTIncrease(knownRTT time.Duration) time.Duration {
+func (p *rttEstimator) raiseRTTIfPingsAreSlower(knownRTT time.Duration) time.Duration {
 	least := time.Duration(p.recentProbeRTTNanos[0].Load())
 	for i := range p.recentProbeRTTNanos {
 		least = min(least, time.Duration(p.recentProbeRTTNanos[i].Load()))
@@ -85,11 +85,11 @@ type RTTReporter interface {
 // network hop. The argument now is the time since c.startTime, in nanoseconds.
 func (c *Conn) currentRTT(now int64) time.Duration {
 	p := &c.rttStats
-	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextTransportRTTQueryAt.Load() {
-		p.nextTransportRTTQueryAt.Store(now + int64(transportRTTQueryInterval))
+	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextSocketRTTPollTime.Load() {
+		p.nextSocketRTTPollTime.Store(now + int64(transportRTTQueryInterval))
 		p.transportRTT.Store(int64(t.RoundTripTime()))
 	}
-	return p.adjustForRTTIncrease(max(c.RTT(), time.Duration(p.transportRTT.Load())))
+	return p.raiseRTTIfPingsAreSlower(max(c.RTT(), time.Duration(p.transportRTT.Load())))
 }
 
 // maybeProbeRTT sends a PING to measure the round-trip time if a measurement is
@@ -113,7 +113,7 @@ func (c *Conn) maybeProbeRTT() {
 
 // recordDataReceived records that a DATA frame arrived, which allows
 // maybeProbeRTT to send the next PING.
-func (p *rttEstimator) recordDataReceived() {
+func (p *rttEstimator) allowNextPingAfterData() {
 	if p.noDataSinceLastPingAck.Load() {
 		p.noDataSinceLastPingAck.Store(false)
 	}
@@ -121,7 +121,7 @@ func (p *rttEstimator) recordDataReceived() {
 
 // onProbeAck records the round-trip time of the PING sent by maybeProbeRTT,
 // when its acknowledgment arrives.
-func (p *rttEstimator) onProbeAck(c *Conn) {
+func (p *rttEstimator) recordRTTFromPingAck(c *Conn) {
 	if !p.probePending.Load() {
 		return
 	}
@@ -130,6 +130,6 @@ func (p *rttEstimator) onProbeAck(c *Conn) {
 	p.probePending.Store(false)
 	rtt := time.Since(c.startTime) - time.Duration(p.probeSentAt.Load())
 	p.recordSample(rtt)
-	p.recentProbeRTTNanos[p.nextProbeIndex].Store(int64(rtt))
-	p.nextProbeIndex = (p.nextProbeIndex + 1) % len(p.recentProbeRTTNanos)
+	p.recentProbeRTTNanos[p.nextRTTSampleIndex].Store(int64(rtt))
+	p.nextRTTSampleIndex = (p.nextRTTSampleIndex + 1) % len(p.recentProbeRTTNanos)
 }

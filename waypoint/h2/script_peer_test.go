@@ -86,7 +86,7 @@ func (sc *scriptRunner) runPeerLine(words []string) {
 		n := slices.Index(append(slices.Clip(words), ";"), ";")
 		switch one := words[:n]; one[0] {
 		case "stalls":
-			sc.transport.updateWithLock(func(w *memoryTransport) { w.peerStoppedReading = true })
+			sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) { w.peerStoppedReading = true })
 			// Block the writer on this PING, so that all later output forms one
 			// batch.
 			sc.conn.Ping()
@@ -105,7 +105,7 @@ func (sc *scriptRunner) runPeerLine(words []string) {
 		}
 		words = words[min(n+1, len(words)):]
 	}
-	sc.transport.updateWithLock(func(w *memoryTransport) {
+	sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) {
 		now := len(p.undeliveredOutput.bufferedBytes) - late
 		w.unreadInput, p.undeliveredOutput.bufferedBytes = append(w.unreadInput,
 			p.undeliveredOutput.bufferedBytes[:now]...), p.undeliveredOutput.bufferedBytes[now:]
@@ -173,7 +173,7 @@ func (p *scriptedPeer) writeData(id uint32, n int, more []string) {
 func (p *scriptedPeer) receive(b []byte) {
 	b, greets := bytes.CutPrefix(b, []byte(http2.ClientPreface))
 	if greets {
-		p.runner.recordf(0, "< PREFACE")
+		p.runner.appendOutputLinef(0, "< PREFACE")
 	}
 	for p.receivedBytes.Write(b); p.receivedBytes.Len() > 0; {
 		frame, err := p.framer.ReadFrame()
@@ -181,7 +181,7 @@ func (p *scriptedPeer) receive(b []byte) {
 			p.runner.t.Error("our side has sent what is no frame: ", err)
 			return
 		}
-		p.runner.recordf(frame.Header().StreamID, "< %s", p.describeFrame(frame))
+		p.runner.appendOutputLinef(frame.Header().StreamID, "< %s", p.describeFrame(frame))
 	}
 }
 

@@ -96,12 +96,12 @@ func runScript(t *testing.T, text string) string {
 }
 
 type scriptRunner struct {
-	t                           *testing.T
-	conn                        *Conn
-	transport                   *memoryTransport
-	peer                        *scriptedPeer
-	budget                      *MemoryBudget
-	budgetBytesUsedByOtherConns int64 // budget used by other connections
+	t                      *testing.T
+	conn                   *Conn
+	transport              *memoryTransport
+	peer                   *scriptedPeer
+	budget                 *MemoryBudget
+	memoryUsedByOtherConns int64 // budget used by other connections
 
 	skipHandshake, skipServe bool // the "raw" and "unserved" options
 
@@ -125,10 +125,10 @@ func newScriptRunner(t *testing.T, words []string) *scriptRunner {
 		lastCounterValues: map[string]int64{},
 	}
 	sc.peer = newScriptedPeer(sc)
-	sc.transport = newMemoryTransport(sc.peer.receive, func(event string) { sc.recordf(0, "< %s", event) })
+	sc.transport = newMemoryTransport(sc.peer.receive, func(event string) { sc.appendOutputLinef(0, "< %s", event) })
 	o := Options{
 		Budget: sc.budget, Logger: slog.New(slog.DiscardHandler),
-		OnGoAway: func(*Conn) { sc.recordf(0, "= no new streams") },
+		OnGoAway: func(*Conn) { sc.appendOutputLinef(0, "= no new streams") },
 	}
 	for _, w := range words[1:] {
 		sc.applyOption(&o, w)
@@ -153,12 +153,12 @@ func newScriptRunner(t *testing.T, words []string) *scriptRunner {
 	return sc
 }
 
-func (sc *scriptRunner) serve() { sc.recordf(0, "= Serve: %s", formatError(sc.conn.Serve())) }
+func (sc *scriptRunner) serve() { sc.appendOutputLinef(0, "= Serve: %s", formatError(sc.conn.Serve())) }
 
 func (sc *scriptRunner) applyOption(o *Options, word string) {
 	name, value, _ := strings.Cut(word, "=")
 	sizes := map[string]*uint32{
-		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.AssumedPeerMaxStreams, "window": &o.InitialWindow,
+		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.MaxStreamsBeforePeerSettings, "window": &o.InitialWindow,
 		"max-window":  &o.MaxWindow,
 		"conn-window": &o.ConnWindow, "frame": &o.MaxFrameSize, "list": &o.MaxHeaderListSize,
 		"max-streams": &o.MaxLifetimeStreams,
@@ -188,7 +188,7 @@ func (sc *scriptRunner) applyOption(o *Options, word string) {
 	case name == "budget":
 		sc.budget.SetLimit(int64(sc.parseInt(value)))
 	case name == "overloaded":
-		o.ShouldRefuseStream = func() bool { sc.recordf(0, "= asked whether to refuse"); return value == "refuse" }
+		o.ShouldRefuseStream = func() bool { sc.appendOutputLinef(0, "= asked whether to refuse"); return value == "refuse" }
 	default:
 		sc.t.Fatal("unknown option ", word)
 	}
@@ -210,7 +210,7 @@ func (sc *scriptRunner) parseDuration(word string) time.Duration {
 	return d
 }
 
-func (sc *scriptRunner) recordf(stream uint32, format string, args ...any) {
+func (sc *scriptRunner) appendOutputLinef(stream uint32, format string, args ...any) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	sc.output = append(sc.output, scriptOutputLine{
@@ -261,7 +261,7 @@ func (sc *scriptRunner) changedCounters() (changed string) {
 		n    int64
 	}{
 		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.openTunnelCount.Load()},
-		{"queued", b.QueuedBytes() - sc.budgetBytesUsedByOtherConns}, {"held", b.HeldBytes()},
+		{"queued", b.QueuedBytes() - sc.memoryUsedByOtherConns}, {"held", b.HeldBytes()},
 		{"grown", b.RecvWindowGrowthBytes()},
 		{"refused", stats.StreamsRefused}, {"resets", stats.ResetsSent}, {"left", stats.StreamsOpenAtClose},
 	} {
@@ -281,7 +281,7 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	users := sc.streamDrivers
 	sc.mu.Unlock()
 	for _, u := range users {
-		u.endHandlerOrReset()
+		u.finishUsingStream()
 	}
 	time.Sleep(time.Minute)
 	synctest.Wait()
@@ -297,7 +297,7 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	sc.conn.mu.Unlock()
 	sc.conn.writer.mu.Lock()
 	sc.lastCounterValues["waiting writers"] = int64(sc.conn.writer.blockedDataWriters +
-		sc.conn.writer.sendWindowFairness.streamsAtFairShareCount)
+		sc.conn.writer.sendWindowFairness.numStreamsAtLimit)
 	sc.conn.writer.mu.Unlock()
 	for _, name := range []string{
 		"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers",
@@ -306,7 +306,7 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 			sc.t.Errorf("%s: %d at the end", name, n)
 		}
 	}
-	sc.transport.updateWithLock(func(w *memoryTransport) {
+	sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) {
 		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose ||
 			s.BytesWritten != w.bytesWritten { // bytes discarded by linger are not counted
 			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.bytesRead,

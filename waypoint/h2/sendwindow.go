@@ -36,7 +36,7 @@ package h2
 //
 // With ztunnel's 16 MiB window, ten stalled streams leave more than 2 MiB free.
 // Any number of stalled streams leave enough for small messages.
-type sendWindowFairness struct {
+type perStreamSendLimits struct {
 	// Largest connection window seen.
 	largestConnWindowSeen                                                           int64
 	reserveThreshold, fairShareThreshold, mediumQuotaThreshold, smallQuotaThreshold int64
@@ -44,8 +44,8 @@ type sendWindowFairness struct {
 	// largestStreamWindowUpdateSeen is the largest credit that any stream has
 	// received in one WINDOW_UPDATE. The peer may have read this much without
 	// returning credit yet.
-	largestStreamWindowUpdateSeen int64
-	streamsAtFairShareCount       int // streams that have used up their share
+	largestWindowUpdateIncrement int64
+	numStreamsAtLimit            int // streams that have used up their share
 }
 
 // smallConnWindowThresholdBytes is the size below which a peer's HTTP/2
@@ -72,7 +72,7 @@ const (
 // If the window is small, one stream may use seven eighths of it. The gRPC
 // clients for Go, Java and C++ start with 64 KiB, and enlarge the window only
 // when two thirds of it are used in one round trip.
-func (h *sendWindowFairness) recomputeIfWindowGrew(window int64) {
+func (h *perStreamSendLimits) updateIfConnWindowGrew(window int64) {
 	if window <= h.largestConnWindowSeen {
 		return
 	}
@@ -90,17 +90,17 @@ func (h *sendWindowFairness) recomputeIfWindowGrew(window int64) {
 // usableConnWindow returns the number of bytes of the connection's send window
 // that s may use now. A result of zero or less means that s must wait. The
 // caller must hold s.conn.writer.mu.
-func (s *Stream) usableConnWindow() int64 {
+func (s *Stream) availableShareOfConnWindow() int64 {
 	w, h, left := &s.send, &s.conn.writer.sendWindowFairness, s.conn.writer.connSendWindow
-	sent := w.peakWindow - w.window // sent but not yet credited
+	sent := w.largestSendWindowSeen - w.window // sent but not yet credited
 	limit := left
 	if others := h.largestConnWindowSeen - left - sent; !w.windowUpdateReceived && others > h.largestConnWindowSeen/8 {
-		limit = w.peakWindow/2 + minSmallStreamQuota - sent
+		limit = w.largestSendWindowSeen/2 + minSmallStreamQuota - sent
 	}
 	if free := min(left-h.reserveThreshold, limit); free >= maxSendDataSize {
 		return free // enough for a full frame
 	}
-	inFlight := sent - w.estimatedPeerReadBytes
+	inFlight := sent - w.bytesAssumedReadByPeer
 	return max(
 		min(left-h.reserveThreshold, limit),
 		min(left-h.fairShareThreshold-inFlight, limit),
@@ -120,31 +120,33 @@ func (s *Stream) usableConnWindow() int64 {
 // A peer could also send requests without ever reading. The estimate is
 // therefore capped at the amount that a normal peer reads before it sends a
 // WINDOW_UPDATE.
-func (s *Stream) estimatePeerReadBytes() {
+func (s *Stream) updateEstimateOfBytesPeerRead() {
 	w, h := &s.send, &s.conn.writer.sendWindowFairness
 	frames := s.dataFramesReceived.Load()
-	if frames == w.lastSeenPeerDataFrameCount {
+	if frames == w.framesReceivedAtStartOfReply {
 		return
 	}
-	w.lastSeenPeerDataFrameCount = frames
-	w.estimatedPeerReadBytes = max(w.estimatedPeerReadBytes,
-		min(w.sendWindowUsedAtLastPeerData, max(w.peakWindow/3, min(h.largestStreamWindowUpdateSeen, w.peakWindow/2))))
-	w.sendWindowUsedAtLastPeerData = w.peakWindow - w.window
+	w.framesReceivedAtStartOfReply = frames
+	w.bytesAssumedReadByPeer = max(w.bytesAssumedReadByPeer,
+		min(w.unackedBytesAtStartOfReply, max(w.largestSendWindowSeen/3, min(h.largestWindowUpdateIncrement, w.largestSendWindowSeen/2))))
+	w.unackedBytesAtStartOfReply = w.largestSendWindowSeen - w.window
 }
 
 // initWindow sets the stream's initial send window.
-func (w *streamSendState) initWindow(window int64) { w.window, w.peakWindow = window, window }
+func (w *streamSendState) initWindow(window int64) {
+	w.window, w.largestSendWindowSeen = window, window
+}
 
 // increaseSendWindow adds n bytes from the peer's WINDOW_UPDATE to the stream's
 // send window and wakes its writer. The caller must hold s.conn.writer.mu.
 func (s *Stream) increaseSendWindow(n int64) {
 	w, h := &s.send, &s.conn.writer.sendWindowFairness
 	w.window += n
-	w.peakWindow = max(w.peakWindow, w.window)
+	w.largestSendWindowSeen = max(w.largestSendWindowSeen, w.window)
 	w.windowUpdateReceived = true
-	w.sendWindowUsedAtLastPeerData, w.estimatedPeerReadBytes = max(w.sendWindowUsedAtLastPeerData-n, 0),
-		max(w.estimatedPeerReadBytes-n, 0)
-	h.largestStreamWindowUpdateSeen = max(h.largestStreamWindowUpdateSeen, n)
+	w.unackedBytesAtStartOfReply, w.bytesAssumedReadByPeer = max(w.unackedBytesAtStartOfReply-n, 0),
+		max(w.bytesAssumedReadByPeer-n, 0)
+	h.largestWindowUpdateIncrement = max(h.largestWindowUpdateIncrement, n)
 	w.sendWindowCond.Signal()
 }
 
@@ -155,16 +157,16 @@ func (s *Stream) increaseSendWindow(n int64) {
 func (s *Stream) waitForFairShareOfConnWindow() {
 	o := &s.conn.writer
 	o.wakeNextWaiter()
-	o.sendWindowFairness.streamsAtFairShareCount++
+	o.sendWindowFairness.numStreamsAtLimit++
 	s.send.sendWindowCond.Wait()
-	o.sendWindowFairness.streamsAtFairShareCount--
+	o.sendWindowFairness.numStreamsAtLimit--
 }
 
 // wakeStreamsWaitingForFairShare wakes the streams blocked in
 // waitForFairShareOfConnWindow after the connection's send window has
 // increased. The caller must hold c.writer.mu.
 func (c *Conn) wakeStreamsWaitingForFairShare() {
-	if c.writer.sendWindowFairness.streamsAtFairShareCount == 0 {
+	if c.writer.sendWindowFairness.numStreamsAtLimit == 0 {
 		return
 	}
 	c.mu.Lock()

@@ -28,7 +28,7 @@ type manualFlowControlClient struct {
 	nextStreamID   uint32
 	// Frames of streams from captureDataFromStreamID.
 	dataFrames                 chan *http2.DataFrame
-	captureDataFromStreamID    atomic.Uint32
+	firstStreamIDToCapture     atomic.Uint32
 	bytesReceivedOnFirstStream atomic.Int64 // received on stream 1
 }
 
@@ -74,7 +74,7 @@ func newManualFlowControlClient(t *testing.T, stream, connection uint32) *manual
 	}
 	t.Cleanup(func() { c.server.Close(nil); _ = nc.Close() })
 	c.enc = hpack.NewEncoder(&c.headerBlockBuf)
-	c.captureDataFromStreamID.Store(1 << 31)
+	c.firstStreamIDToCapture.Store(1 << 31)
 	c.failTestOnError(fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: stream}))
 	c.failTestOnError(fr.WriteWindowUpdate(0, connection-defaultWindow))
 	go func() {
@@ -88,7 +88,7 @@ func newManualFlowControlClient(t *testing.T, stream, connection uint32) *manual
 				if d.StreamID == 1 {
 					c.bytesReceivedOnFirstStream.Add(int64(len(d.Data())))
 				}
-				if d.StreamID >= c.captureDataFromStreamID.Load() {
+				if d.StreamID >= c.firstStreamIDToCapture.Load() {
 					c.dataFrames <- &http2.DataFrame{FrameHeader: d.FrameHeader}
 				}
 			}
@@ -130,7 +130,7 @@ func (c *manualFlowControlClient) startStalledDownloads(n int) {
 		c.sendRequest("/endless")
 	}
 	testutil.WaitFor(c.t, "all downloads stand still", func() bool { return countBlockedStreams(c.server) == n })
-	c.captureDataFromStreamID.Store(c.nextStreamID)
+	c.firstStreamIDToCapture.Store(c.nextStreamID)
 }
 
 // nextDataFrame waits for the next DATA frame on a stream that is not stalled.
@@ -302,7 +302,7 @@ func countBlockedStreams(c *Conn) int {
 	defer c.writer.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.writer.sendWindowFairness.streamsAtFairShareCount
+	n := c.writer.sendWindowFairness.numStreamsAtLimit
 	for _, s := range c.streams {
 		if s.send.window <= 0 {
 			n++

@@ -121,7 +121,7 @@ func TestStreamOpenedBeforeShutdownCompletes(t *testing.T) {
 		t.Fatal(err)
 	}
 	client.Shutdown(0)
-	if client.CanOpen() {
+	if client.CanOpenStream() {
 		t.Error("it takes new streams")
 	}
 	if err := s.WriteHead(getRequest("/"), true); err != nil {

@@ -53,8 +53,8 @@ type streamReceiveState struct {
 	mu       sync.Mutex
 	readCond sync.Cond
 
-	nextUnreadHeaders *message.Head // returned by the next ReadHead
-	queuedHeads       []queuedHead  // returned after head
+	nextUnreadHeaders *message.Head       // returned by the next ReadHead
+	queuedHeads       []queuedHeaderBlock // returned after head
 	// headerLimitErr is set on a server if the request headers exceeded a
 	// limit. ReadHead returns it together with the incomplete headers.
 	headerLimitErr *message.MalformedError
@@ -63,8 +63,8 @@ type streamReceiveState struct {
 	trailer   header.Fields // empty if there are no trailers
 	err       *message.ResetError
 
-	onReset                   func(*message.ResetError)
-	resetBeforeCallbackWasSet *message.ResetError // occurred before OnReset was called
+	onReset             func(*message.ResetError)
+	undeliveredResetErr *message.ResetError // occurred before OnReset was called
 	// resetCallbackReturned is closed when the onReset callback returns. It is
 	// nil if the callback has not been called.
 	resetCallbackReturned chan struct{}
@@ -72,29 +72,29 @@ type streamReceiveState struct {
 	window              recvWindow
 	reservedHeaderBytes int64 // budget for large headers or trailers
 
-	idleHandlerState         idleHandlerState
-	handlerReleasedGoroutine atomic.Bool // resumeHandler is set
+	handlerSuspension  idleHandlerState
+	isHandlerSuspended atomic.Bool // resumeHandler is set
 
-	headersHaveEndStream bool // no body follows head
-	responseStarted      bool // client only; headers have arrived
-	endStream            bool // received; data may still be queued
-	readClosed           bool // the local side has stopped reading
-	onlyReadSideClosed   bool // readClosed, but Close was not called
+	headersHaveEndStream   bool // no body follows head
+	responseStarted        bool // client only; headers have arrived
+	endStream              bool // received; data may still be queued
+	readClosed             bool // the local side has stopped reading
+	isClosedForReadingOnly bool // readClosed, but Close was not called
 
 	// Only the connection's reader goroutine uses the remaining fields.
 	handlerNotStarted          bool // server only; handler not started yet
 	queuedForWakeup            bool // listed in reader.streamsToWake
 	finalHeadersSeen           bool // non-1xx headers have arrived
 	isTunnel                   bool // only DATA frames are allowed
-	isBodilessResponse         bool // a 204, a 304 or a response to HEAD
+	responseMustHaveNoBody     bool // a 204, a 304 or a response to HEAD
 	informationalResponseCount uint16
 	zeroCopyReadBuffer         *chunk
 	contentLength              int64 // -1 if unknown
 	bodyBytes                  int64 // received so far
 }
 
-type queuedHead struct {
-	head      *message.Head
+type queuedHeaderBlock struct {
+	headers   *message.Head
 	endStream bool
 }
 
@@ -104,17 +104,17 @@ type streamSendState struct {
 	window int64
 	// peakWindow is the largest send window so far. peakWindow - window is the
 	// number of bytes that have been sent but not yet credited.
-	peakWindow int64
+	largestSendWindowSeen int64
 	// estimatedPeerReadBytes is the number of uncredited bytes that the peer is
 	// assumed to have read. See estimatePeerReadBytes.
-	estimatedPeerReadBytes int64
+	bytesAssumedReadByPeer int64
 	// sendWindowUsedAtLastPeerData is the number of uncredited bytes that had
 	// been sent when the latest reply to the peer began.
-	sendWindowUsedAtLastPeerData int64
+	unackedBytesAtStartOfReply int64
 	// lastSeenPeerDataFrameCount is the value of Stream.dataFramesReceived when
 	// the latest reply began.
-	lastSeenPeerDataFrameCount uint32
-	windowUpdateReceived       bool // at least one WINDOW_UPDATE arrived
+	framesReceivedAtStartOfReply uint32
+	windowUpdateReceived         bool // at least one WINDOW_UPDATE arrived
 
 	headersSent           bool // excludes 1xx responses
 	sentData              bool // at least one byte of the body was written
@@ -125,9 +125,9 @@ type streamSendState struct {
 	// lastFrameOffsetInOutput is the offset of the stream's last frame in
 	// conn.writer.buf. It is valid only if bufferSwapCountAtLastFrame equals
 	// conn.writer.bufferSwapCount.
-	lastFrameOffsetInOutput    int32
-	bufferSwapCountAtLastFrame uint64
-	lastFrameSeenByStallCheck  outputFrameLocation // last frame seen by CountBusyAndStalledStreams
+	lastFrameOffsetInWriteBuffer int32
+	lastFrameBufferGeneration    uint64
+	writePositionAtLastCheck     outputFrameLocation // last frame seen by CountBusyAndStalledStreams
 
 	sendWindowCond sync.Cond // signals new send credit
 	err            *message.ResetError
@@ -178,7 +178,7 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 	head, end := r.nextUnreadHeaders, r.headersHaveEndStream
 	r.nextUnreadHeaders, r.headersHaveEndStream = nil, false
 	if len(r.queuedHeads) > 0 {
-		r.nextUnreadHeaders, r.headersHaveEndStream = r.queuedHeads[0].head, r.queuedHeads[0].endStream
+		r.nextUnreadHeaders, r.headersHaveEndStream = r.queuedHeads[0].headers, r.queuedHeads[0].endStream
 		r.queuedHeads = append(r.queuedHeads[:0], r.queuedHeads[1:]...)
 	}
 	*h, *head = *head, *h
@@ -288,9 +288,9 @@ func (s *Stream) Trailer() *header.Fields {
 func (s *Stream) OnReset(f func(*message.ResetError)) {
 	s.recv.mu.Lock()
 	s.recv.onReset = f
-	missed, callbackDone := s.recv.resetBeforeCallbackWasSet, s.recv.resetCallbackReturned
+	missed, callbackDone := s.recv.undeliveredResetErr, s.recv.resetCallbackReturned
 	if f != nil {
-		s.recv.resetBeforeCallbackWasSet = nil
+		s.recv.undeliveredResetErr = nil
 	}
 	s.recv.mu.Unlock()
 	if f == nil && callbackDone != nil {
@@ -341,7 +341,7 @@ func (s *Stream) waitWritable(data bool) error {
 			w.waitingForBufferSpace, w.writeBlockedOnPeer = true, true
 			o.waitForSendCapacity()
 			w.waitingForBufferSpace, w.writeBlockedOnPeer = false, false
-		case data && s.usableConnWindow() <= 0:
+		case data && s.availableShareOfConnWindow() <= 0:
 			w.writeBlockedOnPeer = true
 			s.waitForFairShareOfConnWindow()
 			w.writeBlockedOnPeer = false
@@ -377,20 +377,20 @@ func (s *Stream) write(p *vectoredPayload) (n int, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
-	s.estimatePeerReadBytes()
+	s.updateEstimateOfBytesPeerRead()
 	s.conn.announceInitialWindow()
 	for left := p.len(); left > 0; {
 		if err := s.waitWritable(true); err != nil {
 			return n, err
 		}
-		k := min(int64(left), s.send.window, s.usableConnWindow(), int64(min(o.peerMaxFrameSize, maxSendDataSize)))
+		k := min(int64(left), s.send.window, s.availableShareOfConnWindow(), int64(min(o.peerMaxFrameSize, maxSendDataSize)))
 		b := s.beginFrame(int(k), frameData, 0)
 		b.b = p.appendTo(b.b, int(k))
 		s.send.window -= k
 		s.send.sentData = s.send.sentData || k > 0
 		o.connSendWindow -= k
 		n += int(k)
-		if left -= int(k); left == 0 || k >= minDataSizeToAllowControlFrames {
+		if left -= int(k); left == 0 || k >= minDataFrameSizeToRaiseQuota {
 			o.dataFramesSent.Add(1)
 		}
 		if left == 0 && o.canWriteDirectly() {
@@ -430,23 +430,23 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.writer
 	k, ok := b.(*chunk)
-	if !ok || o.largeBodyTransport == nil || k.len() < minZeroCopyBytes {
+	if !ok || o.vectoredWriteTransport == nil || k.len() < minZeroCopyBytes {
 		return false, nil
 	}
 	n := int64(len(before) + k.len() + len(after))
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
-	s.estimatePeerReadBytes()
+	s.updateEstimateOfBytesPeerRead()
 	s.conn.announceInitialWindow()
 	if err := s.waitWritable(true); err != nil {
 		return false, err
 	}
-	if n > s.send.window || n > s.usableConnWindow() || n > int64(o.peerMaxFrameSize) {
+	if n > s.send.window || n > s.availableShareOfConnWindow() || n > int64(o.peerMaxFrameSize) {
 		return false, nil
 	}
 	h := s.beginFrame(len(before)+len(after), frameData, 0)
-	putFrameLength(h.b[s.send.lastFrameOffsetInOutput:], int(n))
+	putFrameLength(h.b[s.send.lastFrameOffsetInWriteBuffer:], int(n))
 	h.b = append(h.b, before...)
 	o.queueZeroCopyChunk(k)
 	h.b = append(h.b, after...)
@@ -467,11 +467,11 @@ const typicalHeaderBlockSize = 512
 func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffer {
 	o, w := &s.conn.writer, &s.send
 	o.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
-	b := o.pendingBuffer()
-	w.lastFrameOffsetInOutput, w.bufferSwapCountAtLastFrame, w.hasQueuedAnyFrame = int32(len(b.b)),
+	b := o.getOrAllocateOutputBuffer()
+	w.lastFrameOffsetInWriteBuffer, w.lastFrameBufferGeneration, w.hasQueuedAnyFrame = int32(len(b.b)),
 		o.bufferSwapCount, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
-	o.direct.queuedStreamFrames++
+	o.inlineWrites.queuedHeadersAndDataFrames++
 	return b
 }
 
@@ -555,7 +555,7 @@ func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 		s.send.endStreamSent = true
 	}
 	b := s.beginFrame(0, frameHeaders, flags)
-	at := int(s.send.lastFrameOffsetInOutput)
+	at := int(s.send.lastFrameOffsetInWriteBuffer)
 	encode()
 	finishHeaderBlock(b, at, s.id, o.peerMaxFrameSize)
 	o.dataFramesSent.Add(1)
@@ -612,11 +612,11 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 	switch {
 	case trailer != nil && trailer.Len() > 0:
 		s.writeHeaderBlock(true, func() { o.headerEncoder.writeFields(trailer, true) })
-	case w.hasQueuedAnyFrame && w.bufferSwapCountAtLastFrame == o.bufferSwapCount && o.buf != nil:
+	case w.hasQueuedAnyFrame && w.lastFrameBufferGeneration == o.bufferSwapCount && o.buf != nil:
 		// The last frame has not been sent yet, so set END_STREAM on it instead
 		// of adding an empty frame.
-		o.buf.b[w.lastFrameOffsetInOutput+4] |= flagEndStream
-		o.direct.queuedStreamFrames++ // a direct write would have needed a second frame
+		o.buf.b[w.lastFrameOffsetInWriteBuffer+4] |= flagEndStream
+		o.inlineWrites.queuedHeadersAndDataFrames++ // a direct write would have needed a second frame
 		w.endStreamSent = true
 	default:
 		s.beginFrame(0, frameData, flagEndStream)

@@ -130,19 +130,19 @@ func (s *Stream) fail(e *message.ResetError) {
 
 // A dataKeptAfterReset specifies which received data remains readable after a
 // stream is reset.
-type dataKeptAfterReset uint8
+type unreadDataPolicyOnReset uint8
 
 const (
-	keepNoDataAfterReset       dataKeptAfterReset = iota
-	keepBufferedDataAfterReset                    // buffered data, then the error
-	keepWholeMessageAfterReset                    // the complete message, with no error
+	keepNoDataAfterReset       unreadDataPolicyOnReset = iota
+	keepBufferedDataAfterReset                         // buffered data, then the error
+	keepWholeMessageAfterReset                         // the complete message, with no error
 )
 
 // failReadsAndWrites makes further reads and writes on the reset stream s
 // return the error e. The argument keep specifies whether data that has already
 // been received can still be read first. If rst is true, an RST_STREAM frame is
 // also queued for the peer.
-func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataKeptAfterReset) {
+func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep unreadDataPolicyOnReset) {
 	r := &s.recv
 	r.mu.Lock()
 	if keep != keepWholeMessageAfterReset && r.err == nil {
@@ -161,7 +161,7 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep dataKe
 	o.mu.Lock()
 	flooded := false
 	if rst && s.id != 0 && o.err == nil && !o.closing {
-		b := o.pendingBuffer()
+		b := o.getOrAllocateOutputBuffer()
 		b.b = appendRSTStream(b.b, s.id, e.Code)
 		o.queuedControlFrames++
 		flooded = o.queuedControlFrames > s.conn.opts.AbuseLimits.MaxQueuedControlFrames
@@ -195,7 +195,7 @@ func (s *Stream) reportReset(e *message.ResetError) {
 	f := s.recv.onReset
 	var callbackDone chan struct{}
 	if f == nil {
-		s.recv.resetBeforeCallbackWasSet = e
+		s.recv.undeliveredResetErr = e
 	} else {
 		callbackDone = make(chan struct{})
 		s.recv.resetCallbackReturned = callbackDone

@@ -13,7 +13,7 @@ func (s *Stream) AsTunnelConn() message.TransportConn { return tunnel{s} }
 
 type tunnel struct{ *Stream }
 
-var _ message.PrefixSuffixWriter = tunnel{}
+var _ message.FramedBodyWriter = tunnel{}
 
 // WriteFramed implements [message.PrefixSuffixWriter].
 func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) error {
@@ -40,7 +40,7 @@ func (t tunnel) RoundTripTime() time.Duration {
 func (t tunnel) RecvWindowGrowthBytes() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	return bytesAboveInitialWindow(t.recv.window.size, t.recv.window.initialSize)
+	return windowGrowthBeyondInitialSize(t.recv.window.size, t.recv.window.initialSize)
 }
 
 // StreamUserData returns the value that was attached to the tunnel's stream
@@ -88,7 +88,7 @@ func (s *Stream) StopReading() bool {
 	r := &s.recv
 	r.mu.Lock()
 	if !r.readClosed {
-		r.readClosed, r.onlyReadSideClosed = true, true
+		r.readClosed, r.isClosedForReadingOnly = true, true
 	}
 	unread := r.bodyQueue.discardAll()
 	r.mu.Unlock()
@@ -113,8 +113,8 @@ const tunnelLingerTimeout = time.Second
 func (t tunnel) Close() error {
 	r := &t.recv
 	r.mu.Lock()
-	alreadyClosed := r.readClosed && !r.onlyReadSideClosed
-	r.readClosed, r.onlyReadSideClosed = true, false
+	alreadyClosed := r.readClosed && !r.isClosedForReadingOnly
+	r.readClosed, r.isClosedForReadingOnly = true, false
 	unread := r.bodyQueue.discardAll()
 	r.readCond.Broadcast()
 	r.mu.Unlock()

@@ -15,8 +15,8 @@ const (
 	mib = 1 << 20
 )
 
-func TestSendWindowSharingThresholds(t *testing.T) {
-	for _, want := range []sendWindowFairness{
+func TestPerStreamSendLimitsDependOnConnWindow(t *testing.T) {
+	for _, want := range []perStreamSendLimits{
 		{
 			largestConnWindowSeen: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
 			mediumQuotaThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
@@ -39,9 +39,9 @@ func TestSendWindowSharingThresholds(t *testing.T) {
 			smallQuotaThreshold:  128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
 		},
 	} {
-		var got sendWindowFairness
-		got.recomputeIfWindowGrew(want.largestConnWindowSeen)
-		if got.recomputeIfWindowGrew(want.largestConnWindowSeen - 1); got != want {
+		var got perStreamSendLimits
+		got.updateIfConnWindowGrew(want.largestConnWindowSeen)
+		if got.updateIfConnWindowGrew(want.largestConnWindowSeen - 1); got != want {
 			t.Errorf("%+v, want\n%+v", got, want)
 		}
 	}
@@ -79,11 +79,11 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 		{name: "… as far as there is any", left: 7, want: 7},
 	} {
 		s := newStream(newConn(nil, Options{}, false), 1)
-		s.conn.writer.sendWindowFairness.recomputeIfWindowGrew(16 * mib)
+		s.conn.writer.sendWindowFairness.updateIfConnWindowGrew(16 * mib)
 		s.conn.writer.connSendWindow = c.left
 		s.send.initWindow(4 * mib)
-		s.send.window, s.send.estimatedPeerReadBytes, s.send.windowUpdateReceived = 4*mib-c.sent, c.read, c.credited
-		if got := s.usableConnWindow(); got != c.want {
+		s.send.window, s.send.bytesAssumedReadByPeer, s.send.windowUpdateReceived = 4*mib-c.sent, c.read, c.credited
+		if got := s.availableShareOfConnWindow(); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}
@@ -97,7 +97,7 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 // The guess must not exceed a third of the stream's window. If the peer has
 // sent a WINDOW_UPDATE larger than that, the cap rises to the size of that
 // update, but not beyond half of the window.
-func TestPeerReadEstimateGrowsWhenPeerSendsData(t *testing.T) {
+func TestDataFromPeerImpliesItReadEarlierResponse(t *testing.T) {
 	s := newStream(newConn(nil, Options{}, false), 1)
 	s.send.initWindow(1200)
 	for i, step := range []struct {
@@ -123,9 +123,9 @@ func TestPeerReadEstimateGrowsWhenPeerSendsData(t *testing.T) {
 		if step.peerSends {
 			s.dataFramesReceived.Add(1)
 		}
-		if s.estimatePeerReadBytes(); s.send.estimatedPeerReadBytes != step.read || s.send.peakWindow != step.most {
-			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.estimatedPeerReadBytes,
-				s.send.peakWindow,
+		if s.updateEstimateOfBytesPeerRead(); s.send.bytesAssumedReadByPeer != step.read || s.send.largestSendWindowSeen != step.most {
+			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.bytesAssumedReadByPeer,
+				s.send.largestSendWindowSeen,
 				step.read, step.most)
 		}
 	}
@@ -146,7 +146,7 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 		{10000, 2 * kib, math.MaxInt64, 128 * kib},
 	} {
 		b := NewBudget(mib)
-		upTo, usual := b.FitInitialWindowToRequestCount(c.requests)
+		upTo, usual := b.AdjustInitialWindowForLoad(c.requests)
 		if got := b.initialWindow(64*kib, true); got != c.window || upTo != c.upTo || usual != (c.window == 64*kib) {
 			t.Errorf("%d requests: windows of %d up to %d, usual %v", c.requests, got, upTo, usual)
 		}
@@ -165,7 +165,7 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 // tunnels adapts to their number. The window is halved when all windows
 // together exceed half of the memory limit. It is doubled again, up to the
 // configured size, when they use less than an eighth.
-func TestTunnelCountScalesWindows(t *testing.T) {
+func TestInitialWindowAdaptsToNumberOfTunnels(t *testing.T) {
 	b := NewBudget(mib)
 	for _, c := range []struct{ tunnels, window int64 }{
 		{1, mib}, {0, mib}, {8, mib}, {9, 32 * kib}, {16, 32 * kib}, {17, 16 * kib}, {8, 16 * kib}, {7, 32 * kib},
@@ -208,7 +208,7 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 // TestWindowTargetForHighRTT verifies the receive window size that is chosen
 // for a high-latency connection, based on the bytes read per round trip. It
 // also verifies that the measurement restarts after each round trip.
-func TestWindowTargetForHighRTT(t *testing.T) {
+func TestReceiveWindowIsSizedFromBytesPerRoundTrip(t *testing.T) {
 	const rtt = 10
 	for _, c := range []struct{ now, read, want, since, readAfter int64 }{
 		{now: 109, read: 300, want: 2400, since: 100, readAfter: 300},
@@ -216,9 +216,9 @@ func TestWindowTargetForHighRTT(t *testing.T) {
 		{now: 140, read: 300, want: 600, since: 140},
 		{now: 110, read: 900, want: 4000, since: 110},
 	} {
-		w := recvWindow{size: 1000, readRateSampleStartNanos: 100, readRateSampleBytes: c.read}
-		if got := w.desiredSizeOnHighLatencyPath(c.now, rtt); got != c.want || w.readRateSampleStartNanos != c.since ||
-			w.readRateSampleBytes != c.readAfter {
+		w := recvWindow{size: 1000, throughputSampleStartNanos: 100, bytesReadInCurrentSample: c.read}
+		if got := w.computeTargetSizeFromBDP(c.now, rtt); got != c.want || w.throughputSampleStartNanos != c.since ||
+			w.bytesReadInCurrentSample != c.readAfter {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
 	}
@@ -239,10 +239,10 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		{now: 109, read: 500, first: true, since: 109},
 	} {
 		w := recvWindow{
-			size: 1000, readRateSampleStartNanos: 100, readRateSampleBytes: c.read, hasPreviousRateSample: !c.first,
+			size: 1000, throughputSampleStartNanos: 100, bytesReadInCurrentSample: c.read, hasPreviousRateSample: !c.first,
 		}
-		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.readRateSampleStartNanos != c.since ||
-			!w.hasPreviousRateSample || (w.readRateSampleBytes == 0) != (c.since == c.now) {
+		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.throughputSampleStartNanos != c.since ||
+			!w.hasPreviousRateSample || (w.bytesReadInCurrentSample == 0) != (c.since == c.now) {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
 	}
@@ -264,7 +264,7 @@ func TestRTTIncreaseDetection(t *testing.T) {
 		for i, d := range c.recent {
 			p.recentProbeRTTNanos[i].Store(int64(d))
 		}
-		if got := p.adjustForRTTIncrease(c.known); got != c.want {
+		if got := p.raiseRTTIfPingsAreSlower(c.known); got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}

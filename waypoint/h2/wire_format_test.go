@@ -63,7 +63,7 @@ func TestFrameHeaderEncoding(t *testing.T) {
 
 // TestClosedStreamsRemembersCause verifies that the last 256 locally reset
 // streams are remembered, no matter how many streams close in other ways.
-func TestClosedStreamsRemembersCause(t *testing.T) {
+func TestLast256LocallyResetStreamsAreRemembered(t *testing.T) {
 	var c closedStreamHistory
 	for _, cause := range []closeCause{causeLocalReset, causeCompleted, causePeerReset} {
 		first := uint32(cause)*10000 + 1

@@ -19,10 +19,10 @@ type WorkerPool struct {
 	mu sync.Mutex
 	// idleWorkers holds the idle workers in LIFO order, so that no more stacks
 	// stay grown than are needed.
-	idleWorkers             []chan streamHandlerJob
-	idleWorkersLowWaterMark int  // lowest len(idle) since the last trim
-	trimScheduled           bool // a call to trimIdle is pending
-	closed                  bool
+	idleWorkers                []chan workerPoolTask
+	minIdleWorkersSinceCleanup int  // lowest len(idle) since the last trim
+	trimScheduled              bool // a call to trimIdle is pending
+	closed                     bool
 }
 
 const (
@@ -36,17 +36,19 @@ const (
 
 // A streamHandlerJob is a job for a [WorkerPool]. It runs a stream's handler,
 // or resumes a handler that released its goroutine while the stream was idle.
-type streamHandlerJob struct {
-	stream            *Stream
-	resumeIdleHandler func() // nil to start the handler
+type workerPoolTask struct {
+	stream                 *Stream
+	resumeSuspendedHandler func() // nil to start the handler
 }
 
-func (j streamHandlerJob) run() { j.stream.conn.runHandler(j.stream, j.resumeIdleHandler) }
+func (j workerPoolTask) startOrResumeHandler() {
+	j.stream.conn.runHandler(j.stream, j.resumeSuspendedHandler)
+}
 
 // start runs j on an idle worker or a new goroutine. It does not block.
-func (w *WorkerPool) start(j streamHandlerJob) {
+func (w *WorkerPool) start(j workerPoolTask) {
 	if w == nil {
-		go j.run()
+		go j.startOrResumeHandler()
 		return
 	}
 	w.mu.Lock()
@@ -59,16 +61,16 @@ func (w *WorkerPool) start(j streamHandlerJob) {
 	next := w.idleWorkers[n]
 	w.idleWorkers[n] = nil
 	w.idleWorkers = w.idleWorkers[:n]
-	w.idleWorkersLowWaterMark = min(w.idleWorkersLowWaterMark, n)
+	w.minIdleWorkersSinceCleanup = min(w.minIdleWorkersSinceCleanup, n)
 	w.mu.Unlock()
 	next <- j
 }
 
-func (w *WorkerPool) runWorker(j streamHandlerJob) {
-	self := make(chan streamHandlerJob, 1)
+func (w *WorkerPool) runWorker(j workerPoolTask) {
+	self := make(chan workerPoolTask, 1)
 	for ok := true; ok; j, ok = <-self {
-		j.run()
-		j = streamHandlerJob{} // do not retain the stream while idle
+		j.startOrResumeHandler()
+		j = workerPoolTask{} // do not retain the stream while idle
 		w.mu.Lock()
 		if w.closed || len(w.idleWorkers) >= maxIdleWorkers {
 			w.mu.Unlock()
@@ -76,7 +78,7 @@ func (w *WorkerPool) runWorker(j streamHandlerJob) {
 		}
 		w.idleWorkers = append(w.idleWorkers, self)
 		if !w.trimScheduled {
-			w.trimScheduled, w.idleWorkersLowWaterMark = true, 0
+			w.trimScheduled, w.minIdleWorkersSinceCleanup = true, 0
 			time.AfterFunc(workerTrimInterval, w.trimIdle)
 		}
 		w.mu.Unlock()
@@ -87,12 +89,12 @@ func (w *WorkerPool) runWorker(j streamHandlerJob) {
 // reschedules itself while other idle workers remain.
 func (w *WorkerPool) trimIdle() {
 	w.mu.Lock()
-	n := min(w.idleWorkersLowWaterMark, len(w.idleWorkers))
+	n := min(w.minIdleWorkersSinceCleanup, len(w.idleWorkers))
 	unused := slices.Clone(w.idleWorkers[:n])
 	rest := copy(w.idleWorkers, w.idleWorkers[n:])
 	clear(w.idleWorkers[rest:])
 	w.idleWorkers = w.idleWorkers[:rest]
-	w.idleWorkersLowWaterMark = rest
+	w.minIdleWorkersSinceCleanup = rest
 	if w.trimScheduled = rest > 0; w.trimScheduled {
 		time.AfterFunc(workerTrimInterval, w.trimIdle)
 	}

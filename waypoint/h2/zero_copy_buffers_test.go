@@ -61,7 +61,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 
 // TestQueuePopsWholeChunks verifies that popChunk returns a chunk entirely or
 // not at all, including the remainder of a partly read chunk.
-func TestQueuePopsWholeChunks(t *testing.T) {
+func TestByteQueuePopsEntireBufferOrNothing(t *testing.T) {
 	var q pooledByteQueue
 	text := bytes.Repeat([]byte("0123456789"), 3000)
 	q.push(text[:20000])
@@ -91,7 +91,7 @@ func TestQueuePopsWholeChunks(t *testing.T) {
 // bytes in front, and the function copies the preceding output there to fill
 // whole TLS records. The preceding output must be copied if it fits exactly,
 // and not if it is one byte too long.
-func TestBytesAreCopiedIntoBufferHeadroomOnlyIfTheyFit(t *testing.T) {
+func TestVectoredWriteDoesNotOverflowBufferHeadroom(t *testing.T) {
 	for _, c := range []struct {
 		beyond, between, trailing int
 		want                      []int

@@ -198,7 +198,7 @@ func (a *Acceptor) serveConn(raw net.Conn, scanner *idleTunnelScanner) {
 		a.OnOpen(conn)
 	}
 	options := a.H2Options()
-	options.OnIdleScanNeeded = scanner.requestScan
+	options.OnStreamHandlerIdle = scanner.requestScan
 	if a.ShouldRejectStream != nil {
 		options.ShouldRefuseStream = func() bool { return a.ShouldRejectStream(conn) }
 	}

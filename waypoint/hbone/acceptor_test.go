@@ -71,8 +71,8 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
 				s.AsTunnelConn().(interface {
-					WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) bool
-				}).WaitReadableOrReleaseGoroutine(nopSuspendableHandler{})
+					WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) bool
+				}).WaitReadableOrReleaseGoroutine(noopTunnelHandler{})
 			},
 		}
 		set(p)
@@ -362,7 +362,7 @@ func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 		p.Drain(DrainOptions{StreamGracePeriod: 20 * time.Second, NewConnGoAwayDelay: 7 * time.Second})
 		time.Sleep(time.Second)
 		late := p.newClient()
-		if used.CanOpen() {
+		if used.CanOpenStream() {
 			p.t.Error("no GOAWAY")
 		}
 		tunnels = append(tunnels, p.mustOpenTunnel(unused), p.mustOpenTunnel(late))
@@ -376,6 +376,6 @@ func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 
 // nopSuspendableHandler is an [h2.GoroutineReleasingHandler] that does nothing
 // when its idle tunnel is resumed.
-type nopSuspendableHandler struct{}
+type noopTunnelHandler struct{}
 
-func (nopSuspendableHandler) Suspend() func() { return func() {} }
+func (noopTunnelHandler) Suspend() func() { return func() {} }

@@ -109,7 +109,7 @@ func TestConnectOnClosedConnIsRetriable(t *testing.T) {
 
 // TestPeerInfoIdentityNeedsOneURI verifies that PeerInfo.Identity is set only
 // if the peer's certificate has exactly one URI SAN.
-func TestPeerInfoIdentityNeedsOneURI(t *testing.T) {
+func TestPeerIdentityRequiresExactlyOneURISAN(t *testing.T) {
 	a, b := &url.URL{Scheme: "spiffe", Host: "a"}, &url.URL{Scheme: "spiffe", Host: "b"}
 	for _, c := range []struct {
 		plain bool

@@ -46,7 +46,7 @@ func (s *idleTunnelScanner) run(done <-chan struct{}) {
 		case <-s.scanRequests:
 		case <-timeoutDue:
 		}
-		if !waitForScanInterval(done) {
+		if !sleepUntilNextIdleTunnelCheck(done) {
 			return
 		}
 		timeoutDue = nil
@@ -58,7 +58,7 @@ func (s *idleTunnelScanner) run(done <-chan struct{}) {
 
 // waitForScanInterval sleeps for idleTunnelScanInterval, or less if there are
 // many goroutines. It returns false if done is closed first.
-func waitForScanInterval(done <-chan struct{}) bool {
+func sleepUntilNextIdleTunnelCheck(done <-chan struct{}) bool {
 	for range idleTunnelScanInterval / idleScanIntervalUnderLoad {
 		select {
 		case <-done:
@@ -77,7 +77,7 @@ func waitForScanInterval(done <-chan struct{}) bool {
 func (s *idleTunnelScanner) scan() (nextTimeout time.Duration) {
 	total := 0
 	for _, c := range s.acceptor.Conns() {
-		parked, next := c.h2.SuspendIdleHandlers()
+		parked, next := c.h2.ReleaseGoroutinesOfIdleStreams()
 		total += parked
 		if next > 0 && (nextTimeout == 0 || next < nextTimeout) {
 			nextTimeout = next

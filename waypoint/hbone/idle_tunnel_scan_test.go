@@ -12,19 +12,19 @@ import (
 
 // An idleTunnel is the part of an HTTP/2 tunnel that an idle handler uses.
 type idleTunnel interface {
-	WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) bool
+	WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) bool
 	SetIdleTimeout(time.Duration)
 }
 
 // A resumeFunc is an [h2.GoroutineReleasingHandler] that is called when its
 // tunnel resumes.
-type resumeFunc func()
+type tunnelResumeCallback func()
 
-func (f resumeFunc) Suspend() func() { return f }
+func (f tunnelResumeCallback) Suspend() func() { return f }
 
 // TestIdleTimeoutsExpireAfterScansStop verifies that each tunnel's idle timeout
 // expires on time, although no scan runs while all tunnels are suspended.
-func TestIdleTimeoutsExpireAfterScansStop(t *testing.T) {
+func TestIdleTimeoutFiresWhileAllTunnelsAreSuspended(t *testing.T) {
 	timeouts := make(map[int]time.Duration)
 	withTestAcceptor(t, func(p *testAcceptor) {
 		p.Handler = func(s *h2.Stream, conn *Conn) {
@@ -32,7 +32,7 @@ func TestIdleTimeoutsExpireAfterScansStop(t *testing.T) {
 			_ = s.WriteHead(&message.Head{Status: 200}, false)
 			tunnel := s.AsTunnelConn().(idleTunnel)
 			tunnel.SetIdleTimeout(timeout)
-			tunnel.WaitReadableOrReleaseGoroutine(resumeFunc(func() { p.recordEvent(timeout) }))
+			tunnel.WaitReadableOrReleaseGoroutine(tunnelResumeCallback(func() { p.recordEvent(timeout) }))
 		}
 		timeouts[1], timeouts[2], timeouts[3] = time.Hour, time.Minute, 0
 	}, func(p *testAcceptor) {
@@ -51,14 +51,14 @@ func TestIdleTimeoutsExpireAfterScansStop(t *testing.T) {
 
 // TestSuspendedTunnelRequestsNoScan verifies that a connection requests scans
 // only until its idle tunnel has released its goroutine.
-func TestSuspendedTunnelRequestsNoScan(t *testing.T) {
+func TestIdleChecksStopOnceTunnelIsSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		requests := make(chan struct{}, 10)
 		local, remote := net.Pipe()
-		server := h2.NewServer(local, h2.Options{OnIdleScanNeeded: func() { requests <- struct{}{} }},
+		server := h2.NewServer(local, h2.Options{OnStreamHandlerIdle: func() { requests <- struct{}{} }},
 			func(s *h2.Stream) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.AsTunnelConn().(idleTunnel).WaitReadableOrReleaseGoroutine(resumeFunc(func() {}))
+				s.AsTunnelConn().(idleTunnel).WaitReadableOrReleaseGoroutine(tunnelResumeCallback(func() {}))
 			})
 		client := h2.NewClient(remote, h2.Options{})
 		for _, c := range []*h2.Conn{server, client} {
@@ -76,7 +76,7 @@ func TestSuspendedTunnelRequestsNoScan(t *testing.T) {
 			if synctest.Wait(); len(requests) != want {
 				t.Errorf("after %d scans: %d requests, want %d", scans, len(requests), want)
 			}
-			server.SuspendIdleHandlers()
+			server.ReleaseGoroutinesOfIdleStreams()
 		}
 	})
 }

@@ -30,7 +30,7 @@ func FromNetConn(c net.Conn) message.TransportConn {
 type netConnAdapter struct{ net.Conn }
 
 // tcpConnMethods is implemented by *net.TCPConn and *socket.
-type tcpConnMethods interface {
+type tcpLikeConn interface {
 	net.Conn
 	syscall.Conn
 	SetLinger(sec int) error
@@ -51,7 +51,7 @@ func (c *netConnAdapter) Reset(message.ResetCode) { resetConn(c.Conn) }
 // not mistake truncated data for a complete stream.
 func resetConn(c net.Conn) {
 	switch c := c.(type) {
-	case tcpConnMethods:
+	case tcpLikeConn:
 		_ = c.SetLinger(0) // fails only on a closed socket
 		_ = c.Close()
 	case *tunnelConn:
@@ -67,7 +67,7 @@ func (c *netConnAdapter) OnReset(func(*message.ResetError)) {}
 // error. An HTTP/1.1 connection that has received unsolicited data cannot be
 // reused. Readable must not be called concurrently with Read.
 func (c *netConnAdapter) CanReadWithoutBlocking() bool {
-	s, ok := c.Conn.(tcpConnMethods)
+	s, ok := c.Conn.(tcpLikeConn)
 	return !ok || h1.IsSocketReadable(s)
 }
 

@@ -17,15 +17,15 @@ import (
 
 // A resetTimeRecorder is a tunnel that accepts all writes and records when it
 // is first reset.
-type resetTimeRecorder struct {
+type fakeTunnelRecordingReset struct {
 	message.TransportConn
 	startTime         time.Time
 	secondsUntilReset atomic.Int64 // in seconds; -1 if it was never reset
 }
 
-func (r *resetTimeRecorder) Write(p []byte) (int, error) { return len(p), nil }
+func (r *fakeTunnelRecordingReset) Write(p []byte) (int, error) { return len(p), nil }
 
-func (r *resetTimeRecorder) Reset(message.ResetCode) {
+func (r *fakeTunnelRecordingReset) Reset(message.ResetCode) {
 	r.secondsUntilReset.CompareAndSwap(-1, int64(time.Since(r.startTime)/time.Second))
 }
 
@@ -64,7 +64,7 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			tunnel := &resetTimeRecorder{startTime: time.Now()}
+			tunnel := &fakeTunnelRecordingReset{startTime: time.Now()}
 			tunnel.secondsUntilReset.Store(-1)
 			conn := ToNetConn(tunnel)
 			if err := c.set(conn); err != nil {
@@ -129,9 +129,9 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	}
 	local, _ := net.Pipe()
 	c := TLSClient(local, &tls.Config{})
-	if !c.CanReadWithoutBlocking() || c.SupportsBulkIO() || c.RoundTripTime() != 0 || c.NetConn() != local ||
+	if !c.CanReadWithoutBlocking() || c.SupportsVectoredIO() || c.RoundTripTime() != 0 || c.NetConn() != local ||
 		ToNetConn(c) != net.Conn(c) ||
-		LocalAddr(&resetTimeRecorder{}).IsValid() {
+		LocalAddr(&fakeTunnelRecordingReset{}).IsValid() {
 		t.Error("TLS over a pipe is taken for TLS over TCP")
 	}
 }

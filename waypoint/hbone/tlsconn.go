@@ -56,7 +56,7 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 }
 
 // SupportsBulkIO implements [h2.LargeBodyTransport].
-func (c *TLSConn) SupportsBulkIO() bool { return c.tlsRecordBatcher != nil }
+func (c *TLSConn) SupportsVectoredIO() bool { return c.tlsRecordBatcher != nil }
 
 // RoundTrip implements [h2.RTTReporter].
 func (c *TLSConn) RoundTripTime() time.Duration {
@@ -132,7 +132,7 @@ func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 // For TLS inside a tunnel, it always returns true. The real check needs a read
 // with an expired deadline, and that would reset the tunnel.
 func (c *TLSConn) CanReadWithoutBlocking() bool {
-	s, ok := c.NetConn().(tcpConnMethods)
+	s, ok := c.NetConn().(tcpLikeConn)
 	return !ok || h1.IsSocketReadable(s) || c.hasBufferedData()
 }
 
@@ -175,10 +175,10 @@ type tlsRecordBatcher struct {
 	flushing          atomic.Bool
 	readsMustNotBlock bool // Read returns instead of blocking
 
-	mu       sync.Mutex
-	batching bool
-	buf      *[]byte // nil while no records are buffered
-	err      error   // sticky write error from the socket
+	mu                sync.Mutex
+	isBufferingWrites bool
+	buf               *[]byte // nil while no records are buffered
+	err               error   // sticky write error from the socket
 }
 
 func (c *tlsRecordBatcher) Read(p []byte) (int, error) {
@@ -194,7 +194,7 @@ func (c *tlsRecordBatcher) Write(p []byte) (int, error) {
 	if c.err != nil {
 		return 0, c.err
 	}
-	if !c.batching {
+	if !c.isBufferingWrites {
 		return c.socket.Write(p)
 	}
 	// Send only when the next record does not fit. A batch often ends with a
@@ -213,14 +213,14 @@ func (c *tlsRecordBatcher) Write(p []byte) (int, error) {
 
 func (c *tlsRecordBatcher) beginBatch() {
 	c.mu.Lock()
-	c.batching = true
+	c.isBufferingWrites = true
 	c.mu.Unlock()
 }
 
 func (c *tlsRecordBatcher) flush() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.batching = false
+	c.isBufferingWrites = false
 	return c.sendLocked()
 }
 
@@ -241,7 +241,7 @@ func (c *tlsRecordBatcher) tryFlush(tlsErr error) bool {
 		}
 		c.releaseBuffer()
 	}
-	c.batching = false
+	c.isBufferingWrites = false
 	return true
 }
 

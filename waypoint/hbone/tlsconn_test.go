@@ -220,7 +220,7 @@ func TestFlushErrorIsSticky(t *testing.T) {
 func TestWriteBuffers(t *testing.T) {
 	server, client := newTLSPair(t)
 	if n, err := server.WriteBuffers([][]byte{[]byte("one, "), []byte("two")}); n != 8 || err != nil ||
-		!server.SupportsBulkIO() {
+		!server.SupportsVectoredIO() {
 		t.Error(n, err)
 	}
 	_ = server.Close()

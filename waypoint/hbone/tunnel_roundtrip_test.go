@@ -286,7 +286,7 @@ func TestDrainLetsStreamsFinish(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.Drain(hbone.DrainOptions{})
-	testutil.WaitFor(t, "GOAWAY", func() bool { return !c.CanOpen() })
+	testutil.WaitFor(t, "GOAWAY", func() bool { return !c.CanOpenStream() })
 	if _, err := conn.Write([]byte("still here")); err != nil {
 		t.Fatal(err)
 	}
@@ -325,7 +325,7 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 		}
 	}
 	for name, c := range conns {
-		testutil.WaitFor(t, "GOAWAY", func() bool { return !c.CanOpen() })
+		testutil.WaitFor(t, "GOAWAY", func() bool { return !c.CanOpenStream() })
 		if d := time.Since(began); d < grace {
 			t.Errorf("GOAWAY to a connection that came %s came after %v", name, d)
 		}

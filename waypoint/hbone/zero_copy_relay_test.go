@@ -66,8 +66,8 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.MemoryB
 			return
 		}
 		var both sync.WaitGroup
-		both.Go(func() { copyWithMixedReadMethods(up.AsTunnelConn(), down.AsTunnelConn()) })
-		copyWithMixedReadMethods(down.AsTunnelConn(), up.AsTunnelConn())
+		both.Go(func() { relayUsingZeroCopyAndPlainReads(up.AsTunnelConn(), down.AsTunnelConn()) })
+		relayUsingZeroCopyAndPlainReads(down.AsTunnelConn(), up.AsTunnelConn())
 		both.Wait()
 	}))
 	return run(h2.NewClient(clientEnd, o)), budget
@@ -75,7 +75,7 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.MemoryB
 
 // copyWithMixedReadMethods copies data from src to dst. It mostly uses the
 // zero-copy ReadBlock method, and occasionally Read.
-func copyWithMixedReadMethods(dst, src message.TransportConn) {
+func relayUsingZeroCopyAndPlainReads(dst, src message.TransportConn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {
 		if i%7 != 0 {

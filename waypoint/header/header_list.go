@@ -161,7 +161,7 @@ func (f *Fields) NthValue(name string, i int) (value string, ok bool) {
 
 // Joined returns all values of the named header, joined by commas. name must be
 // lower-case.
-func (f *Fields) Joined(name string) (value string, ok bool) {
+func (f *Fields) GetCommaJoinedValues(name string) (value string, ok bool) {
 	id := Lookup(name)
 	if !f.presentIDs.Has(id) {
 		return "", false

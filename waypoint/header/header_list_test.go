@@ -73,7 +73,7 @@ func TestJoinedCombinesRepeatedHeaders(t *testing.T) {
 	f.Append("x-a", "4")
 	f.Append("accept", "5")
 	for name, want := range map[string]string{"x-a": "1,4", "accept": "2,5", "x-b": "3", "x-c": "", "cookie": ""} {
-		if got, ok := f.Joined(name); got != want || ok != (want != "") {
+		if got, ok := f.GetCommaJoinedValues(name); got != want || ok != (want != "") {
 			t.Errorf("%s: %q, %v", name, got, ok)
 		}
 	}

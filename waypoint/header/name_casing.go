@@ -25,7 +25,7 @@ type NameCasing struct {
 
 // ProperCase is a [NameCasing] that capitalizes each word of every header name,
 // as in "Content-Type".
-var ProperCase = &NameCasing{properCase: true}
+var TitleCaseHeaderNames = &NameCasing{properCase: true}
 
 // NewNameCasing returns a NameCasing with no recorded header names. If
 // properOthers is true, unrecorded names are written with each word

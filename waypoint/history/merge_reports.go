@@ -27,14 +27,14 @@ func MergeReports(reports []TrafficReport) *TrafficReport {
 }
 
 // sumTimeSeries adds the points of two time series that end at the same time.
-func sumTimeSeries(a, b []Point) []Point {
+func sumTimeSeries(a, b []TrafficSample) []TrafficSample {
 	if len(a) < len(b) {
 		a, b = b, a
 	}
 	sum := slices.Clone(a)
 	for i, p := range b {
 		to := &sum[len(a)-len(b)+i]
-		*to = Point{
+		*to = TrafficSample{
 			to.Requests + p.Requests, to.Errors + p.Errors, to.Denied + p.Denied,
 			max(to.P99LatencyMicros, p.P99LatencyMicros),
 		}

@@ -18,7 +18,7 @@ const (
 
 // A ServiceCountersCache caches the counters of a filter chain's Service, which
 // saves a map lookup per request. The zero value is ready to use.
-type ServiceCountersCache struct {
+type CachedServiceCounters struct {
 	cachedCounters atomic.Pointer[serviceCounters]
 }
 
@@ -31,11 +31,11 @@ type serviceCounters struct {
 
 	// Each record increments exactly one counter. The first index is 1 for
 	// errors.
-	okAndErrorLatencyHistograms [2][numLatencyBuckets]atomic.Uint32
-	okAndFailedTCPSessions      [2]atomic.Uint32
-	deniedCount                 atomic.Uint32
+	latencyHistogramByOutcome [2][numLatencyBuckets]atomic.Uint32
+	tcpSessionCountByOutcome  [2]atomic.Uint32
+	deniedCount               atomic.Uint32
 
-	pointRingBuffer         [PointsPerSeries]Point
+	pointRingBuffer         [PointsPerSeries]TrafficSample
 	sampleCount             int // points appended so far
 	intervalsWithoutTraffic int // consecutive points without traffic
 	configChangeTimes       []time.Time
@@ -51,11 +51,11 @@ func (s *serviceCounters) countRequestOrTCPSession(r *telemetry.Record) {
 		failed = 1
 	}
 	if r.Protocol == "" {
-		s.okAndFailedTCPSessions[failed].Add(1)
+		s.tcpSessionCountByOutcome[failed].Add(1)
 		return
 	}
 	duration, _ := r.Duration.Get()
-	s.okAndErrorLatencyHistograms[failed][latencyBucketOf(uint32(min(duration.Microseconds(), math.MaxUint32)))].Add(1)
+	s.latencyHistogramByOutcome[failed][latencyBucketOf(uint32(min(duration.Microseconds(), math.MaxUint32)))].Add(1)
 }
 
 // latencyBucketOf returns the index of the latency histogram bucket for a
@@ -74,14 +74,14 @@ func bucketUpperBound(bucket int) uint32 {
 // flushCountsToHistory appends a [Point] with the current counts to the
 // Service's history and resets the counters.
 func (s *serviceCounters) flushCountsToHistory() {
-	p := Point{Denied: s.deniedCount.Swap(0), Errors: s.okAndFailedTCPSessions[1].Swap(0)}
-	p.Requests = p.Denied + p.Errors + s.okAndFailedTCPSessions[0].Swap(0)
+	p := TrafficSample{Denied: s.deniedCount.Swap(0), Errors: s.tcpSessionCountByOutcome[1].Swap(0)}
+	p.Requests = p.Denied + p.Errors + s.tcpSessionCountByOutcome[0].Swap(0)
 
 	var histogram [numLatencyBuckets]uint32
 	var total uint32
 	for i := range histogram {
-		failed := s.okAndErrorLatencyHistograms[1][i].Swap(0)
-		histogram[i] = failed + s.okAndErrorLatencyHistograms[0][i].Swap(0)
+		failed := s.latencyHistogramByOutcome[1][i].Swap(0)
+		histogram[i] = failed + s.latencyHistogramByOutcome[0][i].Swap(0)
 		p.Errors += failed
 		total += histogram[i]
 	}
@@ -103,8 +103,8 @@ func (s *serviceCounters) flushCountsToHistory() {
 
 // points returns a copy of the Service's traffic history, with one [Point] per
 // sampling interval, oldest first.
-func (s *serviceCounters) points() []Point {
-	points := make([]Point, 0, min(s.sampleCount, PointsPerSeries))
+func (s *serviceCounters) points() []TrafficSample {
+	points := make([]TrafficSample, 0, min(s.sampleCount, PointsPerSeries))
 	for i := max(s.sampleCount-PointsPerSeries, 0); i < s.sampleCount; i++ {
 		points = append(points, s.pointRingBuffer[i%PointsPerSeries])
 	}

@@ -30,7 +30,7 @@ const (
 
 // A Point summarizes the requests and TCP sessions that completed in one
 // [SampleInterval].
-type Point struct {
+type TrafficSample struct {
 	// Requests includes Errors and Denied.
 	Requests uint32 `json:"requests,omitempty"`
 	Errors   uint32 `json:"errors,omitempty"`
@@ -46,7 +46,7 @@ type Point struct {
 type Series struct {
 	// Points are in chronological order, and the last one ends at
 	// [Report.EndTime].
-	Points []Point `json:"points"`
+	Points []TrafficSample `json:"points"`
 	// ConfigChangeTimes are the times at which the Service's routes, policies
 	// or endpoints changed, at most one per step.
 	ConfigChangeTimes []time.Time `json:"changes,omitempty"`
@@ -79,7 +79,7 @@ type Recorder struct {
 // Observe adds the finished request or TCP connection r to the recent traffic
 // statistics of its Service. The argument handle caches which Service that is.
 // Use one handle per filter chain, and pass it with every record of that chain.
-func (h *Recorder) Observe(handle *ServiceCountersCache, r *telemetry.Record) {
+func (h *Recorder) Observe(handle *CachedServiceCounters, r *telemetry.Record) {
 	if h == nil {
 		return
 	}

@@ -19,11 +19,11 @@ func newRequestRecord(chain string, status int, duration time.Duration) *telemet
 	}
 }
 
-func TestEachPointSummarizesOneSampleInterval(t *testing.T) {
+func TestRecorderAggregatesRequestsPerInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h Recorder
 		defer h.Close()
-		var handle ServiceCountersCache
+		var handle CachedServiceCounters
 		for range 98 {
 			h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, time.Millisecond))
 		}
@@ -43,7 +43,7 @@ func TestEachPointSummarizesOneSampleInterval(t *testing.T) {
 
 		report := h.Report([]string{"cart", "catalog"})
 		want := map[string]Series{"cart": {
-			Points:            []Point{{Requests: 102, Errors: 1, Denied: 1, P99LatencyMicros: 114_687}, {}},
+			Points:            []TrafficSample{{Requests: 102, Errors: 1, Denied: 1, P99LatencyMicros: 114_687}, {}},
 			ConfigChangeTimes: []time.Time{changed},
 		}}
 		if !reflect.DeepEqual(report.Services, want) || len(report.ConfigChangeTimes) != 2 {
@@ -56,7 +56,7 @@ func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h Recorder
 		defer h.Close()
-		var handle ServiceCountersCache
+		var handle CachedServiceCounters
 		for range 2 * PointsPerSeries {
 			h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
 			time.Sleep(SampleInterval)
@@ -81,7 +81,7 @@ func TestNumberOfServicesIsLimited(t *testing.T) {
 	var h Recorder
 	defer h.Close()
 	for i := range maxServices + 100 {
-		h.Observe(&ServiceCountersCache{}, newRequestRecord(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
+		h.Observe(&CachedServiceCounters{}, newRequestRecord(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -93,7 +93,7 @@ func TestNumberOfServicesIsLimited(t *testing.T) {
 func TestObserveDoesNotAllocate(t *testing.T) {
 	var h Recorder
 	defer h.Close()
-	handle, r := &ServiceCountersCache{}, newRequestRecord(cartFilterChainName, 200, time.Millisecond)
+	handle, r := &CachedServiceCounters{}, newRequestRecord(cartFilterChainName, 200, time.Millisecond)
 	if n := testing.AllocsPerRun(100, func() { h.Observe(handle, r) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -117,17 +117,17 @@ func TestMergeReportsAlignsSeriesByNewestSample(t *testing.T) {
 	got := MergeReports([]TrafficReport{
 		{
 			EndTime: at, Services: map[string]Series{
-				"cart": {[]Point{{Requests: 2, P99LatencyMicros: 9}}, []time.Time{at}},
+				"cart": {[]TrafficSample{{Requests: 2, P99LatencyMicros: 9}}, []time.Time{at}},
 			},
 		},
 		{EndTime: at.Add(time.Second), Services: map[string]Series{
 			"cart": {
-				[]Point{{Requests: 1}, {Requests: 3, Errors: 1, P99LatencyMicros: 5}},
+				[]TrafficSample{{Requests: 1}, {Requests: 3, Errors: 1, P99LatencyMicros: 5}},
 				[]time.Time{at.Add(time.Millisecond)},
 			},
 		}},
 	})
-	want := Series{[]Point{{Requests: 1}, {Requests: 5, Errors: 1, P99LatencyMicros: 9}}, []time.Time{at}}
+	want := Series{[]TrafficSample{{Requests: 1}, {Requests: 5, Errors: 1, P99LatencyMicros: 9}}, []time.Time{at}}
 	if !reflect.DeepEqual(got.Services["cart"], want) || !got.EndTime.Equal(at.Add(time.Second)) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

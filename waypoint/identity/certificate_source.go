@@ -91,11 +91,11 @@ func NewSource(c SourceConfig) (CertificateSource, error) {
 		return newFileSource(c, credentialDir, keyPairAndRoots), nil
 	}
 	mounted := filepath.Join(c.RootDir, fileMountedDir)
-	var mountedParts credentialKinds
+	var mountedParts credentialSelection
 	// Files that this process wrote itself must not be treated as mounted,
 	// because they would never be renewed.
 	if !isSameDir(resolveOutputDir(c), mounted) {
-		mountedParts = credentialKinds{
+		mountedParts = credentialSelection{
 			includesKeyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile),
 			includesRoots:   hasNonEmptyFiles(mounted, rootCertFile),
 		}
@@ -104,37 +104,37 @@ func NewSource(c SourceConfig) (CertificateSource, error) {
 		return newFileSource(c, fileMountedDir, keyPairAndRoots), nil
 	}
 	ca, err := newCSRSource(c)
-	if err != nil || mountedParts == (credentialKinds{}) {
+	if err != nil || mountedParts == (credentialSelection{}) {
 		return ca, err
 	}
-	ca.credentialsToProvide = credentialKinds{
+	ca.credentialsToProvide = credentialSelection{
 		includesKeyPair: !mountedParts.includesKeyPair, includesRoots: !mountedParts.includesRoots,
 	}
-	return &mountedFilesAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), caSource: ca}, nil
+	return &combinedFileAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), certsFromCA: ca}, nil
 }
 
 // credentialKinds specifies which credentials to obtain from a certificate
 // source, such as a CA or mounted files. The choices are the workload
 // certificate with its private key, the mesh's root certificates, or both.
-type credentialKinds struct{ includesKeyPair, includesRoots bool }
+type credentialSelection struct{ includesKeyPair, includesRoots bool }
 
-var keyPairAndRoots = credentialKinds{includesKeyPair: true, includesRoots: true}
+var keyPairAndRoots = credentialSelection{includesKeyPair: true, includesRoots: true}
 
 // A mountedFilesAndCASource is a [CertificateSource] that reads the mounted
 // credentials from files and obtains the rest from the CA.
-type mountedFilesAndCASource struct {
-	files    *fileSource
-	caSource *csrSource
+type combinedFileAndCASource struct {
+	files       *fileSource
+	certsFromCA *csrSource
 }
 
-func (p *mountedFilesAndCASource) String() string {
-	return p.files.String() + " and " + p.caSource.String()
+func (p *combinedFileAndCASource) String() string {
+	return p.files.String() + " and " + p.certsFromCA.String()
 }
 
 // Run implements [CertificateSource].
-func (p *mountedFilesAndCASource) Run(ctx context.Context, store *SecretStore) error {
+func (p *combinedFileAndCASource) Run(ctx context.Context, store *SecretStore) error {
 	p.files.loadAndWatch(ctx, store)
-	return p.caSource.Run(ctx, store)
+	return p.certsFromCA.Run(ctx, store)
 }
 
 // isListening reports whether a server accepts connections on the Unix socket

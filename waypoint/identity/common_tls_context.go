@@ -44,13 +44,13 @@ type validationContextProvider struct {
 	defaultValidationContext   *tlsv3.CertificateValidationContext
 	staticVerifier             *peerVerifier // set if the context refers to no secret
 	secretEntry                *currentSecretHolder
-	cachedVerifierForSDSSecret atomic.Pointer[cachedPeerVerifier]
+	cachedVerifierForSDSSecret atomic.Pointer[cachedPeerCertVerifier]
 }
 
-type cachedPeerVerifier struct {
-	builtFromSecret *secretVersion
-	verifier        *peerVerifier
-	err             error
+type cachedPeerCertVerifier struct {
+	sourceSecret *secretVersion
+	verifier     *peerVerifier
+	err          error
 }
 
 func (r *validationContextProvider) currentVerifier() (*peerVerifier, error) {
@@ -61,12 +61,12 @@ func (r *validationContextProvider) currentVerifier() (*peerVerifier, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c := r.cachedVerifierForSDSSecret.Load(); c != nil && c.builtFromSecret == sec {
+	if c := r.cachedVerifierForSDSSecret.Load(); c != nil && c.sourceSecret == sec {
 		return c.verifier, c.err
 	}
 	// Concurrent handshakes may both compile the verifier. Their results are
 	// equal.
-	m := &cachedPeerVerifier{builtFromSecret: sec}
+	m := &cachedPeerCertVerifier{sourceSecret: sec}
 	m.verifier, m.err = r.buildVerifierFromSecret(sec)
 	r.cachedVerifierForSDSSecret.Store(m)
 	return m.verifier, m.err

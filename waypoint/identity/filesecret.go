@@ -80,7 +80,7 @@ func (s *SecretStore) loadFileSecret(e *currentSecretHolder, paths []string) err
 	if e.name == systemRootsName {
 		for _, p := range paths {
 			if pem, err := readSecretFile(s.rootDir, p); err == nil {
-				return s.setSecret(e.name, versionFromContentHash(pem),
+				return s.setSecret(e.name, computeSecretVersionHash(pem),
 					newTrustAnchorSecret(e.name, dropUnparsableCerts(pem), nil))
 			}
 		}
@@ -91,13 +91,13 @@ func (s *SecretStore) loadFileSecret(e *currentSecretHolder, paths []string) err
 		return err
 	}
 	if len(paths) == 1 {
-		return s.setSecret(e.name, versionFromContentHash(certs), newTrustAnchorSecret(e.name, certs, nil))
+		return s.setSecret(e.name, computeSecretVersionHash(certs), newTrustAnchorSecret(e.name, certs, nil))
 	}
 	key, err := readSecretFile(s.rootDir, paths[1])
 	if err != nil {
 		return err
 	}
-	return s.setSecret(e.name, versionFromContentHash(certs), newCertificateSecret(e.name, certs, key))
+	return s.setSecret(e.name, computeSecretVersionHash(certs), newCertificateSecret(e.name, certs, key))
 }
 
 // dropUnparsableCerts returns the PEM bundle data without the certificates that

@@ -74,7 +74,7 @@ func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 
 // issueCredentialFiles issues a workload certificate and returns the contents
 // of the three files in ./etc/certs, by file name.
-func issueCredentialFiles(t *testing.T, ca *testCA) map[string][]byte {
+func generateWorkloadCertFiles(t *testing.T, ca *testCA) map[string][]byte {
 	chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
 	return map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: ca.pem}
 }
@@ -103,7 +103,7 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var log logBuffer
 			root := t.TempDir()
-			mountFiles(t, root, issueCredentialFiles(t, newTestCA(t, "mesh", nil)))
+			mountFiles(t, root, generateWorkloadCertFiles(t, newTestCA(t, "mesh", nil)))
 			s := runSourceUntilTestEnds(t, testutil.Must(NewSource(SourceConfig{RootDir: root, Log: log.logger()})),
 				newFilePollingStore(t, root, &log))
 			synctest.Wait()
@@ -128,11 +128,11 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 func TestStoppedFileSourceDoesNotReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFilePollingStore(t, t.TempDir(), &logBuffer{})
-		mountFiles(t, s.rootDir, issueCredentialFiles(t, newTestCA(t, "first", nil)))
+		mountFiles(t, s.rootDir, generateWorkloadCertFiles(t, newTestCA(t, "first", nil)))
 		ctx, cancel := context.WithTimeout(t.Context(), fileResyncInterval/2)
 		defer cancel()
 		wantError(t, testutil.Must(NewSource(SourceConfig{RootDir: s.rootDir})).Run(ctx, s), "deadline exceeded")
-		mountFiles(t, s.rootDir, issueCredentialFiles(t, newTestCA(t, "second", nil)))
+		mountFiles(t, s.rootDir, generateWorkloadCertFiles(t, newTestCA(t, "second", nil)))
 		advanceTime(fileResyncInterval)
 		checkTrustedRootNames(t, s, TrustBundleSecretName, "first")
 	})
@@ -142,16 +142,16 @@ func TestStoppedFileSourceDoesNotReload(t *testing.T) {
 // of the mounted files only if all three are mounted. Nothing is written if
 // OUTPUT_CERTS is unset.
 func TestOutputCertsCopiesMountedFiles(t *testing.T) {
-	files := issueCredentialFiles(t, newTestCA(t, "mesh", nil))
+	files := generateWorkloadCertFiles(t, newTestCA(t, "mesh", nil))
 	for name, c := range map[string]struct {
 		output, obstacle string // obstacle is a file created beforehand
-		parts            credentialKinds
+		parts            credentialSelection
 		written          bool
 		err              string
 	}{
 		"all three":            {output: "out", parts: keyPairAndRoots, written: true},
 		"not asked for":        {parts: keyPairAndRoots},
-		"the CA has the rest":  {output: "out", parts: credentialKinds{includesRoots: true}},
+		"the CA has the rest":  {output: "out", parts: credentialSelection{includesRoots: true}},
 		"the folder is a file": {output: "out", obstacle: "out", parts: keyPairAndRoots, err: "OUTPUT_CERTS: mkdir "},
 		"no room for a draft": {
 			output: "out", obstacle: "out/key.pem.tmp/a", parts: keyPairAndRoots, err: "OUTPUT_CERTS: open ",
@@ -185,10 +185,10 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 // that an earlier proxy process wrote to ./etc/certs because OUTPUT_CERTS names
 // that directory. They must not be mistaken for mounted certificates, which the
 // proxy never renews. That applies to every spelling of the path.
-func TestCertsWrittenByEarlierProxyAreNotUsedAsMountedCerts(t *testing.T) {
+func TestOutputCertsAreNotMistakenForMountedCerts(t *testing.T) {
 	root := t.TempDir()
 	t.Chdir(root)
-	mountFiles(t, root, issueCredentialFiles(t, newTestCA(t, "mesh", nil)))
+	mountFiles(t, root, generateWorkloadCertFiles(t, newTestCA(t, "mesh", nil)))
 	const ca, files = "CA localhost:15012 for spiffe://a/ns/b/sa/c", "files in etc/certs"
 	for output, want := range map[string]string{
 		"./etc/certs": ca, filepath.Join(root, "etc/certs"): ca, root + "/etc/certs/": ca, "etc": files,

@@ -10,16 +10,16 @@ import (
 // A fileSource is a [CertificateSource] that reads the certificate from mounted
 // files. Another process renews the files.
 type fileSource struct {
-	dir                  string // absolute, or relative to the working directory
-	credentialsToProvide credentialKinds
-	log                  *slog.Logger
-	outputDir            string
-	rootDir              string
+	dir               string // absolute, or relative to the working directory
+	credentialsToLoad credentialSelection
+	log               *slog.Logger
+	outputDir         string
+	rootDir           string
 }
 
-func newFileSource(c SourceConfig, dir string, p credentialKinds) *fileSource {
+func newFileSource(c SourceConfig, dir string, p credentialSelection) *fileSource {
 	return &fileSource{
-		dir: filepath.Join(c.RootDir, dir), credentialsToProvide: p, log: c.Log, outputDir: resolveOutputDir(c),
+		dir: filepath.Join(c.RootDir, dir), credentialsToLoad: p, log: c.Log, outputDir: resolveOutputDir(c),
 		rootDir: c.RootDir,
 	}
 }
@@ -65,8 +65,8 @@ func (f *fileSource) filePath(name string) string { return filepath.Join(f.dir, 
 func (f *fileSource) load(store *SecretStore) error {
 	var files [3][]byte
 	for i, name := range []string{certChainFile, keyFile, rootCertFile} {
-		if name == rootCertFile && !f.credentialsToProvide.includesRoots ||
-			name != rootCertFile && !f.credentialsToProvide.includesKeyPair {
+		if name == rootCertFile && !f.credentialsToLoad.includesRoots ||
+			name != rootCertFile && !f.credentialsToLoad.includesKeyPair {
 			continue
 		}
 		var err error
@@ -74,17 +74,17 @@ func (f *fileSource) load(store *SecretStore) error {
 			return err
 		}
 	}
-	if f.credentialsToProvide.includesKeyPair {
+	if f.credentialsToLoad.includesKeyPair {
 		if err := store.SetWorkloadCertificate(files[0], files[1]); err != nil {
 			return err
 		}
 	}
-	if f.credentialsToProvide.includesRoots {
+	if f.credentialsToLoad.includesRoots {
 		if err := store.SetTrustAnchors(files[2]); err != nil {
 			return err
 		}
 	}
-	if f.outputDir == "" || f.credentialsToProvide != keyPairAndRoots {
+	if f.outputDir == "" || f.credentialsToLoad != keyPairAndRoots {
 		return nil
 	}
 	if err := writeCertificates(f.outputDir, files[0], files[1], files[2]); err != nil {

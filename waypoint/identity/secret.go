@@ -70,7 +70,7 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 	for _, c := range slices.Concat(s.Chain, s.TrustedRoots) {
 		raw = append(raw, c.Raw)
 	}
-	s.certDigest = versionFromContentHash(raw...)
+	s.certDigest = computeSecretVersionHash(raw...)
 	return s, nil
 }
 
@@ -134,7 +134,7 @@ func newTrustAnchorSecret(name string, pem, crl []byte) *tlsv3.Secret {
 // versionFromContentHash derives the version string of a local secret from its
 // public content. Equal content therefore has the same version in config_dump
 // across restarts.
-func versionFromContentHash(parts ...[]byte) string {
+func computeSecretVersionHash(parts ...[]byte) string {
 	h := sha256.New()
 	for _, p := range parts {
 		_, _ = fmt.Fprintf(h, "%d:", len(p)) // writing to a hash never fails

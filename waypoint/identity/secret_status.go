@@ -74,7 +74,7 @@ func (e *currentSecretHolder) status() SecretStatus {
 	if err != nil {
 		return SecretStatus{
 			Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name},
-			Warming: e.requiredByTLSContext.Load(), Err: err,
+			Warming: e.isNeededByTLSConfig.Load(), Err: err,
 		}
 	}
 	return sec.SecretStatus

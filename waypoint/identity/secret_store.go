@@ -60,10 +60,10 @@ type SecretStore struct {
 // A currentSecretHolder holds the current version of one named secret. It lives
 // as long as its [Store], so TLS contexts can keep a pointer to it.
 type currentSecretHolder struct {
-	name                 string
-	current              atomic.Pointer[secretVersion]
-	requiredByTLSContext atomic.Bool           // set when a TLS context needs the secret
-	notReadyErr          atomic.Pointer[error] // reason that the secret is not ready
+	name                string
+	current             atomic.Pointer[secretVersion]
+	isNeededByTLSConfig atomic.Bool           // set when a TLS context needs the secret
+	notReadyErr         atomic.Pointer[error] // reason that the secret is not ready
 }
 
 var errSecretNotReceived = errors.New("not received yet")
@@ -92,7 +92,7 @@ func (s *SecretStore) Close() { s.watcher.close() }
 func (s *SecretStore) getOrCreateEntry(name string, required bool) *currentSecretHolder {
 	s.mu.Lock()
 	e := s.getOrCreateEntryLocked(name)
-	first := required && !e.requiredByTLSContext.Swap(true)
+	first := required && !e.isNeededByTLSConfig.Swap(true)
 	s.mu.Unlock()
 	if first && isFileSecret(name) {
 		s.watchFileSecret(e)
@@ -239,7 +239,7 @@ func (e *currentSecretHolder) set(sec *secretVersion) (changed bool) {
 // PEM chain, leaf first, and its private key. On error, the previous
 // certificate is kept.
 func (s *SecretStore) SetWorkloadCertificate(chainPEM, keyPEM []byte) error {
-	return s.setSecret(WorkloadCertSecretName, versionFromContentHash(chainPEM),
+	return s.setSecret(WorkloadCertSecretName, computeSecretVersionHash(chainPEM),
 		newCertificateSecret(WorkloadCertSecretName, chainPEM, keyPEM))
 }
 

@@ -188,7 +188,7 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 // inputs.
 func TestContentVersionIsStable(t *testing.T) {
 	// The first eight bytes of the SHA-256 of "1:a2:bc".
-	if got := versionFromContentHash([]byte("a"), []byte("bc")); got != "5310a58788781ab2" {
+	if got := computeSecretVersionHash([]byte("a"), []byte("bc")); got != "5310a58788781ab2" {
 		t.Error(got)
 	}
 }

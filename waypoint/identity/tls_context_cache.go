@@ -13,8 +13,8 @@ import (
 // are safe for concurrent use.
 type ContextCache struct {
 	SecretStore    *SecretStore
-	clientContexts tlsContextsByKey[*ClientContext]
-	serverContexts tlsContextsByKey[*ServerContext]
+	clientContexts compiledTLSContextMap[*ClientContext]
+	serverContexts compiledTLSContextMap[*ServerContext]
 }
 
 // GetOrCompileClientContext returns the compiled form of the upstream TLS
@@ -69,7 +69,7 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 const contextIdleTimeout = time.Hour
 
 // A tlsContextsByKey holds compiled TLS contexts of one type, by key.
-type tlsContextsByKey[C any] struct {
+type compiledTLSContextMap[C any] struct {
 	mu      sync.Mutex
 	entries map[string]*cachedTLSContext[C]
 }
@@ -83,7 +83,7 @@ type cachedTLSContext[C any] struct {
 // to compile it if there is none. Errors are not cached. A context that fails
 // to compile fails on every call, so its listener accepts no connections and
 // its cluster opens none.
-func (s *tlsContextsByKey[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
+func (s *compiledTLSContextMap[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()

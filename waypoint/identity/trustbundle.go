@@ -22,7 +22,7 @@ type rootCertSources struct {
 	// trustDomainVersionHashInput holds the name and the roots of each trust
 	// domain. It is hashed into the bundle's version, to distinguish bundles
 	// that assign the same roots to different domains.
-	trustDomainVersionHashInput [][]byte
+	domainNamesAndRootsToHash [][]byte
 }
 
 // trustDomainRoots maps each trust domain to the roots that may sign its
@@ -50,7 +50,7 @@ func (s *SecretStore) SetTrustAnchors(pem []byte) error {
 		return errNoCertificates
 	}
 	return s.updateTrustBundle(func(t *rootCertSources) {
-		t.caRootCertsPEM, t.domainRoots, t.trustDomainVersionHashInput = string(pem), nil, nil
+		t.caRootCertsPEM, t.domainRoots, t.domainNamesAndRootsToHash = string(pem), nil, nil
 	})
 }
 
@@ -78,7 +78,7 @@ func (s *SecretStore) SetTrustDomains(roots map[string][]byte) error {
 		named = append(named, []byte(name), roots[name])
 	}
 	return s.updateTrustBundle(func(t *rootCertSources) {
-		t.caRootCertsPEM, t.domainRoots, t.trustDomainVersionHashInput = string(all), pools, named
+		t.caRootCertsPEM, t.domainRoots, t.domainNamesAndRootsToHash = string(all), pools, named
 	})
 }
 
@@ -127,8 +127,8 @@ func (s *SecretStore) updateTrustBundle(change func(*rootCertSources)) error {
 		roots = append(roots, t.meshConfigRootsPEM...)
 	}
 	pem := joinPEM(roots)
-	sec, err := newSecret(s.rootDir, TrustBundleSecretName, versionFromContentHash(append([][]byte{pem, t.crl},
-		t.trustDomainVersionHashInput...)...), s.now(), newTrustAnchorSecret(TrustBundleSecretName, pem, t.crl))
+	sec, err := newSecret(s.rootDir, TrustBundleSecretName, computeSecretVersionHash(append([][]byte{pem, t.crl},
+		t.domainNamesAndRootsToHash...)...), s.now(), newTrustAnchorSecret(TrustBundleSecretName, pem, t.crl))
 	changed := false
 	if err == nil {
 		s.rootCertSources, sec.rootsByTrustDomain = t, t.domainRoots

@@ -41,9 +41,9 @@ func unsupportedFieldErrors(m protoreflect.Message, prefix string) (errs []error
 	}
 	for fd, v := range m.Range {
 		switch path, rule := prefix+string(fd.Name()), xdsfields.LoadFieldSupportTable().RuleForField(fd); {
-		case rule.Class == xdsfields.FailClosed:
+		case rule.SupportLevel == xdsfields.FailClosed:
 			errs = append(errs, fieldErrorf(path, "%s", rule.Reason))
-		case rule.Class != xdsfields.Supported || fd.Message() == nil ||
+		case rule.SupportLevel != xdsfields.Supported || fd.Message() == nil ||
 			!strings.HasPrefix(string(fd.Message().FullName()), tlsProtoNamePrefix):
 		case fd.IsList():
 			for i := range v.List().Len() {

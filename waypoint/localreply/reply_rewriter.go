@@ -65,7 +65,7 @@ func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Rewriter, []string, e
 			return nil, nil, fmt.Errorf("%s.filter: %w", fieldPath, err)
 		}
 		if m.GetBody() != nil {
-			text, err := callout.InlineData(m.GetBody())
+			text, err := callout.ReadInlineDataSource(m.GetBody())
 			if err != nil {
 				return nil, nil, fmt.Errorf("%s.body: %w", fieldPath, err)
 			}

@@ -21,13 +21,13 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	// Keep the test's GC limit unchanged.
 	m.gcMemoryLimitBytes.Store(int64(gcLimitFraction * float64(m.opts.LimitBytes)))
 	k := m.NewAdmissionLimiter(cost, &inFlight)
-	before := k.maxInFlightThatFitsInMemory.Load()
+	before := k.maxConcurrentRequests.Load()
 
 	var open, closed sync.WaitGroup
 	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests need the memory freed
 	open.Add(tunnels)
 	for range tunnels {
-		closed.Go(func() { callWithLargeStack(16, func() { open.Done(); <-t.Context().Done() }) })
+		closed.Go(func() { growStackThenCall(16, func() { open.Done(); <-t.Context().Done() }) })
 	}
 	open.Wait()
 	for inFlight.Load() <= before/2 {
@@ -35,17 +35,17 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 			t.Fatalf("request %d of %d is refused", inFlight.Load(), before)
 		}
 	}
-	if now := k.maxInFlightThatFitsInMemory.Load(); now > before-tunnels/4 {
+	if now := k.maxConcurrentRequests.Load(); now > before-tunnels/4 {
 		t.Errorf("there is room for %d requests, and was for %d without the tunnels", now, before)
 	}
 }
 
 // callWithLargeStack calls the given function while the goroutine uses about
 // kib KiB of stack.
-func callWithLargeStack(kib int, wait func()) byte {
+func growStackThenCall(kib int, wait func()) byte {
 	var frame [1 << 10]byte
 	if frame[kib] = 1; kib > 0 {
-		return callWithLargeStack(kib-1, wait) + frame[kib/2]
+		return growStackThenCall(kib-1, wait) + frame[kib/2]
 	}
 	wait()
 	return frame[0]

@@ -18,12 +18,12 @@ import (
 type FreeMemoryReleaser struct {
 	Log *slog.Logger
 
-	mu                      sync.Mutex
-	idleOrClosedTunnelCount int // suspended or closed since the last release
-	lastReleaseAt           time.Time
-	lastReleaseDuration     time.Duration
-	releaseScheduled        bool
-	firstConfigLoaded       bool // a configuration has been loaded before
+	mu                           sync.Mutex
+	tunnelsIdledOrClosedRecently int // suspended or closed since the last release
+	lastReleaseAt                time.Time
+	timeSpentInLastRelease       time.Duration
+	releaseScheduled             bool
+	firstConfigLoaded            bool // a configuration has been loaded before
 
 	largeConfigUpdateCount int  // excludes the first configuration
 	gcScheduled            bool // a collection after an update is pending
@@ -63,7 +63,7 @@ const (
 func (g *FreeMemoryReleaser) NotifyTunnelsIdleOrClosed(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.idleOrClosedTunnelCount += n; g.idleOrClosedTunnelCount >= idleTunnelsBeforeMemoryRelease {
+	if g.tunnelsIdledOrClosedRecently += n; g.tunnelsIdledOrClosedRecently >= idleTunnelsBeforeMemoryRelease {
 		g.scheduleFreeOSMemoryLocked()
 	}
 }
@@ -75,7 +75,7 @@ func (g *FreeMemoryReleaser) NotifyTunnelsIdleOrClosed(n int) {
 // After the first configuration, it schedules a return of free memory to the
 // operating system. After a later one, it schedules a garbage collection only
 // if the update was large or slow to compile.
-func (g *FreeMemoryReleaser) NotifyConfigApplied(compileTime time.Duration, bytes int64) {
+func (g *FreeMemoryReleaser) OnXDSConfigApplied(compileTime time.Duration, bytes int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.firstConfigLoaded {
@@ -121,15 +121,15 @@ func (g *FreeMemoryReleaser) scheduleFreeOSMemoryLocked() {
 		return
 	}
 	g.releaseScheduled = true
-	pause := min(releaseDelayToDurationRatio*g.lastReleaseDuration, maxReleaseDelay)
+	pause := min(releaseDelayToDurationRatio*g.timeSpentInLastRelease, maxReleaseDelay)
 	time.AfterFunc(max(minReleaseDelay, pause-time.Since(g.lastReleaseAt)), func() {
 		g.mu.Lock()
 		began := time.Now()
-		g.idleOrClosedTunnelCount, g.lastReleaseAt, g.releaseScheduled = 0, began, false
+		g.tunnelsIdledOrClosedRecently, g.lastReleaseAt, g.releaseScheduled = 0, began, false
 		g.mu.Unlock()
 		debug.FreeOSMemory()
 		g.mu.Lock()
-		g.lastReleaseDuration = time.Since(began)
+		g.timeSpentInLastRelease = time.Since(began)
 		g.mu.Unlock()
 		if err := dropResidentExecutablePages(); err != nil {
 			g.Log.Info("could not release the binary's unused pages; memory usage will be about 30 MB higher",

@@ -38,7 +38,7 @@ type Options struct {
 	// in-flight work of all kinds. It need not be called again until the total
 	// exceeds upTo. If usual is true, it need not be called when the total
 	// falls either.
-	OnInFlightCountChange func(work int64) (upTo int64, usual bool)
+	OnActiveRequestCountChange func(work int64) (upTo int64, usual bool)
 	// TunnelEvictor resets tunnels of the busiest clients when memory is
 	// exhausted. If it is nil, no tunnels are reset.
 	TunnelEvictor *FairTunnelEvictor
@@ -58,17 +58,17 @@ func RuntimeLimitBytes() int64 {
 // A Monitor tracks the memory use of the process and decides whether new
 // requests and TCP sessions may start. It is safe for concurrent use.
 type Monitor struct {
-	opts                 Options
-	liveMemoryLimitBytes int64 // maxLiveMemoryFraction of the limit
+	opts          Options
+	maxBytesInUse int64 // maxLiveMemoryFraction of the limit
 
-	mu                           sync.Mutex
-	admissionLimiters            []*AdmissionLimiter
-	runtimeMetrics               []metrics.Sample
-	lastGCAt                     time.Time
-	lastGCDuration               time.Duration // of the last forced collection
-	forcedGCRunning              bool          // a forced collection is running
-	isSheddingLoad               bool
-	inFlightCountReportScheduled bool // OnInFlightCountChange will be called again soon
+	mu                      sync.Mutex
+	admissionLimiters       []*AdmissionLimiter
+	runtimeMetrics          []metrics.Sample
+	lastGCAt                time.Time
+	lastGCDuration          time.Duration // of the last forced collection
+	forcedGCRunning         bool          // a forced collection is running
+	isSheddingLoad          bool
+	isLoadCallbackScheduled bool // OnInFlightCountChange will be called again soon
 
 	gcMemoryLimitBytes atomic.Int64 // the garbage collector's memory limit
 	gcLimitMu          sync.Mutex   // held while gcMemoryLimitBytes is applied
@@ -94,35 +94,35 @@ const (
 // An AdmissionLimiter controls the admission of one kind of work, such as HTTP
 // requests or TCP sessions. A nil *AdmissionLimiter admits everything.
 type AdmissionLimiter struct {
-	memoryMonitor               *Monitor
-	inFlightCount               *atomic.Int64
-	maxBytesPerRequestOrSession int64
+	memoryMonitor            *Monitor
+	inFlightCount            *atomic.Int64
+	worstCaseBytesPerRequest int64
 	// olderInFlightSample and newerInFlightSample are values of inFlight taken
 	// at least timeToReachPeakRequestMemory apart. inFlightCountSampledAt is
 	// the time of newerInFlightSample.
 	olderInFlightSample, newerInFlightSample int64
 	inFlightCountSampledAt                   time.Time
-	maxInFlightThatFitsInMemory              atomic.Int64 // the most that fits in memory
+	maxConcurrentRequests                    atomic.Int64 // the most that fits in memory
 	// inFlightCountForNextMemoryCheck is the in-flight count, halfway to
 	// maxInFlightThatFitsInMemory, at which memory is measured again. It is
 	// guarded by the Monitor's lock.
-	inFlightCountForNextMemoryCheck int64
+	remeasureMemoryAtConcurrency int64
 	// fastPathInFlightLimit is the in-flight count up to which work is admitted
 	// without measuring memory or calling Options.OnInFlightCountChange.
-	fastPathInFlightLimit atomic.Int64
+	maxConcurrencyWithoutChecks atomic.Int64
 }
 
 // NewMonitor returns a Monitor with the given options.
 func NewMonitor(o Options) *Monitor {
-	m := &Monitor{opts: o, liveMemoryLimitBytes: int64(float64(o.LimitBytes) * maxLiveMemoryFraction),
+	m := &Monitor{opts: o, maxBytesInUse: int64(float64(o.LimitBytes) * maxLiveMemoryFraction),
 		runtimeMetrics: []metrics.Sample{
 			{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
 			{Name: "/memory/classes/os-stacks:bytes"},
 			{Name: "/memory/classes/metadata/mcache/inuse:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
 			{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/other:bytes"},
 		}}
-	if m.opts.OnInFlightCountChange == nil {
-		m.opts.OnInFlightCountChange = func(int64) (int64, bool) { return math.MaxInt64, true }
+	if m.opts.OnActiveRequestCountChange == nil {
+		m.opts.OnActiveRequestCountChange = func(int64) (int64, bool) { return math.MaxInt64, true }
 	}
 	return m
 }
@@ -134,7 +134,7 @@ func NewMonitor(o Options) *Monitor {
 func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.opts.LimitBytes, m.liveMemoryLimitBytes = limit, int64(float64(limit)*maxLiveMemoryFraction)
+	m.opts.LimitBytes, m.maxBytesInUse = limit, int64(float64(limit)*maxLiveMemoryFraction)
 	m.measureMemoryLocked()
 }
 
@@ -144,10 +144,10 @@ func (m *Monitor) SetLimit(limit int64) {
 // number currently in flight, which the caller maintains.
 func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *AdmissionLimiter {
 	k := &AdmissionLimiter{
-		memoryMonitor: m, inFlightCount: inFlight, maxBytesPerRequestOrSession: cost,
-		inFlightCountForNextMemoryCheck: math.MaxInt64,
+		memoryMonitor: m, inFlightCount: inFlight, worstCaseBytesPerRequest: cost,
+		remeasureMemoryAtConcurrency: math.MaxInt64,
 	}
-	k.maxInFlightThatFitsInMemory.Store(math.MaxInt64)
+	k.maxConcurrentRequests.Store(math.MaxInt64)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.admissionLimiters = append(m.admissionLimiters, k)
@@ -188,22 +188,22 @@ func (m *Monitor) measureMemoryLocked() {
 		for _, k := range m.admissionLimiters {
 			inFlight := k.inFlightCount.Load()
 			work += inFlight
-			rampingUp += k.estimateNewlyStartedRequests(inFlight) * k.maxBytesPerRequestOrSession
+			rampingUp += k.estimateRecentRequestCount(inFlight) * k.worstCaseBytesPerRequest
 		}
 		for _, k := range m.admissionLimiters {
 			inFlight, more := k.inFlightCount.Load(),
-				max(m.liveMemoryLimitBytes-live-rampingUp, 0)/k.maxBytesPerRequestOrSession
-			k.maxInFlightThatFitsInMemory.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
-			if k.inFlightCountForNextMemoryCheck = math.MaxInt64; more >= minHeadroomForExtraMemoryCheck {
-				k.inFlightCountForNextMemoryCheck = inFlight + more/2
+				max(m.maxBytesInUse-live-rampingUp, 0)/k.worstCaseBytesPerRequest
+			k.maxConcurrentRequests.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
+			if k.remeasureMemoryAtConcurrency = math.MaxInt64; more >= minHeadroomForExtraMemoryCheck {
+				k.remeasureMemoryAtConcurrency = inFlight + more/2
 			}
 		}
 		m.updateGCLimit(live)
-		if excessBytes := live - m.liveMemoryLimitBytes; excessBytes > 0 {
+		if excessBytes := live - m.maxBytesInUse; excessBytes > 0 {
 			m.shedLoadLocked(excessBytes, work)
 		}
 	}
-	m.reportInFlightCountLocked()
+	m.publishCurrentLoadLocked()
 }
 
 // minHeadroomForExtraMemoryCheck is the amount of spare capacity, in requests
@@ -220,13 +220,13 @@ const minHeadroomForExtraMemoryCheck = 64
 // may still be allocating memory. A measurement would underestimate such recent
 // work. For each request or session younger than this, the Monitor therefore
 // adds its worst-case size to the measured memory.
-const timeToReachPeakRequestMemory = time.Second
+const requestMemoryRampUpTime = time.Second
 
 // estimateNewlyStartedRequests estimates how many of the given number of
 // in-flight requests or sessions are too new to have reached their full memory
 // use. The caller must hold the Monitor's lock.
-func (k *AdmissionLimiter) estimateNewlyStartedRequests(inFlight int64) int64 {
-	if now := time.Now(); now.Sub(k.inFlightCountSampledAt) >= timeToReachPeakRequestMemory {
+func (k *AdmissionLimiter) estimateRecentRequestCount(inFlight int64) int64 {
+	if now := time.Now(); now.Sub(k.inFlightCountSampledAt) >= requestMemoryRampUpTime {
 		k.olderInFlightSample, k.newerInFlightSample, k.inFlightCountSampledAt = k.newerInFlightSample, inFlight, now
 	}
 	return max(inFlight-k.olderInFlightSample, 0)
@@ -236,7 +236,7 @@ func (k *AdmissionLimiter) estimateNewlyStartedRequests(inFlight int64) int64 {
 // number of live bytes.
 func (m *Monitor) updateGCLimit(live int64) {
 	limit := int64(gcLimitFraction * float64(m.opts.LimitBytes))
-	if live > m.liveMemoryLimitBytes {
+	if live > m.maxBytesInUse {
 		limit = m.opts.LimitBytes
 	}
 	if m.gcMemoryLimitBytes.Swap(limit) != limit {
@@ -257,7 +257,7 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	}
 	// Shed only a fraction at a time, because freed memory shows up only in a
 	// later measurement.
-	n := min(excessBytes/m.admissionLimiters[0].maxBytesPerRequestOrSession+1, work/20,
+	n := min(excessBytes/m.admissionLimiters[0].worstCaseBytesPerRequest+1, work/20,
 		work-m.opts.LimitBytes/bytesPerGuaranteedRequest)
 	if n <= 0 || m.isSheddingLoad || m.opts.TunnelEvictor == nil {
 		return
@@ -276,29 +276,29 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 // when the number of in-flight requests and sessions rises. While the callback
 // returns false, the Monitor also calls it at this interval, so that the
 // callback notices when the number drops.
-const inFlightCountReportInterval = time.Second
+const loadCallbackInterval = time.Second
 
 // reportInFlightCountLocked calls Options.OnInFlightCountChange with the total
 // number of in-flight requests and sessions. It then updates the admission
 // threshold for each type of traffic. Below that in-flight count, a new request
 // or session is admitted without further checks. The caller must hold m.mu.
-func (m *Monitor) reportInFlightCountLocked() {
+func (m *Monitor) publishCurrentLoadLocked() {
 	work := int64(0)
 	for _, k := range m.admissionLimiters {
 		work += k.inFlightCount.Load()
 	}
-	upTo, usual := m.opts.OnInFlightCountChange(work)
+	upTo, usual := m.opts.OnActiveRequestCountChange(work)
 	for _, k := range m.admissionLimiters {
-		k.fastPathInFlightLimit.Store(min(k.maxInFlightThatFitsInMemory.Load(), k.inFlightCountForNextMemoryCheck,
+		k.maxConcurrencyWithoutChecks.Store(min(k.maxConcurrentRequests.Load(), k.remeasureMemoryAtConcurrency,
 			k.inFlightCount.Load()+upTo-work))
 	}
-	if !usual && !m.inFlightCountReportScheduled {
-		m.inFlightCountReportScheduled = true
-		time.AfterFunc(inFlightCountReportInterval, func() {
+	if !usual && !m.isLoadCallbackScheduled {
+		m.isLoadCallbackScheduled = true
+		time.AfterFunc(loadCallbackInterval, func() {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			m.inFlightCountReportScheduled = false
-			m.reportInFlightCountLocked()
+			m.isLoadCallbackScheduled = false
+			m.publishCurrentLoadLocked()
 		})
 	}
 }
@@ -308,12 +308,12 @@ func (m *Monitor) reportInFlightCountLocked() {
 // including the new one. The address is the remote address of the connection
 // that it arrived on.
 func (k *AdmissionLimiter) AdmitIfMemoryAvailable(n int64, client netip.AddrPort) bool {
-	return k == nil || n <= k.fastPathInFlightLimit.Load() || k.admitAfterCheckingMemory(client)
+	return k == nil || n <= k.maxConcurrencyWithoutChecks.Load() || k.tryAdmitIfMemoryAvailable(client)
 }
 
 // forcedGCIntervalToDurationRatio sets the minimum time between forced garbage
 // collections, as a multiple of the duration of the last one.
-const forcedGCIntervalToDurationRatio = 20
+const forcedGCCooldownMultiplier = 20
 
 // admitAfterCheckingMemory reports whether there is enough memory to admit a
 // new request or session from the given client. It is called when the in-flight
@@ -323,28 +323,28 @@ const forcedGCIntervalToDurationRatio = 20
 // reset another client's tunnel. Only one caller runs the collection.
 // Concurrent callers do not wait for it, because the waiting requests would use
 // more memory than it frees.
-func (k *AdmissionLimiter) admitAfterCheckingMemory(client netip.AddrPort) bool {
+func (k *AdmissionLimiter) tryAdmitIfMemoryAvailable(client netip.AddrPort) bool {
 	m := k.memoryMonitor
-	if k.inFlightCountFitsInMemory() {
+	if k.isWithinConcurrencyLimit() {
 		if m.mu.TryLock() { // else another goroutine is doing this
-			if k.inFlightCount.Load() > k.inFlightCountForNextMemoryCheck {
+			if k.inFlightCount.Load() > k.remeasureMemoryAtConcurrency {
 				m.measureMemoryLocked()
 			} else {
-				m.reportInFlightCountLocked()
+				m.publishCurrentLoadLocked()
 			}
 			m.mu.Unlock()
 		}
 		return true
 	}
-	return m.tryForceGC() && k.inFlightCountFitsInMemory() ||
+	return m.tryForceGC() && k.isWithinConcurrencyLimit() ||
 		m.opts.TunnelEvictor != nil && m.opts.TunnelEvictor.EvictTunnelFor(client)
 }
 
 // inFlightCountFitsInMemory reports whether the number of in-flight requests or
 // sessions that k counts is at most the limit computed from the last memory
 // measurement.
-func (k *AdmissionLimiter) inFlightCountFitsInMemory() bool {
-	return k.inFlightCount.Load() <= k.maxInFlightThatFitsInMemory.Load()
+func (k *AdmissionLimiter) isWithinConcurrencyLimit() bool {
+	return k.inFlightCount.Load() <= k.maxConcurrentRequests.Load()
 }
 
 // tryForceGC runs a garbage collection, measures memory again, and returns
@@ -355,7 +355,7 @@ func (m *Monitor) tryForceGC() bool {
 	if !m.mu.TryLock() {
 		return false
 	}
-	if m.forcedGCRunning || began.Sub(m.lastGCAt) <= forcedGCIntervalToDurationRatio*m.lastGCDuration {
+	if m.forcedGCRunning || began.Sub(m.lastGCAt) <= forcedGCCooldownMultiplier*m.lastGCDuration {
 		m.mu.Unlock()
 		return false
 	}

@@ -13,7 +13,7 @@ import (
 // fakeTunnels simulates a connection with this number of busy tunnels.
 type fakeTunnels int
 
-func (t *fakeTunnels) CountBusyAndStalledStreams() (all, stalled int) { return int(*t), 0 }
+func (t *fakeTunnels) CountStreamsForLoadShedding() (all, stalled int) { return int(*t), 0 }
 func (t *fakeTunnels) ShedStream() bool {
 	*t--
 	return *t >= 0
@@ -69,7 +69,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	inFlight.Store(limit / bytesPerGuaranteedRequest)
 	runtime.KeepAlive(held)
 	others = 10
-	time.Sleep(busyTunnelCountInterval)
+	time.Sleep(minTimeBetweenTunnelCounts)
 	if !k.AdmitIfMemoryAvailable(inFlight.Add(1), testClientAddr) {
 		t.Error("one that others had to make room for is refused")
 	}
@@ -79,7 +79,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 // admitted, and that the total is still reported to OnInFlightCountChange.
 func TestNoLimitAdmitsAllWork(t *testing.T) {
 	var reported []int64
-	r := NewMonitor(Options{OnInFlightCountChange: func(work int64) (int64, bool) {
+	r := NewMonitor(Options{OnActiveRequestCountChange: func(work int64) (int64, bool) {
 		reported = append(reported, work)
 		if work <= 10 {
 			return 10, true

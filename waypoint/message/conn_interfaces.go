@@ -31,7 +31,7 @@ type TransportConn interface {
 
 // A ReadStopper is a [TransportConn] or [Stream] that can stop reading while it
 // continues to write.
-type ReadStopper interface {
+type ReadSideCloser interface {
 	// StopReading makes pending and future Read calls fail, and discards
 	// further data from the peer. Writing is not affected. It returns false and
 	// changes nothing if the transport does not support this. It may be called
@@ -73,7 +73,7 @@ type BlockWriter interface {
 // together with its framing, such as a chunk-size line and the trailing CRLF.
 // If the connection itself uses frames, everything is sent in one frame when it
 // fits.
-type PrefixSuffixWriter interface {
+type FramedBodyWriter interface {
 	// WriteFramed writes before, p and after, any of which may be empty. If b
 	// is not nil, p holds the bytes of b, and WriteFramed takes ownership of b,
 	// even if it fails.

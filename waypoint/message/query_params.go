@@ -47,7 +47,7 @@ func (h *Head) DelQueryParam(name string) {
 }
 
 // NoopQueryDecoder returns s unchanged. It is a decoder for [Head.QueryParam].
-func NoopQueryDecoder(s string) string { return s }
+func LeaveQueryValueEncoded(s string) string { return s }
 
 // PercentDecode decodes the %XX escapes in s. As in Envoy, everything else,
 // including "+", is left unchanged.

@@ -68,7 +68,7 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 		})
 		notifier.Notify()
 		after(4*time.Second, 1, "")
-		if all := l.Current(); len(all) > 0 {
+		if all := l.ListActiveProblems(); len(all) > 0 {
 			t.Errorf("nothing is due, and the list has %+v", all)
 		}
 		after(2*time.Second, 2, "why=away")

@@ -123,7 +123,7 @@ func New(log *slog.Logger, notifier Notifier, sources ...CheckFunc) *Tracker {
 }
 
 // Current returns the active problems, oldest first.
-func (l *Tracker) Current() []Problem {
+func (l *Tracker) ListActiveProblems() []Problem {
 	all, _ := l.pollSources()
 	return all
 }
@@ -172,7 +172,7 @@ func (l *Tracker) pollSources() (all []Problem, due time.Time) {
 // LogChanges logs the problems that have begun or been resolved since the last
 // call. Problems with the same reason share one line, even if they affect
 // different parts of the configuration.
-func (l *Tracker) LogChanges() { l.logChanges(l.Current()) }
+func (l *Tracker) LogChanges() { l.logChanges(l.ListActiveProblems()) }
 
 func (l *Tracker) logChanges(all []Problem) {
 	l.mu.Lock()

@@ -42,7 +42,7 @@ func TestListLogsEachReasonOnce(t *testing.T) {
 		time.Sleep(time.Minute)
 		now = append(now, Problem{Kind: IstiodUnreachable, Reason: "away", TrafficImpact: ServesLastGoodConfig})
 		wantLogged(1, "istiod is unreachable")
-		if all := l.Current(); len(all) != 3 || !all[0].Since.Equal(began) ||
+		if all := l.ListActiveProblems(); len(all) != 3 || !all[0].Since.Equal(began) ||
 			!all[2].Since.Equal(began.Add(time.Minute)) {
 			t.Errorf("%+v", all)
 		}

@@ -88,7 +88,7 @@ type ConfigUpdater struct {
 	// clustersChangedSinceActivation holds the clusters that may differ from
 	// the active Config or have been removed. Only Run uses it.
 	clustersChangedSinceActivation map[string]bool
-	emptyConfigGuard               emptyConfigGuard
+	emptyConfigDelayer             emptyConfigDelayer
 	receivedBytes                  atomic.Int64 // since the last activation
 	bindErr                        atomic.Pointer[error]
 }
@@ -104,7 +104,7 @@ func New(o Options) *ConfigUpdater {
 		resourceValidator: config.NewResourceValidator(),
 		pendingChanges:    config.ChangedResourceNames{}, updateNotifier: problems.NewNotifier(),
 		recompiledClusters: map[string]bool{}, clustersChangedSinceActivation: map[string]bool{},
-		emptyConfigGuard: emptyConfigGuard{log: o.Log, delay: delayBeforeApplyingEmptyConfig},
+		emptyConfigDelayer: emptyConfigDelayer{log: o.Log, delay: delayBeforeApplyingEmptyConfig},
 	}
 }
 
@@ -122,8 +122,8 @@ func (u *ConfigUpdater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	for _, r := range up.Changed {
 		u.receivedBytes.Add(int64(r.Len()))
 		accepted, invalid := u.resourceValidator.ValidateUpdate(up.TypeURL, r.Name,
-			config.Resource{Serialized: r.Value, SerializedTopLevelFields: r.Fields},
-			u.lastAcceptedXDSResource(up.TypeURL, r.Name))
+			config.Resource{Serialized: r.Value, SerializedProtoFields: r.Fields},
+			u.getLastAcceptedResource(up.TypeURL, r.Name))
 		for _, p := range invalid {
 			rejected = append(rejected, r.Reject(p.Field, p.Reason))
 		}
@@ -151,7 +151,7 @@ func (u *ConfigUpdater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 
 // lastAcceptedXDSResource returns the last accepted version of the named
 // resource, or the zero Resource if there is none.
-func (u *ConfigUpdater) lastAcceptedXDSResource(typeURL, name string) config.Resource {
+func (u *ConfigUpdater) getLastAcceptedResource(typeURL, name string) config.Resource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.resources.ByType(typeURL, false)[name]
@@ -208,7 +208,7 @@ func (u *ConfigUpdater) Run(ctx context.Context) error {
 		}
 		p := u.compilePendingXDSChanges()
 		waitOver = u.nextWarmingDeadlineChan()
-		if wait := u.emptyConfigGuard.timeUntilConfigMayApply(u.ActiveConfig.Load(), p,
+		if wait := u.emptyConfigDelayer.computeRemainingDelay(u.ActiveConfig.Load(), p,
 			u.XDS.Status().Streams); wait > 0 {
 			emptyDelayOver = time.After(wait)
 			continue
@@ -237,7 +237,7 @@ func (u *ConfigUpdater) compilePendingXDSChanges() *compiled.Config {
 func (u *ConfigUpdater) nextWarmingDeadlineChan() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if next := u.compiler.NextResourceWaitDeadline(); !next.IsZero() {
+	if next := u.compiler.NextWarmingDeadline(); !next.IsZero() {
 		return time.After(time.Until(next))
 	}
 	return nil
@@ -326,7 +326,7 @@ func (u *ConfigUpdater) activateConfig(p *compiled.Config) {
 	u.bindErr.Store(&err)
 	// Readiness depends on this, so set it only after the ports are open.
 	u.LastActivatedUnixNanos.Store(time.Now().UnixNano())
-	u.MemoryReclaimer.NotifyConfigApplied(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
+	u.MemoryReclaimer.OnXDSConfigApplied(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
 	time.AfterFunc(secretRetentionDelay, u.pruneSecrets)
 }
 

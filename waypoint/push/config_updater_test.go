@@ -45,7 +45,7 @@ func edsClusterJSON(name, fields string) string {
 
 // A testUpdater is a running Updater whose xDS client never connects. The test
 // delivers the updates.
-type testUpdater struct {
+type configUpdaterFixture struct {
 	*ConfigUpdater
 	t *testing.T
 
@@ -54,9 +54,9 @@ type testUpdater struct {
 }
 
 // withUpdater calls test with a new testUpdater, in simulated time.
-func withUpdater(t *testing.T, test func(*testing.T, *testUpdater)) {
+func runWithConfigUpdater(t *testing.T, test func(*testing.T, *configUpdaterFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		u := &testUpdater{t: t}
+		u := &configUpdaterFixture{t: t}
 		u.ConfigUpdater = New(Options{
 			Secrets: identity.NewStore(identity.StoreOptions{}), ActiveConfig: &atomic.Pointer[compiled.Config]{},
 			MemoryReclaimer: &memory.FreeMemoryReleaser{}, ProblemNotifier: problems.NewNotifier(),
@@ -81,7 +81,7 @@ func withUpdater(t *testing.T, test func(*testing.T, *testUpdater)) {
 
 // pushResource delivers one resource, waits until Run is idle and returns the
 // rejections.
-func (u *testUpdater) pushResource(typeURL, name, text string) []xdsclient.Rejection {
+func (u *configUpdaterFixture) pushResource(typeURL, name, text string) []xdsclient.Rejection {
 	u.t.Helper()
 	m := config.NewProtoForTypeURL(typeURL)
 	testutil.NoError(u.t, protojson.Unmarshal([]byte(text), m))
@@ -91,21 +91,21 @@ func (u *testUpdater) pushResource(typeURL, name, text string) []xdsclient.Rejec
 	}})
 }
 
-func (u *testUpdater) mustPush(typeURL, name, text string) {
+func (u *configUpdaterFixture) mustPush(typeURL, name, text string) {
 	u.t.Helper()
 	if rejected := u.pushResource(typeURL, name, text); len(rejected) > 0 {
 		u.t.Fatalf("rejected: %v", rejected)
 	}
 }
 
-func (u *testUpdater) removeResource(typeURL, name string) {
+func (u *configUpdaterFixture) removeResource(typeURL, name string) {
 	u.Apply(&xdsclient.Update{TypeURL: typeURL, Removed: []string{name}})
 	synctest.Wait()
 }
 
 // pushFirstConfig delivers a complete configuration, and verifies that it
 // becomes active only with its last resource.
-func (u *testUpdater) pushFirstConfig() {
+func (u *configUpdaterFixture) pushFirstConfig() {
 	u.t.Helper()
 	for i, r := range [][3]string{
 		{xdsclient.TypeListener, "port", listenerJSON},
@@ -119,8 +119,8 @@ func (u *testUpdater) pushFirstConfig() {
 	}
 }
 
-func TestOnlyFirstConfigWaitsForEndpoints(t *testing.T) {
-	withUpdater(t, func(t *testing.T, u *testUpdater) {
+func TestLaterConfigsApplyWithoutWaitingForEDS(t *testing.T) {
+	runWithConfigUpdater(t, func(t *testing.T, u *configUpdaterFixture) {
 		u.pushFirstConfig()
 		u.mustPush(xdsclient.TypeCluster, "new", edsClusterJSON("new", ""))
 		if c := u.ActiveConfig.Load().Clusters["new"]; c == nil || c.Warm {
@@ -133,7 +133,7 @@ func TestOnlyFirstConfigWaitsForEndpoints(t *testing.T) {
 }
 
 func TestRejectedClusterKeepsLastVersion(t *testing.T) {
-	withUpdater(t, func(t *testing.T, u *testUpdater) {
+	runWithConfigUpdater(t, func(t *testing.T, u *configUpdaterFixture) {
 		u.pushFirstConfig()
 		before := u.ActiveConfig.Load().Clusters[cartClusterName]
 		rejected := u.pushResource(xdsclient.TypeCluster, cartClusterName,
@@ -151,7 +151,7 @@ func TestRejectedClusterKeepsLastVersion(t *testing.T) {
 // removed cluster are forgotten. Their addresses may belong to other pods by
 // the time the cluster returns.
 func TestRecreatedClusterWaitsForNewEndpoints(t *testing.T) {
-	withUpdater(t, func(t *testing.T, u *testUpdater) {
+	runWithConfigUpdater(t, func(t *testing.T, u *configUpdaterFixture) {
 		u.pushFirstConfig()
 		u.mustPush(xdsclient.TypeCluster, "other", edsClusterJSON("other", ""))
 		u.removeResource(xdsclient.TypeCluster, cartClusterName)
@@ -168,7 +168,7 @@ func TestRecreatedClusterWaitsForNewEndpoints(t *testing.T) {
 // during that time. After the delay, it must apply the removal without another
 // push.
 func TestEmptyConfigIsAppliedAfterDelay(t *testing.T) {
-	withUpdater(t, func(t *testing.T, u *testUpdater) {
+	runWithConfigUpdater(t, func(t *testing.T, u *configUpdaterFixture) {
 		u.pushFirstConfig()
 		u.removeResource(xdsclient.TypeListener, "port")
 		for _, step := range []struct {
@@ -190,7 +190,7 @@ func TestEmptyConfigIsAppliedAfterDelay(t *testing.T) {
 // configuration to a working cluster. The proxy must report the cluster to
 // istiod and list it as a problem until it is fixed.
 func TestUnsupportedUpdateIsReported(t *testing.T) {
-	withUpdater(t, func(t *testing.T, u *testUpdater) {
+	runWithConfigUpdater(t, func(t *testing.T, u *configUpdaterFixture) {
 		const field = "connection_pool_per_downstream_connection"
 		u.pushFirstConfig()
 		u.mustPush(xdsclient.TypeCluster, cartClusterName, edsClusterJSON(cartClusterName, `, "`+field+`": true`))
@@ -211,7 +211,7 @@ func TestUnsupportedUpdateIsReported(t *testing.T) {
 }
 
 func TestBindErrorIsReportedUntilResolved(t *testing.T) {
-	withUpdater(t, func(t *testing.T, u *testUpdater) {
+	runWithConfigUpdater(t, func(t *testing.T, u *configUpdaterFixture) {
 		u.activateErr = errors.New("address in use")
 		u.pushFirstConfig()
 		if got := u.Problems(); len(got) != 1 || got[0].Kind != problems.PortClosed {

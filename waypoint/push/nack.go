@@ -12,7 +12,7 @@ import (
 
 // maxConfigPartsListedInNACK limits how many parts of the configuration a NACK
 // lists by name if they were rejected for the same reason.
-const maxConfigPartsListedInNACK = 5
+const maxNamesPerNACKReason = 5
 
 // Behind implements [xdsclient.PartialHandler]. It returns the errors for a
 // NACK of the resource type typeURL. A filter chain, cluster or other part of
@@ -29,7 +29,7 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	latest := u.latestConfig
 	u.mu.Unlock()
 	if latest != nil &&
-		u.emptyConfigGuard.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
+		u.emptyConfigDelayer.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
 		u.updateNotifier.Notify()
 	}
 	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
@@ -38,8 +38,8 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	type reason struct{ name, details string }
 	parts := map[reason]int{}    // number of parts per reason
 	outIndex := map[reason]int{} // index in out per reason
-	for _, x := range append(u.emptyConfigGuard.describeDelayedConfig(), u.unappliedInLastCompilation()...) {
-		if x.TypeURL != typeURL || !x.ServesLastGoodVersion && !x.NotifyIstiod {
+	for _, x := range append(u.emptyConfigDelayer.describeDelayedConfig(), u.listUnappliedResources()...) {
+		if x.TypeURL != typeURL || !x.ServesLastGoodVersion && !x.ShouldReportToIstiod {
 			continue
 		}
 		details := x.Reason + " (it fails closed)"
@@ -51,13 +51,13 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 		case parts[key] == 1:
 			outIndex[key] = len(out)
 			out = append(out, xdsclient.Rejection{Name: x.Name, Field: x.Resource, Reason: details})
-		case parts[key] <= maxConfigPartsListedInNACK:
+		case parts[key] <= maxNamesPerNACKReason:
 			out[outIndex[key]].Field += "; " + x.Resource
 		}
 	}
 	for key, n := range parts {
-		if n > maxConfigPartsListedInNACK {
-			out[outIndex[key]].Field += fmt.Sprintf(" and %d more", n-maxConfigPartsListedInNACK)
+		if n > maxNamesPerNACKReason {
+			out[outIndex[key]].Field += fmt.Sprintf(" and %d more", n-maxNamesPerNACKReason)
 		}
 	}
 	return out
@@ -65,7 +65,7 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 
 // unappliedInLastCompilation returns the parts of the most recently compiled
 // configuration that could not be applied.
-func (u *ConfigUpdater) unappliedInLastCompilation() []config.UnappliedResource {
+func (u *ConfigUpdater) listUnappliedResources() []config.UnappliedResource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.compiler.ReportConfigProblems().UnappliedResources
@@ -154,7 +154,7 @@ func (u *ConfigUpdater) activeConfigReport() *config.UnsupportedConfigReport {
 // active: a delayed empty configuration, parts that fail closed or use their
 // last good version, and resources that were rejected entirely.
 func (u *ConfigUpdater) allUnappliedXDSResources() []config.UnappliedResource {
-	out := append(u.emptyConfigGuard.describeDelayedConfig(), u.activeConfigReport().UnappliedResources...)
+	out := append(u.emptyConfigDelayer.describeDelayedConfig(), u.activeConfigReport().UnappliedResources...)
 	for _, url := range u.XDS.Types() {
 		// This runs after every push, so avoid scanning many resources.
 		if u.XDS.Stats(url).Rejected == 0 {

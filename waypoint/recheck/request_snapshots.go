@@ -77,19 +77,19 @@ func (s *SavedRequestAttributes) Clone() SavedRequestAttributes {
 // be a fifth of an idle tunnel's memory. The cache keeps the latest copy for
 // each of a few connections. The zero value is ready to use and safe for
 // concurrent use.
-type ConnectAttributesCache struct {
-	latestAttributesByConnID [64]atomic.Pointer[SavedRequestAttributes]
+type CONNECTRequestCache struct {
+	lastRequestByConnID [64]atomic.Pointer[SavedRequestAttributes]
 }
 
 // CloneOrReuseEqual returns a read-only copy of s, the saved attributes of a
 // CONNECT request. If the previous tunnel on the same connection had equal
 // attributes and its copy is still cached, the method returns that copy instead
 // of allocating a new one.
-func (c *ConnectAttributesCache) CloneOrReuseEqual(
+func (c *CONNECTRequestCache) GetDeduplicatedCopy(
 	connectionID uint64, s *SavedRequestAttributes,
 ) *SavedRequestAttributes {
-	slot := &c.latestAttributesByConnID[connectionID%uint64(len(c.latestAttributesByConnID))]
-	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, sameSnapshot) {
+	slot := &c.lastRequestByConnID[connectionID%uint64(len(c.lastRequestByConnID))]
+	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, equalRequestSnapshots) {
 		return old
 	}
 	clone := new(s.Clone())
@@ -100,7 +100,7 @@ func (c *ConnectAttributesCache) CloneOrReuseEqual(
 // sameSnapshot reports whether two saved copies of a request have equal headers
 // and filter state. It returns false if either has dynamic metadata. CONNECT
 // requests rarely have any, so comparing it is not worthwhile.
-func sameSnapshot(a, b requestSnapshot) bool {
+func equalRequestSnapshots(a, b requestSnapshot) bool {
 	return equalRequestHeaders(a.head, b.head) && a.filterState.Equal(&b.filterState) && a.dynamicMetadata.IsEmpty() &&
 		b.dynamicMetadata.IsEmpty()
 }
@@ -119,8 +119,8 @@ func equalRequestHeaders(a, b *message.Head) bool {
 
 // AttributesUnchangedByFilters holds the attributes of a request that no filter
 // changes.
-type AttributesUnchangedByFilters struct {
-	Conn *filter.Conn
+type ImmutableRequestAttributes struct {
+	DownstreamConn *filter.Conn
 	// Remote and DirectRemote are the DownstreamRemote and
 	// DownstreamDirectRemote fields of the request's [telemetry.Record].
 	Remote, DirectRemote netip.AddrPort
@@ -137,10 +137,10 @@ type AttributesUnchangedByFilters struct {
 // old filters. The argument fixed holds the attributes that no filter can
 // change, such as the connection.
 func CheckRequest(
-	old, current *AccessControlFilters, s *SavedRequestAttributes, fixed AttributesUnchangedByFilters,
+	old, current *AccessControlFilterList, s *SavedRequestAttributes, fixed ImmutableRequestAttributes,
 ) Decision {
 	return recheckAgainstNewFilters(old, current,
-		func(p filter.ReevaluablePolicy, stages int, stale bool) (*filter.Denial, bool) {
+		func(p filter.StatelessAuthzFilter, stages int, stale bool) (*filter.Denial, bool) {
 			if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {
 				// An old filter rewrote the target, and the new filters might do so
 				// too.
@@ -148,7 +148,7 @@ func CheckRequest(
 			}
 			at := &s.snapshots[stages]
 			return p.Reevaluate(&filter.Exchange{
-				Conn: fixed.Conn, Request: at.head, Metadata: at.dynamicMetadata, State: at.filterState,
+				Conn: fixed.DownstreamConn, Request: at.head, Metadata: at.dynamicMetadata, State: at.filterState,
 				UntrustedClientAddr: fixed.UntrustedClientAddr, IgnorePathParameters: fixed.IgnorePathParameters,
 				Record: &telemetry.Record{
 					Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,

@@ -24,12 +24,12 @@ func TestSnapshotCacheSharesOnlyEqualSnapshots(t *testing.T) {
 		"state":     func(x *filter.Exchange) { x.State.Set("key", "value", filter.NotSharedWithUpstream) },
 		"metadata":  func(x *filter.Exchange) { x.Metadata.SetString("namespace", "key", "value") },
 	} {
-		var cache recheck.ConnectAttributesCache
-		first := cache.CloneOrReuseEqual(1, save(unchanged))
-		if cache.CloneOrReuseEqual(1, save(unchanged)) != first {
+		var cache recheck.CONNECTRequestCache
+		first := cache.GetDeduplicatedCopy(1, save(unchanged))
+		if cache.GetDeduplicatedCopy(1, save(unchanged)) != first {
 			t.Error("equal snapshots are not shared")
 		}
-		if cache.CloneOrReuseEqual(1, save(edit)) == first {
+		if cache.GetDeduplicatedCopy(1, save(edit)) == first {
 			t.Errorf("snapshots with a different %s are shared", name)
 		}
 	}

@@ -223,7 +223,7 @@ func TestResponseHeaderMutationsAreDetected(t *testing.T) {
 // TestAddingResponseHeadersLeavesTelemetryUnchanged verifies that %OPERATOR%
 // values in added response headers can read the current response, and that the
 // request's telemetry record is unchanged afterward.
-func TestAddingResponseHeadersLeavesTelemetryUnchanged(t *testing.T) {
+func TestHeaderFormattingDoesNotModifyTelemetryRecord(t *testing.T) {
 	r := compileOneRoute(t,
 		`response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)
 	h, before := &message.Head{Status: 201}, &message.Head{Status: 100}

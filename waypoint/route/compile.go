@@ -64,7 +64,7 @@ type compiler struct {
 	// routeFailClosedErr is the reason why the current route fails closed. It
 	// accumulates the errors found so far in the route, its virtual host and
 	// the route configuration.
-	routeFailClosedErr error
+	currentRouteConfigErr error
 }
 
 func newCompiler(o Options) *compiler {
@@ -77,7 +77,7 @@ func newCompiler(o Options) *compiler {
 // If a virtual host or route configuration is being compiled, all its routes
 // fail closed. Compilation then continues.
 func (c *compiler) failRouteClosed(err error) {
-	c.routeFailClosedErr = errors.Join(c.routeFailClosedErr, err)
+	c.currentRouteConfigErr = errors.Join(c.currentRouteConfigErr, err)
 }
 
 // warnIgnoredField records a warning that the given field is ignored, unless
@@ -117,17 +117,17 @@ func wrapFieldError(field string, err error) error {
 
 // repeatedFieldPath returns the path of element i of a repeated field, such as
 // "routes[2]".
-func repeatedFieldPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
+func formatFieldNameWithIndex(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
 // compileRepeatedField compiles each element of list, which is the value of the
 // named repeated field. It stops at the first error, and prefixes it with the
 // element's path.
-func compileRepeatedField[M, C any](field string, list []M, compile func(M) (C, error)) ([]C, error) {
+func compileEachListElement[M, C any](field string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := make([]C, 0, len(list))
 	for i, m := range list {
 		c, err := compile(m)
 		if err != nil {
-			return nil, wrapFieldError(repeatedFieldPath(field, i), err)
+			return nil, wrapFieldError(formatFieldNameWithIndex(field, i), err)
 		}
 		out = append(out, c)
 	}
@@ -161,7 +161,7 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 		return nil, err
 	}
 	for i, v := range rc.GetVirtualHosts() {
-		host, err := c.compileVirtualHost(v, repeatedFieldPath("virtual_hosts", i), cfg)
+		host, err := c.compileVirtualHost(v, formatFieldNameWithIndex("virtual_hosts", i), cfg)
 		if err != nil {
 			return nil, fmt.Errorf("virtual host %q: %w", v.GetName(), err)
 		}
@@ -172,7 +172,7 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 }
 
 func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *Config) (*VirtualHost, error) {
-	defer func(outer error) { c.routeFailClosedErr = outer }(c.routeFailClosedErr)
+	defer func(outer error) { c.currentRouteConfigErr = outer }(c.currentRouteConfigErr)
 	host := &VirtualHost{Name: v.GetName(), Metadata: v.GetMetadata(), Config: cfg,
 		AttemptCountInRequest:  v.GetIncludeRequestAttemptCount(),
 		AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(),
@@ -199,18 +199,18 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 	if v.GetMatcher() != nil {
 		// Routes defined through a matcher are not supported, so all requests
 		// to the virtual host fail closed.
-		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeFailClosedErr}}
+		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.currentRouteConfigErr}}
 		return host, nil
 	}
 	for i, r := range v.GetRoutes() {
-		compiled, err := c.compileRoute(r, repeatedFieldPath(path+".routes", i), v, host)
+		compiled, err := c.compileRoute(r, formatFieldNameWithIndex(path+".routes", i), v, host)
 		if err != nil {
 			return nil, fmt.Errorf("route %d %q: %w", i, r.GetName(), err)
 		}
 		host.Routes = append(host.Routes, compiled)
 	}
-	if len(host.Routes) == 0 && c.routeFailClosedErr != nil {
-		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeFailClosedErr}}
+	if len(host.Routes) == 0 && c.currentRouteConfigErr != nil {
+		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.currentRouteConfigErr}}
 	}
 	host.routeIndex = newRouteIndex(host.Routes)
 	host.requireTLS(v.GetRequireTls())
@@ -230,7 +230,7 @@ func (v *VirtualHost) requireTLS(want routev3.VirtualHost_TlsRequirementType) {
 func (c *compiler) compileRoute(
 	r *routev3.Route, path string, v *routev3.VirtualHost, host *VirtualHost,
 ) (*Route, error) {
-	defer func(outer error) { c.routeFailClosedErr = outer }(c.routeFailClosedErr)
+	defer func(outer error) { c.currentRouteConfigErr = outer }(c.currentRouteConfigErr)
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
@@ -259,9 +259,9 @@ func (c *compiler) compileRoute(
 		out.Direct, err = compileDirectResponse(action.DirectResponse)
 		err = wrapFieldError("direct_response", err)
 	default: // usually already reported by checkUnsupportedFields
-		c.routeFailClosedErr = cmp.Or(c.routeFailClosedErr, errors.New(path+": the route has no supported action"))
+		c.currentRouteConfigErr = cmp.Or(c.currentRouteConfigErr, errors.New(path+": the route has no supported action"))
 	}
-	out.ConfigErr = c.routeFailClosedErr
+	out.ConfigErr = c.currentRouteConfigErr
 	return out, err
 }
 
@@ -290,18 +290,18 @@ func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 		}
 		fieldPath, rule := joinFieldPath(path, string(f.Name())), table.RuleForField(f)
 		switch {
-		case rule.Class == xdsfields.FailClosed && rule.CompilerHandlesFailClosed:
+		case rule.SupportLevel == xdsfields.FailClosed && rule.IsFailClosedByCompiler:
 			// Other such fields fail the whole chain.
 			c.warnIgnoredField(fieldPath, "is not supported; matching requests are rejected")
 			c.failRouteClosed(errors.New(fieldPath + " is not supported"))
-		case rule.Class == xdsfields.IgnoredAndReported:
+		case rule.SupportLevel == xdsfields.IgnoredAndReported:
 			c.warnIgnoredField(fieldPath, "is not supported and is ignored")
-		case rule.Class != xdsfields.Supported || rule.AppliesToNestedFields, f.Name() == "virtual_hosts",
-			f.Name() == "routes", f.IsMap(), !isRouteMessage(f.Message()):
+		case rule.SupportLevel != xdsfields.Supported || rule.AppliesToNestedFields, f.Name() == "virtual_hosts",
+			f.Name() == "routes", f.IsMap(), !isEnvoyRouteProtoType(f.Message()):
 		case f.IsList():
 			list := m.Get(f).List()
 			for k := range list.Len() {
-				c.checkUnsupportedFields(list.Get(k).Message(), repeatedFieldPath(fieldPath, k))
+				c.checkUnsupportedFields(list.Get(k).Message(), formatFieldNameWithIndex(fieldPath, k))
 			}
 		default:
 			c.checkUnsupportedFields(m.Get(f).Message(), fieldPath)
@@ -309,6 +309,6 @@ func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 	}
 }
 
-func isRouteMessage(m protoreflect.MessageDescriptor) bool {
+func isEnvoyRouteProtoType(m protoreflect.MessageDescriptor) bool {
 	return m != nil && strings.HasPrefix(string(m.FullName()), "envoy.config.route.v3.")
 }

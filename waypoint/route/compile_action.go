@@ -28,7 +28,7 @@ func (c *compiler) compileRouteAction(
 ) (f *Forward, err error) {
 	f = &Forward{
 		NotFoundStatus: 503, Timeout: xdsvalue.DurationOr(a.GetTimeout(), defaultTimeout),
-		PrefixRewrite: a.GetPrefixRewrite(), matchForPrefixRewrite: m,
+		PrefixRewrite: a.GetPrefixRewrite(), pathMatchToRewrite: m,
 		AppendXFH: a.GetAppendXForwardedHost(),
 	}
 	switch a.GetClusterNotFoundResponseCode() {
@@ -76,7 +76,7 @@ func (c *compiler) compileRouteAction(
 func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluster, path string) error {
 	var sum uint64
 	for i, wc := range w.GetClusters() {
-		fieldPath := repeatedFieldPath("clusters", i)
+		fieldPath := formatFieldNameWithIndex("clusters", i)
 		if wc.GetWeight() == nil {
 			return fmt.Errorf("%s %q: weight is missing", fieldPath, wc.GetName())
 		}
@@ -223,7 +223,7 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 	for i, u := range list {
 		token := strings.ToLower(u.GetUpgradeType())
 		if _, duplicate := f.Upgrades[token]; duplicate {
-			return fmt.Errorf("%s: duplicate upgrade_type %q", repeatedFieldPath("upgrade_configs", i),
+			return fmt.Errorf("%s: duplicate upgrade_type %q", formatFieldNameWithIndex("upgrade_configs", i),
 				u.GetUpgradeType())
 		}
 		if f.Upgrades == nil {
@@ -234,7 +234,7 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 		if u.GetConnectConfig() != nil {
 			if token != "connect" {
 				return fmt.Errorf("%s: connect_config requires upgrade_type CONNECT, not %q",
-					repeatedFieldPath("upgrade_configs", i), u.GetUpgradeType())
+					formatFieldNameWithIndex("upgrade_configs", i), u.GetUpgradeType())
 			}
 			f.TerminatesConnect = on
 		}
@@ -247,7 +247,7 @@ func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Ma
 		Status: 301, HTTPS: a.GetHttpsRedirect(), Scheme: a.GetSchemeRedirect(), Host: a.GetHostRedirect(),
 		Port: a.GetPortRedirect(),
 		Path: a.GetPathRedirect(), PrefixRewrite: a.GetPrefixRewrite(), StripQuery: a.GetStripQuery(),
-		matchForPrefixRewrite: m,
+		pathMatchToRewrite: m,
 	}
 	switch a.GetResponseCode() {
 	case routev3.RedirectAction_FOUND:

@@ -66,8 +66,8 @@ func compileMatchConditions[M, C any](
 			out = append(out, one)
 		} else {
 			fatal = errors.Join(fatal,
-				wrapFieldError(repeatedFieldPath(field, i),
-					c.failRouteIfUnsupported(path+"."+repeatedFieldPath(field, i), err)))
+				wrapFieldError(formatFieldNameWithIndex(field, i),
+					c.failRouteIfUnsupported(path+"."+formatFieldNameWithIndex(field, i), err)))
 		}
 	}
 	return out, fatal
@@ -203,7 +203,7 @@ func compileValueMatcher(m *matcherv3.ValueMatcher) (valuePredicate, error) {
 			return slices.ContainsFunc(v.GetListValue().GetValues(), one)
 		}, wrapFieldError("list_match.one_of", err)
 	case *matcherv3.ValueMatcher_OrMatch:
-		tests, err := compileRepeatedField("or_match.value_matchers", s.OrMatch.GetValueMatchers(), compileValueMatcher)
+		tests, err := compileEachListElement("or_match.value_matchers", s.OrMatch.GetValueMatchers(), compileValueMatcher)
 		return func(v *structpb.Value) bool {
 			return slices.ContainsFunc(tests, func(t valuePredicate) bool { return t(v) })
 		}, err

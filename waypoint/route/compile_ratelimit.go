@@ -29,7 +29,7 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	c := newCompiler(o)
 	for i, l := range list {
 		if l.GetStage() != nil || l.GetDisableKey() != "" { // as in Envoy
-			return nil, nil, wrapFieldError(repeatedFieldPath("rate_limits", i),
+			return nil, nil, wrapFieldError(formatFieldNameWithIndex("rate_limits", i),
 				errors.New("stage and disable_key are only allowed in a route's rate_limits"))
 		}
 	}
@@ -37,7 +37,7 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 		return nil, nil, err
 	}
 	for i, l := range list {
-		fieldPath := repeatedFieldPath("rate_limits", i)
+		fieldPath := formatFieldNameWithIndex("rate_limits", i)
 		if limits[i].hitsAddend, err = c.compileHitsAddend(l.GetHitsAddend()); err != nil {
 			return nil, nil, wrapFieldError(fieldPath+".hits_addend", err)
 		}
@@ -64,7 +64,7 @@ func CompileHeaders(
 func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]RateLimit, error) {
 	var out []RateLimit
 	for i, l := range list {
-		fieldPath := repeatedFieldPath("rate_limits", i)
+		fieldPath := formatFieldNameWithIndex("rate_limits", i)
 		if err := l.Validate(); err != nil {
 			return nil, wrapFieldError(fieldPath, err)
 		}
@@ -95,7 +95,7 @@ func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimi
 		return r, fmt.Errorf("unknown x_ratelimit_option %d", o)
 	}
 	for i, a := range l.GetActions() {
-		fieldPath := repeatedFieldPath("actions", i)
+		fieldPath := formatFieldNameWithIndex("actions", i)
 		action, err := c.compileRateLimitAction(joinFieldPath(path, fieldPath), a)
 		if err != nil {
 			return r, wrapFieldError(fieldPath, err)
@@ -149,15 +149,15 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 			m.GetSkipIfAbsent()), nil
 	case *routev3.RateLimit_Action_HeaderValueMatch_:
 		m := a.HeaderValueMatch
-		headers, err := compileRepeatedField("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
-		return newConditionalRateLimitAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(),
+		headers, err := compileEachListElement("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
+		return newRateLimitActionWithMatchers(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(),
 			m.GetExpectMatch(),
 			headers, (*HeaderMatch).Match), err
 	case *routev3.RateLimit_Action_QueryParameterValueMatch_:
 		m := a.QueryParameterValueMatch
-		query, err := compileRepeatedField("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
+		query, err := compileEachListElement("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
 			compileQueryMatch)
-		return newConditionalRateLimitAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(),
+		return newRateLimitActionWithMatchers(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(),
 			m.GetExpectMatch(),
 			query, (*QueryMatch).matchDecoded), err
 	case *routev3.RateLimit_Action_RemoteAddressMatch_:
@@ -198,7 +198,7 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 // descriptor entry key=value for requests that match all the given conditions.
 // If the argument expect, the action's expect_match field, is false, the entry
 // is produced for the requests that do not match instead.
-func newConditionalRateLimitAction[C any](
+func newRateLimitActionWithMatchers[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
 ) descriptorEntryFunc {
 	e, expected := DescriptorEntry{key, value}, xdsvalue.ValueOr(expect, true)
@@ -215,7 +215,7 @@ func newConditionalRateLimitAction[C any](
 func (c *compiler) compileAddressMatchAction(
 	path string, m *routev3.RateLimit_Action_RemoteAddressMatch,
 ) (descriptorEntryFunc, error) {
-	ranges, err := compileRepeatedField("remote_address_match.address_matcher.ranges",
+	ranges, err := compileEachListElement("remote_address_match.address_matcher.ranges",
 		m.GetAddressMatcher().GetRanges(),
 		func(r *xdscorev3.CidrRange) (netip.Prefix, error) {
 			a, err := netip.ParseAddr(r.GetAddressPrefix())
@@ -276,7 +276,7 @@ func (c *compiler) compileHitsAddend(h *routev3.RateLimit_HitsAddend) (*rateLimi
 	if (h.GetNumber() != nil) == (h.GetFormat() != "") {
 		return nil, errors.New("either number or format must be set")
 	}
-	out := &rateLimitRequestCost{fixedCost: h.GetNumber().GetValue(), isNegativeCost: h.GetIsNegativeHits()}
+	out := &rateLimitRequestCost{fixedCost: h.GetNumber().GetValue(), subtractsHits: h.GetIsNegativeHits()}
 	if h.GetFormat() != "" {
 		o := c.opt.Format
 		// Treat an unsupported operator as an error, because a missing count

@@ -16,7 +16,7 @@ type NameMatcher struct{ patterns []stringMatcher }
 // CompileNameMatcher compiles the patterns in m. An error identifies the
 // invalid pattern.
 func CompileNameMatcher(m *matcherv3.ListStringMatcher) (n NameMatcher, err error) {
-	n.patterns, err = compileRepeatedField("patterns", m.GetPatterns(), compileStringMatcher)
+	n.patterns, err = compileEachListElement("patterns", m.GetPatterns(), compileStringMatcher)
 	return n, err
 }
 
@@ -62,7 +62,7 @@ func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err 
 	}
 	out, c := &Match{}, newCompiler(Options{})
 	err = c.compileMatch(out, only, "")
-	return out, notes, errors.Join(c.routeFailClosedErr, err)
+	return out, notes, errors.Join(c.currentRouteConfigErr, err)
 }
 
 // Matches reports whether a request with the headers h satisfies m. Use it for

@@ -89,7 +89,7 @@ func TestFilterConfigsOfAllScopes(t *testing.T) {
 	}
 	of := func(name string, choice *WeightedCluster) []any {
 		r, x := cfg.VirtualHosts[0].Routes[0], filtertest.New("GET", "/")
-		filtertest.FakeCallbacksOf(x).MatchedRoute, filtertest.FakeCallbacksOf(x).PerRouteConfig = r,
+		filtertest.GetFakeCallbacks(x).MatchedRoute, filtertest.GetFakeCallbacks(x).PerRouteConfig = r,
 			r.FilterConfig(name, choice)
 		return FilterConfigs(x, name)
 	}

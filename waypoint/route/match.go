@@ -84,7 +84,7 @@ func (m *Match) matches(r *Request, path string) bool {
 		}
 	}
 	for i := range m.Query {
-		if !m.Query[i].match(h, message.NoopQueryDecoder) {
+		if !m.Query[i].match(h, message.LeaveQueryValueEncoded) {
 			return false
 		}
 	}

@@ -17,17 +17,17 @@ type HeaderMatch struct {
 	Invert              bool
 	TreatMissingAsEmpty bool
 
-	matchesJoinedValues bool               // see [authz.OneLine]
-	presentMatch        *bool              // non-nil for a presence match
-	intRange            *typev3.Int64Range // non-nil for a range match
-	valueMatcher        stringMatcher
+	joinValuesBeforeMatching bool               // see [authz.OneLine]
+	presentMatch             *bool              // non-nil for a presence match
+	intRange                 *typev3.Int64Range // non-nil for a range match
+	valueMatcher             stringMatcher
 }
 
 // newHeaderMatch returns a HeaderMatch for the named header, without a match
 // condition. The caller can add a condition, or use the result only to read the
 // header's values.
 func newHeaderMatch(name string) HeaderMatch {
-	return HeaderMatch{Name: name, matchesJoinedValues: authz.OneLine(name)}
+	return HeaderMatch{Name: name, joinValuesBeforeMatching: authz.OneLine(name)}
 }
 
 // Match reports whether the headers h satisfy the matcher. That is the case if
@@ -45,7 +45,7 @@ func (m *HeaderMatch) Match(h *message.Head) bool {
 	if !ok {
 		return m.TreatMissingAsEmpty && m.matchesValue("") != m.Invert
 	}
-	if m.matchesJoinedValues {
+	if m.joinValuesBeforeMatching {
 		if _, more := m.nthValue(h, 1); more {
 			v = m.joinedValues(h)
 		}

@@ -120,7 +120,7 @@ func TestFindRouteByPath(t *testing.T) {
 
 // TestRandomValueIsGeneratedOnce verifies that a request without a random
 // number receives one and keeps it for all routes.
-func TestRandomValueIsGeneratedOnce(t *testing.T) {
+func TestRequestUsesSameRandomNumberForAllRoutes(t *testing.T) {
 	cfg := newLargeConfig(t)
 	r := &Request{Head: newRequest("h", "/")}
 	cfg.Match(r)
@@ -147,7 +147,7 @@ func TestStatusHeaderMatch(t *testing.T) {
 func FuzzMatch(f *testing.F) {
 	var configs []*Config
 	for _, name := range []string{"hosts", "paths", "conditions", "rewrites", "headers", "redirects"} {
-		for _, b := range readFixtureSections(f, "testdata/"+name+".txt") {
+		for _, b := range parseGoldenFileIntoSections(f, "testdata/"+name+".txt") {
 			if b.kind != "config" {
 				continue
 			}

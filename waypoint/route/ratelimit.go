@@ -114,7 +114,7 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 		if !ok {
 			return list
 		}
-		d.Hits, d.HasHits, d.NegativeHits = n, true, l.hitsAddend.isNegativeCost
+		d.Hits, d.HasHits, d.NegativeHits = n, true, l.hitsAddend.subtractsHits
 	}
 	return append(list, d)
 }
@@ -129,7 +129,7 @@ type descriptorEntryFunc func(x *filter.Exchange) (DescriptorEntry, bool)
 type rateLimitRequestCost struct {
 	fixedCost        uint64
 	costFormatString *format.Format // if nil, fixed is used
-	isNegativeCost   bool
+	subtractsHits    bool
 }
 
 // maxHitsAddend is the maximum cost of one request, as in Envoy.

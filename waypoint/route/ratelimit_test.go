@@ -51,7 +51,7 @@ func newRoutedExchange(t *testing.T, r *Route) *filter.Exchange {
 		t.Fatal(err)
 	}
 	x.Metadata.Set("limits", "of", structpb.NewStructValue(limit))
-	life := filtertest.FakeCallbacksOf(x)
+	life := filtertest.GetFakeCallbacks(x)
 	life.MatchedRoute, life.Cluster = r, "c"
 	return x
 }
@@ -168,13 +168,13 @@ func (m fakeRouteMetadata) Lookup(source telemetry.MetadataSource, _ string, _ [
 
 // TestDescriptorEdgeCases verifies rate limit actions for IPv6 clients and for
 // requests that lack an address, a route or metadata.
-func TestDescriptorEdgeCases(t *testing.T) {
+func TestRateLimitDescriptorsWithIPv6OrMissingInputs(t *testing.T) {
 	const ofRoute = `"metadata":{"descriptor_key":"k","metadata_key":{"key":"a","path":[{"key":"b"}]},"source":"ROUTE_ENTRY"}`
 	from := func(a string) func(*filter.Exchange) {
 		return func(x *filter.Exchange) { x.Record.DownstreamRemote, _ = netip.ParseAddrPort(a) }
 	}
 	to := func(r any) func(*filter.Exchange) {
-		return func(x *filter.Exchange) { filtertest.FakeCallbacksOf(x).MatchedRoute = r }
+		return func(x *filter.Exchange) { filtertest.GetFakeCallbacks(x).MatchedRoute = r }
 	}
 	same := func(*filter.Exchange) {}
 	for i, c := range []struct {

@@ -15,7 +15,7 @@ import (
 
 // defaultMaxResetDelay is Envoy's default for
 // rate_limited_retry_back_off.max_interval.
-const defaultMaxResetDelay = 300 * time.Second
+const defaultMaxRateLimitedBackoff = 300 * time.Second
 
 // A ResetHeader is a response header, such as Retry-After, that specifies when
 // a rate limit resets.
@@ -65,15 +65,15 @@ func (c *compiler) compileRetryHeaders(r *RetryPolicy, p *routev3.RetryPolicy, p
 		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.warnIgnoredField(repeatedFieldPath(path+".retriable_request_headers", i), err.Error())
+			c.warnIgnoredField(formatFieldNameWithIndex(path+".retriable_request_headers", i), err.Error())
 		case err != nil:
-			return wrapFieldError(repeatedFieldPath("retriable_request_headers", i), err)
+			return wrapFieldError(formatFieldNameWithIndex("retriable_request_headers", i), err)
 		default:
 			r.RequestHeaders = append(r.RequestHeaders, h)
 		}
 	}
 	if b := p.GetRateLimitedRetryBackOff(); b != nil {
-		r.MaxResetDelay = xdsvalue.DurationOr(b.GetMaxInterval(), defaultMaxResetDelay)
+		r.MaxResetDelay = xdsvalue.DurationOr(b.GetMaxInterval(), defaultMaxRateLimitedBackoff)
 		for _, h := range b.GetResetHeaders() {
 			r.ResetHeaders = append(r.ResetHeaders, ResetHeader{
 				Name: strings.ToLower(h.GetName()), Timestamp: h.GetFormat() == routev3.RetryPolicy_UNIX_TIMESTAMP,

@@ -60,7 +60,7 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 // virtual host and its route configuration, in the order in which they are
 // applied. The last one takes precedence.
 func (r *Route) headerSettingsInApplyOrder() [3]*Scope {
-	l := r.routeVHostAndGlobalSettings()
+	l := r.settingsFromRouteToGlobal()
 	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {
 		l[0], l[2] = l[2], l[0]
 	}
@@ -108,7 +108,7 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 	if f.PathFormat != nil {
 		path, ok = applyPathFormat(h.Path, f.PathFormat, rec)
 	} else {
-		path, ok = applyPathRewrite(h.Path, f.PrefixRewrite, f.matchForPrefixRewrite, f.RegexRewrite)
+		path, ok = applyPathRewrite(h.Path, f.PrefixRewrite, f.pathMatchToRewrite, f.RegexRewrite)
 	}
 	if !ok {
 		return
@@ -199,7 +199,7 @@ func (r *Redirect) locationPath(path string) string {
 		if ok && !ownQuery {
 			path += "?" + query
 		}
-	} else if p, ok := applyPathRewrite(path, r.PrefixRewrite, r.matchForPrefixRewrite, r.RegexRewrite); ok {
+	} else if p, ok := applyPathRewrite(path, r.PrefixRewrite, r.pathMatchToRewrite, r.RegexRewrite); ok {
 		path = p
 	}
 	path = ensureLeadingSlash(path)

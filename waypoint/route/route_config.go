@@ -66,7 +66,7 @@ type VirtualHost struct {
 	// states whether the previous attempt timed out.
 	SendTimeoutRetryHeader bool
 
-	routeIndex *candidateRouteIndex // nil if there are few routes
+	routeIndex *routeLookupIndex // nil if there are few routes
 	// tlsRedirect is the route for requests that did not arrive over TLS
 	// (require_tls). It is nil if TLS is not required.
 	tlsRedirect *Route
@@ -109,7 +109,7 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 			return c
 		}
 	}
-	for _, l := range r.routeVHostAndGlobalSettings() {
+	for _, l := range r.settingsFromRouteToGlobal() {
 		if c, ok := l.FilterConfigs[name]; ok {
 			return c
 		}
@@ -128,7 +128,7 @@ func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 	}
 	to, _ := x.Route()
 	if r, ok := to.(*Route); ok && r != nil && r.VirtualHost != nil {
-		l := r.routeVHostAndGlobalSettings()
+		l := r.settingsFromRouteToGlobal()
 		for _, l := range slices.Backward(l[:]) {
 			if c, ok := l.FilterConfigs[name]; ok {
 				all = append(all, c)
@@ -143,7 +143,7 @@ func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 
 // routeVHostAndGlobalSettings returns the header and per-filter settings of the
 // route, its virtual host and its route configuration, in that order.
-func (r *Route) routeVHostAndGlobalSettings() [3]*Scope {
+func (r *Route) settingsFromRouteToGlobal() [3]*Scope {
 	return [...]*Scope{&r.Scope, &r.VirtualHost.Scope, &r.VirtualHost.Config.Scope}
 }
 
@@ -202,7 +202,7 @@ type Forward struct {
 	RateLimits        []RateLimit
 	IncludeHostLimits bool
 
-	matchForPrefixRewrite *Match // determines the prefix to rewrite
+	pathMatchToRewrite *Match // determines the prefix to rewrite
 }
 
 // A WeightedCluster is one destination cluster of a [Forward].
@@ -227,7 +227,7 @@ type Redirect struct {
 	RegexRewrite  *RegexRewrite
 	StripQuery    bool
 
-	matchForPrefixRewrite *Match // determines the prefix to rewrite
+	pathMatchToRewrite *Match // determines the prefix to rewrite
 }
 
 // DirectResponse is a compiled DirectResponseAction, which responds without

@@ -15,10 +15,10 @@ import (
 // Each route is indexed under one literal string from its match conditions: an
 // exact value or prefix of the path, a header or a query parameter. If a route
 // has several such strings, the one that the fewest other routes use is chosen.
-type candidateRouteIndex struct {
-	routes           []*Route
-	attributeIndexes []routesByRequestAttribute
-	unindexedRoutes  []int32 // routes that are always tried
+type routeLookupIndex struct {
+	routes                   []*Route
+	indexPerRequestAttribute []singleAttributeRouteIndex
+	unindexedRoutes          []int32 // routes that are always tried
 }
 
 const (
@@ -42,7 +42,7 @@ const (
 
 // A requiredRequestValue is a fixed string that a request's path, header or
 // query parameter must equal or start with for a route to match.
-type requiredRequestValue struct {
+type literalMatchCondition struct {
 	kind              requestAttributeKind
 	headerOrQueryName string // header or query parameter name
 	mustMatchExactly  bool   // false if literal is only a prefix
@@ -53,10 +53,10 @@ type requiredRequestValue struct {
 // in one request attribute, such as the path or a particular header. The key is
 // a case-insensitive hash of the string. A hash collision only causes an extra
 // route to be tried.
-type routesByRequestAttribute struct {
-	kind              requestAttributeKind
-	headerValueGetter HeaderMatch // reads the header's values
-	headerOrQueryName string
+type singleAttributeRouteIndex struct {
+	attributeKind           requestAttributeKind
+	matcherForReadingHeader HeaderMatch // reads the header's values
+	headerOrQueryParamName  string
 
 	routesByExactValue, routesByPrefix routesByMatchString
 }
@@ -66,31 +66,31 @@ type routesByRequestAttribute struct {
 // map is keyed by the string's hash. The lengths of all the strings are stored
 // too, so that a lookup needs to try only those lengths.
 type routesByMatchString struct {
-	sortedStringLengths        []int // ascending
+	sortedKeyLengths           []int // ascending
 	routePositionsByStringHash map[uint64][]int32
 }
 
-func newRouteIndex(routes []*Route) *candidateRouteIndex {
+func newRouteIndex(routes []*Route) *routeLookupIndex {
 	if len(routes) < minRoutesForIndexing {
 		return nil
 	}
-	count := map[requiredRequestValue]int{}
+	count := map[literalMatchCondition]int{}
 	for _, r := range routes {
 		for _, k := range r.Match.indexKeys() {
 			count[k]++
 		}
 	}
-	x := &candidateRouteIndex{routes: routes}
+	x := &routeLookupIndex{routes: routes}
 	for i, r := range routes {
 		keys := r.Match.indexKeys()
 		if len(keys) == 0 {
 			x.unindexedRoutes = append(x.unindexedRoutes, int32(i))
 			continue
 		}
-		rarest := slices.MinFunc(keys, func(a, b requiredRequestValue) int {
+		rarest := slices.MinFunc(keys, func(a, b literalMatchCondition) int {
 			return cmp.Or(cmp.Compare(count[a], count[b]), cmp.Compare(len(b.valueOrPrefix), len(a.valueOrPrefix)))
 		})
-		if p := x.getOrCreateAttributeIndex(rarest); p == nil {
+		if p := x.ensureIndexForAttribute(rarest); p == nil {
 			x.unindexedRoutes = append(x.unindexedRoutes, int32(i))
 		} else if rarest.mustMatchExactly {
 			p.routesByExactValue.add(rarest.valueOrPrefix, int32(i))
@@ -101,30 +101,30 @@ func newRouteIndex(routes []*Route) *candidateRouteIndex {
 	return x
 }
 
-func (x *candidateRouteIndex) getOrCreateAttributeIndex(k requiredRequestValue) *routesByRequestAttribute {
-	for i := range x.attributeIndexes {
-		if p := &x.attributeIndexes[i]; p.kind == k.kind && p.headerOrQueryName == k.headerOrQueryName {
+func (x *routeLookupIndex) ensureIndexForAttribute(k literalMatchCondition) *singleAttributeRouteIndex {
+	for i := range x.indexPerRequestAttribute {
+		if p := &x.indexPerRequestAttribute[i]; p.attributeKind == k.kind && p.headerOrQueryParamName == k.headerOrQueryName {
 			return p
 		}
 	}
-	if len(x.attributeIndexes) == maxIndexedAttributes {
+	if len(x.indexPerRequestAttribute) == maxIndexedAttributes {
 		return nil
 	}
-	x.attributeIndexes = append(x.attributeIndexes,
-		routesByRequestAttribute{
-			kind: k.kind, headerOrQueryName: k.headerOrQueryName,
-			headerValueGetter: newHeaderMatch(k.headerOrQueryName),
+	x.indexPerRequestAttribute = append(x.indexPerRequestAttribute,
+		singleAttributeRouteIndex{
+			attributeKind: k.kind, headerOrQueryParamName: k.headerOrQueryName,
+			matcherForReadingHeader: newHeaderMatch(k.headerOrQueryName),
 		})
-	return &x.attributeIndexes[len(x.attributeIndexes)-1]
+	return &x.indexPerRequestAttribute[len(x.indexPerRequestAttribute)-1]
 }
 
 // indexKeys returns the literal strings under which a route with the match
 // conditions m can be indexed. Each is an exact value or a prefix that a
 // matching request must have in its path, a header or a query parameter.
-func (m *Match) indexKeys() (all []requiredRequestValue) {
+func (m *Match) indexKeys() (all []literalMatchCondition) {
 	add := func(kind requestAttributeKind, name string, t *stringMatcher) {
 		if t.requiredPrefix != "" {
-			all = append(all, requiredRequestValue{kind, name, t.isExactMatch, t.requiredPrefix})
+			all = append(all, literalMatchCondition{kind, name, t.isExactMatch, t.requiredPrefix})
 		}
 	}
 	switch m.Kind {
@@ -156,8 +156,8 @@ const (
 func hashByte(hash uint64, c byte) uint64 { return (hash ^ uint64(lowerASCII(c))) * fnvPrime }
 
 func (t *routesByMatchString) add(text string, route int32) {
-	if i, found := slices.BinarySearch(t.sortedStringLengths, len(text)); !found {
-		t.sortedStringLengths = slices.Insert(t.sortedStringLengths, i, len(text))
+	if i, found := slices.BinarySearch(t.sortedKeyLengths, len(text)); !found {
+		t.sortedKeyLengths = slices.Insert(t.sortedKeyLengths, i, len(text))
 	}
 	if t.routePositionsByStringHash == nil {
 		t.routePositionsByStringHash = map[uint64][]int32{}
@@ -171,11 +171,11 @@ func (t *routesByMatchString) add(text string, route int32) {
 
 // find returns the first route that matches r, or nil if there is none. path is
 // the request's path without its query.
-func (x *candidateRouteIndex) find(r *Request, path string) *Route {
+func (x *routeLookupIndex) find(r *Request, path string) *Route {
 	var memory [16][]int32
 	lists := append(memory[:0], x.unindexedRoutes)
-	for i := range x.attributeIndexes {
-		lists = x.attributeIndexes[i].appendCandidates(r.Head, path, lists)
+	for i := range x.indexPerRequestAttribute {
+		lists = x.indexPerRequestAttribute[i].appendRoutesThatMayMatch(r.Head, path, lists)
 	}
 	for {
 		next := -1
@@ -199,26 +199,26 @@ func (x *candidateRouteIndex) find(r *Request, path string) *Route {
 // single attribute: the path, one header or one query parameter. It appends
 // slices of route indexes to lists and returns the result. These routes may
 // match the request, and the caller must still check all their conditions.
-func (p *routesByRequestAttribute) appendCandidates(h *message.Head, path string, lists [][]int32) [][]int32 {
-	switch p.kind {
+func (p *singleAttributeRouteIndex) appendRoutesThatMayMatch(h *message.Head, path string, lists [][]int32) [][]int32 {
+	switch p.attributeKind {
 	case attrPath:
 		return p.appendCandidateRoutes(path, lists)
 	case attrQuery:
-		v, _, _ := h.QueryParam(p.headerOrQueryName, message.NoopQueryDecoder)
+		v, _, _ := h.QueryParam(p.headerOrQueryParamName, message.LeaveQueryValueEncoded)
 		return p.appendCandidateRoutes(v, lists)
 	}
-	v, ok := p.headerValueGetter.nthValue(h, 0)
+	v, ok := p.matcherForReadingHeader.nthValue(h, 0)
 	if !ok {
 		return lists
 	}
-	next, more := p.headerValueGetter.nthValue(h, 1)
-	if more && p.headerValueGetter.matchesJoinedValues {
-		return p.appendCandidateRoutes(p.headerValueGetter.joinedValues(h), lists)
+	next, more := p.matcherForReadingHeader.nthValue(h, 1)
+	if more && p.matcherForReadingHeader.joinValuesBeforeMatching {
+		return p.appendCandidateRoutes(p.matcherForReadingHeader.joinedValues(h), lists)
 	}
 	lists = p.appendCandidateRoutes(v, lists)
 	for i := 2; more; i++ {
 		lists = p.appendCandidateRoutes(next, lists)
-		next, more = p.headerValueGetter.nthValue(h, i)
+		next, more = p.matcherForReadingHeader.nthValue(h, i)
 	}
 	return lists
 }
@@ -228,9 +228,9 @@ func (p *routesByRequestAttribute) appendCandidates(h *message.Head, path string
 // condition either equals v or is a prefix of v. The method appends slices of
 // route indexes to lists and returns the result. Its cost is bounded by the
 // longest indexed string, however long v is.
-func (p *routesByRequestAttribute) appendCandidateRoutes(v string, lists [][]int32) [][]int32 {
-	_, known := slices.BinarySearch(p.routesByExactValue.sortedStringLengths, len(v))
-	lengths := p.routesByPrefix.sortedStringLengths
+func (p *singleAttributeRouteIndex) appendCandidateRoutes(v string, lists [][]int32) [][]int32 {
+	_, known := slices.BinarySearch(p.routesByExactValue.sortedKeyLengths, len(v))
+	lengths := p.routesByPrefix.sortedKeyLengths
 	if !known && len(lengths) == 0 {
 		return lists
 	}

@@ -86,10 +86,10 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := cfg.VirtualHosts[0].routeIndex
-		if f == nil || len(f.unindexedRoutes) > 0 || len(f.attributeIndexes) != 1 {
+		if f == nil || len(f.unindexedRoutes) > 0 || len(f.indexPerRequestAttribute) != 1 {
 			t.Fatalf("%s: finder %+v", match, f)
 		}
-		if got := fmt.Sprint(f.attributeIndexes[0].appendCandidates(h, trimQuery(h.Path), nil)); got != "[[12]]" {
+		if got := fmt.Sprint(f.indexPerRequestAttribute[0].appendRoutesThatMayMatch(h, trimQuery(h.Path), nil)); got != "[[12]]" {
 			t.Errorf("%s: routes %s are tried", match, got)
 		}
 	}
@@ -107,7 +107,7 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f := cfg.VirtualHosts[0].routeIndex; f == nil || len(f.attributeIndexes) != maxIndexedAttributes ||
+	if f := cfg.VirtualHosts[0].routeIndex; f == nil || len(f.indexPerRequestAttribute) != maxIndexedAttributes ||
 		len(f.unindexedRoutes) != maxIndexedAttributes {
 		t.Fatalf("finder %+v", f)
 	}

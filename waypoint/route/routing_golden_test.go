@@ -57,7 +57,7 @@ type fixtureSection struct {
 
 func (b fixtureSection) body() string { return strings.Trim(strings.Join(b.lines, "\n"), "\n") }
 
-func readFixtureSections(t testing.TB, name string) []fixtureSection {
+func parseGoldenFileIntoSections(t testing.TB, name string) []fixtureSection {
 	f, err := os.Open(name)
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func runFixture(t *testing.T, name string) {
 	var fail error
 	var request fixtureSection
 	var out strings.Builder
-	for _, b := range readFixtureSections(t, name) {
+	for _, b := range parseGoldenFileIntoSections(t, name) {
 		got := b.body()
 		switch b.kind {
 		case "config":

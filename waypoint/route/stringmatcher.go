@@ -18,7 +18,7 @@ type stringMatcher struct {
 	// requiredLiteral is a substring of every value that matches a regular
 	// expression. Hundreds of routes may test the same long header, and a
 	// substring search is about 100 times faster than a regular expression.
-	requiredLiteral string
+	substringRequiredByRegexp string
 }
 
 func exactMatcher(v string) stringMatcher {
@@ -56,15 +56,15 @@ func compileRegexMatcher(expr string) (stringMatcher, error) {
 		if i == 0 {
 			t.requiredPrefix = literal
 		}
-		if len(literal) > len(t.requiredLiteral) {
-			t.requiredLiteral = literal
+		if len(literal) > len(t.substringRequiredByRegexp) {
+			t.substringRequiredByRegexp = literal
 		}
 	}
 	return t, nil
 }
 
 func (t *stringMatcher) match(v string) bool {
-	return strings.Contains(v, t.requiredLiteral) && t.Match(v)
+	return strings.Contains(v, t.substringRequiredByRegexp) && t.Match(v)
 }
 
 // equalFold reports whether a and b, which must have the same length, are equal

@@ -29,7 +29,7 @@ type virtualHostTable struct {
 // same length, not counting the "*". The map key is the domain without the "*",
 // such as ".example.com" for "*.example.com".
 type wildcardDomainGroup struct {
-	domainLenWithoutWildcard     int
+	literalPartLength            int
 	hostsByDomainWithoutWildcard map[string]*VirtualHost
 }
 
@@ -64,7 +64,7 @@ func (t *virtualHostTable) add(domain string, v *VirtualHost) error {
 
 func addWildcardDomain(list []wildcardDomainGroup, fixed string, v *VirtualHost) ([]wildcardDomainGroup, bool) {
 	longestFirst := func(w wildcardDomainGroup, length int) int {
-		return cmp.Compare(length, w.domainLenWithoutWildcard)
+		return cmp.Compare(length, w.literalPartLength)
 	}
 	i, ok := slices.BinarySearchFunc(list, len(fixed), longestFirst)
 	if !ok {
@@ -103,15 +103,15 @@ func (t *virtualHostTable) find(h *message.Head) *VirtualHost {
 		return v
 	}
 	for _, w := range t.suffixWildcards {
-		if w.domainLenWithoutWildcard < len(host) {
-			if v := w.hostsByDomainWithoutWildcard[string(host[len(host)-w.domainLenWithoutWildcard:])]; v != nil {
+		if w.literalPartLength < len(host) {
+			if v := w.hostsByDomainWithoutWildcard[string(host[len(host)-w.literalPartLength:])]; v != nil {
 				return v
 			}
 		}
 	}
 	for _, w := range t.prefixWildcardDomains {
-		if w.domainLenWithoutWildcard < len(host) {
-			if v := w.hostsByDomainWithoutWildcard[string(host[:w.domainLenWithoutWildcard])]; v != nil {
+		if w.literalPartLength < len(host) {
+			if v := w.hostsByDomainWithoutWildcard[string(host[:w.literalPartLength])]; v != nil {
 				return v
 			}
 		}

@@ -184,11 +184,11 @@ type pooledUpstreamStream struct {
 
 // leaseStream picks an endpoint of the cluster c and borrows a stream from its
 // connection pool for the request req.
-func leaseStream(
+func acquireStreamFromCluster(
 	ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head,
 ) (*pooledUpstreamStream, error) {
 	lease, err := c.AcquireUpstreamStream(ctx, &cluster.PickContext{DynamicDNSHost: req.Authority}, v,
-		c.SNIAndClientPoolKeyForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
+		c.ConnPoolKeyForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
 	if err != nil {
 		return nil, err
 	}

@@ -229,7 +229,7 @@ func (w *resetCountingStream) Reset(code message.ResetCode) {
 // may already belong to the next call.
 func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 	m := newClusterManager(t, new(fakeService).serve(t), cluster.Options{})
-	l, err := leaseStream(t.Context(), m.Get("service"), message.HTTP2,
+	l, err := acquireStreamFromCluster(t.Context(), m.Get("service"), message.HTTP2,
 		&message.Head{Method: "POST", Path: "/a.B/C", Authority: "service"})
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ type Stream struct {
 	// MessageLimit restricts each received message. It may be set before the
 	// first Receive. If MessageLimit.Bytes is 0, gRPC's usual limit of 4 MiB
 	// applies.
-	MessageLimit ResponseBodyLimit
+	ReceivedMessageSizeLimit ResponseBodyLimit
 
 	pooledStream     *pooledUpstreamStream
 	cluster          string
@@ -53,7 +53,7 @@ func (s *GRPCService) Open(
 	if trace != nil {
 		trace(h)
 	}
-	l, err := leaseStream(ctx, c, message.HTTP2, h)
+	l, err := acquireStreamFromCluster(ctx, c, message.HTTP2, h)
 	if err != nil {
 		return nil, wrapCallError(ctx, s.Cluster, err)
 	}
@@ -134,13 +134,13 @@ func (s *Stream) receive(m proto.Message) error {
 		return err
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	limit := cmp.Or(s.MessageLimit.MaxBytes, maxMessageSize)
+	limit := cmp.Or(s.ReceivedMessageSizeLimit.MaxBytes, maxMessageSize)
 	switch {
 	case head[0] != 0:
 		return errors.New("received a compressed message although compression was not negotiated")
 	case int64(n) > int64(limit):
 		return fmt.Errorf("%w: the message has %d bytes, but the limit is %d", ErrResponseTooLarge, n, limit)
-	case s.MessageLimit.ReserveMemory != nil && !s.MessageLimit.ReserveMemory(int(n)):
+	case s.ReceivedMessageSizeLimit.ReserveMemory != nil && !s.ReceivedMessageSizeLimit.ReserveMemory(int(n)):
 		return ErrNoMemory
 	}
 	if cap(s.recvBuf) < int(n) {

@@ -101,7 +101,7 @@ func DoHTTPWithLimit(
 		return resp, nil, err
 	}
 	err = retryIfUnprocessed(ctx, func() error {
-		l, err := leaseStream(ctx, c, message.HTTP11, req)
+		l, err := acquireStreamFromCluster(ctx, c, message.HTTP11, req)
 		if err != nil {
 			return err
 		}

@@ -18,7 +18,7 @@ type helloBuilder struct {
 	version                          uint16
 	sessionID, ciphers, compressions []byte
 	extensions                       []byte // if nil, the extension block is omitted
-	trailingBytes                    []byte
+	bytesAfterExtensions             []byte
 	recordSize                       int // 0 for the maximum record size
 	recordVersion                    uint16
 }
@@ -59,7 +59,7 @@ func (h *helloBuilder) handshakeMessage() []byte {
 	if h.extensions != nil {
 		b = append(b, withLengthPrefix(2, h.extensions)...)
 	}
-	return append([]byte{typeClientHello}, withLengthPrefix(3, append(b, h.trailingBytes...))...)
+	return append([]byte{typeClientHello}, withLengthPrefix(3, append(b, h.bytesAfterExtensions...))...)
 }
 
 func (h helloBuilder) tlsRecordBytes() []byte {
@@ -194,7 +194,7 @@ func TestClientHelloParsingMatchesEnvoy(t *testing.T) {
 			Hello{DetectionResult: UnreadableHello},
 		},
 		{
-			"bytes behind the extensions", as(func(h *helloBuilder) { h.trailingBytes = []byte{0} }),
+			"bytes behind the extensions", as(func(h *helloBuilder) { h.bytesAfterExtensions = []byte{0} }),
 			Hello{DetectionResult: UnreadableHello},
 		},
 		{

@@ -103,7 +103,7 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	switch {
 	case len(words) < 2:
 		return compiled.UnknownProtocol, true
-	case isHTTPVersionOtherThan11(words[len(words)-1]):
+	case isNonHTTP11VersionString(words[len(words)-1]):
 		return compiled.HTTP10, true
 	case len(words[len(words)-1]) >= 5 && bytes.EqualFold(words[len(words)-1][:5], []byte("HTTP/")):
 		return compiled.HTTP11, true
@@ -115,7 +115,7 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 
 // isHTTPVersionOtherThan11 reports whether w is an HTTP version other than
 // HTTP/1.1.
-func isHTTPVersionOtherThan11(w []byte) bool {
+func isNonHTTP11VersionString(w []byte) bool {
 	_, _, ok := http.ParseHTTPVersion(string(w))
 	return ok && string(w) != "HTTP/1.1"
 }

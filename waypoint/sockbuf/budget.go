@@ -62,11 +62,11 @@ func (b *Budget) TotalBytes() int64 {
 }
 
 // A ReceiveOrSend selects the receive buffer or the send buffer of a socket.
-type ReceiveOrSend uint8
+type BufferDirection uint8
 
 // The directions of a socket buffer.
 const (
-	Receive ReceiveOrSend = iota
+	Receive BufferDirection = iota
 	Send
 )
 
@@ -74,7 +74,7 @@ const (
 // receiving, within a [Budget]. All methods do nothing on a nil Buffer.
 type Buffer struct {
 	budget *Budget
-	kernel kernelBuffer
+	kernel socketBufferControl
 
 	// Only the goroutine that calls CountBytesAndMaybeResize uses these fields.
 	bytesUntilNextResizeCheck int
@@ -88,7 +88,7 @@ type Buffer struct {
 // kernelBuffer reads and changes the settings of a socket buffer in the kernel.
 // Its methods return zero values on errors, for example if the socket is
 // closed.
-type kernelBuffer interface {
+type socketBufferControl interface {
 	size() int64
 	segmentSize() int64
 	isEmpty() bool
@@ -101,7 +101,7 @@ type kernelBuffer interface {
 
 // Track starts tracking one buffer of a socket. It returns nil if b is nil or
 // the operating system is not Linux.
-func (b *Budget) Track(socket syscall.RawConn, d ReceiveOrSend) *Buffer {
+func (b *Budget) Track(socket syscall.RawConn, d BufferDirection) *Buffer {
 	kernel := newKernelBuffer(socket, d)
 	if b == nil || kernel == nil {
 		return nil
@@ -112,7 +112,7 @@ func (b *Budget) Track(socket syscall.RawConn, d ReceiveOrSend) *Buffer {
 // CountBytesAndMaybeResize records that n bytes were read from or written to
 // the socket, and periodically adjusts the buffer's size to the budget. Calls
 // for one Buffer must not overlap.
-func (f *Buffer) CountBytesAndMaybeResize(n int) {
+func (f *Buffer) RecordBytesTransferred(n int) {
 	if f == nil {
 		return
 	}
@@ -125,7 +125,7 @@ func (f *Buffer) CountBytesAndMaybeResize(n int) {
 // lets it grow again when the budget allows.
 func (f *Buffer) resizeToFitMemoryBudget() {
 	size := f.kernel.size()
-	allowed, scarce := f.budget.accountBufferSize(f, size,
+	allowed, scarce := f.budget.recordSizeAndGetLimit(f, size,
 		max(minBufferSize, minSegmentsPerBuffer*f.kernel.segmentSize()))
 	switch {
 	case scarce && (!f.autotuneOff || allowed != size):
@@ -145,7 +145,7 @@ func (f *Buffer) resizeToFitMemoryBudget() {
 // size, and returns the size that f is allowed to have. If all buffers together
 // are near the memory limit, scarce is true, and the caller must resize f to
 // the allowed size. That size is never less than floor.
-func (b *Budget) accountBufferSize(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
+func (b *Budget) recordSizeAndGetLimit(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if f.closed {

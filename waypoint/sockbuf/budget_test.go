@@ -21,7 +21,7 @@ func (k *fakeBuffer) enableAutotuning() bool { k.autotuningDisabled = false; ret
 
 func (k *fakeBuffer) simulateAutotunedTransfer(f *Buffer) {
 	for range 10 {
-		if f.CountBytesAndMaybeResize(maxBytesBetweenSizeChecks); !k.autotuningDisabled {
+		if f.RecordBytesTransferred(maxBytesBetweenSizeChecks); !k.autotuningDisabled {
 			k.sizeBytes = min(2*k.sizeBytes, 4<<20)
 		}
 	}
@@ -67,7 +67,7 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 		t.Errorf("the remaining buffer is %+v, want 4 MiB with automatic tuning", k)
 	}
 	last.Close()
-	if last.CountBytesAndMaybeResize(maxBytesBetweenSizeChecks); b.TotalBytes() != 0 {
+	if last.RecordBytesTransferred(maxBytesBetweenSizeChecks); b.TotalBytes() != 0 {
 		t.Errorf("%d bytes are counted after all sockets were closed", b.TotalBytes())
 	}
 }
@@ -76,7 +76,7 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 // not restricted because of many idle sockets with large buffer sizes. Their
 // buffers are empty and use no memory, so they must not count against the
 // memory limit.
-func TestIdleSocketsDoNotSlowNewOnes(t *testing.T) {
+func TestIdleSocketBuffersDoNotCountAgainstLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBudget()
 		for range 100 {

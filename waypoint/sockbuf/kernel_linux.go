@@ -13,7 +13,7 @@ type linuxSocketBuffer struct {
 	autotuningLockBit       int // this buffer's bit in SO_BUF_LOCK
 }
 
-func newKernelBuffer(socket syscall.RawConn, d ReceiveOrSend) kernelBuffer {
+func newKernelBuffer(socket syscall.RawConn, d BufferDirection) socketBufferControl {
 	if d == Receive {
 		return &linuxSocketBuffer{socket, unix.SO_RCVBUF, unix.SIOCINQ, unix.SOCK_RCVBUF_LOCK}
 	}

@@ -4,4 +4,4 @@ package sockbuf
 
 import "syscall"
 
-func newKernelBuffer(syscall.RawConn, ReceiveOrSend) kernelBuffer { return nil }
+func newKernelBuffer(syscall.RawConn, BufferDirection) socketBufferControl { return nil }

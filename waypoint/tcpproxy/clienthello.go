@@ -14,7 +14,7 @@ import (
 //
 // EnableHelloInspection must be called before Serve, which then requires a
 // non-nil [sniff.Inspector].
-func (s *Session) EnableHelloInspection(timeout time.Duration) {
+func (s *Session) EnableTLSClientHelloInspection(timeout time.Duration) {
 	if timeout <= 0 {
 		timeout = clientHelloTimeoutIfDisabled
 	}
@@ -51,10 +51,10 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	s.connInfo.RequestedServerName, s.connInfo.UnreadableClientHello = h.ServerName,
 		h.DetectionResult == sniff.UnreadableHello
 	s.recheckMu.Unlock()
-	chain, _ := s.chainResolver.ChainAndRecheckResult()
+	chain, _ := s.chainResolver.RecheckFilterChain()
 	if validateTCPChain(chain) != nil || !chain.ReadsServerName {
 		// It still applies while the session drains.
-		chain = s.chainThatAllowedSession
+		chain = s.filterChainAtAdmission
 	}
 	if !chain.ReadsServerName {
 		return

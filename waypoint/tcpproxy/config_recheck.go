@@ -13,7 +13,7 @@ type FilterChainResolver interface {
 	// ChainAndRecheckResult returns the session's chain in the active
 	// configuration, or nil if there is none, and the recheck result for the
 	// session's tunnel. It does not block.
-	ChainAndRecheckResult() (*compiled.Chain, recheck.Decision)
+	RecheckFilterChain() (*compiled.Chain, recheck.Decision)
 }
 
 // Recheck applies the active configuration to the session. A session that a
@@ -24,18 +24,18 @@ func (s *Session) Recheck() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	s.mu.Lock()
-	over, way := s.closed, s.clusterSettingsVersionAtDial
+	over, way := s.closed, s.upstreamConnSettingsVersion
 	s.mu.Unlock()
 	// Serve rechecks the session after admitting it.
-	if over || s.chainThatAllowedSession == nil {
+	if over || s.filterChainAtAdmission == nil {
 		return
 	}
-	chain, tunnel := s.chainResolver.ChainAndRecheckResult()
+	chain, tunnel := s.chainResolver.RecheckFilterChain()
 	result, reason := s.recheckAgainstChainLocked(chain)
 	switch result = result.StricterOf(tunnel); {
 	case result.Action == recheck.Deny:
 		s.abort(result.PolicyDenial)
-	case !way.MeetsCurrentTLSRequirements():
+	case !way.SatisfiesCurrentTLSConfig():
 		s.abort(&reasonUpstreamTLSChanged)
 	case result.Action == recheck.Drain:
 		s.drainTimer.StartIfNotRunning(s.env.DrainTime, func() { s.abort(reason) })
@@ -56,9 +56,9 @@ func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.De
 	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
 		return recheck.Decision{Action: recheck.Deny, PolicyDenial: &reasonUnreadableHello}, nil
 	}
-	if chain != s.lastRecheckedChain {
-		s.lastRecheckedChain, s.decisionAfterConfigPush = chain,
-			recheck.CheckConnection(s.chainThatAllowedSession.NetworkPlan, chain.NetworkPlan, s.connInfo)
+	if chain != s.lastCheckedFilterChain {
+		s.lastCheckedFilterChain, s.decisionAfterConfigPush = chain,
+			recheck.CheckConnection(s.filterChainAtAdmission.NetworkPlan, chain.NetworkPlan, s.connInfo)
 	}
 	return s.decisionAfterConfigPush, &reasonDrainTimeExpired
 }

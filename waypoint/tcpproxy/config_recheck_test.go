@@ -17,7 +17,7 @@ import (
 // drained or denied.
 type filterChainResolverFunc func() *compiled.Chain
 
-func (f filterChainResolverFunc) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+func (f filterChainResolverFunc) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	return f(), recheck.Decision{}
 }
 
@@ -46,20 +46,20 @@ func (p *fixedDecisionPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial
 // proxy compares before and after a configuration push. Each non-RBAC filter is
 // marked as able to reject connections. A filter's pointer takes the place of
 // its configuration hash, so only the same filter object counts as unchanged.
-func accessFiltersFor(filters ...filter.NetworkFilter) *recheck.AccessControlFilters {
-	plan := new(recheck.AccessControlFilters)
+func accessFiltersFor(filters ...filter.NetworkFilter) *recheck.AccessControlFilterList {
+	plan := new(recheck.AccessControlFilterList)
 	for _, f := range filters {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%p", f))
-		if p, ok := f.(filter.ReevaluablePolicy); ok {
+		if p, ok := f.(filter.StatelessAuthzFilter); ok {
 			plan.AddRBACFilter(recheck.FilterConfigHash(sum[:]), p)
 		} else {
-			plan.AddRejectingFilter(recheck.FilterConfigHash(sum[:]))
+			plan.AppendFilterThatCanDeny(recheck.FilterConfigHash(sum[:]))
 		}
 	}
 	return plan
 }
 
-func TestPushAddingAccessControlFilterDrainsOpenSession(t *testing.T) {
+func TestOpenSessionDrainsWhenAuthzFilterIsAdded(t *testing.T) {
 	newGuard := func(m *testMesh) filter.NetworkFilter {
 		return new(networkFilterFunc(func(*filter.Conn) *filter.Denial {
 			m.t.Error("a filter ran after the push")

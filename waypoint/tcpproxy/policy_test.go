@@ -51,7 +51,7 @@ func TestFiltersRunOncePerSession(t *testing.T) {
 		calls := 0
 		m.tcpProxyConfig.LogDetails = telemetry.WantReasons
 		counter := new(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			if calls++; c.AllowedByNetworkFilters || c.NeededLogDetails != telemetry.WantReasons {
+			if calls++; c.HasPassedAllNetworkFilters || c.LogFieldsToCollect != telemetry.WantReasons {
 				m.t.Errorf("the filter sees %+v", c)
 			}
 			return nil
@@ -89,9 +89,9 @@ func TestDenialDelaysReset(t *testing.T) {
 func TestConfigUpdateDuringDeferredAuthzCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.DeferredExtAuthzCheck{
-				ServiceAndPolicyKey: "service",
-				CallService:         func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
+			c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.PendingExtAuthzCheck{
+				DeduplicationKey: "service",
+				CallService:      func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
 			})
 			return nil
 		}))

@@ -64,7 +64,7 @@ type SharedSessionState struct {
 	// FailureLog receives the sessions that fail. It may be nil.
 	FailureLog *diagnosis.Log
 	// Tap streams finished sessions to live watchers. It may be nil.
-	Tap *tap.Tap
+	LiveTrafficTap *tap.Tap
 	// DrainTime is how long a session may continue after a push has changed one
 	// of its guards. If it is zero, Istio's default of 45 seconds applies.
 	DrainTime time.Duration
@@ -96,8 +96,8 @@ type Session struct {
 	recheckMu sync.Mutex
 	// chainThatAllowedSession is the chain whose filters allowed the session.
 	// It is nil until they have.
-	chainThatAllowedSession *compiled.Chain
-	lastRecheckedChain      *compiled.Chain // the chain that result applies to
+	filterChainAtAdmission  *compiled.Chain
+	lastCheckedFilterChain  *compiled.Chain // the chain that result applies to
 	decisionAfterConfigPush recheck.Decision
 	drainTimer              recheck.DrainTimer
 
@@ -106,12 +106,12 @@ type Session struct {
 	bytesReceived, bytesSent atomic.Uint64
 	lastActivityUnixNanos    atomic.Int64 // in Unix nanoseconds
 
-	mu                           sync.Mutex
-	upstream                     message.TransportConn
-	clusterSettingsVersionAtDial cluster.HostDialConfigVersion // at the time upstream was dialed
+	mu                          sync.Mutex
+	upstream                    message.TransportConn
+	upstreamConnSettingsVersion cluster.ConnSettingsVersion // at the time upstream was dialed
 	// nil unless the proxy ended the session.
-	proxyTerminationReason *filter.Denial
-	closed                 bool
+	reasonClosedByProxy *filter.Denial
+	closed              bool
 }
 
 // NewSession returns a session for the given downstream tunnel. Call
@@ -126,7 +126,7 @@ func (env *SharedSessionState) NewSession(
 // already been read from the client, and is nil if there are none.
 func (s *Session) ProxyUntilClosed(o *sniff.Inspector) {
 	defer s.stopDrain()
-	chain, tunnel := s.chainResolver.ChainAndRecheckResult()
+	chain, tunnel := s.chainResolver.RecheckFilterChain()
 	if chain == nil { // removed since the tunnel was dispatched
 		chain = &compiled.Chain{}
 	}
@@ -200,7 +200,7 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
 		return &reasonUnreadableHello
 	}
-	s.connInfo.LastAuthzDecision, s.connInfo.NeededLogDetails, s.connInfo.PendingExtAuthzChecks = telemetry.Authz{},
+	s.connInfo.LastAuthzDecision, s.connInfo.LogFieldsToCollect, s.connInfo.PendingExtAuthzChecks = telemetry.Authz{},
 		chain.TCP.LogDetails, nil
 	s.connInfo.Metadata.Reset()
 	for _, f := range chain.NetworkFilters {
@@ -209,7 +209,7 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 		}
 	}
 	// A late server name selected a CUSTOM policy.
-	if s.connInfo.AllowedByNetworkFilters && len(s.connInfo.PendingExtAuthzChecks) > 0 {
+	if s.connInfo.HasPassedAllNetworkFilters && len(s.connInfo.PendingExtAuthzChecks) > 0 {
 		s.connInfo.PendingExtAuthzChecks = nil
 		return &reasonPolicyChanged
 	}
@@ -230,9 +230,9 @@ func (s *Session) runExternalAuthzChecks(chain *compiled.Chain) *filter.Denial {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	for _, q := range checks {
-		s.connInfo.PassedExtAuthzCheckKeys = append(s.connInfo.PassedExtAuthzCheckKeys, q.ServiceAndPolicyKey)
+		s.connInfo.PassedExtAuthzCheckKeys = append(s.connInfo.PassedExtAuthzCheckKeys, q.DeduplicationKey)
 	}
-	s.connInfo.PendingExtAuthzChecks, s.connInfo.AllowedByNetworkFilters, s.chainThatAllowedSession = nil, true, chain
+	s.connInfo.PendingExtAuthzChecks, s.connInfo.HasPassedAllNetworkFilters, s.filterChainAtAdmission = nil, true, chain
 	return nil
 }
 
@@ -250,7 +250,7 @@ func (s *Session) abort(reason *filter.Denial) {
 		s.mu.Unlock()
 		return
 	}
-	s.closed, s.proxyTerminationReason = true, reason
+	s.closed, s.reasonClosedByProxy = true, reason
 	up := s.upstream
 	s.mu.Unlock()
 	s.downstream.Reset(message.ConnectError)
@@ -290,12 +290,12 @@ func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
 	}
 	defer host.EndTCPSession()
 	s.mu.Lock()
-	s.upstream, s.clusterSettingsVersionAtDial = up, generation
+	s.upstream, s.upstreamConnSettingsVersion = up, generation
 	closed := s.closed
 	s.mu.Unlock()
 	// The session ended, or TLS was tightened, while the connection was being
 	// dialed.
-	if closed || !generation.MeetsCurrentTLSRequirements() {
+	if closed || !generation.SatisfiesCurrentTLSConfig() {
 		up.Reset(message.Cancel)
 		s.abort(&reasonUpstreamTLSChanged) // no effect if it has already ended
 		return
@@ -343,7 +343,7 @@ func pickWeightedCluster(tcp *compiled.TCPProxy) (name string) {
 // with the error.
 func (s *Session) connect(
 	tcp *compiled.TCPProxy, c *cluster.Cluster,
-) (message.TransportConn, cluster.HostDialConfigVersion, *cluster.Host, error) {
+) (message.TransportConn, cluster.ConnSettingsVersion, *cluster.Host, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	s.downstream.OnReset(func(*message.ResetError) { cancel() })
@@ -355,7 +355,7 @@ func (s *Session) connect(
 		pick.Hash, pick.HasHash = route.HashAddress(s.connInfo.RemoteAddr.Addr()), true
 	}
 	var last *cluster.Host
-	var generation cluster.HostDialConfigVersion
+	var generation cluster.ConnSettingsVersion
 	var err error
 	for attempts, moves := max(tcp.ConnectAttempts, 1), 0; attempts > 0; attempts-- {
 		var host *cluster.Host
@@ -376,8 +376,8 @@ func (s *Session) connect(
 		}
 		var up message.TransportConn
 		r.Timing.PoolWait = telemetry.At(time.Since(r.Start))
-		generation = host.CurrentDialConfigVersion()
-		if binding := c.SNIAndClientPoolKeyForTCP(s.connInfo.RemoteAddr, s.connInfo.LocalAddr); tcp.Tunnel != nil {
+		generation = host.CurrentConnSettingsVersion()
+		if binding := c.ConnPoolKeyForTCP(s.connInfo.RemoteAddr, s.connInfo.LocalAddr); tcp.Tunnel != nil {
 			up, err = host.OpenForwardProxyTunnel(ctx, binding, tcp.Tunnel)
 		} else {
 			up, err = host.Connect(ctx, binding)

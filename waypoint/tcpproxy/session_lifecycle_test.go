@@ -354,9 +354,9 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 			"db", newTestMetadata("cluster"), newTestMetadata("endpoint")
 		m.tunnelDelays["10.0.0.1:80"], m.connInfo.TunnelStartUnixNanos = time.Second/2,
 			time.Now().Add(-time.Second).UnixNano()
-		m.env.RouteMetrics, m.env.Tap = &metrics.Routes{}, &tap.Tap{}
+		m.env.RouteMetrics, m.env.LiveTrafficTap = &metrics.Routes{}, &tap.Tap{}
 		m.env.RouteMetrics.Snapshot()
-		watcher, err := m.env.Tap.Watch(tap.Filter{})
+		watcher, err := m.env.LiveTrafficTap.Watch(tap.Filter{})
 		if err != nil {
 			m.t.Fatal(err)
 		}
@@ -451,7 +451,7 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
 			t.Errorf("%q: %d and %d resets, %d bytes are left", c.prefix, down.resets, up.resets, from.reader.Len())
 		}
-		if s.abort(&reasonIdleTimeout); down.resets != 1 || s.proxyTerminationReason != nil {
+		if s.abort(&reasonIdleTimeout); down.resets != 1 || s.reasonClosedByProxy != nil {
 			t.Error("it ends twice")
 		}
 	}

@@ -113,7 +113,7 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 	}
 	s.mu.Lock()
 	s.closed = true
-	reason := s.proxyTerminationReason
+	reason := s.reasonClosedByProxy
 	s.mu.Unlock()
 	if reason != nil {
 		r.ConnectionTerminationDetails, r.ResponseCodeDetails = reason.TerminationDetails, reason.ResponseCodeDetails
@@ -136,7 +136,7 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 	if s.env.RouteMetrics.On() {
 		s.env.RouteMetrics.Observe(r)
 	}
-	s.env.Tap.Observe(r)
+	s.env.LiveTrafficTap.Observe(r)
 	for _, l := range chain.TCP.AccessLogs {
 		l.Log(r)
 	}

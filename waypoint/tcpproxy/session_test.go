@@ -121,7 +121,7 @@ func (w *echoServerFixture) newEnv() *SharedSessionState {
 
 // TestSessionEndAndLog verifies each way in which a session can end, and the
 // resulting log record. The client sends four bytes and reads their echo.
-func TestSessionEndAndLog(t *testing.T) {
+func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 	checkEcho := func(t *testing.T, client *pipeConn) {
 		t.Helper()
 		word := make([]byte, 4)
@@ -309,17 +309,17 @@ func TestInspectedBytesReachServer(t *testing.T) {
 
 // A deferredCheckFilter is a network filter that, like ext_authz, makes each
 // connection wait for the decision of an external service.
-type deferredCheckFilter struct {
+type fakeExtAuthzFilter struct {
 	name      string
 	denial    *filter.Denial
 	callCount int
 }
 
-func (a *deferredCheckFilter) Name() string { return a.name }
-func (a *deferredCheckFilter) Connect(c *filter.Conn) *filter.Denial {
+func (a *fakeExtAuthzFilter) Name() string { return a.name }
+func (a *fakeExtAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
 	if !slices.Contains(c.PassedExtAuthzCheckKeys, a.name) {
 		c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks,
-			filter.DeferredExtAuthzCheck{ServiceAndPolicyKey: a.name,
+			filter.PendingExtAuthzCheck{DeduplicationKey: a.name,
 				CallService: func(context.Context) *filter.Denial {
 					a.callCount++
 					return a.denial
@@ -336,7 +336,7 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 	for _, result := range []*filter.Denial{nil, {TerminationDetails: "said no"}} {
 		env := (&echoServerFixture{}).newEnv()
 		local, _ := newPipePair()
-		first, second := &deferredCheckFilter{name: "first"}, &deferredCheckFilter{name: "second", denial: result}
+		first, second := &fakeExtAuthzFilter{name: "first"}, &fakeExtAuthzFilter{name: "second", denial: result}
 		chain := &compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.NetworkFilter{first, second}}
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
 			filterChainResolverFunc(func() *compiled.Chain { return chain }))
@@ -350,7 +350,7 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 				t.Errorf("the same questions once more: %+v", d)
 			}
 			if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{},
-				NetworkFilters: []filter.NetworkFilter{&deferredCheckFilter{name: "third"}}}); d == nil ||
+				NetworkFilters: []filter.NetworkFilter{&fakeExtAuthzFilter{name: "third"}}}); d == nil ||
 				d.TerminationDetails != "policy_changed" {
 				t.Errorf("a new question: %+v", d)
 			}

@@ -64,10 +64,10 @@ type testPeer struct {
 
 func newTestPeer(c message.TransportConn) *testPeer {
 	p := &testPeer{TransportConn: c}
-	c.OnReset(func(resetErr *message.ResetError) { p.recordEnd(http2.ErrCode(resetErr.Code).String()) })
+	c.OnReset(func(resetErr *message.ResetError) { p.recordCloseReason(http2.ErrCode(resetErr.Code).String()) })
 	go func() {
 		if _, err := io.Copy(writerFunc(p.recordData), c); err == nil {
-			p.recordEnd("end")
+			p.recordCloseReason("end")
 		}
 	}()
 	return p
@@ -83,7 +83,7 @@ func (p *testPeer) recordData(b []byte) {
 	p.received = append(p.received, b...)
 }
 
-func (p *testPeer) recordEnd(how string) {
+func (p *testPeer) recordCloseReason(how string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closeReasonText = "<" + how + ">"
@@ -235,7 +235,7 @@ func (m *testMesh) startSession() {
 		var o *sniff.Inspector
 		if m.clientHelloTimeout != nil {
 			o = sniff.NewInspector(down, time.Millisecond)
-			m.session.EnableHelloInspection(*m.clientHelloTimeout)
+			m.session.EnableTLSClientHelloInspection(*m.clientHelloTimeout)
 		}
 		m.session.ProxyUntilClosed(o)
 	}), h2.Options{})

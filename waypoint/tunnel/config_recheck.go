@@ -13,59 +13,59 @@ import (
 // HBONE connections against the active configuration. It drains or closes those
 // that the configuration no longer allows. It does not run filters again or
 // call external services.
-func (s *Server) ApplyConfigToOpenTraffic() {
+func (s *Server) EnforceConfigOnOpenConnections() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	for session := range s.openTCPSessions.Range {
 		session.(*tcpproxy.Session).Recheck()
 	}
-	s.HTTPEnv.RecheckInFlightRequests()
+	s.HTTPProxy.RecheckInFlightRequests()
 	for _, p := range s.boundPorts() {
 		if chain := p.ChainForNewRequest(); chain != nil {
 			p.drainDeadline(chain)
 		}
-		p.drainUntrustedClients()
+		p.drainConnsFailingNewTLSConfig()
 	}
 }
 
 // A resolvedTunnelConfig describes how one version of the configuration applies
 // to an open tunnel: which filter chains serve it, and whether it must be
 // drained or closed. It is immutable.
-type resolvedTunnelConfig struct {
+type tunnelConfigSnapshot struct {
 	config *compiled.Config
 	// connectChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the configuration has none.
 	connectChain, destinationChain *compiled.Chain
 	// inFlightTrafficDecision applies to everything that is in flight in the
 	// tunnel.
-	inFlightTrafficDecision recheck.Decision
+	decisionForActiveRequests recheck.Decision
 
 	// The following fields concern new HTTP requests in the tunnel.
 
 	// closedToNewRequests is true if the tunnel accepts no more requests.
-	closedToNewRequests bool
+	shouldRejectNewRequests bool
 	// mustRerunNetworkFilters is true if the tunnel must first pass a network
 	// filter that was added or changed.
-	mustRerunNetworkFilters bool
+	haveNetworkFiltersChanged bool
 	// stopAcceptingRequestsAt, if not nil, is when the tunnel stops accepting
 	// requests because a guard for CONNECT requests was added or changed.
-	stopAcceptingRequestsAt *time.Time
+	rejectNewRequestsAfter *time.Time
 }
 
 // Current implements [exchange.FilterChainResolver] and
 // [tcpproxy.FilterChainResolver].
-func (c *tunneledConn) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+func (c *tunneledConn) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	v := c.resolveActiveConfig()
-	return v.destinationChain, v.inFlightTrafficDecision
+	return v.destinationChain, v.decisionForActiveRequests
 }
 
 // ChainForNewRequest implements [exchange.FilterChainResolver].
 func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 	v := c.resolveActiveConfig()
-	if v.mustRerunNetworkFilters {
+	if v.haveNetworkFiltersChanged {
 		v = c.rerunNetworkFilters()
 	}
-	if v.closedToNewRequests || v.stopAcceptingRequestsAt != nil && !time.Now().Before(*v.stopAcceptingRequestsAt) {
+	if v.shouldRejectNewRequests || v.rejectNewRequestsAfter != nil && !time.Now().Before(*v.rejectNewRequestsAfter) {
 		return nil
 	}
 	return v.destinationChain
@@ -75,7 +75,7 @@ func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 // tunnel: which filter chains serve it, and whether it must be drained or
 // closed. The result is cached until the next configuration push. The method
 // never blocks on an external service.
-func (c *tunneledConn) resolveActiveConfig() *resolvedTunnelConfig {
+func (c *tunneledConn) resolveActiveConfig() *tunnelConfigSnapshot {
 	if v := c.resolvedConfig.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
 	}
@@ -85,11 +85,11 @@ func (c *tunneledConn) resolveActiveConfig() *resolvedTunnelConfig {
 	if last != nil && last.config == p {
 		return last
 	}
-	v := &c.preallocatedResolvedConfig
+	v := &c.initialConfigSnapshot
 	if last != nil {
-		v = new(resolvedTunnelConfig)
+		v = new(tunnelConfigSnapshot)
 	}
-	v.connectChain = c.connectRequestAuthzState.ConnectChainResolver.ChainForNewRequest()
+	v.connectChain = c.authzStateOfCONNECT.ChainResolverForCONNECT.ChainForNewRequest()
 	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
 		if leaf := d.Lookup(c.authority, c.connInfo.LocalAddr); leaf != nil {
 			v.destinationChain = p.ServingChain(leaf.ForProtocol(c.protocol))
@@ -110,24 +110,24 @@ func (c *tunneledConn) resolveActiveConfig() *resolvedTunnelConfig {
 // chains in the new configuration, and receives the decision. The decision is
 // based on how those chains differ from the filters that originally allowed the
 // tunnel.
-func (c *tunneledConn) decideDrainOrCloseLocked(v *resolvedTunnelConfig) {
+func (c *tunneledConn) decideDrainOrCloseLocked(v *tunnelConfigSnapshot) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
-		v.inFlightTrafficDecision, v.closedToNewRequests = recheck.Decision{Action: recheck.Drain}, true
+		v.decisionForActiveRequests, v.shouldRejectNewRequests = recheck.Decision{Action: recheck.Drain}, true
 		return
 	}
-	network := recheck.CheckConnection(c.connectRequestAuthzState.PassedNetworkFilters, v.connectChain.NetworkPlan,
-		c.connectRequestAuthzState.Conn)
-	if c.checksNetworkFiltersAfterPush(v) {
-		network = network.StricterOf(recheck.CheckConnection(c.networkFiltersThatAllowedConn,
+	network := recheck.CheckConnection(c.authzStateOfCONNECT.NetworkFiltersAtAdmission, v.connectChain.NetworkPlan,
+		c.authzStateOfCONNECT.HBONEConn)
+	if c.shouldRecheckNetworkFilters(v) {
+		network = network.StricterOf(recheck.CheckConnection(c.networkFiltersAtAdmission,
 			v.destinationChain.NetworkPlan, &c.connInfo))
 	}
-	request := c.connectRequestAuthzState.CheckAgainstNewConfig(v.connectChain.HTTP)
-	v.inFlightTrafficDecision = network.StricterOf(request)
-	v.closedToNewRequests = v.inFlightTrafficDecision.Action == recheck.Deny
-	v.mustRerunNetworkFilters = !v.closedToNewRequests && network.Action == recheck.Drain
+	request := c.authzStateOfCONNECT.ReauthorizeWithNewConfig(v.connectChain.HTTP)
+	v.decisionForActiveRequests = network.StricterOf(request)
+	v.shouldRejectNewRequests = v.decisionForActiveRequests.Action == recheck.Deny
+	v.haveNetworkFiltersChanged = !v.shouldRejectNewRequests && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
-		v.stopAcceptingRequestsAt = new(
-			c.connectRequestAuthzState.ConnectChainResolver.(*listeningSocket).drainDeadline(v.connectChain))
+		v.rejectNewRequestsAfter = new(
+			c.authzStateOfCONNECT.ChainResolverForCONNECT.(*listeningSocket).drainDeadline(v.connectChain))
 	}
 }
 
@@ -136,7 +136,7 @@ func (c *tunneledConn) decideDrainOrCloseLocked(v *resolvedTunnelConfig) {
 // returns true for a tunnel that carries HTTP to a valid HTTP filter chain in
 // v. A tunnel that carries plain TCP leaves that check to its
 // [tcpproxy.Session].
-func (c *tunneledConn) checksNetworkFiltersAfterPush(v *resolvedTunnelConfig) bool {
+func (c *tunneledConn) shouldRecheckNetworkFilters(v *tunnelConfigSnapshot) bool {
 	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
 		v.destinationChain.ConfigErr == nil
 }
@@ -149,41 +149,41 @@ func (c *tunneledConn) checksNetworkFiltersAfterPush(v *resolvedTunnelConfig) bo
 //
 // Requests that are already in flight do not wait for the filters. They keep
 // reading the tunnel's [filter.Conn], so the filters run on copies of it.
-func (c *tunneledConn) rerunNetworkFilters() *resolvedTunnelConfig {
+func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigSnapshot {
 	c.networkFiltersMu.Lock()
 	defer c.networkFiltersMu.Unlock()
 	for {
 		v := c.resolveActiveConfig()
-		if !v.mustRerunNetworkFilters {
+		if !v.haveNetworkFiltersChanged {
 			return v
 		}
-		outer, allowed := runNetworkFiltersOnConnCopy(c.connectRequestAuthzState.Conn,
-			c.connectRequestAuthzState.PassedNetworkFilters, v.connectChain)
+		outer, allowed := reauthorizeWithNetworkFilters(c.authzStateOfCONNECT.HBONEConn,
+			c.authzStateOfCONNECT.NetworkFiltersAtAdmission, v.connectChain)
 		inside := &c.connInfo
-		if allowed && c.checksNetworkFiltersAfterPush(v) {
-			inside, allowed = runNetworkFiltersOnConnCopy(&c.connInfo, c.networkFiltersThatAllowedConn,
+		if allowed && c.shouldRecheckNetworkFilters(v) {
+			inside, allowed = reauthorizeWithNetworkFilters(&c.connInfo, c.networkFiltersAtAdmission,
 				v.destinationChain)
 		}
-		next := &resolvedTunnelConfig{
+		next := &tunnelConfigSnapshot{
 			config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain,
 		}
 		c.mu.Lock()
 		if allowed {
-			c.connectRequestAuthzState.Conn, c.connectRequestAuthzState.PassedNetworkFilters = outer,
+			c.authzStateOfCONNECT.HBONEConn, c.authzStateOfCONNECT.NetworkFiltersAtAdmission = outer,
 				v.connectChain.NetworkPlan
-			if c.checksNetworkFiltersAfterPush(v) {
-				c.connInfo.PassedExtAuthzCheckKeys, c.networkFiltersThatAllowedConn = inside.PassedExtAuthzCheckKeys,
+			if c.shouldRecheckNetworkFilters(v) {
+				c.connInfo.PassedExtAuthzCheckKeys, c.networkFiltersAtAdmission = inside.PassedExtAuthzCheckKeys,
 					v.destinationChain.NetworkPlan
 			}
 			c.decideDrainOrCloseLocked(next)
 			if !inside.FilterState.Equal(&c.connInfo.FilterState) {
 				// The client must reconnect before HTTP filters see the new
 				// state.
-				next.inFlightTrafficDecision = next.inFlightTrafficDecision.StricterOf(
+				next.decisionForActiveRequests = next.decisionForActiveRequests.StricterOf(
 					recheck.Decision{Action: recheck.Drain})
 			}
 		} else {
-			next.inFlightTrafficDecision, next.closedToNewRequests = v.inFlightTrafficDecision, true
+			next.decisionForActiveRequests, next.shouldRejectNewRequests = v.decisionForActiveRequests, true
 		}
 		c.resolvedConfig.Store(next)
 		c.mu.Unlock()
@@ -197,15 +197,15 @@ func (c *tunneledConn) rerunNetworkFilters() *resolvedTunnelConfig {
 // The argument passed lists the filters that the connection has already passed.
 // If chain has the same non-RBAC filters as that list, no filter runs, and the
 // result is conn itself and true.
-func runNetworkFiltersOnConnCopy(
-	conn *filter.Conn, passed *recheck.AccessControlFilters, chain *compiled.Chain,
+func reauthorizeWithNetworkFilters(
+	conn *filter.Conn, passed *recheck.AccessControlFilterList, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {
 	if recheck.FiltersEqualIgnoringRBAC(passed, chain.NetworkPlan) {
 		return conn, true
 	}
 	clone := conn.Clone()
-	clone.AllowedByNetworkFilters = true
-	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
+	clone.HasPassedAllNetworkFilters = true
+	return clone, runNetworkFilters(noopStreamResetNotifier{}, chain, clone) == nil
 }
 
 // drainDeadline returns when tunnels that predate a filter change on this port
@@ -220,15 +220,15 @@ func (p *listeningSocket) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if chain.ConfigErr == nil &&
-		!recheck.FiltersEqualIgnoringRBAC(p.connectRequestAuthzFilters, chain.HTTP.RecheckPlan) {
-		p.connectRequestAuthzFilters, p.nonRBACFiltersChangedAt = chain.HTTP.RecheckPlan, time.Now()
+		!recheck.FiltersEqualIgnoringRBAC(p.authzFiltersForCONNECT, chain.HTTP.RecheckPlan) {
+		p.authzFiltersForCONNECT, p.lastNonRBACFilterChangeTime = chain.HTTP.RecheckPlan, time.Now()
 	}
-	return p.nonRBACFiltersChangedAt.Add(p.server.DrainTime)
+	return p.lastNonRBACFilterChangeTime.Add(p.server.DrainTime)
 }
 
 // drainUntrustedClients drains the HBONE connections whose handshake would fail
 // under the listener's current TLS settings.
-func (p *listeningSocket) drainUntrustedClients() {
+func (p *listeningSocket) drainConnsFailingNewTLSConfig() {
 	l := p.currentListener()
 	if l == nil || l.TLS == nil {
 		return

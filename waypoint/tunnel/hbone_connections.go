@@ -131,7 +131,7 @@ func (p *listeningSocket) serveConnect(st *h2.Stream, c *hbone.Conn) {
 			return
 		}
 	}
-	p.server.HTTPEnv.ServeStream(st, info, chain, p)
+	p.server.HTTPProxy.ServeStream(st, info, chain, p)
 }
 
 // ChainForNewRequest implements [exchange.FilterChainResolver]. It returns the
@@ -148,7 +148,7 @@ func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
 }
 
 // Current implements [exchange.FilterChainResolver].
-func (p *listeningSocket) ChainAndRecheckResult() (*compiled.Chain, recheck.Decision) {
+func (p *listeningSocket) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	return p.ChainForNewRequest(), recheck.Decision{}
 }
 

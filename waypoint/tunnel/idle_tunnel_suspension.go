@@ -12,7 +12,7 @@ import (
 // The tunnel stays open, and a new goroutine serves it when data arrives.
 func (c *tunneledConn) awaitDataOrSuspend() bool {
 	waits, ok := c.httpConn.Conn.(interface {
-		WaitReadableOrReleaseGoroutine(h2.GoroutineReleasingHandler) bool
+		WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) bool
 	})
 	return ok && waits.WaitReadableOrReleaseGoroutine(c)
 }

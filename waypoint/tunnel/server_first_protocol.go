@@ -26,7 +26,7 @@ type serverFirstProtocolDetector struct {
 	mu sync.Mutex
 	// lastProbeTimeByFilterChain maps a filter chain name to the time of its
 	// last probe. A time in the future marks a server-first service.
-	lastProbeTimeByFilterChain map[string]time.Time
+	lastProbedAtByChainName map[string]time.Time
 }
 
 const (
@@ -52,22 +52,22 @@ func (k *serverFirstProtocolDetector) watchSilentClient(s *Server, c *tunneledCo
 	if chain == nil {
 		return
 	}
-	upstream := s.HTTPEnv.Clusters.Get(chain.Name)
+	upstream := s.HTTPProxy.Clusters.Get(chain.Name)
 	if upstream == nil || diagnosis.HasClusterResponded(upstream) {
 		return
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	at, now := k.lastProbeTimeByFilterChain[chain.Name], time.Now()
+	at, now := k.lastProbedAtByChainName[chain.Name], time.Now()
 	isServerFirst := at.After(now)
 	if !isServerFirst && now.Sub(at) < reprobeInterval {
 		return
 	}
-	if k.lastProbeTimeByFilterChain == nil {
-		k.lastProbeTimeByFilterChain = map[string]time.Time{}
+	if k.lastProbedAtByChainName == nil {
+		k.lastProbedAtByChainName = map[string]time.Time{}
 	}
 	if !isServerFirst {
-		k.lastProbeTimeByFilterChain[chain.Name] = now
+		k.lastProbedAtByChainName[chain.Name] = now
 	}
 	// Copy the attributes now, because a push may change them.
 	r := newConnTelemetryRecord(&c.connInfo, now)
@@ -76,21 +76,21 @@ func (k *serverFirstProtocolDetector) watchSilentClient(s *Server, c *tunneledCo
 		switch {
 		case c.clientSentDataOrClosed.Load():
 			if !isServerFirst { // the next client may be silent
-				k.setLastProbeTime(chain.Name, time.Time{})
+				k.recordProbeTimeForChain(chain.Name, time.Time{})
 			}
 			return
 		case !isServerFirst && !upstreamSendsDataFirst(upstream):
 			return
 		}
-		k.setLastProbeTime(chain.Name, time.Now().Add(neverReprobeDelay))
+		k.recordProbeTimeForChain(chain.Name, time.Now().Add(neverReprobeDelay))
 		r.Duration = telemetry.MillisOf(time.Since(now))
 		s.FailureLog.Diagnose(&diagnosis.FailedRequestInfo{TelemetryRecord: r, Cause: failures.ServerFirst})
 	})
 }
 
-func (k *serverFirstProtocolDetector) setLastProbeTime(chain string, at time.Time) {
+func (k *serverFirstProtocolDetector) recordProbeTimeForChain(chain string, at time.Time) {
 	k.mu.Lock()
-	k.lastProbeTimeByFilterChain[chain] = at
+	k.lastProbedAtByChainName[chain] = at
 	k.mu.Unlock()
 }
 

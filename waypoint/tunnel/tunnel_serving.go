@@ -48,7 +48,7 @@ type Options struct {
 	ActiveConfig *atomic.Pointer[compiled.Config]
 	// HTTPEnv serves all HTTP requests, including CONNECT. New sets its
 	// NewTunnelHandler field.
-	HTTPEnv         *exchange.HTTPProxy
+	HTTPProxy       *exchange.HTTPProxy
 	TCPProxyEnv     *tcpproxy.SharedSessionState
 	HTTP2Options    h2.Options // base options for downstream HTTP/2
 	TLSContexts     *identity.ContextCache
@@ -101,7 +101,7 @@ func New(o Options) *Server {
 	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
 	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*listeningSocket{}}
 	s.TunnelEvictor = memory.NewFairShare(s.listConnections)
-	o.HTTPEnv.NewTunnelHandler = s.newTunnelHandler
+	o.HTTPProxy.NewTunnelHandler = s.newTunnelHandler
 	return s
 }
 
@@ -123,11 +123,11 @@ func (s *Server) newTunnelHandler(
 	if to.ConfigErr != nil {
 		return nil // the exchange reports the reason
 	}
-	c := &tunneledConn{server: s, connectRequestAuthzState: a, listenerName: to.Name, internalListener: to}
+	c := &tunneledConn{server: s, authzStateOfCONNECT: a, listenerName: to.Name, internalListener: to}
 	in := &c.connInfo
 	in.ID, in.ClientWorkload, in.TunnelStartUnixNanos = s.newConnID(), x.Conn.ClientWorkload, x.Record.Start.UnixNano()
 	in.ListenerName, in.BufferLimit = to.Name, to.BufferLimit
-	x.Conn.FilterState.CopySharedWithUpstream(&x.State, &in.FilterState)
+	x.Conn.FilterState.CopyEntriesForUpstreamConn(&x.State, &in.FilterState)
 	// Restore the addresses as the original_dst listener filter does.
 	if to.RestoresOriginalDst {
 		in.LocalAddr = originalDst(&in.FilterState)
@@ -168,14 +168,14 @@ func hasCanonicalPort(text string) bool {
 // A tunneledConn is the connection inside a tunnel. It keeps the information
 // needed to look up its filter chain again after a configuration change.
 type tunneledConn struct {
-	server                   *Server
-	connectRequestAuthzState *exchange.TunnelAuthzState // of the CONNECT request
-	connInfo                 filter.Conn
-	listenerName             string
-	authority                string
-	protocol                 compiled.SniffedProtocol
-	clientSentDataOrClosed   atomic.Bool             // the client sent data or disconnected
-	httpConn                 exchange.DownstreamConn // used only for HTTP
+	server                 *Server
+	authzStateOfCONNECT    *exchange.TunnelAuthzState // of the CONNECT request
+	connInfo               filter.Conn
+	listenerName           string
+	authority              string
+	protocol               compiled.SniffedProtocol
+	clientSentDataOrClosed atomic.Bool             // the client sent data or disconnected
+	httpConn               exchange.DownstreamConn // used only for HTTP
 
 	// internalListener and filterChainsByProtocol are the results of routing
 	// the CONNECT request. Serve clears them.
@@ -191,11 +191,11 @@ type tunneledConn struct {
 	// networkFiltersThatAllowedConn.
 	mu sync.Mutex
 	// The network filters that an HTTP tunnel has passed.
-	networkFiltersThatAllowedConn *recheck.AccessControlFilters
+	networkFiltersAtAdmission *recheck.AccessControlFilterList
 	// nil until it is first needed.
-	resolvedConfig atomic.Pointer[resolvedTunnelConfig]
+	resolvedConfig atomic.Pointer[tunnelConfigSnapshot]
 	// Saves an allocation while no push arrives.
-	preallocatedResolvedConfig resolvedTunnelConfig
+	initialConfigSnapshot tunnelConfigSnapshot
 }
 
 // Serve implements [exchange.ConnectTunnelHandler].
@@ -241,14 +241,14 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 			// If only logs need the server name, read it as the ClientHello
 			// passes through instead of waiting for it.
 			if !chain.ReadsServerName {
-				session.EnableHelloInspection(to.InspectTimeout)
+				session.EnableTLSClientHelloInspection(to.InspectTimeout)
 			} else if err := c.readClientHello(o); err != nil {
 				if !canServeAsTCPAfterSniffError(err, to) {
 					t.Reset(resetCodeForSniffError(err))
 					return
 				}
 				// Policies are evaluated again if a ClientHello arrives later.
-				session.EnableHelloInspection(to.InspectTimeout)
+				session.EnableTLSClientHelloInspection(to.InspectTimeout)
 			}
 		}
 		s.openTCPSessions.Store(session, nil)
@@ -304,7 +304,7 @@ func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn
 		return d
 	}
 	for _, q := range checks {
-		info.PassedExtAuthzCheckKeys = append(info.PassedExtAuthzCheckKeys, q.ServiceAndPolicyKey)
+		info.PassedExtAuthzCheckKeys = append(info.PassedExtAuthzCheckKeys, q.DeduplicationKey)
 	}
 	return nil
 }
@@ -318,9 +318,9 @@ type resetNotifier interface {
 // network filters that run again on a connection that is already serving HTTP
 // requests. The real connection cannot be passed, because its only OnReset
 // callback is in use by the HTTP codec.
-type nopResetNotifier struct{}
+type noopStreamResetNotifier struct{}
 
-func (nopResetNotifier) OnReset(func(*message.ResetError)) {}
+func (noopStreamResetNotifier) OnReset(func(*message.ResetError)) {}
 
 func (s *Server) serveHTTP(t message.TransportConn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
 	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
@@ -334,8 +334,8 @@ func (s *Server) serveHTTP(t message.TransportConn, c *tunneledConn, chain *comp
 		t.Reset(message.ConnectError)
 		return
 	}
-	c.connInfo.AllowedByNetworkFilters, c.httpConn.Conn = true, t
-	c.carriesHTTP, c.networkFiltersThatAllowedConn = true, chain.NetworkPlan
+	c.connInfo.HasPassedAllNetworkFilters, c.httpConn.Conn = true, t
+	c.carriesHTTP, c.networkFiltersAtAdmission = true, chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
 		s.serverFirstProtocolDetector.watchSilentClient(s, c, chain)
 		if c.awaitDataOrSuspend() {
@@ -371,7 +371,7 @@ func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionM
 		Conn: t, ConnInfo: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2,
 		H2Options: &s.HTTP2Options,
 	}
-	err := s.HTTPEnv.ServeConn(&c.httpConn)
+	err := s.HTTPProxy.ServeConn(&c.httpConn)
 	if err != nil && !errors.Is(err, exchange.ErrIdleConnReleasedGoroutine) &&
 		s.Log.Enabled(context.Background(), slog.LevelDebug) {
 		s.Log.Debug("tunneled connection closed with an error", "local", c.connInfo.LocalAddr.String(), "remote",

@@ -72,8 +72,8 @@ type externalAuthzFilter struct {
 func (*externalAuthzFilter) Name() string { return "guard" }
 
 func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
-	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.DeferredExtAuthzCheck{
-		ServiceAndPolicyKey: "guard", CallService: func(context.Context) *filter.Denial { g.calls++; return g.denial },
+	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.PendingExtAuthzCheck{
+		DeduplicationKey: "guard", CallService: func(context.Context) *filter.Denial { g.calls++; return g.denial },
 	})
 	return nil
 }
@@ -97,8 +97,8 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			activate(open)
 			c := &tunneledConn{
 				server: s.Server, listenerName: "main", carriesHTTP: true,
-				connectRequestAuthzState: &exchange.TunnelAuthzState{
-					ConnectChainResolver: s.boundPorts()[0], Conn: &filter.Conn{},
+				authzStateOfCONNECT: &exchange.TunnelAuthzState{
+					ChainResolverForCONNECT: s.boundPorts()[0], HBONEConn: &filter.Conn{},
 				},
 			}
 			if c.ChainForNewRequest() != open {
@@ -108,11 +108,11 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			guard := &externalAuthzFilter{denial: denial}
 			guarded := &compiled.Chain{
 				HTTP: open.HTTP, NetworkFilters: []filter.NetworkFilter{guard},
-				NetworkPlan: &recheck.AccessControlFilters{},
+				NetworkPlan: &recheck.AccessControlFilterList{},
 			}
-			guarded.NetworkPlan.AddRejectingFilter(recheck.FilterConfigHash{1})
+			guarded.NetworkPlan.AppendFilterThatCanDeny(recheck.FilterConfigHash{1})
 			activate(guarded)
-			if c.ChainAndRecheckResult(); guard.calls != 0 {
+			if c.RecheckFilterChain(); guard.calls != 0 {
 				t.Error("the recheck of in-flight requests called the service")
 			}
 			want := guarded

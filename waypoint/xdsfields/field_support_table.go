@@ -59,12 +59,12 @@ func (c *SupportLevel) UnmarshalText(text []byte) error {
 type FieldSupportRule struct {
 	// Path is the message's full name, a dot and the field name. Types that
 	// exist only as a TypedStruct have the prefix "struct:".
-	Path   string
-	Class  SupportLevel
-	Reason string
+	Path         string
+	SupportLevel SupportLevel
+	Reason       string
 	// CompilerHandlesFailClosed is true if the code that compiles the field
 	// fails closed for it, possibly for less than the whole chain.
-	CompilerHandlesFailClosed bool
+	IsFailClosedByCompiler bool
 	// AppliesToNestedFields is true if the code that supports the field also
 	// handles all fields nested in it, so that they have no rules.
 	AppliesToNestedFields bool
@@ -82,7 +82,7 @@ type FieldSupportTable struct {
 	ExtensionTypeRules map[string]*FieldSupportRule
 	// ListedProtoMessageNames holds the names of the messages that have a
 	// section in fields.txt.
-	ListedProtoMessageNames map[string]bool
+	KnownProtoMessageTypes map[string]bool
 	// failClosedMessageNamePrefixes lists the prefixes of message names whose
 	// unlisted fields fail closed.
 	failClosedMessageNamePrefixes []string
@@ -108,7 +108,7 @@ func (t *FieldSupportTable) RuleForField(fd protoreflect.FieldDescriptor) *Field
 	if r := t.Rules[path]; r != nil {
 		return r
 	}
-	return t.DefaultRuleForUnlistedField(message, path)
+	return t.RuleForUnknownField(message, path)
 }
 
 // parseFieldSupportTable parses the content of fields.txt, whose lines have
@@ -123,7 +123,7 @@ func (t *FieldSupportTable) RuleForField(fd protoreflect.FieldDescriptor) *Field
 func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
 	t := &FieldSupportTable{
 		Rules: map[string]*FieldSupportRule{}, ExtensionTypeRules: map[string]*FieldSupportRule{},
-		ListedProtoMessageNames: map[string]bool{},
+		KnownProtoMessageTypes: map[string]bool{},
 	}
 	message := ""
 	for i, line := range strings.Split(text, "\n") {
@@ -131,10 +131,10 @@ func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
 		switch line = strings.TrimSpace(line); {
 		case line == "" || line[0] == '#':
 		case line[0] == '[':
-			if message = strings.Trim(line, "[]"); t.ListedProtoMessageNames[message] {
+			if message = strings.Trim(line, "[]"); t.KnownProtoMessageTypes[message] {
 				err = fmt.Errorf("duplicate section [%s]", message)
 			}
-			t.ListedProtoMessageNames[message] = true
+			t.KnownProtoMessageTypes[message] = true
 		case strings.HasPrefix(line, "secure |"):
 			t.failClosedMessageNamePrefixes = append(t.failClosedMessageNamePrefixes,
 				strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
@@ -164,7 +164,7 @@ func parseRule(line string) (FieldSupportRule, error) {
 		return FieldSupportRule{}, fmt.Errorf("unknown class %q", name)
 	}
 	return FieldSupportRule{
-		Path: strings.TrimSpace(cols[0]), Class: SupportLevel(class), Reason: strings.TrimSpace(cols[2]),
+		Path: strings.TrimSpace(cols[0]), SupportLevel: SupportLevel(class), Reason: strings.TrimSpace(cols[2]),
 	}, nil
 }
 
@@ -179,7 +179,7 @@ func (t *FieldSupportTable) addTypeRule(line string) error {
 		return fmt.Errorf("duplicate entry for %s", r.Path)
 	}
 	// The chain compiler fails closed for an unimplemented filter.
-	r.CompilerHandlesFailClosed = true
+	r.IsFailClosedByCompiler = true
 	t.ExtensionTypeRules[r.Path] = &r
 	return nil
 }
@@ -191,9 +191,9 @@ func (t *FieldSupportTable) addFieldRules(message, line string) error {
 	if err != nil {
 		return err
 	}
-	switch all.Class {
+	switch all.SupportLevel {
 	case FailClosed:
-		all.Reason, all.CompilerHandlesFailClosed = strings.CutPrefix(all.Reason, "route: ")
+		all.Reason, all.IsFailClosedByCompiler = strings.CutPrefix(all.Reason, "route: ")
 	case Supported:
 		all.Reason, all.AppliesToNestedFields = strings.CutSuffix(all.Reason, ": whole")
 	}
@@ -232,14 +232,14 @@ func (t *FieldSupportTable) addFieldRule(r *FieldSupportRule) error {
 // protobuf type that contains the field, and path is the field's full name. If
 // that type is security sensitive, the rule is to fail closed. Otherwise the
 // rule is to ignore the field and report it.
-func (t *FieldSupportTable) DefaultRuleForUnlistedField(message protoreflect.FullName, path string) *FieldSupportRule {
+func (t *FieldSupportTable) RuleForUnknownField(message protoreflect.FullName, path string) *FieldSupportRule {
 	for _, p := range t.failClosedMessageNamePrefixes {
 		if strings.HasPrefix(string(message), p) {
 			return &FieldSupportRule{
-				Path: path, Class: FailClosed,
+				Path: path, SupportLevel: FailClosed,
 				Reason: "this field is not supported, and ignoring it could affect security",
 			}
 		}
 	}
-	return &FieldSupportRule{Path: path, Class: IgnoredAndReported, Reason: "this field is not supported"}
+	return &FieldSupportRule{Path: path, SupportLevel: IgnoredAndReported, Reason: "this field is not supported"}
 }

@@ -10,7 +10,7 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-func TestZeroDiffersFromUnset(t *testing.T) {
+func TestDefaultAppliesToUnsetValueButNotToZero(t *testing.T) {
 	if ValueOr(wrapperspb.UInt32(0), 7) != 0 || ValueOr((*wrapperspb.UInt32Value)(nil), 7) != 7 {
 		t.Error("a number that is zero is not told from one that is not set")
 	}

@@ -50,11 +50,11 @@ const (
 // invalid length, or the UID is empty.
 func Decode(b []byte) (*Workload, error) {
 	w := &Workload{Healthy: true}
-	var packer batchStringAllocator
+	var packer stringPacker
 	if err := decodeWorkload(b, w, &packer); err != nil {
 		return nil, err
 	}
-	packer.pack()
+	packer.packIntoOneAllocation()
 	if w.UID == "" {
 		return nil, errors.New("uid: must not be empty")
 	}
@@ -70,7 +70,7 @@ func Decode(b []byte) (*Workload, error) {
 	return w, nil
 }
 
-func decodeWorkload(b []byte, w *Workload, packer *batchStringAllocator) error {
+func decodeWorkload(b []byte, w *Workload, packer *stringPacker) error {
 	return forEachField(b, func(num protowire.Number, typ protowire.Type, bytes []byte, varint uint64) error {
 		switch typ {
 		case protowire.BytesType:
@@ -122,7 +122,7 @@ func decodeWorkload(b []byte, w *Workload, packer *batchStringAllocator) error {
 	})
 }
 
-func decodeLocality(b []byte, w *Workload, packer *batchStringAllocator) error {
+func decodeLocality(b []byte, w *Workload, packer *stringPacker) error {
 	err := forEachField(b, func(num protowire.Number, typ protowire.Type, bytes []byte, _ uint64) error {
 		if typ != protowire.BytesType {
 			return nil
@@ -179,7 +179,7 @@ func forEachField(b []byte, f func(num protowire.Number, typ protowire.Type, byt
 // can share one allocation. A mesh has many thousands of workloads with a dozen
 // strings each, and most of those strings are shorter than the overhead of an
 // allocation.
-type batchStringAllocator struct {
+type stringPacker struct {
 	stringsToAllocate [16]struct {
 		field *string
 		value []byte
@@ -187,7 +187,7 @@ type batchStringAllocator struct {
 	stringCount int
 }
 
-func (t *batchStringAllocator) addStringField(name string, field *string, value []byte) error {
+func (t *stringPacker) addStringField(name string, field *string, value []byte) error {
 	if !utf8.Valid(value) {
 		return fmt.Errorf("%s: not UTF-8", name)
 	}
@@ -202,7 +202,7 @@ func (t *batchStringAllocator) addStringField(name string, field *string, value 
 	return nil
 }
 
-func (t *batchStringAllocator) pack() {
+func (t *stringPacker) packIntoOneAllocation() {
 	parts := t.stringsToAllocate[:t.stringCount]
 	size := 0
 	for _, p := range parts {

@@ -69,7 +69,7 @@ func formatCIDR(c *corev3.CidrRange) (string, bool) {
 	return a.String(), true
 }
 
-func singleAttributeValueMap(key, value string, ok bool) policyValuesByAttribute {
+func newSingleEntryMapOrNil(key, value string, ok bool) policyValuesByAttribute {
 	if !ok {
 		return nil
 	}
@@ -82,13 +82,13 @@ func policyValuesFromPermission(p *rbacv3.Permission) policyValuesByAttribute {
 		value, ok := headerMatcherPattern(r.Header)
 		switch r.Header.GetName() {
 		case ":authority":
-			return singleAttributeValueMap(hostsFieldKey, value, ok)
+			return newSingleEntryMapOrNil(hostsFieldKey, value, ok)
 		case ":method":
-			return singleAttributeValueMap(methodsFieldKey, value, ok)
+			return newSingleEntryMapOrNil(methodsFieldKey, value, ok)
 		}
 	case *rbacv3.Permission_UrlPath:
 		value, ok := stringMatcherPattern(r.UrlPath.GetPath())
-		return singleAttributeValueMap(pathsFieldKey, value, ok)
+		return newSingleEntryMapOrNil(pathsFieldKey, value, ok)
 	case *rbacv3.Permission_UriTemplate:
 		var t uritemplatev3.UriTemplateMatchConfig
 		if err := r.UriTemplate.GetTypedConfig().UnmarshalTo(&t); err != nil {
@@ -105,14 +105,14 @@ func policyValuesFromPermission(p *rbacv3.Permission) policyValuesByAttribute {
 		return policyValuesByAttribute{portConditionKey: strconv.Itoa(int(r.DestinationPort))}
 	case *rbacv3.Permission_DestinationIp:
 		value, ok := formatCIDR(r.DestinationIp)
-		return singleAttributeValueMap("destination.ip", value, ok)
+		return newSingleEntryMapOrNil("destination.ip", value, ok)
 	case *rbacv3.Permission_RequestedServerName:
 		value, ok := stringMatcherPattern(r.RequestedServerName)
-		return singleAttributeValueMap("connection.sni", value, ok)
+		return newSingleEntryMapOrNil("connection.sni", value, ok)
 	case *rbacv3.Permission_Metadata:
 		if path := metadataPath(r.Metadata); len(path) == 1 && !r.Metadata.GetInvert() {
 			value, ok := metadataValuePattern(r.Metadata.GetValue())
-			return singleAttributeValueMap("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
+			return newSingleEntryMapOrNil("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
 		}
 	}
 	return nil
@@ -153,13 +153,13 @@ func policyValuesFromPrincipal(p *rbacv3.Principal) policyValuesByAttribute {
 		}
 	case *rbacv3.Principal_DirectRemoteIp:
 		value, ok := formatCIDR(id.DirectRemoteIp)
-		return singleAttributeValueMap("source.ip", value, ok)
+		return newSingleEntryMapOrNil("source.ip", value, ok)
 	case *rbacv3.Principal_RemoteIp:
 		value, ok := formatCIDR(id.RemoteIp)
-		return singleAttributeValueMap("remote.ip", value, ok)
+		return newSingleEntryMapOrNil("remote.ip", value, ok)
 	case *rbacv3.Principal_Header:
 		value, ok := headerMatcherPattern(id.Header)
-		return singleAttributeValueMap("request.headers["+id.Header.GetName()+"]", value, ok)
+		return newSingleEntryMapOrNil("request.headers["+id.Header.GetName()+"]", value, ok)
 	case *rbacv3.Principal_AndIds:
 		return requestPrincipalValues(id.AndIds.GetIds())
 	}
@@ -181,10 +181,10 @@ func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) policyValuesByA
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
 		value, ok := strings.CutPrefix(p.Exact, spiffePrefix)
-		return singleAttributeValueMap("source.principal", value, ok)
+		return newSingleEntryMapOrNil("source.principal", value, ok)
 	case *matcherv3.StringMatcher_Prefix:
 		value, ok := strings.CutPrefix(p.Prefix, spiffePrefix)
-		out := singleAttributeValueMap("source.principal", value+"*", ok && value != "")
+		out := newSingleEntryMapOrNil("source.principal", value+"*", ok && value != "")
 		switch domain, end := strings.CutSuffix(value, "/"); {
 		case ok && value == "":
 			return policyValuesByAttribute{"source.trustDomain": "*"}

@@ -22,14 +22,14 @@ import (
 // matcher, so the original attribute may be uncertain. The map has one entry
 // for each candidate attribute, with the values as they would be written for
 // it.
-type recoveredRuleCondition struct {
-	valuesByPossibleAttribute map[string][]string
-	negated                   bool
+type decompiledCondition struct {
+	valuesByCandidatePolicyField map[string][]string
+	negated                      bool
 }
 
-func (i *recoveredRuleCondition) equal(j *recoveredRuleCondition) bool {
+func (i *decompiledCondition) equal(j *decompiledCondition) bool {
 	return i.negated == j.negated &&
-		maps.EqualFunc(i.valuesByPossibleAttribute, j.valuesByPossibleAttribute, slices.Equal)
+		maps.EqualFunc(i.valuesByCandidatePolicyField, j.valuesByCandidatePolicyField, slices.Equal)
 }
 
 // operationFieldKeys and sourceFieldKeys list the fields of an operation and of
@@ -46,12 +46,12 @@ var (
 // decompileRule converts an RBAC policy to an AuthorizationPolicy rule. The
 // caller must verify that the rule compiles back to the same RBAC.
 func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
-	var tos, froms [][]recoveredRuleCondition
+	var tos, froms [][]decompiledCondition
 	for i, permission := range p.GetPermissions() {
 		if permission.GetAndRules() == nil {
 			return nil, fmt.Errorf("permissions[%d] is not an and_rules permission", i)
 		}
-		var matcherValues []recoveredRuleCondition
+		var matcherValues []decompiledCondition
 		for j, part := range permission.GetAndRules().GetRules() {
 			it, any, err := parsePermission(part)
 			if err != nil {
@@ -67,7 +67,7 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 		if principal.GetAndIds() == nil {
 			return nil, fmt.Errorf("principals[%d] is not an and_ids principal", i)
 		}
-		var matcherValues []recoveredRuleCondition
+		var matcherValues []decompiledCondition
 		for j, part := range principal.GetAndIds().GetIds() {
 			it, any, err := parsePrincipal(part)
 			if err != nil {
@@ -100,10 +100,10 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	return out, nil
 }
 
-func parsePermission(p *rbacv3.Permission) (recoveredRuleCondition, bool, error) {
+func parsePermission(p *rbacv3.Permission) (decompiledCondition, bool, error) {
 	not := false
 	if p.GetAny() {
-		return recoveredRuleCondition{}, true, nil
+		return decompiledCondition{}, true, nil
 	}
 	if n := p.GetNotRule(); n != nil {
 		p, not = n, true
@@ -121,7 +121,7 @@ func parsePermission(p *rbacv3.Permission) (recoveredRuleCondition, bool, error)
 			for _, v := range many.GetValueMatchers() {
 				value, ok := metadataValuePattern(v)
 				matcherValues = append(matcherValues,
-					singleAttributeValueMap("experimental."+m.GetFilter()+"["+path[0]+"]", value,
+					newSingleEntryMapOrNil("experimental."+m.GetFilter()+"["+path[0]+"]", value,
 						ok && len(path) == 1 && !m.GetInvert()))
 			}
 			continue
@@ -131,10 +131,10 @@ func parsePermission(p *rbacv3.Permission) (recoveredRuleCondition, bool, error)
 	return mergeValuesIntoConstraint(matcherValues, not)
 }
 
-func parsePrincipal(p *rbacv3.Principal) (recoveredRuleCondition, bool, error) {
+func parsePrincipal(p *rbacv3.Principal) (decompiledCondition, bool, error) {
 	not := false
 	if p.GetAny() {
-		return recoveredRuleCondition{}, true, nil
+		return decompiledCondition{}, true, nil
 	}
 	if n := p.GetNotId(); n != nil {
 		p, not = n, true
@@ -152,7 +152,7 @@ func parsePrincipal(p *rbacv3.Principal) (recoveredRuleCondition, bool, error) {
 	}
 	if len(ids) == 1 && ids[0].GetMetadata() != nil {
 		if key, list := policyValuesFromClaimMatcher(ids[0].GetMetadata()); key != "" {
-			return recoveredRuleCondition{map[string][]string{key: list}, not}, false, nil
+			return decompiledCondition{map[string][]string{key: list}, not}, false, nil
 		}
 	}
 	var matcherValues []policyValuesByAttribute
@@ -169,11 +169,11 @@ func parsePrincipal(p *rbacv3.Principal) (recoveredRuleCondition, bool, error) {
 // The argument not is true if m is wrapped in a "not" rule. For actions other
 // than ALLOW, istiod adds such a wrapper and also sets invert_match on m. The
 // two negations cancel out.
-func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (recoveredRuleCondition, error) {
+func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (decompiledCondition, error) {
 	var matcherValues []policyValuesByAttribute
 	for _, r := range m.GetRanges() {
 		value, ok := formatCIDR(&corev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()})
-		matcherValues = append(matcherValues, singleAttributeValueMap("source.ip", value, ok))
+		matcherValues = append(matcherValues, newSingleEntryMapOrNil("source.ip", value, ok))
 	}
 	it, _, err := mergeValuesIntoConstraint(matcherValues, not != m.GetInvertMatch())
 	return it, err
@@ -188,8 +188,8 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (recoveredRuleCondi
 // common. It is an error if there are none.
 func mergeValuesIntoConstraint(
 	matcherValues []policyValuesByAttribute, not bool,
-) (recoveredRuleCondition, bool, error) {
-	out := recoveredRuleCondition{map[string][]string{}, not}
+) (decompiledCondition, bool, error) {
+	out := decompiledCondition{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
 		for key := range matcherValues[0] {
 			var list []string
@@ -199,11 +199,11 @@ func mergeValuesIntoConstraint(
 				}
 			}
 			if len(list) == len(matcherValues) {
-				out.valuesByPossibleAttribute[key] = list
+				out.valuesByCandidatePolicyField[key] = list
 			}
 		}
 	}
-	if len(out.valuesByPossibleAttribute) == 0 {
+	if len(out.valuesByCandidatePolicyField) == 0 {
 		return out, false, errors.New("cannot be expressed in an AuthorizationPolicy")
 	}
 	return out, false, nil
@@ -220,8 +220,8 @@ func mergeValuesIntoConstraint(
 // possible as conditions, provided that the others are in the order of
 // fieldKeys.
 func splitFieldsAndConditions(
-	alternatives [][]recoveredRuleCondition, fieldKeys []string,
-) (fields []map[string]recoveredRuleCondition, when []recoveredRuleCondition, err error) {
+	alternatives [][]decompiledCondition, fieldKeys []string,
+) (fields []map[string]decompiledCondition, when []decompiledCondition, err error) {
 	if len(alternatives) == 0 {
 		return nil, nil, errors.New("none")
 	}
@@ -234,15 +234,15 @@ func splitFieldsAndConditions(
 		shared = n
 	}
 	for n := 0; n <= shared; n++ {
-		fields, ok := []map[string]recoveredRuleCondition{}, true
+		fields, ok := []map[string]decompiledCondition{}, true
 		for _, a := range alternatives {
-			f, fits := assignConstraintsToFields(a[:len(a)-n], fieldKeys)
+			f, fits := mapRBACConditionsToPolicyFields(a[:len(a)-n], fieldKeys)
 			ok = ok && fits && (len(f) > 0 || len(alternatives) == 1)
 			fields = append(fields, f)
 		}
 		first := alternatives[0]
 		when = first[len(first)-n:]
-		if !ok || slices.ContainsFunc(when, func(i recoveredRuleCondition) bool { return conditionKey(&i) == "" }) {
+		if !ok || slices.ContainsFunc(when, func(i decompiledCondition) bool { return conditionKey(&i) == "" }) {
 			continue
 		}
 		if len(fields) == 1 && len(fields[0]) == 0 {
@@ -260,15 +260,15 @@ func splitFieldsAndConditions(
 //
 // The result is keyed by the elements of fieldKeys. The key of a negated field,
 // such as notPaths, has the prefix "not ".
-func assignConstraintsToFields(
-	items []recoveredRuleCondition, fieldKeys []string,
-) (map[string]recoveredRuleCondition, bool) {
-	out, at := map[string]recoveredRuleCondition{}, 0
+func mapRBACConditionsToPolicyFields(
+	items []decompiledCondition, fieldKeys []string,
+) (map[string]decompiledCondition, bool) {
+	out, at := map[string]decompiledCondition{}, 0
 	for _, it := range items {
 		found := false
 		for ; at < 2*len(fieldKeys) && !found; at++ {
 			slot := fieldKeys[at/2]
-			if _, ok := it.valuesByPossibleAttribute[slot]; ok && it.negated == (at%2 == 1) {
+			if _, ok := it.valuesByCandidatePolicyField[slot]; ok && it.negated == (at%2 == 1) {
 				if it.negated {
 					slot = "not " + slot
 				}
@@ -285,8 +285,8 @@ func assignConstraintsToFields(
 // conditionKey returns the key, such as source.principal, with which the given
 // constraint can be written as a "when" condition. It returns "" if there is
 // none.
-func conditionKey(it *recoveredRuleCondition) string {
-	for _, key := range slices.Sorted(maps.Keys(it.valuesByPossibleAttribute)) {
+func conditionKey(it *decompiledCondition) string {
+	for _, key := range slices.Sorted(maps.Keys(it.valuesByCandidatePolicyField)) {
 		if key != hostsFieldKey && key != methodsFieldKey && key != pathsFieldKey {
 			return key
 		}
@@ -297,22 +297,22 @@ func conditionKey(it *recoveredRuleCondition) string {
 // appendCondition appends the given constraint to list as a "when" condition. A
 // negated constraint becomes the notValues of the previous condition if that
 // condition has the same key and no notValues yet.
-func appendCondition(list []*securityv1beta1.Condition, it *recoveredRuleCondition) []*securityv1beta1.Condition {
+func appendCondition(list []*securityv1beta1.Condition, it *decompiledCondition) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {
-		list[n-1].NotValues = it.valuesByPossibleAttribute[key]
+		list[n-1].NotValues = it.valuesByCandidatePolicyField[key]
 		return list
 	}
-	c := &securityv1beta1.Condition{Key: key, Values: it.valuesByPossibleAttribute[key]}
+	c := &securityv1beta1.Condition{Key: key, Values: it.valuesByCandidatePolicyField[key]}
 	if it.negated {
 		c.Values, c.NotValues = nil, c.Values
 	}
 	return append(list, c)
 }
 
-func buildOperation(f map[string]recoveredRuleCondition) *securityv1beta1.Operation {
-	get := func(slot string) []string { return f[slot].valuesByPossibleAttribute[slot] }
-	not := func(slot string) []string { return f["not "+slot].valuesByPossibleAttribute[slot] }
+func buildOperation(f map[string]decompiledCondition) *securityv1beta1.Operation {
+	get := func(slot string) []string { return f[slot].valuesByCandidatePolicyField[slot] }
+	not := func(slot string) []string { return f["not "+slot].valuesByCandidatePolicyField[slot] }
 	return &securityv1beta1.Operation{
 		Hosts: get(hostsFieldKey), NotHosts: not(hostsFieldKey), Methods: get(methodsFieldKey),
 		NotMethods: not(methodsFieldKey),
@@ -321,9 +321,9 @@ func buildOperation(f map[string]recoveredRuleCondition) *securityv1beta1.Operat
 	}
 }
 
-func buildSource(f map[string]recoveredRuleCondition) *securityv1beta1.Source {
-	get := func(slot string) []string { return f[slot].valuesByPossibleAttribute[slot] }
-	not := func(slot string) []string { return f["not "+slot].valuesByPossibleAttribute[slot] }
+func buildSource(f map[string]decompiledCondition) *securityv1beta1.Source {
+	get := func(slot string) []string { return f[slot].valuesByCandidatePolicyField[slot] }
+	not := func(slot string) []string { return f["not "+slot].valuesByCandidatePolicyField[slot] }
 	return &securityv1beta1.Source{
 		Principals: get("source.principal"), NotPrincipals: not("source.principal"),
 		RequestPrincipals: get("request.auth.principal"), NotRequestPrincipals: not("request.auth.principal"),

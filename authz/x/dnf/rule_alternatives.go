@@ -69,8 +69,8 @@ func ExpandRules(policies []istio.Policy) []ExpandedRule {
 	var out []ExpandedRule
 	for i := range policies {
 		for j, rule := range policies[i].Spec.GetRules() {
-			for _, from := range listIndexesOrSentinelIfEmpty(len(rule.GetFrom())) {
-				for _, to := range listIndexesOrSentinelIfEmpty(len(rule.GetTo())) {
+			for _, from := range allIndexesOrMinusOne(len(rule.GetFrom())) {
+				for _, to := range allIndexesOrMinusOne(len(rule.GetTo())) {
 					a := ExpandedRule{
 						PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i],
 						ruleProto: &securityv1beta1.Rule{When: rule.GetWhen()},
@@ -79,13 +79,13 @@ func ExpandRules(policies []istio.Policy) []ExpandedRule {
 					if from >= 0 {
 						a.ruleProto.From = rule.GetFrom()[from : from+1]
 						a.Constraints = append(a.Constraints,
-							ConstraintsOfRuleSource(fmt.Sprintf("%s.from[%d].source", at, from),
+							ExtractSourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from),
 								rule.GetFrom()[from].GetSource())...)
 					}
 					if to >= 0 {
 						a.ruleProto.To = rule.GetTo()[to : to+1]
 						a.Constraints = append(a.Constraints,
-							OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
+							ExtractOperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
 								rule.GetTo()[to].GetOperation())...)
 					}
 					a.Constraints = append(a.Constraints, ConstraintsOfWhenConditions(at, rule.GetWhen())...)
@@ -99,7 +99,7 @@ func ExpandRules(policies []istio.Policy) []ExpandedRule {
 
 // listIndexesOrSentinelIfEmpty returns the indexes of a list of length n, or
 // the single index -1 if the list is empty.
-func listIndexesOrSentinelIfEmpty(n int) []int {
+func allIndexesOrMinusOne(n int) []int {
 	if n == 0 {
 		return []int{-1}
 	}

@@ -62,7 +62,7 @@ func ExtractToken(q *query.Query, rules []JWTRuleSettings) (string, error) {
 // FindUnusedTokenHeader returns the name of the first header of q that appears
 // to contain a JWT, or "" if there is none. It is used to detect a token in a
 // header that no rule reads.
-func FindUnusedTokenHeader(q *query.Query) string {
+func FindHeaderThatLooksLikeJWT(q *query.Query) string {
 	for _, h := range q.Headers {
 		words := strings.Fields(h.Value)
 		if len(words) > 0 && looksLikeToken(words[len(words)-1]) {

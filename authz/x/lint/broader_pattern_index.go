@@ -18,36 +18,36 @@ import (
 type wildcardAndCIDRIndex struct {
 	// patternLengthsInUse holds each key that was added, with its literal field
 	// cleared so that only the length remains.
-	patternLengthsInUse map[patternLookupKey]bool
+	lengthsOfIndexedPatterns map[policyValueIndexKey]bool
 }
 
-type patternLookupKey struct {
+type policyValueIndexKey struct {
 	requestAttribute dnf.RequestAttribute
 	// matchTypeSymbol is '=' for an exact string, '<' for a prefix, '>' for a
 	// suffix and '/' for an address range.
-	matchTypeSymbol       byte
-	lengthWithoutWildcard int
-	literal               string
+	matchKindChar     byte
+	literalPartLength int
+	literal           string
 }
 
 // addPolicyValue records the policy value v for the request attribute d, and
 // returns the key under which later searches will look for v. For a pattern
 // such as "/api/*", the key is the text without the wildcard. It returns false
 // if v cannot be indexed because it is not a valid IP range.
-func (k *wildcardAndCIDRIndex) addPolicyValue(d dnf.RequestAttribute, v string) (own patternLookupKey, ok bool) {
+func (k *wildcardAndCIDRIndex) addPolicyValue(d dnf.RequestAttribute, v string) (own policyValueIndexKey, ok bool) {
 	if own, ok = indexKeyForPolicyValue(d, v); ok {
-		if k.patternLengthsInUse == nil {
-			k.patternLengthsInUse = map[patternLookupKey]bool{}
+		if k.lengthsOfIndexedPatterns == nil {
+			k.lengthsOfIndexedPatterns = map[policyValueIndexKey]bool{}
 		}
-		k.patternLengthsInUse[patternLookupKey{d, own.matchTypeSymbol, own.lengthWithoutWildcard, ""}] = true
+		k.lengthsOfIndexedPatterns[policyValueIndexKey{d, own.matchKindChar, own.literalPartLength, ""}] = true
 	}
 	return own, ok
 }
 
-func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (patternLookupKey, bool) {
+func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (policyValueIndexKey, bool) {
 	if isIPAttribute(d) {
 		p, ok := parseCIDR(v)
-		return patternLookupKey{d, '/', p.Bits(), p.String()}, ok
+		return policyValueIndexKey{d, '/', p.Bits(), p.String()}, ok
 	}
 	if d.Kind != dnf.Path {
 		v = strings.ToLower(v)
@@ -59,7 +59,7 @@ func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (patternLookupKey,
 	case wild == 0:
 		form, v = '>', v[1:]
 	}
-	return patternLookupKey{d, form, len(v), v}, true
+	return policyValueIndexKey{d, form, len(v), v}, true
 }
 
 func isIPAttribute(d dnf.RequestAttribute) bool {
@@ -69,32 +69,32 @@ func isIPAttribute(d dnf.RequestAttribute) bool {
 // forEachPatternThatMayCover calls f with the lookup key of each pattern that
 // could match everything that v matches, such as a shorter prefix or a wider
 // CIDR range. The string v is a policy value for the request attribute d.
-func (k *wildcardAndCIDRIndex) forEachPatternThatMayCover(d dnf.RequestAttribute, v string, f func(patternLookupKey)) {
+func (k *wildcardAndCIDRIndex) forEachPatternThatMayCover(d dnf.RequestAttribute, v string, f func(policyValueIndexKey)) {
 	own, ok := indexKeyForPolicyValue(d, v)
 	if !ok {
 		return
 	}
-	if own.matchTypeSymbol == '/' {
+	if own.matchKindChar == '/' {
 		p := netip.MustParsePrefix(own.literal)
-		for n := range own.lengthWithoutWildcard + 1 {
-			if k.patternLengthsInUse[patternLookupKey{d, '/', n, ""}] {
-				f(patternLookupKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
+		for n := range own.literalPartLength + 1 {
+			if k.lengthsOfIndexedPatterns[policyValueIndexKey{d, '/', n, ""}] {
+				f(policyValueIndexKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
 			}
 		}
 		return
 	}
-	if own.matchTypeSymbol == '=' {
+	if own.matchKindChar == '=' {
 		f(own)
 	}
-	for n := range own.lengthWithoutWildcard + 1 {
-		if own.matchTypeSymbol != '>' && k.patternLengthsInUse[patternLookupKey{d, '<', n, ""}] {
-			f(patternLookupKey{d, '<', n, own.literal[:n]})
+	for n := range own.literalPartLength + 1 {
+		if own.matchKindChar != '>' && k.lengthsOfIndexedPatterns[policyValueIndexKey{d, '<', n, ""}] {
+			f(policyValueIndexKey{d, '<', n, own.literal[:n]})
 		}
-		if own.matchTypeSymbol != '<' && k.patternLengthsInUse[patternLookupKey{d, '>', n, ""}] {
-			f(patternLookupKey{d, '>', n, own.literal[own.lengthWithoutWildcard-n:]})
+		if own.matchKindChar != '<' && k.lengthsOfIndexedPatterns[policyValueIndexKey{d, '>', n, ""}] {
+			f(policyValueIndexKey{d, '>', n, own.literal[own.literalPartLength-n:]})
 		}
 	}
-	if own.matchTypeSymbol == '>' { // "*" is the only prefix pattern that covers a suffix pattern.
-		f(patternLookupKey{d, '<', 0, ""})
+	if own.matchKindChar == '>' { // "*" is the only prefix pattern that covers a suffix pattern.
+		f(policyValueIndexKey{d, '<', 0, ""})
 	}
 }

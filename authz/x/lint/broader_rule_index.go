@@ -17,10 +17,10 @@ import (
 // paths. A rule with the path "/api/*" is then found by a search for "/api/v1";
 // see wildcardAndCIDRIndex. A rule with several "from" or "to" entries is
 // indexed once for each combination of them.
-type shadowingRuleIndex struct {
+type broaderRuleFinder struct {
 	wildcardAndCIDRIndex
-	candidatesByKey       map[patternLookupKey][]possiblyShadowingRule
-	rulesWithoutLookupKey []possiblyShadowingRule // candidates for every lookup
+	rulesByPolicyValue map[policyValueIndexKey][]possiblyShadowingRule
+	unindexedRules     []possiblyShadowingRule // candidates for every lookup
 }
 
 type possiblyShadowingRule struct {
@@ -29,12 +29,12 @@ type possiblyShadowingRule struct {
 	inputOrder       int
 }
 
-func newBroaderRuleIndex(policies []*lintedPolicy) *shadowingRuleIndex {
-	c := &shadowingRuleIndex{candidatesByKey: map[patternLookupKey][]possiblyShadowingRule{}}
-	count := map[patternLookupKey]int{}
+func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
+	c := &broaderRuleFinder{rulesByPolicyValue: map[policyValueIndexKey][]possiblyShadowingRule{}}
+	count := map[policyValueIndexKey]int{}
 	for _, p := range policies {
 		for i := range p.expandedRules {
-			for _, anchors := range c.lookupKeysPerRuleField(&p.expandedRules[i]) {
+			for _, anchors := range c.computeKeysForEachRuleField(&p.expandedRules[i]) {
 				for _, anchor := range anchors {
 					count[anchor]++
 				}
@@ -46,9 +46,9 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *shadowingRuleIndex {
 		for i := range p.expandedRules {
 			one := possiblyShadowingRule{&p.expandedRules[i], p, place}
 			place++
-			var best []patternLookupKey
+			var best []policyValueIndexKey
 			least := 0
-			for _, anchors := range c.lookupKeysPerRuleField(one.ExpandedRule) {
+			for _, anchors := range c.computeKeysForEachRuleField(one.ExpandedRule) {
 				n := 0
 				for _, anchor := range anchors {
 					n += count[anchor]
@@ -58,13 +58,13 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *shadowingRuleIndex {
 				}
 			}
 			if best == nil {
-				c.rulesWithoutLookupKey = append(c.rulesWithoutLookupKey, one)
+				c.unindexedRules = append(c.unindexedRules, one)
 			}
 			for _, anchor := range best {
 				// Two values can have the same key.
-				if at := c.candidatesByKey[anchor]; len(at) == 0 ||
+				if at := c.rulesByPolicyValue[anchor]; len(at) == 0 ||
 					at[len(at)-1].inputOrder != one.inputOrder {
-					c.candidatesByKey[anchor] = append(at, one)
+					c.rulesByPolicyValue[anchor] = append(at, one)
 				}
 			}
 		}
@@ -76,11 +76,11 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *shadowingRuleIndex {
 // The result has one list for each field of the rule, such as paths or
 // principals, with one key per value. A field is omitted if
 // lookupKeyForPolicyValue cannot compute a key for one of its values.
-func (c *shadowingRuleIndex) lookupKeysPerRuleField(a *dnf.ExpandedRule) [][]patternLookupKey {
-	var out [][]patternLookupKey
+func (c *broaderRuleFinder) computeKeysForEachRuleField(a *dnf.ExpandedRule) [][]policyValueIndexKey {
+	var out [][]policyValueIndexKey
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
-		var anchors []patternLookupKey
+		var anchors []policyValueIndexKey
 		for _, v := range t.Values {
 			anchor, ok := c.lookupKeyForPolicyValue(a, t, v)
 			if !ok {
@@ -100,20 +100,20 @@ func (c *shadowingRuleIndex) lookupKeysPerRuleField(a *dnf.ExpandedRule) [][]pat
 // redundant, by matching every request that it matches. The results are only
 // candidates, and are in input order. Here, a "rule" is one combination of the
 // "from" and "to" entries of an AuthorizationPolicy rule.
-func (c *shadowingRuleIndex) rulesThatMayShadow(a *dnf.ExpandedRule) []possiblyShadowingRule {
-	out := slices.Clone(c.rulesWithoutLookupKey)
+func (c *broaderRuleFinder) rulesThatMayShadow(a *dnf.ExpandedRule) []possiblyShadowingRule {
+	out := slices.Clone(c.unindexedRules)
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if len(t.Values) == 0 {
 			continue
 		}
-		add := func(k patternLookupKey) { out = append(out, c.candidatesByKey[k]...) }
+		add := func(k policyValueIndexKey) { out = append(out, c.rulesByPolicyValue[k]...) }
 		switch t.Attribute.Kind {
 		case dnf.Source:
 			if own, ok := c.lookupKeyForPolicyValue(a, t, t.Values[0]); ok {
 				add(own)
 				if namespace, _, whole := strings.Cut(own.literal, "/"); whole {
-					add(patternLookupKey{t.Attribute, '=', 0, namespace})
+					add(policyValueIndexKey{t.Attribute, '=', 0, namespace})
 				}
 			}
 		case dnf.Token, dnf.Metadata, dnf.Unknown:
@@ -136,21 +136,21 @@ func (c *shadowingRuleIndex) rulesThatMayShadow(a *dnf.ExpandedRule) []possiblyS
 //
 // lookupKeyForPolicyValue returns false for values that can be written in
 // several ways and so have no unique key, such as JWT claims and metadata.
-func (c *shadowingRuleIndex) lookupKeyForPolicyValue(
+func (c *broaderRuleFinder) lookupKeyForPolicyValue(
 	a *dnf.ExpandedRule, t *dnf.AttributeConstraint, v string,
-) (patternLookupKey, bool) {
+) (policyValueIndexKey, bool) {
 	switch t.Attribute.Kind {
 	case dnf.Token, dnf.Metadata, dnf.Unknown:
-		return patternLookupKey{}, false
+		return policyValueIndexKey{}, false
 	case dnf.Source:
 		namespace, account, ok := parseClientIdentityValue(a, t, v)
 		if !ok || strings.ContainsAny(namespace, "*{") {
-			return patternLookupKey{}, false
+			return policyValueIndexKey{}, false
 		}
 		if account != "" && !strings.Contains(account, "*") {
 			namespace += "/" + account
 		}
-		return patternLookupKey{t.Attribute, '=', 0, namespace}, true
+		return policyValueIndexKey{t.Attribute, '=', 0, namespace}, true
 	}
 	return c.addPolicyValue(t.Attribute, v)
 }

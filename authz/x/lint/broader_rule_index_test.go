@@ -15,7 +15,7 @@ import (
 // that makes another rule redundant. It generates random rules and compares all
 // pairs. Whenever rule A matches every request that rule B matches, a search
 // for B must return A.
-func TestIndexFindsAllBroaderRules(t *testing.T) {
+func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(values ...string) []string {
 		var out []string

@@ -107,7 +107,7 @@ type Options struct {
 	// DirectoriesAreIndependent indicates that the set is one variant of an
 	// input that has several, such as a repository of examples. Policies in
 	// different directories are then not assumed to be applied together.
-	DirectoriesAreIndependent bool
+	DirsAreDeployedSeparately bool
 }
 
 // A RuleDefinition describes one kind of problem that lint detects.
@@ -121,7 +121,7 @@ type RuleDefinition struct {
 func Check(set *manifest.Set, o Options) []Finding {
 	l := newLinter(set, o)
 	l.checkValues()
-	l.checkRuleStructure()
+	l.checkYAMLLayoutOfRules()
 	l.reportRedundantPolicyRules()
 	l.checkPoliciesAgainstMesh()
 	l.checkJWTPolicies()
@@ -145,7 +145,7 @@ func (l *linter) reportUnreadableFiles() {
 	}
 	for i := range l.manifests.SkippedInputs {
 		k := &l.manifests.SkippedInputs[i]
-		if k.Impact == manifest.ImpactNone {
+		if k.ImpactOnAuthorization == manifest.ImpactNone {
 			continue
 		}
 		f := Finding{
@@ -153,7 +153,7 @@ func (l *linter) reportUnreadableFiles() {
 			Message: "the file " + k.Reason,
 			Hint:    "to skip the file, pass it to --exclude",
 		}
-		if k.Impact == manifest.ImpactPolicy {
+		if k.ImpactOnAuthorization == manifest.ImpactPolicy {
 			f.Severity = Error
 		}
 		l.findings = append(l.findings, f)

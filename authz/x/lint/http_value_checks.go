@@ -21,15 +21,15 @@ var regexpSyntaxPattern = regexp.MustCompile(`\.\*|\.\+|^\^|\$$|\[[^]]*-[^]]*\]|
 // write it, such as /{id} or /:id.
 var pathVariablePattern = regexp.MustCompile(`/(\{[^{}/]*\}|:[A-Za-z_][A-Za-z0-9_]*)`)
 
-func (l *linter) checkPath(x policyFieldValue) {
+func (l *linter) checkPath(x lintedPolicyValue) {
 	v := x.value
 	switch {
 	case strings.Contains(v, "{*}") || strings.Contains(v, "{**}"):
 		return
 	case regexpSyntaxPattern.MatchString(v):
-		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.describeEffectIfNeverMatched())
+		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.describeEffectOfUnmatchableValue())
 		if as, same := regexpToPathPatterns(v); same {
-			x.reportFindingAndSuggestValues(l, "path-regex", text, as...)
+			x.addFindingWithReplacement(l, "path-regex", text, as...)
 		} else if as != nil {
 			x.reportFinding(l, "path-regex", text,
 				"the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
@@ -41,39 +41,39 @@ func (l *linter) checkPath(x policyFieldValue) {
 		}
 		return
 	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern.MatchString(v):
-		x.reportFindingAndSuggestValues(l, "path-form",
+		x.addFindingWithReplacement(l, "path-form",
 			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
-				"number of segments), %s", v, x.describeEffectIfNeverMatched()),
+				"number of segments), %s", v, x.describeEffectOfUnmatchableValue()),
 			pathVariablePattern.ReplaceAllString(v, "/{*}"))
 		return
 	case strings.Contains(v, "://"):
 		x.reportFinding(l, "path-form",
-			fmt.Sprintf("%q is a full URL, not a path, %s", v, x.describeEffectIfNeverMatched()),
+			fmt.Sprintf("%q is a full URL, not a path, %s", v, x.describeEffectOfUnmatchableValue()),
 			"move the host to hosts, and "+
 				"keep only the path here")
 		return
 	case strings.ContainsAny(v, "?"):
 		x.reportFinding(l, "path-form",
 			fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v,
-				x.describeEffectIfNeverMatched()),
+				x.describeEffectOfUnmatchableValue()),
 			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one",
 				v[:strings.IndexByte(v, '?')]))
 		return
 	case strings.Contains(v, "#"):
-		x.reportFindingAndSuggestValues(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
-			x.describeEffectIfNeverMatched()), v[:strings.IndexByte(v, '#')])
+		x.addFindingWithReplacement(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
+			x.describeEffectOfUnmatchableValue()), v[:strings.IndexByte(v, '#')])
 		return
 	case l.checkInnerWildcard(x):
 		return
 	case !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*"):
-		x.reportFindingAndSuggestValues(l, "path-form",
-			fmt.Sprintf("%q does not start with a slash, %s", v, x.describeEffectIfNeverMatched()), "/"+v)
+		x.addFindingWithReplacement(l, "path-form",
+			fmt.Sprintf("%q does not start with a slash, %s", v, x.describeEffectOfUnmatchableValue()), "/"+v)
 		return
 	}
 	if l.checkPathNormalized(x) {
 		return
 	}
-	if base := strings.TrimSuffix(v, "*"); base != v && !x.inNegativeField && x.policy.isAllow() && len(base) > 1 &&
+	if base := strings.TrimSuffix(v, "*"); base != v && !x.inNegativeField && x.containingPolicy.isAllow() && len(base) > 1 &&
 		base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
 		x.reportFinding(l, "path-prefix",
 			fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
@@ -128,7 +128,7 @@ func regexpToPathPatterns(expression string) (patterns []string, same bool) {
 
 // checkPathNormalized reports a path that no request can have after path
 // normalization. It returns true if it found this problem.
-func (l *linter) checkPathNormalized(x policyFieldValue) bool {
+func (l *linter) checkPathNormalized(x lintedPolicyValue) bool {
 	literal := strings.Trim(x.value, "*")
 	if literal == "" || !strings.HasPrefix(literal, "/") {
 		return false
@@ -144,31 +144,31 @@ func (l *linter) checkPathNormalized(x policyFieldValue) bool {
 	if ok && normal == literal {
 		return false
 	}
-	x.reportFindingAndSuggestValues(l, "path-not-normal",
+	x.addFindingWithReplacement(l, "path-not-normal",
 		fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value,
-			l.manifests.PathNormalization(), x.describeEffectIfNeverMatched()),
+			l.manifests.PathNormalization(), x.describeEffectOfUnmatchableValue()),
 		strings.Replace(x.value, literal, normal, 1)) // keep the wildcards
 	return true
 }
 
-func (l *linter) checkHost(x policyFieldValue) {
+func (l *linter) checkHost(x lintedPolicyValue) {
 	v := x.value
 	switch {
 	case strings.Contains(v, "://"), strings.Contains(v, "/"):
 		x.reportFinding(l, "host-form",
 			fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
-				x.describeEffectIfNeverMatched()), "keep only the host here, and "+
+				x.describeEffectOfUnmatchableValue()), "keep only the host here, and "+
 				"move the path to paths")
 	case l.checkInnerWildcard(x):
 	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
-		x.reportFindingAndSuggestValues(l, "wide-host",
+		x.addFindingWithReplacement(l, "wide-host",
 			fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
 	}
 }
 
 // checkFieldValuesTogether runs the lint checks that inspect all values of the
 // policy field t together, as opposed to one value at a time.
-func (l *linter) checkFieldValuesTogether(p *lintedPolicy, t dnf.AttributeConstraint) {
+func (l *linter) checkWholeValueListOfField(p *lintedPolicy, t dnf.AttributeConstraint) {
 	switch t.Attribute.Kind {
 	case dnf.Host:
 		l.checkHostPorts(p, t.Values, t.FieldPath, false)
@@ -254,27 +254,27 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 
 // An equivalentPathSpelling is another spelling of a path that some servers
 // treat as the same path.
-type equivalentPathSpelling struct{ path, description string }
+type equivalentURLPath struct{ path, description string }
 
 // equivalentPathSpellings returns variants of the path p that a server may
 // treat as the same path, such as /admin/, /ADMIN and /admin;x for /admin. Only
 // the last segment is varied, because the earlier segments may have to match
 // exactly.
-func equivalentPathSpellings(p string) []equivalentPathSpelling {
+func equivalentPathSpellings(p string) []equivalentURLPath {
 	at := strings.LastIndexByte(strings.TrimSuffix(p, "/"), '/') + 1
 	head, last := p[:at], p[at:]
 	flipped := strings.ToUpper(last)
 	if flipped == last {
 		flipped = strings.ToLower(last)
 	}
-	out := []equivalentPathSpelling{
+	out := []equivalentURLPath{
 		{p + "/", "trailing slash"}, {head + "/" + last, "double slash"}, {head + "%2f" + last, "encoded slash"},
 		{head + "x/..%2f" + last, "dot segment with an encoded slash"}, {head + ";/" + last, "path parameter"},
 		{p + ";x", "trailing path parameter"},
 		{head + flipped, "different case"},
 	}
 	if last != "" {
-		out = append(out, equivalentPathSpelling{
+		out = append(out, equivalentURLPath{
 			fmt.Sprintf("%s%%25%02X%s", head, last[0], last[1:]), "double-encoded character",
 		})
 	}
@@ -391,7 +391,7 @@ func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.AttributeConstraint) {
 			"use to.operation."+fields[lower])
 	case !headerNamePattern.MatchString(header):
 		l.reportFinding(p, "header-name", at,
-			fmt.Sprintf("%q is not a valid header name, %s", header, p.describeNeverMatchEffect()),
+			fmt.Sprintf("%q is not a valid header name, %s", header, p.describeEffectOfUnmatchableRule()),
 			"use only the name, as in "+
 				"request.headers[x-name]")
 	}

@@ -16,10 +16,10 @@ import (
 // checkJWTPolicies reports mismatches between AuthorizationPolicies that test
 // JWTs and the RequestAuthentications that verify those tokens.
 func (l *linter) checkJWTPolicies() {
-	authenticated, demanded := l.matchJWTPoliciesToRequestAuthn()
+	authenticated, demanded := l.pairAuthzWithAuthnPolicies()
 	for _, p := range l.policies {
 		tests := l.attributeConstraintsOfPolicy(p)
-		i := slices.IndexFunc(tests, isTokenConstraint)
+		i := slices.IndexFunc(tests, constraintTestsJWT)
 		if i < 0 || authenticated[p] {
 			continue
 		}
@@ -62,7 +62,7 @@ func (l *linter) checkJWTPolicies() {
 func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, existing map[string][]string) bool {
 	for i, o := range manifest.TargetRefsInNamespace(ra.Namespace, ra.Spec) {
 		field := fmt.Sprintf("spec.targetRefs[%d].name", i)
-		if !ra.SourceContainsField(field) {
+		if !ra.IsFieldWrittenInFile(field) {
 			field = "spec.targetRef.name"
 		}
 		if text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind]); text != "" {
@@ -133,7 +133,7 @@ func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication)
 
 // isTokenConstraint reports whether t restricts an attribute that only requests
 // with a JWT have.
-func isTokenConstraint(t dnf.AttributeConstraint) bool {
+func constraintTestsJWT(t dnf.AttributeConstraint) bool {
 	return t.Attribute.Kind == dnf.Token || t.Attribute.Kind == dnf.Claim
 }
 
@@ -144,7 +144,7 @@ func isTokenConstraint(t dnf.AttributeConstraint) bool {
 //     therefore verified.
 //   - demanded holds the RequestAuthentications that are linked to at least one
 //     policy that is not a dry run.
-func (l *linter) matchJWTPoliciesToRequestAuthn() (
+func (l *linter) pairAuthzWithAuthnPolicies() (
 	policies map[*lintedPolicy]bool, demanded map[*manifest.RequestAuthentication]bool,
 ) {
 	policies, demanded = map[*lintedPolicy]bool{}, map[*manifest.RequestAuthentication]bool{}
@@ -154,7 +154,7 @@ func (l *linter) matchJWTPoliciesToRequestAuthn() (
 		policies[p], demanded[ra] = true, demanded[ra] || !p.dryRun
 	}
 	for _, p := range l.policies {
-		if !slices.ContainsFunc(l.attributeConstraintsOfPolicy(p), isTokenConstraint) {
+		if !slices.ContainsFunc(l.attributeConstraintsOfPolicy(p), constraintTestsJWT) {
 			continue
 		}
 		if tokenPolicies = append(tokenPolicies,
@@ -163,8 +163,8 @@ func (l *linter) matchJWTPoliciesToRequestAuthn() (
 		} else {
 			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
 		}
-		for i := range p.guaranteedAttachmentTargets {
-			for _, ra := range l.manifests.AuthenticationsFor(&p.guaranteedAttachmentTargets[i]) {
+		for i := range p.targetsItAlwaysAppliesTo {
+			for _, ra := range l.manifests.AuthenticationsFor(&p.targetsItAlwaysAppliesTo[i]) {
 				link(p, ra)
 			}
 		}

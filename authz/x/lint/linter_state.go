@@ -24,47 +24,47 @@ type linter struct {
 	findings          []Finding
 	// sourceObjectPerFinding holds the object of each finding, so that line
 	// numbers can be looked up at the end.
-	sourceObjectPerFinding    []objectWithFieldPositions
-	policyGroups              map[policyScopeAndAction]*sameScopePolicyGroup
-	isGatewayServiceAccount   map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
-	hasFindingByRuleAndPolicy map[string]bool // keyed by rule ID and policy name
+	manifestOfEachFinding   []fieldSourceLocator
+	policyGroups            map[policyGroupingKey]*sameScopePolicyGroup
+	isGatewayServiceAccount map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
+	reportedRulePolicyPairs map[string]bool // keyed by rule ID and policy name
 	// requestSampleCache caches request samples by their size limit and the
 	// indexes of their policies. An entry is nil if no sample can be generated
 	// for the policies.
-	requestSampleCache          map[string]*sampleRequestsWithRules
+	generatedRequestCache       map[string]*ruleRedundancyTester
 	generatedSampleRequestCount int // samples requested; see maxGeneratedRequestSamples
 	proposedEdits               []unverifiedPolicyFix
 	// Set by checkPoliciesAgainstMesh.
 	findPolicyEnforcers func(*istio.Policy) istio.Enforcement
 	// Last argument of attributeConstraintsOfPolicy.
-	policyOfCachedConstraints *lintedPolicy
-	constraintsOfLastPolicy   []dnf.AttributeConstraint
+	constraintCacheKey        *lintedPolicy
+	cachedConstraints         []dnf.AttributeConstraint
 	isVerifyingSuggestedFix   bool // suppresses further proposed edits
-	directoriesAreIndependent bool // from Options.DirectoriesAreIndependent
+	dirsAreDeployedSeparately bool // from Options.DirectoriesAreIndependent
 }
 
 // A lintedPolicy is an AuthorizationPolicy together with the facts that the
 // linter has derived about it.
 type lintedPolicy struct {
 	*manifest.Policy
-	positionInInput         int // index in the input
-	targetRefs              []istio.Object
-	expandedRules           []dnf.ExpandedRule
-	disabledLintRules       []string
-	hasErrorFinding         bool // an Error finding was reported
-	dryRun                  bool
-	actionDryRunProviderKey string
+	positionInInput        int // index in the input
+	targetRefs             []istio.Object
+	expandedRules          []dnf.ExpandedRule
+	disabledLintRules      []string
+	hasErrorFinding        bool // an Error finding was reported
+	dryRun                 bool
+	keyForGroupingByAction string
 	// guaranteedAttachmentTargets lists the targets that the policy is certain
 	// to apply to, regardless of the rest of the mesh.
-	guaranteedAttachmentTargets []manifest.Target
+	targetsItAlwaysAppliesTo []manifest.Target
 }
 
 func newLinter(set *manifest.Set, o Options) *linter {
 	l := &linter{
-		manifests: set, directoriesAreIndependent: o.DirectoriesAreIndependent, severityByRule: map[string]Severity{},
-		pathNormalization:         pathnorm.Base,
-		hasFindingByRuleAndPolicy: map[string]bool{}, requestSampleCache: map[string]*sampleRequestsWithRules{},
-		policyGroups: map[policyScopeAndAction]*sameScopePolicyGroup{},
+		manifests: set, dirsAreDeployedSeparately: o.DirsAreDeployedSeparately, severityByRule: map[string]Severity{},
+		pathNormalization:       pathnorm.Base,
+		reportedRulePolicyPairs: map[string]bool{}, generatedRequestCache: map[string]*ruleRedundancyTester{},
+		policyGroups: map[policyGroupingKey]*sameScopePolicyGroup{},
 	}
 	for _, r := range AllRuleDefinitions() {
 		if !slices.Contains(o.DisabledRules, r.ID) {
@@ -85,8 +85,8 @@ func newLinter(set *manifest.Set, o Options) *linter {
 		}
 		// checkIstiodAcceptsPolicies reports invalid values.
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
-		p.actionDryRunProviderKey, p.guaranteedAttachmentTargets = encodeActionDryRunAndProvider(p),
-			proxypath.GuaranteedDestinationsOfPolicy(set, p.Namespace, p.Spec)
+		p.keyForGroupingByAction, p.targetsItAlwaysAppliesTo = buildKeyForGroupingByAction(p),
+			proxypath.FindTargetsAlwaysCoveredByPolicy(set, p.Namespace, p.Spec)
 		for name := range strings.SplitSeq(p.Annotations[DisableLintRulesAnnotation], ",") {
 			if name = strings.TrimSpace(name); name != "" {
 				p.disabledLintRules = append(p.disabledLintRules, name)
@@ -119,7 +119,7 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 		return false
 	}
 	p.hasErrorFinding = p.hasErrorFinding || severity == Error
-	l.hasFindingByRuleAndPolicy[rule+" "+p.name()] = true
+	l.reportedRulePolicyPairs[rule+" "+p.name()] = true
 	l.addFinding(p, Finding{
 		RuleID: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), FieldPath: field,
 		Message: text, Hint: hint,
@@ -129,12 +129,12 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 
 // An objectWithFieldPositions is an input object that can return the file
 // position of its fields.
-type objectWithFieldPositions interface {
+type fieldSourceLocator interface {
 	LocationToEdit(field string) manifest.SourceLocation
 }
 
-func (l *linter) addFinding(of objectWithFieldPositions, f Finding) {
-	l.findings, l.sourceObjectPerFinding = append(l.findings, f), append(l.sourceObjectPerFinding, of)
+func (l *linter) addFinding(of fieldSourceLocator, f Finding) {
+	l.findings, l.manifestOfEachFinding = append(l.findings, f), append(l.manifestOfEachFinding, of)
 }
 
 // reportAuthenticationFinding adds a finding for the given field of the
@@ -160,7 +160,7 @@ func (l *linter) setFindingLocations() {
 		return strings.Compare(l.findings[a].Object, l.findings[b].Object)
 	})
 	for _, i := range order {
-		l.findings[i].Location = l.sourceObjectPerFinding[i].LocationToEdit(l.findings[i].FieldPath)
+		l.findings[i].Location = l.manifestOfEachFinding[i].LocationToEdit(l.findings[i].FieldPath)
 	}
 }
 
@@ -174,7 +174,7 @@ func (p *lintedPolicy) isDeny() bool { return p.action() == securityv1beta1.Auth
 
 // describeNeverMatchEffect returns the part of a lint message that states the
 // consequence for requests if a rule of the policy p never matches.
-func (p *lintedPolicy) describeNeverMatchEffect() string {
+func (p *lintedPolicy) describeEffectOfUnmatchableRule() string {
 	if p.isAllow() {
 		return "so it allows nothing"
 	}
@@ -189,21 +189,21 @@ func (p *lintedPolicy) describeNeverMatchEffect() string {
 // once. The last result is cached because consecutive calls are usually for the
 // same policy.
 func (l *linter) attributeConstraintsOfPolicy(p *lintedPolicy) []dnf.AttributeConstraint {
-	if l.policyOfCachedConstraints == p {
-		return l.constraintsOfLastPolicy
+	if l.constraintCacheKey == p {
+		return l.cachedConstraints
 	}
 	var out []dnf.AttributeConstraint
 	for i, r := range p.Spec.GetRules() {
 		at := fmt.Sprintf("spec.rules[%d]", i)
 		for j, from := range r.GetFrom() {
-			out = append(out, dnf.ConstraintsOfRuleSource(fmt.Sprintf("%s.from[%d].source", at, j), from.GetSource())...)
+			out = append(out, dnf.ExtractSourceConstraints(fmt.Sprintf("%s.from[%d].source", at, j), from.GetSource())...)
 		}
 		for j, to := range r.GetTo() {
-			out = append(out, dnf.OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, j), to.GetOperation())...)
+			out = append(out, dnf.ExtractOperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, j), to.GetOperation())...)
 		}
 		out = append(out, dnf.ConstraintsOfWhenConditions(at, r.GetWhen())...)
 	}
-	l.policyOfCachedConstraints, l.constraintsOfLastPolicy = p, out
+	l.constraintCacheKey, l.cachedConstraints = p, out
 	return out
 }
 

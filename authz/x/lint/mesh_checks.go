@@ -38,10 +38,10 @@ func (l *linter) checkPoliciesAgainstMesh() {
 		l.checkMeshWideAllowAll(p)
 		l.checkClientAddresses(p)
 		l.checkCustomAction(p)
-		l.checkClusterLocalUsedOnZtunnel(p, &e)
+		l.checkTrustDomainInZtunnelPolicy(p, &e)
 	}
 	l.checkProviderConflicts()
-	l.reportUnknownEnforcingProxies(unplaced)
+	l.warnIfEnforcingProxyIsUnknown(unplaced)
 }
 
 // reportPolicyMisconfigurations converts warnings about where the policy p is
@@ -82,7 +82,7 @@ func (l *linter) reportPolicyMisconfigurations(p *lintedPolicy, traps []istio.Pi
 		case "target-other-namespace", "gateway-other-namespace", "target-missing", "gateway-missing":
 			moved := strings.HasSuffix(t.ID, "namespace") &&
 				slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
-					return l.policyMayLandInTargetNamespace("AuthorizationPolicy", p.Name, o)
+					return l.policyOrTargetOmitsNamespace("AuthorizationPolicy", p.Name, o)
 				})
 			if !moved && !l.policyHasFindingForLintRule(p, "target-missing") {
 				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
@@ -140,7 +140,7 @@ func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) 
 // policies. For these policies, the manifests do not show which proxy enforces
 // them. A separate finding for each would flood the output for a directory of
 // sidecar policies.
-func (l *linter) reportUnknownEnforcingProxies(unplaced []*lintedPolicy) {
+func (l *linter) warnIfEnforcingProxyIsUnknown(unplaced []*lintedPolicy) {
 	if len(unplaced) == 0 {
 		return
 	}
@@ -208,7 +208,7 @@ func (l *linter) allowsOnlyWaypointIdentities(p *lintedPolicy) bool {
 // policyHasFindingForLintRule reports whether the given lint rule has a finding
 // for p.
 func (l *linter) policyHasFindingForLintRule(p *lintedPolicy, rule string) bool {
-	return l.hasFindingByRuleAndPolicy[rule+" "+p.name()]
+	return l.reportedRulePolicyPairs[rule+" "+p.name()]
 }
 
 // checkTargetRefs checks that p's targetRefs have a supported kind and group
@@ -302,7 +302,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 		if strings.HasSuffix(name, "/"+o.Name) {
 			// For AuthorizationPolicies, package istio reports this as
 			// target-other-namespace.
-			if kind == "AuthorizationPolicy" || l.policyMayLandInTargetNamespace(kind, policy, o) {
+			if kind == "AuthorizationPolicy" || l.policyOrTargetOmitsNamespace(kind, policy, o) {
 				return "", ""
 			}
 			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target resources in its own "+
@@ -316,7 +316,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 // metadata.namespace. If so, the two may be in the same namespace once applied,
 // because kubectl then supplies the namespace. The arguments kind and policy
 // are the policy's kind and name.
-func (l *linter) policyMayLandInTargetNamespace(kind, policy string, o istio.Object) bool {
+func (l *linter) policyOrTargetOmitsNamespace(kind, policy string, o istio.Object) bool {
 	return l.manifests.HasObjectWithoutNamespace(kind, policy) || l.manifests.HasObjectWithoutNamespace(o.Kind, o.Name)
 }
 
@@ -326,7 +326,7 @@ func (l *linter) policyMayLandInTargetNamespace(kind, policy string, o istio.Obj
 // because policies for a waypoint usually target Services instead.
 func (p *lintedPolicy) targetsIngressGateway() bool {
 	return len(p.targetRefs) > 0 &&
-		slices.ContainsFunc(p.guaranteedAttachmentTargets, func(t manifest.Target) bool { return t.Workload != nil })
+		slices.ContainsFunc(p.targetsItAlwaysAppliesTo, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
 // checkTargetedServicePorts checks p against the ports of the Services that it
@@ -339,7 +339,7 @@ func (l *linter) checkTargetedServicePorts(p *lintedPolicy) {
 		}
 		l.checkServicePorts(p, s)
 		if !l.policyHasFindingForLintRule(p, "l7-on-tcp-port") {
-			l.checkHTTPOnTCPPort(p, s)
+			l.checkForHTTPRulesOnTCPPorts(p, s)
 		}
 	}
 }
@@ -359,12 +359,12 @@ func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
 		}
 		forEachValue(t, func(v, field string, not bool) {
 			if _, err := strconv.Atoi(v); err == nil && !slices.Contains(existing, v) {
-				x := policyFieldValue{p, v, field, not, nil}
+				x := lintedPolicyValue{p, v, field, not, nil}
 				text := fmt.Sprintf("%s %s/%s has no port %s (its ports are %s); a waypoint matches the Service "+
 					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(existing, ", "),
-					x.describeEffectIfNeverMatched())
+					x.describeEffectOfUnmatchableValue())
 				if servicePort := l.servicePortForPodPort(s, v); servicePort != "" {
-					x.reportFindingAndSuggestValues(l, "port-not-of-service", text, servicePort)
+					x.addFindingWithReplacement(l, "port-not-of-service", text, servicePort)
 				} else {
 					x.reportFinding(l, "port-not-of-service", text, "use the Service port")
 				}
@@ -402,7 +402,7 @@ func labelsInSelector(labels, selector map[string]string) map[string]string {
 
 // checkHTTPOnTCPPort reports a rule of p that uses HTTP attributes and also
 // applies to a non-HTTP port of s.
-func (l *linter) checkHTTPOnTCPPort(p *lintedPolicy, s *istio.Service) {
+func (l *linter) checkForHTTPRulesOnTCPPorts(p *lintedPolicy, s *istio.Service) {
 	for i := range p.expandedRules {
 		a := &p.expandedRules[i]
 		http := slices.IndexFunc(a.Constraints, func(t dnf.AttributeConstraint) bool { return t.HTTPOnly })
@@ -599,7 +599,7 @@ func (l *linter) checkProviderConflicts() {
 // that only ztunnel enforces, if the mesh has a different trust domain. Envoy
 // receives such principals expanded to all of the mesh's trust domains, but
 // ztunnel receives them as written.
-func (l *linter) checkClusterLocalUsedOnZtunnel(p *lintedPolicy, e *istio.Enforcement) {
+func (l *linter) checkTrustDomainInZtunnelPolicy(p *lintedPolicy, e *istio.Enforcement) {
 	domain := l.manifests.TrustDomains()[0]
 	if domain == "cluster.local" || !l.isZtunnelOnly(&p.Policy.Policy, e) {
 		return
@@ -610,8 +610,8 @@ func (l *linter) checkClusterLocalUsedOnZtunnel(p *lintedPolicy, e *istio.Enforc
 		}
 		forEachValue(t, func(value, field string, _ bool) {
 			if rest, ok := strings.CutPrefix(value, "cluster.local/"); ok {
-				x := policyFieldValue{p, value, field, false, nil}
-				x.reportFindingAndSuggestValues(l, "foreign-domain-at-ztunnel",
+				x := lintedPolicyValue{p, value, field, false, nil}
+				x.addFindingWithReplacement(l, "foreign-domain-at-ztunnel",
 					fmt.Sprintf("%q matches no client: the mesh's trust domain "+
 						"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain),
 					domain+"/"+rest)

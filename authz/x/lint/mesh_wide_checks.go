@@ -23,7 +23,7 @@ func (l *linter) findMeshWideAllowAllRule(p *lintedPolicy) int {
 		return -1
 	}
 	for i := range p.expandedRules {
-		if a := &p.expandedRules[i]; !slices.ContainsFunc(a.Constraints, excludesSomeRequests) {
+		if a := &p.expandedRules[i]; !slices.ContainsFunc(a.Constraints, isRestrictiveConstraint) {
 			return a.RuleIndex
 		}
 	}
@@ -33,7 +33,7 @@ func (l *linter) findMeshWideAllowAllRule(p *lintedPolicy) int {
 // excludesSomeRequests reports whether the policy field t is a real
 // restriction. It returns false if every HTTP request satisfies the field, as
 // with methods: ["*"] or paths: ["/*"].
-func excludesSomeRequests(t dnf.AttributeConstraint) bool {
+func isRestrictiveConstraint(t dnf.AttributeConstraint) bool {
 	always := t.Attribute.Kind == dnf.Method || t.Attribute.Kind == dnf.Host ||
 		t.Attribute.Kind == dnf.Path
 	return !always || len(t.NotValues) > 0 ||

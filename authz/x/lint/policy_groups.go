@@ -9,13 +9,13 @@ import (
 // A sameScopePolicyGroup holds, in input order, the policies that are attached
 // to the same scope and have the same action, dry-run flag and provider.
 type sameScopePolicyGroup struct {
-	policies               []*lintedPolicy
-	lazyShadowingRuleIndex *shadowingRuleIndex // built on first use
+	policies                []*lintedPolicy
+	cachedBroaderRuleFinder *broaderRuleFinder // built on first use
 }
 
-type policyScopeAndAction struct {
+type policyGroupingKey struct {
 	manifest.PolicyAttachmentScope
-	actionDryRunProviderKey string
+	encodedAction string
 }
 
 // policiesWithSameOrWiderScope finds the policies that may apply to every proxy
@@ -26,18 +26,18 @@ type policyScopeAndAction struct {
 // The search is limited to one kind of policy, such as enforced DENY policies.
 // The argument actionKey selects the action, dry-run flag and provider, and
 // must be a result of encodeActionDryRunAndProvider.
-func (l *linter) policiesWithSameOrWiderScope(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
-	if len(p.guaranteedAttachmentTargets) == 0 {
+func (l *linter) findPoliciesWithSameOrWiderScope(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
+	if len(p.targetsItAlwaysAppliesTo) == 0 {
 		return nil
 	}
 	var out []*sameScopePolicyGroup
-	for _, at := range l.manifests.PolicyScopesThatApplyToProxy(&p.guaranteedAttachmentTargets[0].Target) {
-		key := policyScopeAndAction{at, actionKey}
+	for _, at := range l.manifests.PolicyScopesThatApplyToProxy(&p.targetsItAlwaysAppliesTo[0].Target) {
+		key := policyGroupingKey{at, actionKey}
 		list := l.policyGroups[key]
 		if list == nil {
 			list = &sameScopePolicyGroup{}
 			for _, i := range l.manifests.PolicyIndexesInScope(at) {
-				if o := l.policies[i]; o.actionDryRunProviderKey == actionKey {
+				if o := l.policies[i]; o.keyForGroupingByAction == actionKey {
 					list.policies = append(list.policies, o)
 				}
 			}
@@ -57,18 +57,18 @@ func (p *lintedPolicy) targetsAreSubsetOf(o *lintedPolicy) bool {
 	if p == o {
 		return true
 	}
-	for i := range p.guaranteedAttachmentTargets {
-		if !p.guaranteedAttachmentTargets[i].IsTargetedBy(o.Namespace, o.Spec) {
+	for i := range p.targetsItAlwaysAppliesTo {
+		if !p.targetsItAlwaysAppliesTo[i].IsTargetedBy(o.Namespace, o.Spec) {
 			return false
 		}
 	}
-	return len(p.guaranteedAttachmentTargets) > 0
+	return len(p.targetsItAlwaysAppliesTo) > 0
 }
 
 // encodeActionDryRunAndProvider returns a key made of p's action, dry-run flag
 // and provider. A policy can make another one redundant only if their keys are
 // equal.
-func encodeActionDryRunAndProvider(p *lintedPolicy) string {
+func buildKeyForGroupingByAction(p *lintedPolicy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 
@@ -76,4 +76,4 @@ func encodeActionDryRunAndProvider(p *lintedPolicy) string {
 // which take precedence over ALLOW policies. It has the format of
 // encodeActionDryRunAndProvider: the action, the dry-run flag, and the
 // provider, which is empty.
-const nonDryRunDenyActionKey = "DENY false "
+const groupKeyOfEnforcedDenyPolicies = "DENY false "

@@ -56,14 +56,14 @@ func (pr policyRuleComparer) ruleImpliesConstraint(t *dnf.AttributeConstraint, a
 	}
 	return allMatch(t.NotValues, func(n string) bool {
 		return pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
-			if fieldValuesAreComparableAsText(t, o, a, b) &&
+			if canCompareFieldsAsStrings(t, o, a, b) &&
 				anyMatch(o.NotValues, func(v string) bool {
 					return pr.valueSubsumes(o, v, t, n, a.Policy().Namespace)
 				}) {
 				return true
 			}
 			return len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) &&
-				allMatch(o.Values, func(v string) bool { return pr.valueNeverMatchesNotValue(t, a, o, b, n, v) })
+				allMatch(o.Values, func(v string) bool { return pr.valueIsDisjointFromExclusion(t, a, o, b, n, v) })
 		})
 	})
 }
@@ -88,7 +88,7 @@ func (pr policyRuleComparer) ruleHasMatchingConstraint(
 func (pr policyRuleComparer) fieldPatternsCoverValue(
 	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, v string,
 ) bool {
-	if fieldValuesAreComparableAsText(t, o, a, b) {
+	if canCompareFieldsAsStrings(t, o, a, b) {
 		if anyMatch(t.Values, func(mine string) bool { return pr.valueSubsumes(t, mine, o, v, a.Policy().Namespace) }) {
 			return true
 		}
@@ -97,7 +97,7 @@ func (pr policyRuleComparer) fieldPatternsCoverValue(
 			return false // the values are literal and differ
 		}
 	}
-	if r := pr.requestsForExactValue(o, v); r != nil {
+	if r := pr.buildRequestsMatchingValue(o, v); r != nil {
 		only := *t
 		only.NotValues = nil
 		return pr.countMatchingRequests(only, a, r) == len(r)
@@ -133,15 +133,15 @@ func serviceAccountNamespace(account string, a *dnf.ExpandedRule) string {
 //
 // The other arguments provide context: n is in field t of rule a, and v is in
 // field o of rule b.
-func (pr policyRuleComparer) valueNeverMatchesNotValue(
+func (pr policyRuleComparer) valueIsDisjointFromExclusion(
 	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, n, v string,
 ) bool {
-	if r := pr.requestsForExactValue(o, v); r != nil {
+	if r := pr.buildRequestsMatchingValue(o, v); r != nil {
 		only := *t
 		only.Values, only.NotValues = []string{n}, nil
 		return pr.countMatchingRequests(only, a, r) == 0
 	}
-	return fieldValuesAreComparableAsText(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
+	return canCompareFieldsAsStrings(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
 // countMatchingRequests returns how many of the requests satisfy the single
@@ -194,7 +194,7 @@ func canonicalFieldName(t *dnf.AttributeConstraint) string {
 // fields t and o can be compared as strings. For example, two paths fields can
 // be compared, but principals and namespaces cannot. The arguments a and b are
 // the rules that contain t and o.
-func fieldValuesAreComparableAsText(t, o *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
+func canCompareFieldsAsStrings(t, o *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
 		return canonicalFieldName(t) == canonicalFieldName(o) &&
@@ -224,7 +224,7 @@ func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 // The result is nil if v contains a wildcard, or if the matching values cannot
 // be listed for another reason. For example, a path matches with any query
 // string.
-func (pr policyRuleComparer) requestsForExactValue(t *dnf.AttributeConstraint, v string) []*authz.Request {
+func (pr policyRuleComparer) buildRequestsMatchingValue(t *dnf.AttributeConstraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
 	}

@@ -44,7 +44,7 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 			continue
 		}
 		found, err := witness.Generate([]istio.Policy{p},
-			witness.Options{PolicyCompileSettings: pr.target, PathOptions: pathnorm.Base, MaxRequests: 3000})
+			witness.Options{MeshAndProtocolSettings: pr.target, PathOptions: pathnorm.Base, MaxRequests: 3000})
 		if err != nil {
 			// The rule combines incompatible ways of specifying identities.
 			continue
@@ -129,12 +129,12 @@ func randomlyBroadenPolicyRule(r *rand.Rand, rule *securityv1beta1.Rule) *securi
 		}
 	}
 	for _, f := range out.GetFrom() {
-		if change(f.GetSource().ProtoReflect()); len(dnf.ConstraintsOfRuleSource("", f.GetSource())) == 0 {
+		if change(f.GetSource().ProtoReflect()); len(dnf.ExtractSourceConstraints("", f.GetSource())) == 0 {
 			out.From = nil
 		}
 	}
 	for _, o := range out.GetTo() {
-		if change(o.GetOperation().ProtoReflect()); len(dnf.OperationConstraints("", o.GetOperation())) == 0 {
+		if change(o.GetOperation().ProtoReflect()); len(dnf.ExtractOperationConstraints("", o.GetOperation())) == 0 {
 			out.To = nil
 		}
 	}
@@ -173,7 +173,7 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 		s.Namespaces, s.NotNamespaces = pick(sampleFieldValues["namespaces"], 3),
 			pick(sampleFieldValues["namespaces"], 5)
 	}
-	if len(dnf.ConstraintsOfRuleSource("", s)) > 0 {
+	if len(dnf.ExtractSourceConstraints("", s)) > 0 {
 		rule.From = []*securityv1beta1.Rule_From{{Source: s}}
 	}
 	o := &securityv1beta1.Operation{
@@ -182,7 +182,7 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 		Hosts: pick(sampleFieldValues["hosts"], 5), NotHosts: pick(sampleFieldValues["hosts"], 8),
 		Ports: pick(sampleFieldValues["ports"], 8), NotPorts: pick(sampleFieldValues["ports"], 8),
 	}
-	if len(dnf.OperationConstraints("", o)) > 0 {
+	if len(dnf.ExtractOperationConstraints("", o)) > 0 {
 		rule.To = []*securityv1beta1.Rule_To{{Operation: o}}
 	}
 	for _, key := range []string{

@@ -14,7 +14,7 @@ import (
 // checkRuleStructure runs the lint checks that concern the layout of each
 // policy's rules, as opposed to individual values. One example is a rule that
 // an extra YAML dash has split in two.
-func (l *linter) checkRuleStructure() {
+func (l *linter) checkYAMLLayoutOfRules() {
 	for _, p := range l.policies {
 		rules := p.Spec.GetRules()
 		if len(rules) == 0 && !p.isAllow() {
@@ -25,12 +25,12 @@ func (l *linter) checkRuleStructure() {
 		l.checkAction(p)
 		l.checkAccidentallySplitRules(p)
 		for i := range rules {
-			l.checkAllowRuleOnlyExcludes(p, i)
+			l.warnIfAllowRuleIsOnlyNegations(p, i)
 		}
 		l.checkUnmatchableRules(p)
 	}
 	if !l.isVerifyingSuggestedFix {
-		l.checkFromAndToInSeparatePolicies()
+		l.warnIfSourceAndOperationAreSplit()
 	}
 }
 
@@ -43,8 +43,8 @@ func (l *linter) checkAction(p *lintedPolicy) {
 			"AUDIT does not allow or deny requests; it only flags matching "+
 				"requests for auditing, which has no effect unless an access log filter selects flagged requests",
 			"to try out a policy, use the istio.io/dry-run annotation")
-	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.policyNameSuggestsDeny() &&
-		!p.SourceContainsField("spec.action"):
+	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.isNamedLikeDenyPolicy() &&
+		!p.IsFieldWrittenInFile("spec.action"):
 		l.reportFinding(p, "name-says-deny", "spec",
 			"the name suggests a DENY policy, but action is not set and defaults "+
 				"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
@@ -56,7 +56,7 @@ func (l *linter) checkAction(p *lintedPolicy) {
 // "deny-admin", suggests that its rules describe requests to deny. It returns
 // false for names such as "deny-all-but-web" and "deny-unauthenticated". The
 // rules of such policies describe the exceptions, which are allowed.
-func (p *lintedPolicy) policyNameSuggestsDeny() bool {
+func (p *lintedPolicy) isNamedLikeDenyPolicy() bool {
 	words := strings.FieldsFunc(p.Name, func(r rune) bool { return r == '-' || r == '.' || r == '_' })
 	has := func(some string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(strings.Fields(some), word) })
@@ -65,7 +65,7 @@ func (p *lintedPolicy) policyNameSuggestsDeny() bool {
 		return slices.ContainsFunc(a.Constraints, func(t dnf.AttributeConstraint) bool { return len(t.NotValues) > 0 })
 	})
 	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return whichOfFromToWhenAreSet(r) == ""
+		return listSectionsPresentInRule(r) == ""
 	})
 	return has("deny block forbid reject") && (negative || everything ||
 		!has("allow except but unless only other others rest default all non not no without cross external outside "+
@@ -78,7 +78,7 @@ func (p *lintedPolicy) policyNameSuggestsDeny() bool {
 func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 	rules := p.Spec.GetRules()
 	for i := 0; i+1 < len(rules); i++ {
-		first, second := whichOfFromToWhenAreSet(rules[i]), whichOfFromToWhenAreSet(rules[i+1])
+		first, second := listSectionsPresentInRule(rules[i]), listSectionsPresentInRule(rules[i+1])
 		if first == "" || second == "" || slices.ContainsFunc(strings.Fields(second), func(part string) bool {
 			return slices.Contains(strings.Fields(first), part)
 		}) {
@@ -88,7 +88,7 @@ func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 			// One rule admits a client and the other exposes public endpoints.
 			continue
 		}
-		if p.HasYAMLCommentBeforeListItem(fmt.Sprintf("spec.rules[%d]", i+1)) {
+		if p.HasCommentAboveListItem(fmt.Sprintf("spec.rules[%d]", i+1)) {
 			// A rule that has its own comment is meant to be separate.
 			continue
 		}
@@ -166,7 +166,7 @@ func (p *lintedPolicy) describeRuleLackingFromOrTo(parts string) string {
 
 // whichOfFromToWhenAreSet returns which of "from", "to" and "when" r has,
 // separated by spaces.
-func whichOfFromToWhenAreSet(r *securityv1beta1.Rule) string {
+func listSectionsPresentInRule(r *securityv1beta1.Rule) string {
 	var out []string
 	if len(r.GetFrom()) > 0 {
 		out = append(out, "from")
@@ -183,7 +183,7 @@ func whichOfFromToWhenAreSet(r *securityv1beta1.Rule) string {
 // checkAllowRuleOnlyExcludes reports rule i of the ALLOW policy p if the rule
 // can match through negative fields only, such as notPaths, without any
 // positive field.
-func (l *linter) checkAllowRuleOnlyExcludes(p *lintedPolicy, i int) {
+func (l *linter) warnIfAllowRuleIsOnlyNegations(p *lintedPolicy, i int) {
 	if !p.isAllow() {
 		return
 	}
@@ -197,7 +197,7 @@ func (l *linter) checkAllowRuleOnlyExcludes(p *lintedPolicy, i int) {
 			continue
 		}
 		if !slices.ContainsFunc(a.Constraints, func(t dnf.AttributeConstraint) bool {
-			return !p.notValuesAppearInPositiveFields(&t)
+			return !p.alsoMatchesExcludedValues(&t)
 		}) {
 			continue
 		}
@@ -221,7 +221,7 @@ func (l *linter) checkAllowRuleOnlyExcludes(p *lintedPolicy, i int) {
 // matches every value that its field t excludes. For example, it returns true
 // if t is notPaths: ["/admin"] and a rule of p has paths: ["/admin"]. The
 // author has then considered both cases.
-func (p *lintedPolicy) notValuesAppearInPositiveFields(t *dnf.AttributeConstraint) bool {
+func (p *lintedPolicy) alsoMatchesExcludedValues(t *dnf.AttributeConstraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
 			return slices.ContainsFunc(a.Constraints, func(o dnf.AttributeConstraint) bool {
@@ -239,7 +239,7 @@ func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 		a := &p.expandedRules[i]
 		if reason, field := pr.findContradiction(a); reason != "" {
 			l.reportFinding(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.LocationInPolicy(), reason,
-				p.describeNeverMatchEffect()), "remove one of the conflicting "+
+				p.describeEffectOfUnmatchableRule()), "remove one of the conflicting "+
 				"conditions, or the whole rule")
 		}
 	}
@@ -261,7 +261,7 @@ func (pr policyRuleComparer) findContradiction(a *dnf.ExpandedRule) (reason, fie
 			}
 			excluded := allMatch(t.Values, func(v string) bool {
 				return anyMatch(o.NotValues, func(n string) bool {
-					return fieldValuesAreComparableAsText(t, o, a, a) &&
+					return canCompareFieldsAsStrings(t, o, a, a) &&
 						pr.valueSubsumes(o, n, t, v, a.Policy().Namespace) ||
 						pr.isValueExcluded(t, o, a, n, v)
 				})
@@ -293,7 +293,7 @@ func negativeFieldName(t *dnf.AttributeConstraint) string {
 // The arguments t and o are the policy fields that contain v and n, and a is
 // the rule that contains both fields.
 func (pr policyRuleComparer) isValueExcluded(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule, n, v string) bool {
-	r := pr.requestsForExactValue(t, v)
+	r := pr.buildRequestsMatchingValue(t, v)
 	if r == nil {
 		return false
 	}
@@ -308,19 +308,19 @@ func (pr policyRuleComparer) isValueExcluded(t, o *dnf.AttributeConstraint, a *d
 func (pr policyRuleComparer) constraintsDisjoint(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule) bool {
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
-			if r := pr.requestsForExactValue(t, v); r != nil {
+			if r := pr.buildRequestsMatchingValue(t, v); r != nil {
 				return pr.countMatchingRequests(dnf.AttributeConstraint{
 					FieldOrConditionName: o.FieldOrConditionName, Attribute: o.Attribute, Values: []string{w},
 				},
 					a, r) == 0
 			}
-			if r := pr.requestsForExactValue(o, w); r != nil {
+			if r := pr.buildRequestsMatchingValue(o, w); r != nil {
 				return pr.countMatchingRequests(dnf.AttributeConstraint{
 					FieldOrConditionName: t.FieldOrConditionName, Attribute: t.Attribute, Values: []string{v},
 				},
 					a, r) == 0
 			}
-			return fieldValuesAreComparableAsText(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+			return canCompareFieldsAsStrings(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 		})
 	})
 }
@@ -333,7 +333,7 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 		return
 	}
 	var index wildcardAndCIDRIndex
-	places := map[patternLookupKey][]int{}
+	places := map[policyValueIndexKey][]int{}
 	for i, v := range values {
 		if own, ok := index.addPolicyValue(d, v); ok {
 			places[own] = append(places[own], i)
@@ -341,7 +341,7 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	}
 	for i, v := range values {
 		by := len(values) // index of the first value that covers v
-		index.forEachPatternThatMayCover(d, v, func(k patternLookupKey) {
+		index.forEachPatternThatMayCover(d, v, func(k policyValueIndexKey) {
 			for _, j := range places[k] {
 				if j >= by {
 					break
@@ -367,21 +367,21 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 // target if one restricts only the clients and the other only the operations.
 // ALLOW policies are combined with "or", so a request needs to satisfy only one
 // of the two restrictions.
-func (l *linter) checkFromAndToInSeparatePolicies() {
+func (l *linter) warnIfSourceAndOperationAreSplit() {
 	const listed = 5 // maximum findings per policy
 	only := map[*sameScopePolicyGroup]map[string][]*lintedPolicy{}
 	for _, p := range l.policies {
-		mine := p.fromOnlyOrToOnly()
+		mine := p.soleSectionUsedByRules()
 		if !p.isAllow() || p.dryRun || mine == "" {
 			continue
 		}
 		theirs := map[string]string{"from": "to", "to": "from"}[mine]
 		reportCount := 0
-		for _, list := range l.policiesWithSameOrWiderScope(p, p.actionDryRunProviderKey) {
+		for _, list := range l.findPoliciesWithSameOrWiderScope(p, p.keyForGroupingByAction) {
 			if only[list] == nil {
 				only[list] = map[string][]*lintedPolicy{}
 				for _, o := range list.policies {
-					only[list][o.fromOnlyOrToOnly()] = append(only[list][o.fromOnlyOrToOnly()], o)
+					only[list][o.soleSectionUsedByRules()] = append(only[list][o.soleSectionUsedByRules()], o)
 				}
 			}
 			for _, o := range only[list][theirs] {
@@ -404,10 +404,10 @@ func (l *linter) checkFromAndToInSeparatePolicies() {
 
 // fromOnlyOrToOnly returns "from" or "to" if every rule of p has only that
 // section. Otherwise it returns "".
-func (p *lintedPolicy) fromOnlyOrToOnly() string {
+func (p *lintedPolicy) soleSectionUsedByRules() string {
 	out := ""
 	for _, r := range p.Spec.GetRules() {
-		switch has := whichOfFromToWhenAreSet(r); {
+		switch has := listSectionsPresentInRule(r); {
 		case has != "from" && has != "to", out != "" && out != has:
 			return ""
 		default:

@@ -46,12 +46,12 @@ func (l *linter) reportRedundantPolicyRules() {
 		if l.generatedSampleRequestCount > maxGeneratedRequestSamples {
 			break
 		}
-		l.checkRuleRedundantBySampling(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
+		l.warnIfSamplesShowRuleRedundant(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
 			return isRedundant[ruleRef{p, rule}]
 		})
 	}
 	// Release the samples, which are large.
-	l.requestSampleCache = map[string]*sampleRequestsWithRules{}
+	l.generatedRequestCache = map[string]*ruleRedundancyTester{}
 }
 
 // ruleAlternatives returns the ways in which the rule of p with the given index
@@ -80,7 +80,7 @@ func (l *linter) checkShadowedRule(
 	by, apart, others, opened := "", false, false, false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findRulesThatMayShadow(p, p.actionDryRunProviderKey, a) {
+		for _, b := range l.findRulesThatMayShadow(p, p.keyForGroupingByAction, a) {
 			o, j := b.containingPolicy, b.containingPolicy.positionInInput
 			later := j > index || j == index && b.RuleIndex > rule
 			if j == index && b.RuleIndex == rule || !pr.ruleSubsumes(b.ExpandedRule, a) ||
@@ -91,7 +91,7 @@ func (l *linter) checkShadowedRule(
 				found = o.name() + " " + found
 			}
 			opened = opened || o != p && l.findMeshWideAllowAllRule(o) >= 0
-			apart, others = apart || l.areInDifferentExampleManifests(p, o), others || o != p
+			apart, others = apart || l.policiesAreDeployedSeparately(p, o), others || o != p
 			break
 		}
 		if found == "" {
@@ -108,7 +108,7 @@ func (l *linter) checkShadowedRule(
 	at := fmt.Sprintf("spec.rules[%d]", rule)
 	text := fmt.Sprintf("rules[%d] is redundant: every request that it matches is also matched by %s", rule, by)
 	if apart {
-		l.reportWithSeverity(Info, p, "shadowed-rule", at, ifBothAppliedMessagePrefix+text,
+		l.reportWithSeverity(Info, p, "shadowed-rule", at, twoPolicyFindingPrefix+text,
 			"check whether both policies are applied to the same "+
 				"cluster")
 		return true
@@ -126,13 +126,13 @@ func (l *linter) checkShadowedRule(
 
 // ifBothAppliedMessagePrefix starts the message of a finding about two policies
 // that are not necessarily applied together.
-const ifBothAppliedMessagePrefix = "If both policies are applied: "
+const twoPolicyFindingPrefix = "If both policies are applied: "
 
 // areInDifferentExampleManifests reports whether the policies p and o are from
 // different examples in a repository of sample manifests. Such policies are not
 // necessarily applied to the same cluster.
-func (l *linter) areInDifferentExampleManifests(p, o *lintedPolicy) bool {
-	return l.directoriesAreIndependent &&
+func (l *linter) policiesAreDeployedSeparately(p, o *lintedPolicy) bool {
+	return l.dirsAreDeployedSeparately &&
 		filepath.Dir(p.FieldLocation("").File) != filepath.Dir(o.FieldLocation("").File)
 }
 
@@ -149,10 +149,10 @@ func (l *linter) checkAllowRuleShadowedByDeny(
 	by, apart := "", false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findRulesThatMayShadow(p, nonDryRunDenyActionKey, a) {
+		for _, b := range l.findRulesThatMayShadow(p, groupKeyOfEnforcedDenyPolicies, a) {
 			if pr.ruleSubsumes(b.ExpandedRule, a) {
 				found, apart = fmt.Sprintf("%s rules[%d]", b.containingPolicy.name(), b.RuleIndex),
-					apart || l.areInDifferentExampleManifests(p, b.containingPolicy)
+					apart || l.policiesAreDeployedSeparately(p, b.containingPolicy)
 				break
 			}
 		}
@@ -165,7 +165,7 @@ func (l *linter) checkAllowRuleShadowedByDeny(
 		"every request that rules[%d] allows", by, rule)
 	const hint = "narrow the DENY rule, for example with notPrincipals or notPaths, or remove this rule"
 	if apart {
-		l.reportWithSeverity(Info, p, "deny-covers-allow", at, ifBothAppliedMessagePrefix+text, hint)
+		l.reportWithSeverity(Info, p, "deny-covers-allow", at, twoPolicyFindingPrefix+text, hint)
 	} else {
 		l.reportFinding(p, "deny-covers-allow", at, text, hint)
 	}
@@ -192,8 +192,8 @@ const (
 // requests are built from the paths, principals and other values in a group of
 // policies for the same target. The sample also holds a compiled matcher for
 // each rule of those policies.
-type sampleRequestsWithRules struct {
-	requests           []*authz.Request
+type ruleRedundancyTester struct {
+	generatedRequests  []*authz.Request
 	policyRuleMatchers []ruleMatcher
 }
 
@@ -206,11 +206,11 @@ type sampleRequestsWithRules struct {
 // policies. It must be a result of encodeActionDryRunAndProvider.
 func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.ExpandedRule) []possiblyShadowingRule {
 	var out []possiblyShadowingRule
-	for _, peers := range l.policiesWithSameOrWiderScope(p, kind) {
-		if peers.lazyShadowingRuleIndex == nil {
-			peers.lazyShadowingRuleIndex = newBroaderRuleIndex(peers.policies)
+	for _, peers := range l.findPoliciesWithSameOrWiderScope(p, kind) {
+		if peers.cachedBroaderRuleFinder == nil {
+			peers.cachedBroaderRuleFinder = newBroaderRuleIndex(peers.policies)
 		}
-		for _, c := range peers.lazyShadowingRuleIndex.rulesThatMayShadow(a) {
+		for _, c := range peers.cachedBroaderRuleFinder.rulesThatMayShadow(a) {
 			if p.targetsAreSubsetOf(c.containingPolicy) {
 				out = append(out, c)
 			}
@@ -235,29 +235,29 @@ type ruleMatcher struct {
 // request that matches the rule also matches some other rule. The argument rule
 // is the rule's index in p. Other rules do not count if isRedundant returns
 // true for them.
-func (l *linter) checkRuleRedundantBySampling(
+func (l *linter) warnIfSamplesShowRuleRedundant(
 	pr policyRuleComparer, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) {
 	if l.severityByRule["perhaps-shadowed"] == "" {
 		return
 	}
 	members := l.policiesWithSameActionAndScope(p)
-	if members == nil || pr.ruleIsProvablyNeeded(p, rule, members, isRedundant) {
+	if members == nil || pr.canProveRuleIsNotRedundant(p, rule, members, isRedundant) {
 		return
 	}
 	// A small sample shows the effect of most rules. The others need a full
 	// search, and there is time for only a limited number of those.
-	c := l.sampleRequests(members, quickRequestSampleSize)
+	c := l.generateRequestsFromPolicies(members, quickRequestSampleSize)
 	if c == nil {
 		return
 	}
-	if matters, _ := c.hasRequestUniqueToRule(p, rule, isRedundant); matters {
+	if matters, _ := c.anyRequestMatchesOnlyThisRule(p, rule, isRedundant); matters {
 		return
 	}
-	if c = l.sampleRequests(members, fullRequestSampleSize); c == nil {
+	if c = l.generateRequestsFromPolicies(members, fullRequestSampleSize); c == nil {
 		return
 	}
-	if matters, matched := c.hasRequestUniqueToRule(p, rule, isRedundant); !matters && matched > 0 {
+	if matters, matched := c.anyRequestMatchesOnlyThisRule(p, rule, isRedundant); !matters && matched > 0 {
 		l.reportFinding(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule),
 			fmt.Sprintf("the rule may be redundant: "+
 				"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
@@ -271,10 +271,10 @@ func (l *linter) checkRuleRedundantBySampling(
 // proves that the rule is needed. Otherwise it returns false and the number of
 // requests that match the rule. Other rules do not count if isRedundant returns
 // true for them.
-func (c *sampleRequestsWithRules) hasRequestUniqueToRule(
+func (c *ruleRedundancyTester) anyRequestMatchesOnlyThisRule(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
-	for _, r := range c.requests {
+	for _, r := range c.generatedRequests {
 		ownAlternatives, others := false, false
 		for _, m := range c.policyRuleMatchers {
 			if m.policy == p && m.ruleIndex == rule {
@@ -297,7 +297,7 @@ func (c *sampleRequestsWithRules) hasRequestUniqueToRule(
 // no other rule, which proves that the rule is needed. A part is one
 // combination of a "from" and a "to" entry. The other rules are those of the
 // policies in members, except rules for which isRedundant returns true.
-func (pr policyRuleComparer) ruleIsProvablyNeeded(
+func (pr policyRuleComparer) canProveRuleIsNotRedundant(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
 	return slices.ContainsFunc(p.ruleAlternatives(rule), func(a *dnf.ExpandedRule) bool {
@@ -333,7 +333,7 @@ func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) b
 							return true
 						}
 					}
-					return fieldValuesAreComparableAsText(t, o, a, b) &&
+					return canCompareFieldsAsStrings(t, o, a, b) &&
 						pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 				})
 			})
@@ -353,7 +353,7 @@ func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) b
 func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
-	for _, peers := range l.policiesWithSameOrWiderScope(p, p.actionDryRunProviderKey) {
+	for _, peers := range l.findPoliciesWithSameOrWiderScope(p, p.keyForGroupingByAction) {
 		for _, o := range peers.policies {
 			if !p.targetsAreSubsetOf(o) || slices.Contains(out, o) {
 				continue
@@ -379,7 +379,7 @@ func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy
 //
 // It returns nil if the policies do not compile, or if the linter has already
 // requested more than maxGeneratedRequestSamples samples.
-func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *sampleRequestsWithRules {
+func (l *linter) generateRequestsFromPolicies(members []*lintedPolicy, limit int) *ruleRedundancyTester {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy
 	for _, p := range members {
@@ -387,30 +387,30 @@ func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *sampleReque
 		indexes = strconv.AppendInt(append(indexes, ' '), int64(p.positionInInput), 10)
 	}
 	key := string(indexes)
-	if known, ok := l.requestSampleCache[key]; ok {
+	if known, ok := l.generatedRequestCache[key]; ok {
 		return known
 	}
-	if len(l.requestSampleCache) > maxCachedRequestSamples {
-		clear(l.requestSampleCache)
+	if len(l.generatedRequestCache) > maxCachedRequestSamples {
+		clear(l.generatedRequestCache)
 	}
 	if l.generatedSampleRequestCount++; l.generatedSampleRequestCount > maxGeneratedRequestSamples {
 		return nil
 	}
 	// The entry stays nil if the policies do not compile, which is reported
 	// elsewhere.
-	l.requestSampleCache[key] = nil
+	l.generatedRequestCache[key] = nil
 	found, err := witness.Generate(same,
 		witness.Options{
-			PolicyCompileSettings: l.dummyProxyForCompilingRules(), PathOptions: l.pathNormalization,
+			MeshAndProtocolSettings: l.dummyProxyForCompilingRules(), PathOptions: l.pathNormalization,
 			MaxRequests: limit,
 		})
 	if err != nil {
 		return nil
 	}
-	c := &sampleRequestsWithRules{}
+	c := &ruleRedundancyTester{}
 	for i := range found.Queries {
 		if r, err := found.Queries[i].ToAuthzRequest(l.pathNormalization); err == nil {
-			c.requests = append(c.requests, r)
+			c.generatedRequests = append(c.generatedRequests, r)
 		}
 	}
 	for _, a := range dnf.ExpandRules(same) {
@@ -420,6 +420,6 @@ func (l *linter) sampleRequests(members []*lintedPolicy, limit int) *sampleReque
 		}
 		c.policyRuleMatchers = append(c.policyRuleMatchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
 	}
-	l.requestSampleCache[key] = c
+	l.generatedRequestCache[key] = c
 	return c
 }

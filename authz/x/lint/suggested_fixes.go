@@ -53,8 +53,8 @@ func (e *PolicyEdit) removesRule() bool {
 // A unverifiedPolicyFix is an edit that becomes the fix of a finding if it
 // passes verification.
 type unverifiedPolicyFix struct {
-	indexOfFindingToFix int // index into linter.findings
-	policy              *lintedPolicy
+	findingIndex int // index into linter.findings
+	policy       *lintedPolicy
 	PolicyEdit
 }
 
@@ -92,20 +92,20 @@ func (l *linter) verifyFixesAndAddToFindings() {
 		if !ok {
 			continue
 		}
-		f := &l.findings[o.indexOfFindingToFix]
+		f := &l.findings[o.findingIndex]
 		if o.removesRule() {
 			ok = (len(o.policy.Spec.GetRules()) > 1 || o.policy.isAllow()) && l.isRuleRedundant(o, rule)
 		} else {
 			at := place{o.policy, rule}
-			before := specWithOnlyRule(o.policy.Spec, rule)
+			before := copyPolicyWithSingleRule(o.policy.Spec, rule)
 			if was[at] == nil {
-				was[at] = l.lintSinglePolicyAndCountFindings(o.policy, before)
+				was[at] = l.countFindingsForPolicySpec(o.policy, before)
 			}
 			lone := PolicyEdit{strings.Replace(o.FieldPath, strconv.Itoa(rule), "0", 1), o.ReplacementValues}
 			after := lone.apply(before)
 			ok = after != nil &&
-				editFixesFindingAndAddsNone(f.RuleID, was[at], l.lintSinglePolicyAndCountFindings(o.policy, after)) &&
-				l.fixChangesOnlyIntendedDecisions(o, before, after)
+				editStrictlyReducesFindings(f.RuleID, was[at], l.countFindingsForPolicySpec(o.policy, after)) &&
+				l.isFixFreeOfSideEffects(o, before, after)
 		}
 		if ok {
 			f.Fix, f.Hint, f.Edit = o.String(), "", &o.PolicyEdit
@@ -117,7 +117,7 @@ func (l *linter) verifyFixesAndAddToFindings() {
 // findings for the given lint rule without adding findings for any rule. Both
 // maps hold the number of findings per lint rule, one from before the edit and
 // one from after it.
-func editFixesFindingAndAddsNone(rule string, before, after map[string]int) bool {
+func editStrictlyReducesFindings(rule string, before, after map[string]int) bool {
 	for other, n := range after {
 		if n > before[other] {
 			return false
@@ -130,7 +130,7 @@ func editFixesFindingAndAddsNone(rule string, before, after map[string]int) bool
 // replaced with spec, ignoring all other policies. It returns the number of
 // findings for each lint rule ID. Findings of severity Info are not counted,
 // except for the rule duplicate-value.
-func (l *linter) lintSinglePolicyAndCountFindings(
+func (l *linter) countFindingsForPolicySpec(
 	p *lintedPolicy, spec *securityv1beta1.AuthorizationPolicy,
 ) map[string]int {
 	object, as := *p.Policy, *p
@@ -138,13 +138,13 @@ func (l *linter) lintSinglePolicyAndCountFindings(
 	as.Policy, as.hasErrorFinding = &object, false
 	as.expandedRules = dnf.ExpandRules([]istio.Policy{object.Policy})
 	one := *l
-	one.isVerifyingSuggestedFix, one.sourceObjectPerFinding = true, nil
-	one.policies, one.findings, one.hasFindingByRuleAndPolicy = []*lintedPolicy{&as}, nil, map[string]bool{}
+	one.isVerifyingSuggestedFix, one.manifestOfEachFinding = true, nil
+	one.policies, one.findings, one.reportedRulePolicyPairs = []*lintedPolicy{&as}, nil, map[string]bool{}
 	one.checkValues()
-	one.checkRuleStructure()
+	one.checkYAMLLayoutOfRules()
 	one.checkTargetedServicePorts(&as)
 	if e := l.findPolicyEnforcers(&object.Policy); l.findPolicyEnforcers != nil {
-		one.checkClusterLocalUsedOnZtunnel(&as, &e)
+		one.checkTrustDomainInZtunnelPolicy(&as, &e)
 	}
 	one.checkIstiodAcceptsPolicies()
 	out := map[string]int{}
@@ -161,13 +161,13 @@ func (l *linter) lintSinglePolicyAndCountFindings(
 // requests against the policy specs from before and after the edit. Every
 // request whose decision changes must involve the corrected value. If the edit
 // removes a value or a rule, no decision may change.
-func (l *linter) fixChangesOnlyIntendedDecisions(
+func (l *linter) isFixFreeOfSideEffects(
 	o *unverifiedPolicyFix, before, after *securityv1beta1.AuthorizationPolicy,
 ) bool {
 	// Ignore errors in the values next to the edited one.
 	if len(o.ReplacementValues) > 0 && strings.HasSuffix(o.FieldPath, "]") {
 		lone := PolicyEdit{o.FieldPath, o.ReplacementValues}
-		before, lone.FieldPath = policySpecWithOnlyValueAtPath(o.policy.Spec, o.FieldPath)
+		before, lone.FieldPath = prunePolicyToSingleValue(o.policy.Spec, o.FieldPath)
 		after = lone.apply(before)
 	}
 	target := l.dummyProxyForCompilingRules()
@@ -192,12 +192,12 @@ func (l *linter) fixChangesOnlyIntendedDecisions(
 		}
 		both, chains[i] = append(both, p), chain
 	}
-	old, corrected, ok := l.oldAndNewValueMatchers(o)
+	old, corrected, ok := l.compileValueBeforeAndAfterFix(o)
 	if !ok {
 		return false
 	}
 	found, err := witness.Generate(both, witness.Options{
-		PolicyCompileSettings: target, PathOptions: l.pathNormalization, MaxRequests: quickRequestSampleSize * 5,
+		MeshAndProtocolSettings: target, PathOptions: l.pathNormalization, MaxRequests: quickRequestSampleSize * 5,
 	})
 	if err != nil {
 		return false
@@ -237,11 +237,11 @@ func (l *linter) isRuleRedundant(o *unverifiedPolicyFix, rule int) bool {
 	if members == nil {
 		return false
 	}
-	c := l.sampleRequests(members, quickRequestSampleSize*5)
+	c := l.generateRequestsFromPolicies(members, quickRequestSampleSize*5)
 	if c == nil {
 		return false
 	}
-	matters, _ := c.hasRequestUniqueToRule(o.policy, rule, func(*lintedPolicy, int) bool { return false })
+	matters, _ := c.anyRequestMatchesOnlyThisRule(o.policy, rule, func(*lintedPolicy, int) bool { return false })
 	return !matters
 }
 
@@ -249,7 +249,7 @@ func (l *linter) isRuleRedundant(o *unverifiedPolicyFix, rule int) bool {
 // suggested fix o. Each returned matcher reports whether a request matches that
 // version of the value. The result ok is false if the value cannot be found or
 // compiled.
-func (l *linter) oldAndNewValueMatchers(o *unverifiedPolicyFix) (old, corrected dnf.Matcher, ok bool) {
+func (l *linter) compileValueBeforeAndAfterFix(o *unverifiedPolicyFix) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutTrailingIndex(o.FieldPath)
 	for _, t := range l.attributeConstraintsOfPolicy(o.policy) {
 		values := t.Values
@@ -303,7 +303,7 @@ func parseRuleIndex(field string) (int, bool) {
 }
 
 // specWithOnlyRule returns a shallow copy of s that contains only rule i.
-func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
+func copyPolicyWithSingleRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
 		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(),
 		ActionDetail: s.GetActionDetail(), Rules: s.GetRules()[i : i+1],
@@ -317,7 +317,7 @@ func specWithOnlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1
 // all of them must match.
 //
 // The second result is the path of the remaining value in the copy.
-func policySpecWithOnlyValueAtPath(
+func prunePolicyToSingleValue(
 	s *securityv1beta1.AuthorizationPolicy, field string,
 ) (*securityv1beta1.AuthorizationPolicy, string) {
 	out := proto.CloneOf(s)

@@ -47,7 +47,7 @@ func TestFixesResolveFindings(t *testing.T) {
 			made[f.RuleID]++
 			fixed := applyEditToYAML(t, text, f)
 			after := lintManifest(t, "bad.yaml", fixed)
-			if countFindingsForSameRuleAndObject(after, f) >= countFindingsForSameRuleAndObject(found, f) {
+			if countSimilarFindings(after, f) >= countSimilarFindings(found, f) {
 				t.Errorf("%s: the fix %q does not help against\n%v", file, f.Fix, f)
 			}
 			for _, g := range after {
@@ -74,7 +74,7 @@ func TestFixesResolveFindings(t *testing.T) {
 
 // countFindingsForSameRuleAndObject returns the number of findings with the
 // same rule and object as f.
-func countFindingsForSameRuleAndObject(findings []lint.Finding, f lint.Finding) int {
+func countSimilarFindings(findings []lint.Finding, f lint.Finding) int {
 	n := 0
 	for _, g := range findings {
 		if g.RuleID == f.RuleID && g.Object == f.Object {

@@ -20,18 +20,18 @@ func (l *linter) checkValues() {
 				if not {
 					others = t.NotValues
 				}
-				l.checkValue(t, policyFieldValue{p, v, field, not, others})
+				l.checkValue(t, lintedPolicyValue{p, v, field, not, others})
 			})
 			l.checkDuplicateValues(p, t.Attribute, t.Values, t.FieldPath)
 			l.checkDuplicateValues(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
 			l.checkIPRanges(p, t.Attribute, t.Values, t.FieldPath)
 			l.checkIPRanges(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
-			l.checkFieldValuesTogether(p, t)
+			l.checkWholeValueListOfField(p, t)
 		}
 	}
 }
 
-func (l *linter) checkValue(t dnf.AttributeConstraint, x policyFieldValue) {
+func (l *linter) checkValue(t dnf.AttributeConstraint, x lintedPolicyValue) {
 	if x.value == "" {
 		return // reported by checkIstiodAcceptsPolicies
 	}
@@ -61,39 +61,39 @@ func (l *linter) checkValue(t dnf.AttributeConstraint, x policyFieldValue) {
 
 // A policyFieldValue is one value in a policy, together with its field path and
 // the list that contains it.
-type policyFieldValue struct {
-	policy           *lintedPolicy
-	value            string
-	fieldPath        string
-	inNegativeField  bool // in a negative field such as notPaths
-	allValuesOfField []string
+type lintedPolicyValue struct {
+	containingPolicy    *lintedPolicy
+	value               string
+	fieldPath           string
+	inNegativeField     bool // in a negative field such as notPaths
+	containingValueList []string
 }
 
-func (x policyFieldValue) reportFinding(l *linter, rule, text, hint string) bool {
-	return l.reportFinding(x.policy, rule, x.fieldPath, text, hint)
+func (x lintedPolicyValue) reportFinding(l *linter, rule, text, hint string) bool {
+	return l.reportFinding(x.containingPolicy, rule, x.fieldPath, text, hint)
 }
 
 // reportFindingAndSuggestValues adds a lint finding for the policy value x,
 // with a suggested fix that replaces x with the given values.
-func (x policyFieldValue) reportFindingAndSuggestValues(l *linter, rule, text string, values ...string) {
+func (x lintedPolicyValue) addFindingWithReplacement(l *linter, rule, text string, values ...string) {
 	edit := PolicyEdit{x.fieldPath, values}
 	l.proposeEdit(x.reportFinding(l, rule, text,
 		"did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
-		x.policy, x.fieldPath, values...)
+		x.containingPolicy, x.fieldPath, values...)
 }
 
 // describeEffectIfNeverMatched returns the closing phrase of a lint message
 // about a policy value that can never match, such as "so this value allows
 // nothing". The phrase depends on the policy's action, and on whether the value
 // is in a negated field such as notPaths.
-func (x policyFieldValue) describeEffectIfNeverMatched() string {
+func (x lintedPolicyValue) describeEffectOfUnmatchableValue() string {
 	if x.inNegativeField {
 		return "so the exception has no effect"
 	}
 	switch {
-	case x.policy.isAllow():
+	case x.containingPolicy.isAllow():
 		return "so this value allows nothing"
-	case x.policy.isDeny():
+	case x.containingPolicy.isDeny():
 		return "so this value denies nothing"
 	}
 	return "so this value has no effect"
@@ -103,14 +103,14 @@ func (x policyFieldValue) describeEffectIfNeverMatched() string {
 // that Istio matches literally, as in "/a/*/b" or "*foo*". Istio supports only
 // one wildcard, at the start or end of a value; only namespace values may have
 // others. checkInnerWildcard returns true if x contains such a "*".
-func (l *linter) checkInnerWildcard(x policyFieldValue) bool {
+func (l *linter) checkInnerWildcard(x lintedPolicyValue) bool {
 	v := x.value
 	inner := strings.TrimSuffix(strings.TrimPrefix(v, "*"), "*")
 	both := len(v) > 1 && strings.HasPrefix(v, "*") && strings.HasSuffix(v, "*")
 	if strings.Contains(v, "{*}") || strings.Contains(v, "{**}") || !strings.Contains(inner, "*") && !both {
 		return false
 	}
-	if anyMatch(x.allValuesOfField, func(o string) bool {
+	if anyMatch(x.containingValueList, func(o string) bool {
 		return o != v && strings.HasSuffix(o, "*") && strings.HasPrefix(v, strings.TrimSuffix(o, "*"))
 	}) {
 		// Another value already has the intended effect, which
@@ -118,13 +118,13 @@ func (l *linter) checkInnerWildcard(x policyFieldValue) bool {
 		return true
 	}
 	text := fmt.Sprintf("%q: * is a wildcard only at the start or end of a value and is matched literally here, %s", v,
-		x.describeEffectIfNeverMatched())
+		x.describeEffectOfUnmatchableValue())
 	if both {
 		text = fmt.Sprintf("%q: a value can have only one wildcard, and the trailing * is matched literally, %s", v,
-			x.describeEffectIfNeverMatched())
+			x.describeEffectOfUnmatchableValue())
 	}
 	if as := wildcardPathToURITemplate(v); as != "" {
-		x.reportFindingAndSuggestValues(l, "middle-wildcard", text, as)
+		x.addFindingWithReplacement(l, "middle-wildcard", text, as)
 	} else {
 		x.reportFinding(l, "middle-wildcard", text, "list the intended values, or use a single * at the start or end")
 	}
@@ -158,30 +158,30 @@ func wildcardPathToURITemplate(v string) string {
 // kubernetesNamePattern matches a Kubernetes name that may contain wildcards.
 var kubernetesNamePattern = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
 
-func (l *linter) checkPrincipal(x policyFieldValue) {
+func (l *linter) checkPrincipal(x lintedPolicyValue) {
 	v := x.value
-	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.describeEffectIfNeverMatched())
+	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.describeEffectOfUnmatchableValue())
 	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" +
-		x.policy.Namespace + "/sa/web"
+		x.containingPolicy.Namespace + "/sa/web"
 	parts := strings.Split(v, "/")
 	_, address := parseCIDR(v)
 	switch {
 	case address:
 		x.reportFinding(l, "principal-form",
-			fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.describeEffectIfNeverMatched()),
+			fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.describeEffectOfUnmatchableValue()),
 			"move it to ipBlocks")
 		return
 	case strings.HasPrefix(v, "spiffe://"):
-		x.reportFindingAndSuggestValues(l, "principal-form",
+		x.addFindingWithReplacement(l, "principal-form",
 			fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v,
-				x.describeEffectIfNeverMatched()),
+				x.describeEffectOfUnmatchableValue()),
 			strings.TrimPrefix(v, "spiffe://"))
 		return
 	case v == "*":
 		return
 	case strings.HasPrefix(v, "system:serviceaccount:"):
 		if f := strings.Split(v, ":"); len(f) == 4 {
-			x.reportFindingAndSuggestValues(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
+			x.addFindingWithReplacement(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
 		} else {
 			x.reportFinding(l, "principal-form", never, form)
 		}
@@ -206,7 +206,7 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 	if strings.HasSuffix(v, "*") {
 		switch {
 		case strings.HasPrefix(v, "ns/"), strings.HasPrefix(v, "/"):
-			x.reportFindingAndSuggestValues(l, "principal-form", never,
+			x.addFindingWithReplacement(l, "principal-form", never,
 				l.manifests.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
 		case len(parts) == 3 && parts[1] == "ns" && parts[2] != "*":
 			x.reportFinding(l, "wide-principal",
@@ -223,15 +223,15 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 		kubernetesNamePattern.MatchString(parts[2]) && kubernetesNamePattern.MatchString(parts[4]):
 		l.checkTrustDomain(x, parts[0])
 	case len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa":
-		x.reportFindingAndSuggestValues(l, "principal-form", never, "cluster.local/"+v)
+		x.addFindingWithReplacement(l, "principal-form", never, "cluster.local/"+v)
 	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
-		x.reportFindingAndSuggestValues(l, "principal-form", never, "cluster.local"+v)
+		x.addFindingWithReplacement(l, "principal-form", never, "cluster.local"+v)
 	case len(parts) == 2 && kubernetesNamePattern.MatchString(parts[0]) && kubernetesNamePattern.MatchString(parts[1]):
 		x.reportFinding(l, "principal-form", never,
 			fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
 	case len(parts) == 1 && kubernetesNamePattern.MatchString(v):
 		x.reportFinding(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts or namespaces, or use "+
-			"cluster.local/ns/%s/sa/%s", x.policy.Namespace, v))
+			"cluster.local/ns/%s/sa/%s", x.containingPolicy.Namespace, v))
 	default:
 		x.reportFinding(l, "principal-form", never, form)
 	}
@@ -240,7 +240,7 @@ func (l *linter) checkPrincipal(x policyFieldValue) {
 // checkTrustDomain reports a principal whose domain is neither the mesh's trust
 // domain nor one of its aliases. It does nothing unless MeshConfig specifies
 // the trust domain.
-func (l *linter) checkTrustDomain(x policyFieldValue, domain string) {
+func (l *linter) checkTrustDomain(x lintedPolicyValue, domain string) {
 	v := x.value
 	known := l.manifests.TrustDomains()
 	if l.manifests.MeshConfig.GetTrustDomain() == "" || slices.Contains(known, domain) ||
@@ -249,9 +249,9 @@ func (l *linter) checkTrustDomain(x policyFieldValue, domain string) {
 	}
 	if domain == "cluster.local" {
 		if strings.HasSuffix(v, "*") && strings.Count(v, "/") != 4 {
-			x.reportFindingAndSuggestValues(l, "trust-domain",
+			x.addFindingWithReplacement(l, "trust-domain",
 				fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
-					"only in a full principal, not in a prefix, %s", v, known[0], x.describeEffectIfNeverMatched()),
+					"only in a full principal, not in a prefix, %s", v, known[0], x.describeEffectOfUnmatchableValue()),
 				known[0]+strings.TrimPrefix(v, domain))
 		}
 		return
@@ -262,15 +262,15 @@ func (l *linter) checkTrustDomain(x policyFieldValue, domain string) {
 			"of this mesh, add that domain to MeshConfig.trustDomainAliases")
 }
 
-func (l *linter) checkNamespace(x policyFieldValue) {
+func (l *linter) checkNamespace(x lintedPolicyValue) {
 	v := x.value
 	parts := strings.Split(v, "/")
 	switch {
 	case !kubernetesNamePattern.MatchString(v):
-		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.describeEffectIfNeverMatched())
+		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.describeEffectOfUnmatchableValue())
 		switch {
 		case len(parts) == 2 && parts[0] == "ns":
-			x.reportFindingAndSuggestValues(l, "name-form", text, parts[1])
+			x.addFindingWithReplacement(l, "name-form", text, parts[1])
 		case len(parts) == 5 && parts[1] == "ns":
 			x.reportFinding(l, "name-form", text, "move it to principals, or, to match all service accounts in the "+
 				"namespace, use "+parts[2])
@@ -285,27 +285,27 @@ func (l *linter) checkNamespace(x policyFieldValue) {
 	}
 }
 
-func (l *linter) checkServiceAccount(x policyFieldValue) {
+func (l *linter) checkServiceAccount(x lintedPolicyValue) {
 	v := x.value
 	parts := strings.Split(v, "/")
 	if len(parts) <= 2 && !strings.Contains(v, "*") && kubernetesNamePattern.MatchString(parts[0]) &&
 		kubernetesNamePattern.MatchString(parts[len(parts)-1]) {
 		return
 	}
-	hint := "use <service account> for one in namespace " + x.policy.Namespace + ", or <namespace>/<service account>"
+	hint := "use <service account> for one in namespace " + x.containingPolicy.Namespace + ", or <namespace>/<service account>"
 	if strings.Contains(v, "*") {
 		hint = "wildcards are not allowed here; use namespaces, or principals such as cluster.local/ns/<namespace>/*"
 	}
 	text := fmt.Sprintf("%q is not a valid service account", v)
 	if parts = strings.Split(strings.TrimPrefix(v, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" &&
 		parts[3] == "sa" {
-		x.reportFindingAndSuggestValues(l, "name-form", text, parts[2]+"/"+parts[4])
+		x.addFindingWithReplacement(l, "name-form", text, parts[2]+"/"+parts[4])
 	} else {
 		x.reportFinding(l, "name-form", text, hint)
 	}
 }
 
-func (l *linter) checkRequestPrincipal(x policyFieldValue) {
+func (l *linter) checkRequestPrincipal(x lintedPolicyValue) {
 	v := x.value
 	if v == "*" || l.checkInnerWildcard(x) || strings.Contains(v, "/") {
 		return
@@ -315,7 +315,7 @@ func (l *linter) checkRequestPrincipal(x policyFieldValue) {
 	}
 	x.reportFinding(l, "request-principal-form",
 		fmt.Sprintf("%q has no slash and only matches tokens with issuer %q and an "+
-			"empty subject, %s", v, v, x.describeEffectIfNeverMatched()),
+			"empty subject, %s", v, v, x.describeEffectOfUnmatchableValue()),
 		fmt.Sprintf("use <issuer>/<subject>, or %s/* to match every subject of the issuer", v))
 }
 
@@ -328,7 +328,7 @@ const standardMethods = " GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH P
 // or /shop.Stock/*.
 var grpcMethodPattern = regexp.MustCompile(`^/?[A-Za-z_][A-Za-z0-9_.]*/([A-Za-z0-9_]+|\*)?$`)
 
-func (l *linter) checkMethod(x policyFieldValue) {
+func (l *linter) checkMethod(x lintedPolicyValue) {
 	v := x.value
 	upper := strings.ToUpper(v)
 	switch {
@@ -336,25 +336,25 @@ func (l *linter) checkMethod(x policyFieldValue) {
 	case grpcMethodPattern.MatchString(v):
 		x.reportFinding(l, "method-form",
 			fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
-				"POST, %s", v, x.describeEffectIfNeverMatched()),
+				"POST, %s", v, x.describeEffectOfUnmatchableValue()),
 			fmt.Sprintf("use paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
 	case strings.ContainsAny(v, " ,|/"):
 		x.reportFinding(l, "method-form",
-			fmt.Sprintf("%q is treated as a single method, %s", v, x.describeEffectIfNeverMatched()),
+			fmt.Sprintf("%q is treated as a single method, %s", v, x.describeEffectOfUnmatchableValue()),
 			"list each method as a "+
 				"separate value")
 	case v != upper:
-		l.proposeEdit(l.reportWithSeverity(Warning, x.policy, "method-form", x.fieldPath,
+		l.proposeEdit(l.reportWithSeverity(Warning, x.containingPolicy, "method-form", x.fieldPath,
 			fmt.Sprintf("%q: methods are case-sensitive before "+
 				"Istio 1.29.9, 1.30.6 and 1.31.2, and clients send %s, %s", v, upper,
-				x.describeEffectIfNeverMatched()), "replace with "+upper), x.policy, x.fieldPath, upper)
+				x.describeEffectOfUnmatchableValue()), "replace with "+upper), x.containingPolicy, x.fieldPath, upper)
 	case !strings.Contains(standardMethods, " "+v+" "):
-		l.reportWithSeverity(Warning, x.policy, "method-form", x.fieldPath,
+		l.reportWithSeverity(Warning, x.containingPolicy, "method-form", x.fieldPath,
 			fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
 	}
 }
 
-func (l *linter) checkPort(x policyFieldValue) {
+func (l *linter) checkPort(x lintedPolicyValue) {
 	v := x.value
 	n, err := strconv.ParseUint(v, 10, 16)
 	switch {
@@ -366,7 +366,7 @@ func (l *linter) checkPort(x policyFieldValue) {
 			"use the port number that "+
 				"clients connect to, in quotes")
 	case n == 0:
-		x.reportFinding(l, "port-form", "clients never connect to port 0, "+x.describeEffectIfNeverMatched(),
+		x.reportFinding(l, "port-form", "clients never connect to port 0, "+x.describeEffectOfUnmatchableValue(),
 			"use the port number that clients "+
 				"connect to")
 	}
@@ -385,8 +385,8 @@ func (l *linter) checkIPRanges(p *lintedPolicy, d dnf.RequestAttribute, values [
 			continue
 		}
 		if prefix.Masked() != prefix {
-			x := policyFieldValue{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
-			x.reportFindingAndSuggestValues(l, "range-form",
+			x := lintedPolicyValue{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
+			x.addFindingWithReplacement(l, "range-form",
 				fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
 					"%s, not only the address %s", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
 				prefix.Masked().String())

@@ -12,7 +12,7 @@ import (
 // A trafficPeerIndex holds the Pod addresses, ServiceEntry hosts and CronJobs
 // from the manifests, which are needed to identify the clients and destinations
 // of observed traffic.
-type trafficPeerIndex struct {
+type clientAndDestinationIndex struct {
 	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
 	serviceEntriesByHost map[string][]istio.Object
 	cronJobs             []CronJob
@@ -28,7 +28,7 @@ type CronJob struct {
 
 // recordPodIPsOrCronSchedule records the addresses of a Pod or the schedule of
 // a CronJob.
-func (c *trafficPeerIndex) recordPodIPsOrCronSchedule(o *kubeObject, w parsedWorkload) {
+func (c *clientAndDestinationIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {
 			c.cronJobs = append(c.cronJobs,
@@ -62,7 +62,7 @@ func (c *trafficPeerIndex) recordPodIPsOrCronSchedule(o *kubeObject, w parsedWor
 	}
 }
 
-func (c *trafficPeerIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
+func (c *clientAndDestinationIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
 	if c.serviceEntriesByHost == nil {
 		c.serviceEntriesByHost = map[string][]istio.Object{}
 	}

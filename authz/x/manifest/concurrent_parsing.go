@@ -11,8 +11,8 @@ import (
 // An orderedFileParseQueue parses files concurrently on all CPUs and passes
 // them to the reader in input order. For large directories, parsing takes much
 // longer than interpreting the result.
-type orderedFileParseQueue struct {
-	parsedFileConsumer           *manifestReader
+type parallelFileParser struct {
+	resultReceiver               *manifestReader
 	pendingCallbacksInInputOrder []func(*manifestReader)
 }
 
@@ -22,21 +22,21 @@ type orderedFileParseQueue struct {
 func backgroundParseFileLimit() int { return 16 * runtime.GOMAXPROCS(0) }
 
 // enqueue schedules f to run after all previously queued functions.
-func (q *orderedFileParseQueue) enqueue(f func(*manifestReader)) {
+func (q *parallelFileParser) enqueue(f func(*manifestReader)) {
 	q.pendingCallbacksInInputOrder = append(q.pendingCallbacksInInputOrder, f)
 	if len(q.pendingCallbacksInInputOrder) > backgroundParseFileLimit() {
-		q.pendingCallbacksInInputOrder[0](q.parsedFileConsumer)
+		q.pendingCallbacksInInputOrder[0](q.resultReceiver)
 		q.pendingCallbacksInInputOrder = q.pendingCallbacksInInputOrder[1:]
 	}
 }
 
-func (q *orderedFileParseQueue) enqueueError(file, problem string) {
+func (q *parallelFileParser) enqueueError(file, problem string) {
 	q.enqueue(func(r *manifestReader) { r.addFileError(file, problem) })
 }
 
 // enqueueSource starts a goroutine that calls read and parses the result, and
 // queues the parsed file for the reader.
-func (q *orderedFileParseQueue) enqueueSource(read func() (SourceFile, error), fromDirectory bool) {
+func (q *parallelFileParser) enqueueSource(read func() (SourceFile, error), fromDirectory bool) {
 	done := make(chan func(*manifestReader), 1)
 	go func() {
 		s, err := read()
@@ -44,21 +44,21 @@ func (q *orderedFileParseQueue) enqueueSource(read func() (SourceFile, error), f
 			done <- func(r *manifestReader) { r.addFileError(s.Name, errorWithoutPath(err)) }
 			return
 		}
-		p := q.parsedFileConsumer.options.Cache.parse(s)
+		p := q.resultReceiver.options.Cache.parse(s)
 		done <- func(r *manifestReader) { r.readParsedFile(s, p) }
 	}()
 	q.enqueue(func(r *manifestReader) {
-		r.fileFoundByDirectoryWalk = fromDirectory
+		r.currentFileIsFromDirScan = fromDirectory
 		(<-done)(r)
-		r.fileFoundByDirectoryWalk = false
+		r.currentFileIsFromDirScan = false
 	})
 }
 
-func (q *orderedFileParseQueue) finishAndBuildManifestSet() (*Set, error) {
+func (q *parallelFileParser) waitForManifests() (*Set, error) {
 	for _, f := range q.pendingCallbacksInInputOrder {
-		f(q.parsedFileConsumer)
+		f(q.resultReceiver)
 	}
-	return q.parsedFileConsumer.finishManifestSet()
+	return q.resultReceiver.finishManifestSet()
 }
 
 // A parsedFile holds the documents of a file and the errors from parsing it.
@@ -87,7 +87,7 @@ func parseSource(s SourceFile) parsedFile {
 		if err == nil {
 			for i, n := range values {
 				out.documents = append(out.documents, parsedDocument{
-					SourceLocation{s.Name, i + 1, n.line}, n, sourceSpan{data: data, jsonStreamIndex: i, isJSON: true},
+					SourceLocation{s.Name, i + 1, n.line}, n, sourceSpan{data: data, documentIndexInJSONStream: i, isJSON: true},
 				})
 			}
 			return out
@@ -106,7 +106,7 @@ func parseSource(s SourceFile) parsedFile {
 // readParsedFile reads the documents in p, which was parsed from s, and handles
 // its parse errors.
 func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
-	if r.canSkipCurrentFileIfInvalid() && bytes.Contains(p.utf8Content, []byte("#@")) &&
+	if r.maySkipInvalidFile() && bytes.Contains(p.utf8Content, []byte("#@")) &&
 		yttTemplatePattern.Match(p.utf8Content) {
 		r.skipFile(s.Name, p.utf8Content, "is a ytt template; pass the output of ytt instead")
 		return

@@ -29,8 +29,8 @@ type invalidObject struct {
 // skipped if it is invalid. That is the case if [Options.SkipUnreadableInput]
 // is set and the file was found by walking a directory, rather than named by
 // the caller.
-func (r *manifestReader) canSkipCurrentFileIfInvalid() bool {
-	return r.fileFoundByDirectoryWalk && r.options.SkipUnreadableInput
+func (r *manifestReader) maySkipInvalidFile() bool {
+	return r.currentFileIsFromDirScan && r.options.SkipUnreadableInput
 }
 
 // postponeErrorsOfInvalidObject postpones the errors of an invalid Kubernetes
@@ -41,20 +41,20 @@ func (r *manifestReader) canSkipCurrentFileIfInvalid() bool {
 //
 // The errors are not postponed if ignoring n could change authorization
 // decisions, for example because n is a policy.
-func (r *manifestReader) postponeErrorsOfInvalidObject(firstErrorIndex int, n *documentNode) {
+func (r *manifestReader) deferErrorsForObject(firstErrorIndex int, n *documentNode) {
 	if n.kind != kindObject {
 		return
 	}
 	kind := n.stringField("kind")
 	wrong := slices.Clone(r.errors[firstErrorIndex:])
-	if !r.canSkipCurrentFileIfInvalid() || len(wrong) == 0 || slices.ContainsFunc(wrong, func(e *Error) bool {
+	if !r.maySkipInvalidFile() || len(wrong) == 0 || slices.ContainsFunc(wrong, func(e *Error) bool {
 		return e.conflictingFile != ""
 	}) || omissionMayAffectAuthorization(n, wrong[0]) {
 		return
 	}
 	r.errors = r.errors[:firstErrorIndex]
 	o := istio.Object{
-		Group: r.kindHandlers[kind].apiGroup, Kind: kind, Namespace: r.namespaceOf(n),
+		Group: r.readersByKubernetesKind[kind].apiGroup, Kind: kind, Namespace: r.namespaceOf(n),
 		Name: n.memberValue("metadata").stringField("name"),
 	}
 	r.invalidObjects = append(r.invalidObjects, invalidObject{
@@ -82,13 +82,13 @@ func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 // read. The errors are reported if the object is a waypoint or if a policy
 // depends on it. Other invalid objects are omitted and recorded as skipped
 // input.
-func (r *manifestReader) reportOrOmitInvalidObjects() {
+func (r *manifestReader) reportRelevantDeferredErrors() {
 	if len(r.invalidObjects) == 0 {
 		return
 	}
 	needed := map[istio.Object]bool{}
-	for i := range r.manifestsReadSoFar.Policies {
-		p := &r.manifestsReadSoFar.Policies[i].Policy
+	for i := range r.loadedManifests.Policies {
+		p := &r.loadedManifests.Policies[i].Policy
 		needed[istio.Object{Kind: "Namespace", Name: p.Namespace}] = true
 		for _, o := range TargetRefs(p) {
 			needed[o] = true
@@ -105,15 +105,15 @@ func (r *manifestReader) reportOrOmitInvalidObjects() {
 		firstErr := s.errors[0]
 		r.recordNonManifestInput(firstErr.SourceLocation, cmp.Or(firstErr.Object, "document"),
 			"is invalid: "+strings.TrimPrefix(firstErr.FieldPath+": ", ": ")+firstErr.Problem)
-		if h, read := r.kindHandlers[s.Kind]; read && s.Kind != "ConfigMap" &&
+		if h, read := r.readersByKubernetesKind[s.Kind]; read && s.Kind != "ConfigMap" &&
 			(h.apiGroup == "" || h.apiGroup == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
-			r.manifestsReadSoFar.InvalidObjects = append(r.manifestsReadSoFar.InvalidObjects, firstErr)
-			r.manifestsReadSoFar.parsedMeshResources.errorsOfInvalidObjects[s.Object] = firstErr
+			r.loadedManifests.InvalidObjects = append(r.loadedManifests.InvalidObjects, firstErr)
+			r.loadedManifests.parsedMeshResources.errorsOfInvalidObjects[s.Object] = firstErr
 			k := SkippedManifest{File: firstErr.File, Line: firstErr.Line,
 				Reason: "has an invalid " + firstErr.Object + ": " +
 					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
 			if enforcingProxySettingsPattern.Match(s.objectText) {
-				k.Impact = ImpactEnforcingProxies
+				k.ImpactOnAuthorization = ImpactEnforcingProxies
 			}
 			r.recordSkippedManifest(k, s.objectText)
 		}
@@ -126,7 +126,7 @@ func (r *manifestReader) reportOrOmitInvalidObjects() {
 // Envoy configuration would be evaluated in place of the policies.
 func (r *manifestReader) readDeferredEnvoyConfigs() {
 	for _, d := range r.deferredEnvoyConfigs {
-		if len(r.manifestsReadSoFar.Policies) > 0 {
+		if len(r.loadedManifests.Policies) > 0 {
 			r.recordNonManifestInput(d.location, "document",
 				"is an Envoy configuration; pass the file by itself to evaluate it")
 		} else {

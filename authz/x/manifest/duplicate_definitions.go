@@ -42,7 +42,7 @@ func (t DuplicateObjectConflict) String() string {
 // A firstDefinitionLocation records where an object was first defined.
 type firstDefinitionLocation struct {
 	SourceLocation
-	indexInSet int // in the Set's list; policies and Gateways only
+	indexInManifestList int // in the Set's list; policies and Gateways only
 }
 
 const duplicateDefinitionHint = "pass only the manifests that are applied together"
@@ -54,7 +54,7 @@ func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first in
 	if o.firstDefinition == nil {
 		return false
 	}
-	if isIdentical(o.firstDefinition.indexInSet) {
+	if isIdentical(o.firstDefinition.indexInManifestList) {
 		r.recordUnusedFileOrObject(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
 	} else {
 		o.objectDecoder.addErrorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
@@ -104,13 +104,13 @@ func meshRelevantNamespaceLabels(all labels) labels {
 func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 	name := o.Metadata.Name
 	if o.firstDefinition == nil ||
-		maps.Equal(meshRelevantNamespaceLabels(r.manifestsReadSoFar.parsedMeshResources.namespaceLabels[name]),
+		maps.Equal(meshRelevantNamespaceLabels(r.loadedManifests.parsedMeshResources.namespaceLabels[name]),
 			meshRelevantNamespaceLabels(o.Metadata.Labels)) {
 		return true
 	}
-	if !r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces[name] {
-		r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces[name] = true
-		r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts,
+	if !r.loadedManifests.parsedMeshResources.conflictingNamespaces[name] {
+		r.loadedManifests.parsedMeshResources.conflictingNamespaces[name] = true
+		r.loadedManifests.DefinitionConflicts = append(r.loadedManifests.DefinitionConflicts,
 			DuplicateObjectConflict{
 				istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
 				"its labels are treated as unknown",
@@ -122,24 +122,24 @@ func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 // resolveServices adds each Service to the mesh once, with its waypoint, and
 // records conflicting definitions.
 func (r *manifestReader) resolveServices() {
-	m := &r.manifestsReadSoFar.Mesh
+	m := &r.loadedManifests.Mesh
 	type placed struct {
 		*parsedService
 		index int
 	}
 	first, reported := map[istio.Object]placed{}, map[istio.Object]bool{}
-	for i := range r.manifestsReadSoFar.parsedMeshResources.services {
-		s := &r.manifestsReadSoFar.parsedMeshResources.services[i]
-		s.Waypoint = r.manifestsReadSoFar.parsedMeshResources.resolveWaypoint(s.Namespace, s.labels)
+	for i := range r.loadedManifests.parsedMeshResources.services {
+		s := &r.loadedManifests.parsedMeshResources.services[i]
+		s.Waypoint = r.loadedManifests.parsedMeshResources.resolveWaypoint(s.Namespace, s.labels)
 		_, own := s.labels[labelUseWaypoint]
-		s.WaypointUnknown = !own && !r.manifestsReadSoFar.parsedMeshResources.hasNamespace(s.Namespace)
+		s.WaypointUnknown = !own && !r.loadedManifests.parsedMeshResources.hasNamespace(s.Namespace)
 		if other, duplicate := first[s.Object]; duplicate {
 			isIdentical := reflect.DeepEqual(m.Services[other.index], s.Service) &&
 				maps.Equal(other.targetPorts, s.targetPorts) &&
 				other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
 			if !isIdentical && !reported[s.Object] {
 				reported[s.Object] = true
-				r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts,
+				r.loadedManifests.DefinitionConflicts = append(r.loadedManifests.DefinitionConflicts,
 					DuplicateObjectConflict{
 						s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
 					})
@@ -148,10 +148,10 @@ func (r *manifestReader) resolveServices() {
 		}
 		first[s.Object] = placed{s, len(m.Services)}
 		if value, own := s.labels[labelIngressUseWaypoint]; own {
-			r.manifestsReadSoFar.parsedMeshResources.ingressUseWaypointLabels[s.Object] = value
+			r.loadedManifests.parsedMeshResources.ingressUseWaypointLabels[s.Object] = value
 		}
 		for port, to := range s.targetPorts {
-			r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[workloadOrServicePort{s.Object, port}] = to
+			r.loadedManifests.parsedMeshResources.targetPortMappings[portResolutionKey{s.Object, port}] = to
 		}
 		m.Services = append(m.Services, s.Service)
 	}
@@ -164,18 +164,18 @@ func (r *manifestReader) resolveServices() {
 // owner. If the manifests define one workload in several different ways, all
 // definitions are added, because any of them could be the deployed one.
 func (r *manifestReader) addDistinctWorkloadsToMesh() {
-	m := &r.manifestsReadSoFar.Mesh
+	m := &r.loadedManifests.Mesh
 	versions := map[string][]int{}
 	places := map[string]SourceLocation{}
-	for i := range r.manifestsReadSoFar.parsedMeshResources.workloads {
-		w := &r.manifestsReadSoFar.parsedMeshResources.workloads[i]
+	for i := range r.loadedManifests.parsedMeshResources.workloads {
+		w := &r.loadedManifests.parsedMeshResources.workloads[i]
 		key := w.Namespace + "/" + w.Name
 		if w.hasOwnerReferences && versions[key] != nil {
 			continue
 		}
-		w.Waypoint = r.manifestsReadSoFar.parsedMeshResources.resolveWaypoint(w.Namespace, w.Labels)
-		if w.Mode = r.manifestsReadSoFar.parsedMeshResources.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
-			r.manifestsReadSoFar.parsedMeshResources.isIstioGatewayPod(w.Labels) {
+		w.Waypoint = r.loadedManifests.parsedMeshResources.resolveWaypoint(w.Namespace, w.Labels)
+		if w.Mode = r.loadedManifests.parsedMeshResources.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
+			r.loadedManifests.parsedMeshResources.isIstioGatewayPod(w.Labels) {
 			w.Gateway, w.Mode = true, istio.HasSidecar
 		}
 		known := false
@@ -189,7 +189,7 @@ func (r *manifestReader) addDistinctWorkloadsToMesh() {
 		case 0:
 			places[key] = w.location
 		case 1:
-			r.manifestsReadSoFar.DefinitionConflicts = append(r.manifestsReadSoFar.DefinitionConflicts,
+			r.loadedManifests.DefinitionConflicts = append(r.loadedManifests.DefinitionConflicts,
 				DuplicateObjectConflict{workloadObject(w.Namespace, w.Name), places[key], w.location,
 					"its pods may match either " +
 						"definition"})
@@ -212,7 +212,7 @@ func (s *Set) conflictError(o istio.Object) error {
 // nextSliceIndexForKubeKind returns the position that the next Kubernetes
 // object of the given kind will have in the Set's slice for that kind, such as
 // s.Policies.
-func (s *Set) nextSliceIndexForKubeKind(kind string) int {
+func (s *Set) indexForNextObjectOfKind(kind string) int {
 	switch kind {
 	case "AuthorizationPolicy":
 		return len(s.Policies)

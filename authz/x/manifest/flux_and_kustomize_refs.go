@@ -17,7 +17,7 @@ const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
 
 // A fluxDirAndTargetNamespace is a directory that Flux applies, together with
 // its targetNamespace.
-type fluxDirAndTargetNamespace struct{ dir, namespace string }
+type dirAppliedByFlux struct{ dir, namespace string }
 
 // absPath returns path as an absolute path, which is the key under which the
 // walker tracks it.
@@ -78,7 +78,7 @@ func kustomizationResources(k *documentNode) []*documentNode {
 // named file, which is in the directory dir. The argument root is the path
 // passed to Load under which the file was found.
 func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text []byte) {
-	if !w.parsedFileConsumer.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
+	if !w.resultReceiver.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
 		return
 	}
 	for _, d := range parseSource(SourceFile{Name: file, Data: text}).documents {
@@ -89,7 +89,7 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 		spec := d.memberValue("spec")
 		namespace, source := spec.stringField("targetNamespace"), spec.memberValue("sourceRef")
 		w.enqueue(func(r *manifestReader) {
-			r.recordFluxSubstitutionValues(spec.memberValue("postBuild").memberValue("substitute"))
+			r.rememberFluxVariableValues(spec.memberValue("postBuild").memberValue("substitute"))
 		})
 		w.recordSkippedPatches(file, "", namespace, spec)
 		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
@@ -107,22 +107,22 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"),
 					"/"))), "/")
 				if placeholderPattern.MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
-					k.Impact = ImpactUnknown
+					k.ImpactOnAuthorization = ImpactUnknown
 				}
 			} else if namespace != "" {
-				k.Impact = ImpactUnknown
+				k.ImpactOnAuthorization = ImpactUnknown
 			}
 			if filepath.Clean(spec.stringField("path")) != "." || source.stringField("name") != "flux-system" {
 				w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(k, spec.toJSON()) })
 			}
 			continue
 		}
-		app := fluxDirAndTargetNamespace{w.absPath(target), namespace}
-		if w.dirsAppliedByFlux[app] || w.isExcludedOrInExcludedDir(target) ||
-			w.isExcluded(target+kustomizeOutputSuffix) {
+		app := dirAppliedByFlux{w.absPath(target), namespace}
+		if w.fluxKustomizationDirs[app] || w.isExcludedOrInExcludedDir(target) ||
+			w.isExcluded(target+messageSuffixForKustomizeOutput) {
 			continue
 		}
-		w.dirsAppliedByFlux[app] = true
+		w.fluxKustomizationDirs[app] = true
 		if w.walkedDirs[app.dir] || !w.buildKustomization(root, target, namespace) {
 			w.walkDir(target)
 		}
@@ -166,13 +166,13 @@ func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
 // namespace, the outermost one is used, as in kustomize.
 func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 	namespaces := map[string][]string{}
-	visited := map[fluxDirAndTargetNamespace]bool{}
+	visited := map[dirAppliedByFlux]bool{}
 	var visit func(path, namespace string)
 	visit = func(path, namespace string) {
-		if visited[fluxDirAndTargetNamespace{path, namespace}] {
+		if visited[dirAppliedByFlux{path, namespace}] {
 			return
 		}
-		visited[fluxDirAndTargetNamespace{path, namespace}] = true
+		visited[dirAppliedByFlux{path, namespace}] = true
 		if !w.walkedDirs[path] {
 			namespaces[path] = append(namespaces[path], namespace)
 			return
@@ -189,7 +189,7 @@ func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 		}
 	}
 	referenced := map[string]bool{}
-	for app := range w.dirsAppliedByFlux {
+	for app := range w.fluxKustomizationDirs {
 		referenced[app.dir] = true
 		visit(app.dir, app.namespace)
 	}
@@ -212,14 +212,14 @@ func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 // notePolicyNotInKustomization records a policy file that the kustomization in
 // its directory does not list. The file is still read, because it may be
 // applied by other means.
-func (w *inputFileWalker) notePolicyNotInKustomization(file string) {
-	if !w.parsedFileConsumer.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
-		!hasPolicies(readFileWithinLimit(file)) {
+func (w *inputFileWalker) recordIfNotInKustomization(file string) {
+	if !w.resultReceiver.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
+		!textDefinesIstioPolicies(readFileWithinLimit(file)) {
 		return
 	}
 	w.enqueue(func(r *manifestReader) {
 		r.recordSkippedManifest(SkippedManifest{
-			File: file, Impact: ImpactEnforcingProxies,
+			File: file, ImpactOnAuthorization: ImpactEnforcingProxies,
 			Reason: "is not listed in its kustomization, so it may not be applied; its policies were evaluated anyway",
 		}, []byte(filepath.Base(file)))
 	})
@@ -259,13 +259,13 @@ func copyNodeWithField(n *documentNode, name string, value *documentNode) *docum
 // The argument k is the parsed kustomization, and dir is its directory. For a
 // Flux Kustomization resource, dir is empty.
 func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *documentNode) (found bool) {
-	if !w.parsedFileConsumer.options.SkipUnreadableInput {
+	if !w.resultReceiver.options.SkipUnreadableInput {
 		return false
 	}
 	for _, field := range append([]string{"replacements", "transformers"}, kustomizationPatchFields...) {
 		for _, patch := range k.memberValue(field).elements() {
 			skip := SkippedManifest{
-				File: file, Line: patch.line, Impact: ImpactPolicy, kustomizationDir: dir,
+				File: file, Line: patch.line, ImpactOnAuthorization: ImpactPolicy, kustomizationDir: dir,
 				skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
 				Reason:          "is a patch for a policy and was not applied; pass the output of `flux build` instead",
 			}
@@ -294,7 +294,7 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 // patches policies, k sets a namespace, or its directory dir was passed
 // directly to Load.
 func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
-	if !w.parsedFileConsumer.options.SkipUnreadableInput || w.isExcluded(file) {
+	if !w.resultReceiver.options.SkipUnreadableInput || w.isExcluded(file) {
 		return
 	}
 	namespace := k.stringField("namespace")
@@ -311,8 +311,8 @@ func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *docume
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
 				dir + "` instead",
 		}
-		if patchesPolicies || namespace != "" || w.parsedFileConsumer.inputPaths[filepath.Clean(dir)] {
-			skip.Impact = ImpactUnknown
+		if patchesPolicies || namespace != "" || w.resultReceiver.inputPaths[filepath.Clean(dir)] {
+			skip.ImpactOnAuthorization = ImpactUnknown
 		}
 		w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(skip, e.toJSON()) })
 	}

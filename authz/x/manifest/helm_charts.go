@@ -27,14 +27,14 @@ var (
 // of the policies in an unrendered Helm template, as far as they are literal
 // values. It parses the template with its {{ }} actions removed, and returns
 // nil if that fails.
-func (r *manifestReader) policyScopesInHelmTemplate(text []byte) []templatedPolicySummary {
+func (r *manifestReader) summarizePoliciesInHelmTemplate(text []byte) []templatedPolicySummary {
 	if yttTemplatePattern.Match(text) {
 		return nil
 	}
 	var scopes []templatedPolicySummary
 	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
-		if !hasPolicies(d) {
+		if !textDefinesIstioPolicies(d) {
 			continue
 		}
 		d = helmControlLinePattern.ReplaceAll(d, nil)
@@ -124,7 +124,7 @@ func readFileWithinLimit(path string) []byte {
 
 // nonIstiodChartPattern matches the names of Istio-related charts that do not
 // install istiod.
-var nonIstiodChartPattern = regexp.MustCompile(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
+var nonIstiodHelmChartNameRegexp = regexp.MustCompile(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
 
 // installsIstiod reports whether the named chart installs istiod, so that its
 // meshConfig value configures the mesh. Other charts, including ztunnel's, have
@@ -132,7 +132,7 @@ var nonIstiodChartPattern = regexp.MustCompile(`ztunnel|gateway|ingress|egress|c
 func installsIstiod(chart string) bool {
 	name := filepath.Base(chart)
 	return chart == "" || name == "ambient" || strings.Contains(name, "istiod") ||
-		strings.Contains(chart, "istio") && !nonIstiodChartPattern.MatchString(name)
+		strings.Contains(chart, "istio") && !nonIstiodHelmChartNameRegexp.MatchString(name)
 }
 
 // chartNameOf returns the chart of a Flux HelmRelease or an Argo CD
@@ -146,7 +146,7 @@ func chartNameOf(spec *documentNode) string {
 
 // isNonIstiodChartValues reports whether n, a document with a meshConfig key,
 // holds the values of a chart that does not install istiod.
-func isNonIstiodChartValues(file string, n *documentNode) bool {
+func isHelmValuesOfNonIstiodChart(file string, n *documentNode) bool {
 	mesh := n.memberValue("meshConfig")
 	if mesh == nil || n.memberValue("kind") != nil {
 		return false
@@ -168,14 +168,14 @@ var embeddedPolicyPattern = regexp.MustCompile(`apiVersion\W{1,5}security\.istio
 // skipPoliciesInHelmValues looks for policies in the values that the Helm
 // release o passes to its chart. Such policies are not evaluated, so it adds
 // them to Set.SkippedInputs.
-func (r *manifestReader) skipPoliciesInHelmValues(o *kubeObject) {
+func (r *manifestReader) markPoliciesInHelmValuesSkipped(o *kubeObject) {
 	if o.Spec == nil || !r.options.SkipUnreadableInput {
 		return
 	}
 	if text := o.Spec.toJSON(); embeddedPolicyPattern.Match(text) {
 		at := r.objectOriginOf(o).FieldLocation("")
 		r.recordSkippedManifest(SkippedManifest{
-			File: at.File, Line: at.Line, Impact: ImpactPolicy,
+			File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy,
 			Reason: "has policies in the Helm values of " + o.String() + "; pass the output of `helm template` instead",
 		}, text)
 	}

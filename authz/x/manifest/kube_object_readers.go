@@ -21,7 +21,7 @@ type kubeKindReader struct {
 	readObject          func(r *manifestReader, o *kubeObject)
 	// affectsEnforcement is true if objects of this kind determine where
 	// policies are enforced, and false if they only describe pods.
-	affectsEnforcement bool
+	affectsWherePoliciesApply bool
 }
 
 // isRelevantToPolicies reports whether the Kubernetes object o can affect
@@ -98,7 +98,7 @@ func (o *kubeObject) String() string {
 }
 
 func (r *manifestReader) objectOriginOf(o *kubeObject) objectSourceFileInfo {
-	return objectSourceFileInfo{o.location, r.currentObjectSpan, r.fieldLineFinder, r.findProvenance(o)}
+	return objectSourceFileInfo{o.location, r.currentObjectSpan, r.fieldLineFinder, r.findKustomizeSourceOfObject(o)}
 }
 
 // readObject reads the Kubernetes object n. The parameters kind and version are
@@ -108,7 +108,7 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	o := &kubeObject{objectDecoder: objectDecoder{root: n, fieldCache: r.structFieldCache}, location: at, rootNode: n}
 	o.Kind, o.APIVersion = kind, version
 	if !isPolicyKind(kind) {
-		defer r.postponeErrorsOfInvalidObject(len(r.errors), n)
+		defer r.deferErrorsForObject(len(r.errors), n)
 	}
 	if k := n.stringField("kind"); k != "" {
 		o.Kind = k
@@ -142,16 +142,16 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 			o.firstDefinition = &first
 		} else {
 			r.firstDefinitionByObject[key] = firstDefinitionLocation{
-				o.location, r.manifestsReadSoFar.nextSliceIndexForKubeKind(o.Kind),
+				o.location, r.loadedManifests.indexForNextObjectOfKind(o.Kind),
 			}
 		}
 	}
 	if isPolicyKind(o.Kind) {
 		before := len(o.errs)
-		o.reportPlaceholders("metadata.name", n.memberValue("metadata").memberValue("name"))
-		o.reportPlaceholders("metadata.namespace", n.memberValue("metadata").memberValue("namespace"))
-		o.reportPlaceholders("spec", o.Spec)
-		if r.canSkipCurrentFileIfInvalid() && len(o.errs) > before {
+		o.rejectUnresolvedTemplateVars("metadata.name", n.memberValue("metadata").memberValue("name"))
+		o.rejectUnresolvedTemplateVars("metadata.namespace", n.memberValue("metadata").memberValue("namespace"))
+		o.rejectUnresolvedTemplateVars("spec", o.Spec)
+		if r.maySkipInvalidFile() && len(o.errs) > before {
 			r.skipTemplatedPolicy(o, o.errs[before].Problem)
 			delete(r.firstDefinitionByObject, o.String())
 			return
@@ -173,16 +173,16 @@ func (r *manifestReader) recordMissingNamespace(o *kubeObject) {
 	if r.options.Namespace != defaultNamespace {
 		return
 	}
-	r.manifestsReadSoFar.objectsWithoutNamespace[o.Kind+"/"+o.Metadata.Name] = true
-	if !r.kindHandlers[o.Kind].affectsEnforcement {
-		r.manifestsReadSoFar.objectsWithoutNamespace["Workload/"] = true
+	r.loadedManifests.objectsWithoutNamespace[o.Kind+"/"+o.Metadata.Name] = true
+	if !r.readersByKubernetesKind[o.Kind].affectsWherePoliciesApply {
+		r.loadedManifests.objectsWithoutNamespace["Workload/"] = true
 	}
 }
 
 // reportPlaceholders reports the unresolved template placeholders in n. A
 // policy with such a placeholder would refer to a namespace or client that does
 // not exist.
-func (o *kubeObject) reportPlaceholders(path string, n *documentNode) {
+func (o *kubeObject) rejectUnresolvedTemplateVars(path string, n *documentNode) {
 	if n.isFreeOfPlaceholders() {
 		return // common case; avoids building paths
 	}
@@ -191,10 +191,10 @@ func (o *kubeObject) reportPlaceholders(path string, n *documentNode) {
 			placeholderPattern.FindString(n.scalarText))
 	}
 	for i := range n.objectMembers {
-		o.reportPlaceholders(path+"."+n.objectMembers[i].name, n.objectMembers[i].value)
+		o.rejectUnresolvedTemplateVars(path+"."+n.objectMembers[i].name, n.objectMembers[i].value)
 	}
 	for i, item := range n.listItems {
-		o.reportPlaceholders(listItemPath(path, i), item)
+		o.rejectUnresolvedTemplateVars(listItemPath(path, i), item)
 	}
 }
 
@@ -232,7 +232,7 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 	if !ok {
 		group, version = "", o.APIVersion
 	}
-	h, known := r.kindHandlers[o.Kind]
+	h, known := r.readersByKubernetesKind[o.Kind]
 	foreignGroup := group != "" && !strings.Contains(group, "istio") &&
 		// Such as Linkerd's policy.linkerd.io.
 		SuggestName(group, []string{"security.istio.io"}) == ""
@@ -253,7 +253,7 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 				"PeerAuthentication", o.Kind, group)
 		return h, false
 	}
-	for kind, meant := range r.kindHandlers {
+	for kind, meant := range r.readersByKubernetesKind {
 		if meant.apiGroup == group && (strings.EqualFold(o.Kind, kind) || strings.EqualFold(o.Kind, kind+"s")) {
 			o.objectDecoder.addErrorAt("kind", "unknown kind %q; did you mean %s?", o.Kind, kind)
 			return h, false
@@ -289,9 +289,9 @@ func (r *manifestReader) readPolicy(o *kubeObject) {
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec,
 	}
 	if !r.checkDuplicate(o, func(first int) bool {
-		return samePolicy(&r.manifestsReadSoFar.Policies[first].Policy, &p)
+		return samePolicy(&r.loadedManifests.Policies[first].Policy, &p)
 	}) {
-		r.manifestsReadSoFar.Policies = append(r.manifestsReadSoFar.Policies,
+		r.loadedManifests.Policies = append(r.loadedManifests.Policies,
 			Policy{Policy: p, objectSourceFileInfo: r.objectOriginOf(o)})
 	}
 }
@@ -300,9 +300,9 @@ func (r *manifestReader) readAuthentication(o *kubeObject) {
 	spec := &securityv1beta1.RequestAuthentication{}
 	o.decodeProto("spec", o.Spec, spec, false)
 	if !r.checkDuplicate(o, func(first int) bool {
-		return proto.Equal(r.manifestsReadSoFar.Authentications[first].Spec, spec)
+		return proto.Equal(r.loadedManifests.Authentications[first].Spec, spec)
 	}) {
-		r.manifestsReadSoFar.Authentications = append(r.manifestsReadSoFar.Authentications, RequestAuthentication{
+		r.loadedManifests.Authentications = append(r.loadedManifests.Authentications, RequestAuthentication{
 			RequestAuthentication: istio.RequestAuthentication{
 				Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: spec,
 			}, objectSourceFileInfo: r.objectOriginOf(o),

@@ -5,11 +5,11 @@ package manifest
 // tag, are accepted but not read.
 
 type kubeObjectWithUndecodedSpec struct {
-	APIVersion string                 `json:"apiVersion"`
-	Kind       string                 `json:"kind"`
-	Metadata   objectMeta             `json:"metadata"`
-	Spec       *documentNode          `json:"spec"`
-	Status     acceptedButUnreadField `json:"status"`
+	APIVersion string            `json:"apiVersion"`
+	Kind       string            `json:"kind"`
+	Metadata   objectMeta        `json:"metadata"`
+	Spec       *documentNode     `json:"spec"`
+	Status     ignoredInputField `json:"status"`
 }
 
 type objectMeta struct {
@@ -19,18 +19,18 @@ type objectMeta struct {
 	Annotations     map[string]string `json:"annotations"`
 	OwnerReferences []ownerReference  `json:"ownerReferences"`
 
-	_ acceptedButUnreadField `others:"generateName uid resourceVersion generation creationTimestamp deletionTimestamp deletionGracePeriodSeconds selfLink finalizers managedFields"`
+	_ ignoredInputField `others:"generateName uid resourceVersion generation creationTimestamp deletionTimestamp deletionGracePeriodSeconds selfLink finalizers managedFields"`
 }
 
 type ownerReference struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
 
-	_ acceptedButUnreadField `others:"apiVersion uid controller blockOwnerDeletion"`
+	_ ignoredInputField `others:"apiVersion uid controller blockOwnerDeletion"`
 }
 
 type namespaceSpec struct {
-	Finalizers acceptedButUnreadField `json:"finalizers"`
+	Finalizers ignoredInputField `json:"finalizers"`
 }
 
 type serviceSpec struct {
@@ -39,7 +39,7 @@ type serviceSpec struct {
 	Selector  map[string]string `json:"selector"`
 	Ports     []servicePort     `json:"ports"`
 
-	_ acceptedButUnreadField `others:"clusterIPs externalIPs sessionAffinity sessionAffinityConfig loadBalancerIP loadBalancerSourceRanges externalName externalTrafficPolicy healthCheckNodePort publishNotReadyAddresses ipFamilies ipFamilyPolicy allocateLoadBalancerNodePorts loadBalancerClass internalTrafficPolicy trafficDistribution"`
+	_ ignoredInputField `others:"clusterIPs externalIPs sessionAffinity sessionAffinityConfig loadBalancerIP loadBalancerSourceRanges externalName externalTrafficPolicy healthCheckNodePort publishNotReadyAddresses ipFamilies ipFamilyPolicy allocateLoadBalancerNodePorts loadBalancerClass internalTrafficPolicy trafficDistribution"`
 }
 
 type servicePort struct {
@@ -49,13 +49,13 @@ type servicePort struct {
 	Port        uint16        `json:"port"`
 	TargetPort  *documentNode `json:"targetPort"` // a number or a container port name
 
-	_ acceptedButUnreadField `others:"nodePort"`
+	_ ignoredInputField `others:"nodePort"`
 }
 
 type gatewaySpec struct {
 	GatewayClassName string `json:"gatewayClassName"`
 
-	_ acceptedButUnreadField `others:"listeners addresses infrastructure backendTLS tls allowedListeners defaultScope"`
+	_ ignoredInputField `others:"listeners addresses infrastructure backendTLS tls allowedListeners defaultScope"`
 }
 
 type podSpec struct {
@@ -65,14 +65,14 @@ type podSpec struct {
 	InitContainers     []container `json:"initContainers"`
 	HostNetwork        bool        `json:"hostNetwork"`
 
-	_ acceptedButUnreadField `others:"volumes ephemeralContainers restartPolicy terminationGracePeriodSeconds activeDeadlineSeconds dnsPolicy nodeSelector automountServiceAccountToken nodeName hostPID hostIPC shareProcessNamespace securityContext imagePullSecrets hostname subdomain affinity schedulerName tolerations hostAliases priorityClassName priority dnsConfig readinessGates runtimeClassName enableServiceLinks preemptionPolicy overhead topologySpreadConstraints setHostnameAsFQDN os hostUsers schedulingGates resourceClaims resources hostnameOverride workloadRef schedulingGroup"`
+	_ ignoredInputField `others:"volumes ephemeralContainers restartPolicy terminationGracePeriodSeconds activeDeadlineSeconds dnsPolicy nodeSelector automountServiceAccountToken nodeName hostPID hostIPC shareProcessNamespace securityContext imagePullSecrets hostname subdomain affinity schedulerName tolerations hostAliases priorityClassName priority dnsConfig readinessGates runtimeClassName enableServiceLinks preemptionPolicy overhead topologySpreadConstraints setHostnameAsFQDN os hostUsers schedulingGates resourceClaims resources hostnameOverride workloadRef schedulingGroup"`
 }
 
 type container struct {
 	Name  string        `json:"name"`
 	Ports *documentNode `json:"ports"`
 
-	_ acceptedButUnreadField `others:"image imagePullPolicy command args workingDir envFrom env resources resizePolicy restartPolicy restartPolicyRules volumeMounts volumeDevices livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy securityContext stdin stdinOnce tty"`
+	_ ignoredInputField `others:"image imagePullPolicy command args workingDir envFrom env resources resizePolicy restartPolicy restartPolicyRules volumeMounts volumeDevices livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy securityContext stdin stdinOnce tty"`
 }
 
 type podTemplate struct {
@@ -85,7 +85,7 @@ type podTemplate struct {
 type workloadSpec struct {
 	Template podTemplate `json:"template"`
 
-	_ acceptedButUnreadField `others:"replicas selector strategy updateStrategy minReadySeconds revisionHistoryLimit paused progressDeadlineSeconds serviceName podManagementPolicy volumeClaimTemplates persistentVolumeClaimRetentionPolicy ordinals parallelism completions activeDeadlineSeconds podFailurePolicy successPolicy backoffLimit backoffLimitPerIndex maxFailedIndexes manualSelector ttlSecondsAfterFinished completionMode suspend podReplacementPolicy managedBy"`
+	_ ignoredInputField `others:"replicas selector strategy updateStrategy minReadySeconds revisionHistoryLimit paused progressDeadlineSeconds serviceName podManagementPolicy volumeClaimTemplates persistentVolumeClaimRetentionPolicy ordinals parallelism completions activeDeadlineSeconds podFailurePolicy successPolicy backoffLimit backoffLimitPerIndex maxFailedIndexes manualSelector ttlSecondsAfterFinished completionMode suspend podReplacementPolicy managedBy"`
 }
 
 type cronJobSpec struct {
@@ -94,5 +94,5 @@ type cronJobSpec struct {
 		Spec     workloadSpec `json:"spec"`
 	} `json:"jobTemplate"`
 
-	_ acceptedButUnreadField `others:"schedule timeZone startingDeadlineSeconds concurrencyPolicy suspend successfulJobsHistoryLimit failedJobsHistoryLimit"`
+	_ ignoredInputField `others:"schedule timeZone startingDeadlineSeconds concurrencyPolicy suspend successfulJobsHistoryLimit failedJobsHistoryLimit"`
 }

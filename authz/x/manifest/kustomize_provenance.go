@@ -18,8 +18,8 @@ type kustomizeSources struct {
 	patchesByKindAndName map[string][]*parsedDocument // by kind/name, in application order
 	// inlineOrJSONPatchLocations holds the locations of policy patches that are
 	// inline in a kustomization or are lists of JSON patch operations.
-	inlineOrJSONPatchLocations []SourceLocation
-	visitedDirs                map[string]bool
+	locationsOfInlineOrJSONPatches []SourceLocation
+	visitedDirs                    map[string]bool
 }
 
 func loadKustomizeSources(dir string) *kustomizeSources {
@@ -53,7 +53,7 @@ func (w *kustomizeSources) addDir(dir string) {
 	for _, d := range merged {
 		w.patchesByKindAndName[d.kindAndName()] = append(w.patchesByKindAndName[d.kindAndName()], d)
 	}
-	w.inlineOrJSONPatchLocations = append(w.inlineOrJSONPatchLocations, others...)
+	w.locationsOfInlineOrJSONPatches = append(w.locationsOfInlineOrJSONPatches, others...)
 }
 
 func (d *parsedDocument) kindAndName() string {
@@ -108,15 +108,15 @@ func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, other
 // A kustomizedPolicySources records the sources from which a kustomization
 // built one policy.
 type kustomizedPolicySources struct {
-	policyAfterBuild           *documentNode
-	baseManifestThenPatches    []*parsedDocument // the base object, then its patches
-	inlineOrJSONPatchLocations []SourceLocation
+	renderedPolicy                 *documentNode
+	baseAndPatchDocuments          []*parsedDocument // the base object, then its patches
+	locationsOfInlineOrJSONPatches []SourceLocation
 }
 
 // findProvenance finds the source object from which o was built. It matches by
 // kind and name, allowing for a prefix or suffix that the kustomization added
 // to the name. It returns nil if there is no match.
-func (r *manifestReader) findProvenance(o *kubeObject) *kustomizedPolicySources {
+func (r *manifestReader) findKustomizeSourceOfObject(o *kubeObject) *kustomizedPolicySources {
 	if r.kustomizeSources == nil {
 		return nil
 	}
@@ -144,7 +144,7 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizedPolicySources 
 	}
 	return &kustomizedPolicySources{
 		o.rootNode, append(all[:1:1], r.kustomizeSources.patchesByKindAndName[all[0].kindAndName()]...),
-		r.kustomizeSources.inlineOrJSONPatchLocations,
+		r.kustomizeSources.locationsOfInlineOrJSONPatches,
 	}
 }
 
@@ -156,15 +156,15 @@ func (r *manifestReader) findProvenance(o *kubeObject) *kustomizedPolicySources 
 // contains the field's final value. If there is none, it returns the location
 // of the patch that most likely set the value.
 func (w *kustomizedPolicySources) locationThatSetsField(field string) SourceLocation {
-	built, by := w.policyAfterBuild.valueAtPath(field), w.baseManifestThenPatches[0]
+	built, by := w.renderedPolicy.valueAtPath(field), w.baseAndPatchDocuments[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")
-	for _, d := range slices.Backward(w.baseManifestThenPatches) {
+	for _, d := range slices.Backward(w.baseAndPatchDocuments) {
 		if !found && documentNodesEqual(d.valueAtPath(field), built) {
 			by, found = d, true
 		}
 	}
-	if !found && len(w.inlineOrJSONPatchLocations) > 0 {
-		return w.inlineOrJSONPatchLocations[len(w.inlineOrJSONPatchLocations)-1]
+	if !found && len(w.locationsOfInlineOrJSONPatches) > 0 {
+		return w.locationsOfInlineOrJSONPatches[len(w.locationsOfInlineOrJSONPatches)-1]
 	}
 	return by.fieldLocation(field)
 }

@@ -69,25 +69,25 @@ type SourceFile struct {
 // problems.
 func Load(paths []string, o Options) (*Set, error) {
 	w := inputFileWalker{
-		orderedFileParseQueue: orderedFileParseQueue{parsedFileConsumer: newManifestReader(o)},
-		visitedRealDirs:       map[string]bool{},
-		patchFiles:            map[string]bool{},
-		excludePatterns:       o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
+		parallelFileParser: parallelFileParser{resultReceiver: newManifestReader(o)},
+		visitedRealDirs:    map[string]bool{},
+		patchFiles:         map[string]bool{},
+		excludePatterns:    o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
 	}
-	w.walkedDirs, w.seenFilesByAbsPath, w.dirsAppliedByFlux = map[string]bool{}, map[string]bool{},
-		map[fluxDirAndTargetNamespace]bool{}
+	w.walkedDirs, w.seenFilesByAbsPath, w.fluxKustomizationDirs = map[string]bool{}, map[string]bool{},
+		map[dirAppliedByFlux]bool{}
 	var err error
 	if w.workDir, err = os.Getwd(); err != nil {
 		return nil, Errors{{SourceLocation: SourceLocation{File: "."}, Problem: errorWithoutPath(err)}}
 	}
-	w.parsedFileConsumer.inputPaths = map[string]bool{}
+	w.resultReceiver.inputPaths = map[string]bool{}
 	for _, path := range paths {
-		w.parsedFileConsumer.inputPaths[filepath.Clean(path)] = true
+		w.resultReceiver.inputPaths[filepath.Clean(path)] = true
 	}
 	for _, path := range paths {
 		w.walkPath(path, o.Stdin)
 	}
-	set, err := w.finishAndBuildManifestSet()
+	set, err := w.waitForManifests()
 	if set != nil {
 		set.ExcludePatternsThatMatchedFiles = slices.Sorted(maps.Keys(w.matchedExcludePatterns))
 	}
@@ -96,24 +96,24 @@ func Load(paths []string, o Options) (*Set, error) {
 
 // Read is like [Load] but reads sources that are already in memory.
 func Read(sources []SourceFile, o Options) (*Set, error) {
-	q := orderedFileParseQueue{parsedFileConsumer: newManifestReader(o)}
+	q := parallelFileParser{resultReceiver: newManifestReader(o)}
 	for _, s := range sources {
 		q.enqueueSource(func() (SourceFile, error) { return s, nil }, s.FoundByDirectoryWalk)
 	}
-	return q.finishAndBuildManifestSet()
+	return q.waitForManifests()
 }
 
 // An inputFileWalker finds the input files under the paths passed to Load.
 type inputFileWalker struct {
-	orderedFileParseQueue
+	parallelFileParser
 	// visitedRealDirs holds the visited directories with symbolic links
 	// resolved, to detect cycles.
 	visitedRealDirs map[string]bool
 	fileCount       int   // files found so far
 	totalBytes      int64 // size of the input so far
 
-	foundFiles             []unreadInputFile // under the current input path
-	patchFiles             map[string]bool   // listed as patches in kustomizations
+	foundFiles             []pendingManifestFile // under the current input path
+	patchFiles             map[string]bool       // listed as patches in kustomizations
 	excludePatterns        []string
 	matchedExcludePatterns map[string]bool // patterns that matched something
 
@@ -124,13 +124,13 @@ type inputFileWalker struct {
 	// Directories that were not built.
 	unbuiltKustomizationDirs []string
 	// Applied by Flux Kustomizations.
-	dirsAppliedByFlux map[fluxDirAndTargetNamespace]bool
+	fluxKustomizationDirs map[dirAppliedByFlux]bool
 }
 
 // An unreadInputFile is an input file that has been found but not read yet.
 // Reading waits until all kustomizations are known, because one of them may
 // list the file as a patch rather than a complete manifest.
-type unreadInputFile struct {
+type pendingManifestFile struct {
 	name string
 	size int64
 }
@@ -200,7 +200,7 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 func (w *inputFileWalker) addFoundFile(name string, size int64) {
 	if w.fileCount++; !w.seenFilesByAbsPath[w.absPath(name)] {
 		w.seenFilesByAbsPath[w.absPath(name)] = true
-		w.foundFiles = append(w.foundFiles, unreadInputFile{name, size})
+		w.foundFiles = append(w.foundFiles, pendingManifestFile{name, size})
 	}
 }
 
@@ -210,7 +210,7 @@ func (w *inputFileWalker) addFoundFile(name string, size int64) {
 // the file is read once for each namespace.
 func (w *inputFileWalker) readFoundFiles(root string) {
 	var applied map[string][]string
-	if w.parsedFileConsumer.options.SkipUnreadableInput {
+	if w.resultReceiver.options.SkipUnreadableInput {
 		w.followKustomizeAndFluxReferences(root)
 		applied = w.namespacesOfFiles()
 	}
@@ -224,7 +224,7 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 		namespaces := applied[w.absPath(f.name)]
 		if namespaces == nil {
 			namespaces = []string{""}
-			w.notePolicyNotInKustomization(f.name)
+			w.recordIfNotInKustomization(f.name)
 		}
 		for _, namespace := range namespaces {
 			if w.countTowardInputSizeLimit(f.name, f.size) {
@@ -289,8 +289,8 @@ func (w *inputFileWalker) walkDir(path string) {
 			w.walkDir(name)
 		case isManifest(name):
 			w.addFoundFile(name, info.Size())
-		case w.parsedFileConsumer.options.SkipUnreadableInput && isTemplateFile(name) &&
-			hasPolicies(bytes.ReplaceAll(readFileWithinLimit(name), []byte("  "), nil)):
+		case w.resultReceiver.options.SkipUnreadableInput && isTemplateFile(name) &&
+			textDefinesIstioPolicies(bytes.ReplaceAll(readFileWithinLimit(name), []byte("  "), nil)):
 			w.fileCount++
 			w.enqueue(func(r *manifestReader) {
 				r.skipFile(name, readFileWithinLimit(name), skipReasonUnsupportedExtension)
@@ -333,13 +333,13 @@ func errorWithoutPath(err error) string {
 // the objects in each YAML or JSON document, collects errors, and builds the
 // resulting [Set].
 type manifestReader struct {
-	options            Options
-	kindHandlers       map[string]kubeKindReader
-	manifestsReadSoFar Set
-	errors             Errors
+	options                 Options
+	readersByKubernetesKind map[string]kubeKindReader
+	loadedManifests         Set
+	errors                  Errors
 	// fileFoundByDirectoryWalk is true if the current file was found in a
 	// directory, so it may be unrelated to policies.
-	fileFoundByDirectoryWalk bool
+	currentFileIsFromDirScan bool
 	firstDefinitionByObject  map[string]firstDefinitionLocation // by kind, namespace and name
 	meshConfigLocation       SourceLocation
 	// kustomizeSources holds the source files of the kustomization whose output
@@ -354,8 +354,8 @@ type manifestReader struct {
 
 	// namespaceOverride is the namespace that a kustomization sets for the
 	// current file.
-	namespaceOverride string
-	placeholderValues map[string][]string // possible values of ${...} placeholders
+	namespaceOverride        string
+	valuesByTemplateVariable map[string][]string // possible values of ${...} placeholders
 }
 
 // defaultNamespace is the namespace that kubectl uses by default.
@@ -364,19 +364,19 @@ const defaultNamespace = "default"
 func newManifestReader(o Options) *manifestReader {
 	o.Namespace = cmp.Or(o.Namespace, defaultNamespace)
 	r := &manifestReader{
-		options: o, kindHandlers: newKindHandlers(), firstDefinitionByObject: map[string]firstDefinitionLocation{},
+		options: o, readersByKubernetesKind: newKindHandlers(), firstDefinitionByObject: map[string]firstDefinitionLocation{},
 		fieldLineFinder:  &fieldLineFinder{},
 		structFieldCache: structFieldCache{},
 	}
-	r.placeholderValues = map[string][]string{}
-	r.manifestsReadSoFar.objectsWithoutNamespace = map[string]bool{}
-	r.manifestsReadSoFar.parsedMeshResources = parsedMeshResources{
+	r.valuesByTemplateVariable = map[string][]string{}
+	r.loadedManifests.objectsWithoutNamespace = map[string]bool{}
+	r.loadedManifests.parsedMeshResources = parsedMeshResources{
 		namespaceLabels: map[string]labels{}, conflictingNamespaces: map[string]bool{},
-		targetPortMappings:       map[workloadOrServicePort]string{},
+		targetPortMappings:       map[portResolutionKey]string{},
 		ingressUseWaypointLabels: map[istio.Object]string{}, serviceAddresses: map[istio.Object]netip.Addr{},
-		rewriteRoutesByService:          map[istio.Object][]*URLRewriteRoute{},
-		httpRouteMatchesByParentAndHost: map[string]*[]routeMatch{},
-		podLabelsByGateway:              map[istio.Object]labels{}, errorsOfInvalidObjects: map[istio.Object]*Error{},
+		rewriteRoutesByService:         map[istio.Object][]*URLRewriteRoute{},
+		routeMatchesByParentRefAndHost: map[string]*[]routeMatch{},
+		podLabelsByGateway:             map[istio.Object]labels{}, errorsOfInvalidObjects: map[istio.Object]*Error{},
 	}
 	return r
 }
@@ -386,7 +386,7 @@ func (r *manifestReader) addFileError(file, problem string) {
 }
 
 func (r *manifestReader) recordUnusedFileOrObject(at SourceLocation, subject, reason string) {
-	r.manifestsReadSoFar.IgnoredInputs = append(r.manifestsReadSoFar.IgnoredInputs,
+	r.loadedManifests.IgnoredInputs = append(r.loadedManifests.IgnoredInputs,
 		UnusedFileOrObject{at, subject, reason})
 }
 
@@ -395,21 +395,21 @@ func (r *manifestReader) recordUnusedFileOrObject(at SourceLocation, subject, re
 // another tool. It adds an entry to Set.IgnoredInputs and increments
 // Set.NonManifestInputCount.
 func (r *manifestReader) recordNonManifestInput(at SourceLocation, subject, reason string) {
-	r.manifestsReadSoFar.NonManifestInputCount++
+	r.loadedManifests.NonManifestInputCount++
 	r.recordUnusedFileOrObject(at, subject, reason)
 }
 
 func (r *manifestReader) finishManifestSet() (*Set, error) {
 	r.readDeferredEnvoyConfigs()
-	if r.reportOrOmitInvalidObjects(); len(r.errors) == 0 {
+	if r.reportRelevantDeferredErrors(); len(r.errors) == 0 {
 		r.savePodAnnotations()
 		r.resolveWaypoints()
 	}
 	if len(r.errors) > 0 {
 		return nil, r.errors
 	}
-	r.sortAndHashSkippedManifests()
-	return &r.manifestsReadSoFar, nil
+	r.finalizeListOfSkippedManifests()
+	return &r.loadedManifests, nil
 }
 
 // policyKindPattern matches, in unparsed text, the policy kinds, which must
@@ -442,13 +442,13 @@ var meshConfigPattern = regexp.MustCompile(
 // syntax errors.
 func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	template := bytes.Contains(data, []byte("{{"))
-	places := func(m [][]byte) bool { return r.kindHandlers[string(m[1])].affectsEnforcement }
+	places := func(m [][]byte) bool { return r.readersByKubernetesKind[string(m[1])].affectsWherePoliciesApply }
 	switch {
-	case template && r.canSkipCurrentFileIfInvalid():
+	case template && r.maySkipInvalidFile():
 		r.skipFile(file, data, skipReasonHelmTemplate)
-	case r.canSkipCurrentFileIfInvalid() && hasPolicies(data) && placeholderPattern.Match(data):
+	case r.maySkipInvalidFile() && textDefinesIstioPolicies(data) && placeholderPattern.Match(data):
 		r.skipFile(file, data, skipReasonPlaceholders)
-	case hasPolicies(data) || !r.fileFoundByDirectoryWalk:
+	case textDefinesIstioPolicies(data) || !r.currentFileIsFromDirScan:
 		if template {
 			r.addFileError(file, skipReasonHelmTemplate)
 		}
@@ -456,12 +456,12 @@ func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	case template:
 		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonHelmTemplate)
 	case meshConfigPattern.Match(data),
-		!r.canSkipCurrentFileIfInvalid() && slices.ContainsFunc(kindLinePattern.FindAllSubmatch(data, -1), places):
+		!r.maySkipInvalidFile() && slices.ContainsFunc(kindLinePattern.FindAllSubmatch(data, -1), places):
 		return false
-	case r.canSkipCurrentFileIfInvalid() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
+	case r.maySkipInvalidFile() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
 		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonInvalidYAML)
 		r.recordSkippedManifest(SkippedManifest{
-			File: file, Impact: ImpactUnknown, Reason: "has a Flux Kustomization but " + skipReasonInvalidYAML,
+			File: file, ImpactOnAuthorization: ImpactUnknown, Reason: "has a Flux Kustomization but " + skipReasonInvalidYAML,
 		}, data)
 	default:
 		r.skipFile(file, data, skipReasonInvalidYAML)
@@ -484,26 +484,26 @@ func newJSONError(file string, err error) *Error {
 func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	kind := n.stringField("kind")
 	switch {
-	case isEnvoyConfig(n) && r.canSkipCurrentFileIfInvalid() && !r.inputPaths[filepath.Dir(at.File)]:
+	case isEnvoyConfig(n) && r.maySkipInvalidFile() && !r.inputPaths[filepath.Dir(at.File)]:
 		r.deferredEnvoyConfigs = append(r.deferredEnvoyConfigs, parsedDocument{location: at, documentNode: n})
 	case isEnvoyConfig(n):
 		r.readEnvoyConfig(at, n)
-	case r.fileFoundByDirectoryWalk && isNonIstiodChartValues(at.File, n):
+	case r.currentFileIsFromDirScan && isHelmValuesOfNonIstiodChart(at.File, n):
 		r.recordNonManifestInput(at, "document", "has the values of a chart that does not install istiod")
-	case r.fileFoundByDirectoryWalk && r.isOtherToolConfig(n, kind):
-		if text := n.toJSON(); r.canSkipCurrentFileIfInvalid() && embeddedPolicyPattern.Match(text) &&
-			hasPolicies(text) {
+	case r.currentFileIsFromDirScan && r.isOtherToolConfig(n, kind):
+		if text := n.toJSON(); r.maySkipInvalidFile() && embeddedPolicyPattern.Match(text) &&
+			textDefinesIstioPolicies(text) {
 			r.recordSkippedManifest(SkippedManifest{
-				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: skipReasonEmbeddedPolicies,
+				File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy, Reason: skipReasonEmbeddedPolicies,
 			}, text)
 		}
 		r.recordNonManifestInput(at, "document", "is not a Kubernetes resource")
-	case r.fileFoundByDirectoryWalk && isPatchFragment(n, kind),
+	case r.currentFileIsFromDirScan && isPatchFragment(n, kind),
 		kind == "Gateway" && n.memberValue("spec") == nil && isPatchFragment(n, kind):
 		r.recordNonManifestInput(at, "document", "is a patch for a "+kind)
 		if isSecurityKind(kind) {
 			r.recordSkippedManifest(SkippedManifest{
-				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: "is a patch for a policy",
+				File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy, Reason: "is a patch for a policy",
 			}, n.toJSON())
 		}
 	case n.kind != kindObject:
@@ -518,12 +518,12 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 		p := &objectDecoder{root: n}
 		r.readMeshConfig(p, "", n, at)
 		r.collectErrors(at, "MeshConfig", p)
-	case kind != "" && n.memberValue("apiVersion") == nil && r.fileFoundByDirectoryWalk && !isPolicyKind(kind):
+	case kind != "" && n.memberValue("apiVersion") == nil && r.currentFileIsFromDirScan && !isPolicyKind(kind):
 		r.recordNonManifestInput(at, kind, "has no apiVersion, so it cannot be applied")
 	case kind != "" && n.memberValue("apiVersion") == nil:
 		r.errors = append(r.errors, &Error{SourceLocation: at, Object: kind, Problem: "apiVersion is missing"})
 	case kind == "":
-		defer r.postponeErrorsOfInvalidObject(len(r.errors), n)
+		defer r.deferErrorsForObject(len(r.errors), n)
 		r.errors = append(r.errors,
 			&Error{SourceLocation: at, Problem: "unrecognized document: expected a Kubernetes " +
 				"resource (with apiVersion and kind), an Envoy config_dump, a list of listeners or a MeshConfig"})
@@ -540,12 +540,12 @@ func (r *manifestReader) isOtherToolConfig(n *documentNode, kind string) bool {
 	if n.kind != kindObject {
 		return true
 	}
-	_, read := r.kindHandlers[kind]
+	_, read := r.readersByKubernetesKind[kind]
 	meta, spec := n.memberValue("metadata") != nil, n.memberValue("spec") != nil
 	if n.memberValue("apiVersion") != nil { // Chart.yaml has an apiVersion too
 		return kind == "" && !meta && !spec
 	}
-	return !read && (!meta || !spec) && n.memberValue("cases") == nil && !hasMostlyMeshConfigFields(n)
+	return !read && (!meta || !spec) && n.memberValue("cases") == nil && !isVeryLikelyMeshConfig(n)
 }
 
 // isPatchFragment reports whether n is a fragment that kustomize merges into an

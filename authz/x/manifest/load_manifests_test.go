@@ -35,18 +35,20 @@ func writeFileTree(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-func policyNamed(name string) string { return strings.ReplaceAll(policyTemplate, "%", name) }
+func buildPolicyYAMLWithName(name string) string {
+	return strings.ReplaceAll(policyTemplate, "%", name)
+}
 
 // TestLoadWalksDirectory verifies that directories are read recursively in name
 // order and that hidden entries are skipped. Symbolic links are followed, as a
 // mounted ConfigMap requires, but cycles are not.
 func TestLoadWalksDirectory(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{
-		"b.yaml": policyNamed("b"), "a/z.yml": policyNamed("z"),
+		"b.yaml": buildPolicyYAMLWithName("b"), "a/z.yml": buildPolicyYAMLWithName("z"),
 		"a/b/y.json":   `{"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": {"name": "y"}}`,
 		".hidden.yaml": "nonsense: [", ".git/x.yaml": "nonsense: [", "notes.txt": "nonsense: [",
 		"kustomization.yaml": "resources: []",
-		"..data/m.yaml":      policyNamed("m"), "m.yaml->": "..data/m.yaml", "a/loop->": "..",
+		"..data/m.yaml":      buildPolicyYAMLWithName("m"), "m.yaml->": "..data/m.yaml", "a/loop->": "..",
 		"cases.yaml": "cases:\n- name: x\n",
 	})
 	set, err := Load([]string{dir}, Options{})
@@ -72,10 +74,10 @@ func TestLoadWalksDirectory(t *testing.T) {
 // including standard input, and reports the errors of all of them together.
 func TestLoadMultiplePathsAndStdin(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{
-		"one.yaml": policyNamed("one"), "bad.json": "{\n \"kind\": 1,\n}", "empty/x.txt": "",
+		"one.yaml": buildPolicyYAMLWithName("one"), "bad.json": "{\n \"kind\": 1,\n}", "empty/x.txt": "",
 	})
 	set, err := Load([]string{filepath.Join(dir, "one.yaml"), "-"},
-		Options{Stdin: strings.NewReader(policyNamed("two")), Namespace: "shop"})
+		Options{Stdin: strings.NewReader(buildPolicyYAMLWithName("two")), Namespace: "shop"})
 	if err != nil || len(set.Policies) != 2 || set.Policies[1].Namespace != "shop" {
 		t.Fatalf("%+v %v", set, err)
 	}
@@ -175,7 +177,7 @@ func FuzzRead(f *testing.F) {
 // directory are omitted and counted. An invalid Kubernetes object is still an
 // error, because it may determine which proxy enforces a policy.
 func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
-	dir := writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "mkdocs.yml": "site_name: docs",
+	dir := writeFileTree(t, map[string]string{"p.yaml": buildPolicyYAMLWithName("one"), "mkdocs.yml": "site_name: docs",
 		"notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x",
 		"svc.yaml":     "{{ if .x }}\nkind: Service\n{{ end }}",
 		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // kubectl would reject this
@@ -188,7 +190,7 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 		"no kind":                    "metadata: {name: read}\nspec: {rules: []}",
 	} {
 		if _, err := Load([]string{
-			writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "wrong.yaml": text}),
+			writeFileTree(t, map[string]string{"p.yaml": buildPolicyYAMLWithName("one"), "wrong.yaml": text}),
 		}, Options{}); err == nil {
 			t.Errorf("%s: no error", name)
 		}
@@ -205,18 +207,18 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 			"{metadata: {labels: {app: " + app + "}}}}"
 	}
 	dir := writeFileTree(t, map[string]string{
-		"base/p.yaml": policyNamed("one"), "prod/p.yaml": policyNamed("one"),
+		"base/p.yaml": buildPolicyYAMLWithName("one"), "prod/p.yaml": buildPolicyYAMLWithName("one"),
 		"base/kustomization.yaml": "resources: [p.yaml]\npatches: [{path: patches/more.yaml}, {path: " +
 			"../shared/deny.yaml}]",
-		"base/patches/more.yaml": policyNamed("one") + "spec: {action: DENY}",
-		"shared/deny.yaml":       policyNamed("one") + "spec: {action: DENY}",
+		"base/patches/more.yaml": buildPolicyYAMLWithName("one") + "spec: {action: DENY}",
+		"shared/deny.yaml":       buildPolicyYAMLWithName("one") + "spec: {action: DENY}",
 		"removed.yaml":           "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n$patch: delete",
 		"part.yaml":              "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {replicas: 2}",
 		"chart/Chart.yaml":       "apiVersion: v2\nname: web\nversion: 1.0.0",
 		"chart/values.yaml":      "certificates: {}\nimage: web\nreplicas: 1",
 		"v1/web.yaml":            deployment("web"), "v2/web.yaml": deployment("web"),
 		"v3/web.yaml": deployment("other"),
-		"old/p.yaml":  policyNamed("one") + "spec: {action: DENY}",
+		"old/p.yaml":  buildPolicyYAMLWithName("one") + "spec: {action: DENY}",
 	})
 	set, err := Load([]string{dir}, Options{Exclude: []string{"old", "none"}})
 	if err != nil {
@@ -245,7 +247,7 @@ func TestConflictingMeshConfigsLoadSeparately(t *testing.T) {
 			"mesh: |\n    " + text
 	}
 	dir := writeFileTree(t, map[string]string{
-		"p.yaml": policyNamed("one"),
+		"p.yaml": buildPolicyYAMLWithName("one"),
 		"old/mesh.yaml": mesh("{trustDomain: old.example, disablePolicyChecks: true, protocolDetectionTimeout: " +
 			"100ms, defaultConfig: {parentShutdownDuration: 1m}}"),
 		"new/mesh.yaml": mesh("trustDomain: new.example"),
@@ -266,12 +268,12 @@ func TestConflictingMeshConfigsLoadSeparately(t *testing.T) {
 // files is not built, because reading the files preserves their locations.
 func TestKustomizationIsBuilt(t *testing.T) {
 	built := 0
-	o := Options{BuildKustomization: func(string) ([]byte, error) { built++; return []byte(policyNamed("built")), nil }}
+	o := Options{BuildKustomization: func(string) ([]byte, error) { built++; return []byte(buildPolicyYAMLWithName("built")), nil }}
 	for kustomization, want := range map[string]string{
 		"resources: [p.yaml]": "p", "resources: [p.yaml]\nnamePrefix: x-": "built", "resources: [../base]": "built",
 	} {
 		set, err := Load([]string{
-			writeFileTree(t, map[string]string{"p.yaml": policyNamed("p"), "kustomization.yaml": kustomization}),
+			writeFileTree(t, map[string]string{"p.yaml": buildPolicyYAMLWithName("p"), "kustomization.yaml": kustomization}),
 		}, o)
 		if err != nil || len(set.Policies) != 1 || set.Policies[0].Name != want {
 			t.Errorf("%q: %v, %v; want policy %s", kustomization, set, err, want)

@@ -48,7 +48,7 @@ type Set struct {
 	UnbuiltKustomizations []string
 	// overlaysWithUnappliedPolicyPatches lists the unbuilt kustomizations that
 	// patch policies.
-	overlaysWithUnappliedPolicyPatches []string
+	unbuiltOverlaysPatchingPolicies []string
 
 	peerAuthentications map[string][]peerAuthentication // by namespace
 	podAnnotations      map[istio.Object]labels         // by workload
@@ -92,7 +92,7 @@ type objectSourceFileInfo struct {
 	fieldLineFinder *fieldLineFinder // nil if the object was not read from input
 	// kustomizeProvenance identifies the source files of the object if a
 	// kustomization built it. Otherwise it is nil.
-	kustomizeProvenance *kustomizedPolicySources
+	kustomizeInputFiles *kustomizedPolicySources
 }
 
 // FieldLocation returns the location of a field, such as
@@ -100,8 +100,8 @@ type objectSourceFileInfo struct {
 // metadata.annotations[istio.io/dry-run]. If the field is absent, it returns
 // the location of the nearest enclosing field.
 func (o objectSourceFileInfo) FieldLocation(field string) SourceLocation {
-	if o.kustomizeProvenance != nil {
-		return o.kustomizeProvenance.baseManifestThenPatches[0].fieldLocation(field)
+	if o.kustomizeInputFiles != nil {
+		return o.kustomizeInputFiles.baseAndPatchDocuments[0].fieldLocation(field)
 	}
 	p := o.location
 	if field != "" && o.fieldLineFinder != nil {
@@ -114,14 +114,14 @@ func (o objectSourceFileInfo) FieldLocation(field string) SourceLocation {
 // field. It is the same as FieldLocation unless a kustomize patch set the
 // field's value, in which case it is the location of the patch.
 func (o objectSourceFileInfo) LocationToEdit(field string) SourceLocation {
-	if o.kustomizeProvenance != nil {
-		return o.kustomizeProvenance.locationThatSetsField(field)
+	if o.kustomizeInputFiles != nil {
+		return o.kustomizeInputFiles.locationThatSetsField(field)
 	}
 	return o.FieldLocation(field)
 }
 
 // SourceContainsField reports whether field is present in the object's source.
-func (o objectSourceFileInfo) SourceContainsField(field string) bool {
+func (o objectSourceFileInfo) IsFieldWrittenInFile(field string) bool {
 	if o.fieldLineFinder == nil {
 		return false
 	}
@@ -131,13 +131,13 @@ func (o objectSourceFileInfo) SourceContainsField(field string) bool {
 
 // HasYAMLCommentBeforeListItem reports whether a comment directly precedes a
 // list item, such as spec.rules[1].
-func (o objectSourceFileInfo) HasYAMLCommentBeforeListItem(field string) bool {
+func (o objectSourceFileInfo) HasCommentAboveListItem(field string) bool {
 	if o.fieldLineFinder == nil {
 		return false
 	}
 	n := o.fieldLineFinder.reparse(&o.sourceSpan).valueAtPath(field)
-	if o.kustomizeProvenance != nil { // kustomize drops comments
-		n = o.kustomizeProvenance.baseManifestThenPatches[0].valueAtPath(field)
+	if o.kustomizeInputFiles != nil { // kustomize drops comments
+		n = o.kustomizeInputFiles.baseAndPatchDocuments[0].valueAtPath(field)
 	}
 	return n != nil && n.hasPrecedingComment
 }
@@ -153,7 +153,7 @@ func (s *Set) IstioPolicies() []istio.Policy {
 
 // IstioAuthentications returns the RequestAuthentications in the form that
 // package istio accepts.
-func (s *Set) IstioAuthentications() []istio.RequestAuthentication {
+func (s *Set) ToIstioRequestAuthentications() []istio.RequestAuthentication {
 	out := make([]istio.RequestAuthentication, len(s.Authentications))
 	for i := range s.Authentications {
 		out[i] = s.Authentications[i].RequestAuthentication

@@ -39,7 +39,7 @@ type parsedMeshResources struct {
 	conflictingNamespaces map[string]bool // defined with different labels
 	services              []parsedService
 	workloads             []parsedWorkload
-	targetPortMappings    map[workloadOrServicePort]string
+	targetPortMappings    map[portResolutionKey]string
 	// ingressUseWaypointLabels holds the value of the
 	// istio.io/ingress-use-waypoint label of each Service that has it.
 	ingressUseWaypointLabels map[istio.Object]string
@@ -47,10 +47,10 @@ type parsedMeshResources struct {
 	istioGatewaySelectors    []labels                            // pod labels of classic gateways
 	rewriteRoutesByService   map[istio.Object][]*URLRewriteRoute // by destination Service
 	// HTTPRoute matches by parents and hosts.
-	httpRouteMatchesByParentAndHost map[string]*[]routeMatch
-	errorsOfInvalidObjects          map[istio.Object]*Error // see Set.InvalidObjects
-	trafficPeers                    trafficPeerIndex
-	podLabelsByGateway              map[istio.Object]labels // labels that a Gateway's pods inherit
+	routeMatchesByParentRefAndHost map[string]*[]routeMatch
+	errorsOfInvalidObjects         map[istio.Object]*Error // see Set.InvalidObjects
+	trafficPeers                   clientAndDestinationIndex
+	podLabelsByGateway             map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
 // A workloadOrServicePort is the map key for resolving a Service port to a
@@ -61,7 +61,7 @@ type parsedMeshResources struct {
 //     number.
 //
 // The map is parsedMeshResources.targetPortMappings.
-type workloadOrServicePort struct {
+type portResolutionKey struct {
 	workloadOrService istio.Object
 	portNameOrNumber  string
 }
@@ -86,7 +86,7 @@ func (r *manifestReader) readNamespace(o *kubeObject) {
 		return
 	}
 	if r.checkNamespaceConsistent(o) {
-		r.manifestsReadSoFar.parsedMeshResources.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
+		r.loadedManifests.parsedMeshResources.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
 	}
 }
 
@@ -114,9 +114,9 @@ func (r *manifestReader) readService(o *kubeObject) {
 		}
 	}
 	if ip, err := netip.ParseAddr(spec.ClusterIP); err == nil { // otherwise it has no cluster IP
-		r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object] = ip
+		r.loadedManifests.parsedMeshResources.serviceAddresses[s.Object] = ip
 	}
-	r.manifestsReadSoFar.parsedMeshResources.services = append(r.manifestsReadSoFar.parsedMeshResources.services,
+	r.loadedManifests.parsedMeshResources.services = append(r.loadedManifests.parsedMeshResources.services,
 		parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
@@ -132,12 +132,12 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 		},
 		Selector: spec.GetWorkloadSelector().GetLabels(),
 	}
-	r.manifestsReadSoFar.parsedMeshResources.trafficPeers.addServiceEntryHosts(s.Object, spec.GetHosts())
+	r.loadedManifests.parsedMeshResources.trafficPeers.addServiceEntryHosts(s.Object, spec.GetHosts())
 	for _, a := range spec.GetAddresses() {
 		// Otherwise it is a CIDR range.
 		if ip, err := netip.ParseAddr(a); err == nil &&
-			!r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object].IsValid() {
-			r.manifestsReadSoFar.parsedMeshResources.serviceAddresses[s.Object] = ip
+			!r.loadedManifests.parsedMeshResources.serviceAddresses[s.Object].IsValid() {
+			r.loadedManifests.parsedMeshResources.serviceAddresses[s.Object] = ip
 		}
 	}
 	to := map[string]string{}
@@ -148,7 +148,7 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 			to[strconv.Itoa(int(number))] = strconv.Itoa(int(p.GetTargetPort()))
 		}
 	}
-	r.manifestsReadSoFar.parsedMeshResources.services = append(r.manifestsReadSoFar.parsedMeshResources.services,
+	r.loadedManifests.parsedMeshResources.services = append(r.loadedManifests.parsedMeshResources.services,
 		parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
@@ -175,14 +175,14 @@ func (r *manifestReader) readGateway(o *kubeObject) {
 		For: o.Metadata.Labels[labelWaypointFor],
 	}
 	if !r.checkDuplicate(o, func(first int) bool {
-		return first < len(r.manifestsReadSoFar.Mesh.Gateways) && r.manifestsReadSoFar.Mesh.Gateways[first] == g
+		return first < len(r.loadedManifests.Mesh.Gateways) && r.loadedManifests.Mesh.Gateways[first] == g
 	}) {
-		r.manifestsReadSoFar.Mesh.Gateways = append(r.manifestsReadSoFar.Mesh.Gateways, g)
+		r.loadedManifests.Mesh.Gateways = append(r.loadedManifests.Mesh.Gateways, g)
 		given := o.Metadata.Labels
 		if own := o.Spec.memberValue("infrastructure").memberValue("labels"); own != nil {
 			given = stringMap(own)
 		}
-		r.manifestsReadSoFar.parsedMeshResources.podLabelsByGateway[istio.Object{
+		r.loadedManifests.parsedMeshResources.podLabelsByGateway[istio.Object{
 			Namespace: g.Namespace, Name: g.Name,
 		}] = given
 	}
@@ -214,32 +214,32 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			spec.Template.Spec
 	}
 	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
-		r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors = append(
-			r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors,
+		r.loadedManifests.parsedMeshResources.istioGatewaySelectors = append(
+			r.loadedManifests.parsedMeshResources.istioGatewaySelectors,
 			meta.Labels)
 	}
 	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 		for _, p := range c.Ports.elements() {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
-				at, to := workloadOrServicePort{workloadObject(meta.Namespace, meta.Name), name},
+				at, to := portResolutionKey{workloadObject(meta.Namespace, meta.Name), name},
 					p.memberValue("containerPort").scalarText
-				if other, again := r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[at]; again &&
+				if other, again := r.loadedManifests.parsedMeshResources.targetPortMappings[at]; again &&
 					other != to {
 					to = "" // ambiguous
 				}
-				r.manifestsReadSoFar.parsedMeshResources.targetPortMappings[at] = to
+				r.loadedManifests.parsedMeshResources.targetPortMappings[at] = to
 			}
 		}
 	}
-	r.manifestsReadSoFar.parsedMeshResources.workloads = append(r.manifestsReadSoFar.parsedMeshResources.workloads,
+	r.loadedManifests.parsedMeshResources.workloads = append(r.loadedManifests.parsedMeshResources.workloads,
 		parsedWorkload{
 			istio.Workload{
 				Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
 				ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
 			}, o.location, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
 		})
-	r.manifestsReadSoFar.parsedMeshResources.trafficPeers.recordPodIPsOrCronSchedule(o,
-		r.manifestsReadSoFar.parsedMeshResources.workloads[len(r.manifestsReadSoFar.parsedMeshResources.workloads)-1])
+	r.loadedManifests.parsedMeshResources.trafficPeers.addPodOrCronJob(o,
+		r.loadedManifests.parsedMeshResources.workloads[len(r.loadedManifests.parsedMeshResources.workloads)-1])
 }
 
 // ownerName returns the name of the controller, such as a Deployment or
@@ -259,20 +259,20 @@ func ownerName(meta *objectMeta) string {
 // resolveWaypoints determines the waypoint of each Service and workload. It is
 // called after all namespaces have been read.
 func (r *manifestReader) resolveWaypoints() {
-	m := &r.manifestsReadSoFar.Mesh
-	m.RootNamespace = r.manifestsReadSoFar.RootNamespace()
+	m := &r.loadedManifests.Mesh
+	m.RootNamespace = r.loadedManifests.RootNamespace()
 	// An input with Namespaces, Services and Gateways is assumed to describe
 	// the whole mesh. Any other input is partial.
-	m.Partial = len(r.manifestsReadSoFar.parsedMeshResources.namespaceLabels) == 0 ||
-		len(r.manifestsReadSoFar.parsedMeshResources.services) == 0 ||
+	m.Partial = len(r.loadedManifests.parsedMeshResources.namespaceLabels) == 0 ||
+		len(r.loadedManifests.parsedMeshResources.services) == 0 ||
 		len(m.Gateways) == 0 ||
-		len(r.manifestsReadSoFar.InvalidObjects) > 0
-	for name := range r.manifestsReadSoFar.parsedMeshResources.conflictingNamespaces {
-		delete(r.manifestsReadSoFar.parsedMeshResources.namespaceLabels, name)
+		len(r.loadedManifests.InvalidObjects) > 0
+	for name := range r.loadedManifests.parsedMeshResources.conflictingNamespaces {
+		delete(r.loadedManifests.parsedMeshResources.namespaceLabels, name)
 	}
 	r.resolveServices()
 	r.addDistinctWorkloadsToMesh()
-	r.manifestsReadSoFar.parsedMeshResources.services, r.manifestsReadSoFar.parsedMeshResources.workloads = nil, nil
+	r.loadedManifests.parsedMeshResources.services, r.loadedManifests.parsedMeshResources.workloads = nil, nil
 }
 
 func workloadObject(namespace, name string) istio.Object {
@@ -282,11 +282,11 @@ func workloadObject(namespace, name string) istio.Object {
 // PodPort returns the port on the pods of w to which the given Service port
 // routes. It returns 0 if that port is unknown.
 func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint16 {
-	to, ok := s.parsedMeshResources.targetPortMappings[workloadOrServicePort{service, strconv.Itoa(int(port))}]
+	to, ok := s.parsedMeshResources.targetPortMappings[portResolutionKey{service, strconv.Itoa(int(port))}]
 	if !ok {
 		return port // targetPort defaults to port
 	}
-	if name, ok := s.parsedMeshResources.targetPortMappings[workloadOrServicePort{workloadObject(w.Namespace, w.Name),
+	if name, ok := s.parsedMeshResources.targetPortMappings[portResolutionKey{workloadObject(w.Namespace, w.Name),
 		to}]; ok {
 		to = name
 	}

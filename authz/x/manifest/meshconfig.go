@@ -23,7 +23,7 @@ func isMeshConfig(n *documentNode) bool {
 // instead of the more lenient isMeshConfig for files that were found by
 // scanning a directory. Such files may be Helm values for other charts, which
 // share some keys with MeshConfig.
-func hasMostlyMeshConfigFields(n *documentNode) bool {
+func isVeryLikelyMeshConfig(n *documentNode) bool {
 	count := 0
 	for _, m := range n.objectMembers {
 		if isMeshConfigField(m) {
@@ -45,7 +45,7 @@ func isMeshConfigMap(name string) bool { return name == "istio" || strings.HasPr
 // readConfigMap reads the MeshConfig from istiod's ConfigMap, which is named
 // istio or istio-<revision>.
 func (r *manifestReader) readConfigMap(o *kubeObject) {
-	r.recordFluxSubstitutionValues(o.rootNode.memberValue("data"))
+	r.rememberFluxVariableValues(o.rootNode.memberValue("data"))
 	mesh := o.rootNode.memberValue("data").memberValue("mesh")
 	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != kindString {
 		r.recordUnusedFileOrObject(o.location, o.String(), "does not contain a MeshConfig")
@@ -77,7 +77,7 @@ func (r *manifestReader) readConfigMap(o *kubeObject) {
 // an IstioOperator, the Sail operator's Istio resource, or a Flux or Argo CD
 // release of the Helm chart. All other fields are ignored.
 func (r *manifestReader) readInstallConfig(o *kubeObject) {
-	r.skipPoliciesInHelmValues(o)
+	r.markPoliciesInHelmValuesSkipped(o)
 	if !installsIstiod(chartNameOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
 		r.recordUnusedFileOrObject(o.location, o.String(), "does not install istiod")
 		return
@@ -97,20 +97,20 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 	if inner := n.memberValue("meshConfig"); inner != nil {
 		path, n = "meshConfig", inner
 	}
-	if r.fileFoundByDirectoryWalk {
-		n = r.dropUndecodableNonAuthzFields(path, n, at)
+	if r.currentFileIsFromDirScan {
+		n = r.dropBadFieldsUnrelatedToAuthz(path, n, at)
 	}
 	config := &meshconfig.MeshConfig{}
 	p.decodeProto(path, n, config, true)
-	if r.manifestsReadSoFar.MeshConfig != nil {
-		if !sameMeshConfig(r.manifestsReadSoFar.MeshConfig, config) {
+	if r.loadedManifests.MeshConfig != nil {
+		if !sameMeshConfig(r.loadedManifests.MeshConfig, config) {
 			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
 				duplicateDefinitionHint)
 			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
 		}
 		return
 	}
-	r.manifestsReadSoFar.MeshConfig, r.meshConfigLocation = config, at
+	r.loadedManifests.MeshConfig, r.meshConfigLocation = config, at
 }
 
 // policyRelevantFields lists the MeshConfig fields that affect authorization.
@@ -121,7 +121,7 @@ var policyRelevantFields = []string{
 // dropUndecodableNonAuthzFields returns a copy of the MeshConfig n without the
 // fields that cannot be decoded and do not affect authorization. A repository
 // can contain MeshConfigs for many Istio releases.
-func (r *manifestReader) dropUndecodableNonAuthzFields(path string, n *documentNode, at SourceLocation) *documentNode {
+func (r *manifestReader) dropBadFieldsUnrelatedToAuthz(path string, n *documentNode, at SourceLocation) *documentNode {
 	out := *n
 	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m yamlMappingEntry) bool {
 		one := objectDecoder{root: n}

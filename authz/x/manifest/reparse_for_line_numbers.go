@@ -5,10 +5,10 @@ import "sync"
 // A sourceSpan identifies the source text of an object, so that the object can
 // be parsed again.
 type sourceSpan struct {
-	data            []byte
-	lineOffset      int  // lines in the file before data
-	isJSON          bool // data is a JSON stream, not YAML
-	jsonStreamIndex int  // index in the JSON stream
+	data                      []byte
+	lineOffset                int  // lines in the file before data
+	isJSON                    bool // data is a JSON stream, not YAML
+	documentIndexInJSONStream int  // index in the JSON stream
 	// positionInKubeList is the object's 1-based position in a List, or 0 if
 	// the object is the document itself.
 	positionInKubeList int
@@ -20,26 +20,26 @@ type sourceSpan struct {
 // parsed document is cached, because the next lookup is usually in the same
 // document.
 type fieldLineFinder struct {
-	mu         sync.Mutex
-	cachedSpan sourceSpan
-	cachedRoot *documentNode
+	mu                 sync.Mutex
+	cachedSpan         sourceSpan
+	lastParsedDocument *documentNode
 }
 
 func (a *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.cachedRoot == nil || &a.cachedSpan.data[0] != &p.data[0] || a.cachedSpan.jsonStreamIndex != p.jsonStreamIndex {
+	if a.lastParsedDocument == nil || &a.cachedSpan.data[0] != &p.data[0] || a.cachedSpan.documentIndexInJSONStream != p.documentIndexInJSONStream {
 		// It already parsed without errors.
 		parser := documentParser{lineOffset: p.lineOffset, onError: func(int, string) {}}
-		a.cachedSpan, a.cachedRoot = *p, &documentNode{}
+		a.cachedSpan, a.lastParsedDocument = *p, &documentNode{}
 		if !p.isJSON {
-			a.cachedRoot = parser.parseYAML(p.data)
+			a.lastParsedDocument = parser.parseYAML(p.data)
 		} else if values, err := parser.parseJSON(p.data); err == nil {
-			a.cachedRoot = values[p.jsonStreamIndex]
+			a.lastParsedDocument = values[p.documentIndexInJSONStream]
 		}
 	}
 	if p.positionInKubeList > 0 {
-		return a.cachedRoot.memberValue("items").listItems[p.positionInKubeList-1]
+		return a.lastParsedDocument.memberValue("items").listItems[p.positionInKubeList-1]
 	}
-	return a.cachedRoot
+	return a.lastParsedDocument
 }

@@ -127,7 +127,7 @@ func AmbiguousTargetError(all []istio.Object) error {
 //   - No policy refers to it.
 //   - The manifests define other Services in its namespace.
 func (s *Set) checkServiceExists(o istio.Object) error {
-	if o.Kind != "Service" || s.findService(o) != nil || s.IsTargetRefOfAnyPolicy(o) {
+	if o.Kind != "Service" || s.findService(o) != nil || s.HasPolicyTargetingObject(o) {
 		return nil
 	}
 	nearest, least := istio.Object{}, 0
@@ -218,7 +218,7 @@ func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 	}
 	if len(parts) != 3 || slices.Contains(parts, "") {
 		return istio.Object{},
-			fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, didYouMeanTargetSuffix(name))
+			fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, formatTargetNameSuggestion(name))
 	}
 	o := istio.Object{Namespace: parts[1], Name: parts[2]}
 	switch strings.ToLower(parts[0]) {
@@ -230,7 +230,7 @@ func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 		o.Group, o.Kind = gatewayGroup, "Gateway"
 	default:
 		return o, fmt.Errorf("invalid target %q: waypoints do not enforce policies for kind %s; use a Service, "+
-			"ServiceEntry or Gateway%s", name, parts[0], didYouMeanTargetSuffix(name))
+			"ServiceEntry or Gateway%s", name, parts[0], formatTargetNameSuggestion(name))
 	}
 	return o, nil
 }
@@ -239,7 +239,7 @@ func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 // for an invalid target name. For example, "shop/cart" and "cart.shop" both
 // yield ", such as Service/shop/cart". The argument name is interpreted as a
 // Service's namespace and name, its host name, or its bare name.
-func didYouMeanTargetSuffix(name string) string {
+func formatTargetNameSuggestion(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {
 	case slices.Contains(parts, "") || strings.EqualFold(parts[0], "GatewayClass"):
@@ -297,11 +297,11 @@ func (s *Set) CandidateTargets() []istio.Object {
 // objectsInPolicyTargetRefs returns the objects that policies list in
 // targetRefs.
 func (s *Set) objectsInPolicyTargetRefs() []istio.Object {
-	return s.lazyLookupTables().objectsInPolicyTargetRefs
+	return s.lazyLookupTables().objectsTargetedByPolicies
 }
 
 // IsTargetRefOfAnyPolicy reports whether any policy lists o in its targetRefs.
-func (s *Set) IsTargetRefOfAnyPolicy(o istio.Object) bool {
+func (s *Set) HasPolicyTargetingObject(o istio.Object) bool {
 	return s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: o}] != nil
 }
 
@@ -452,7 +452,7 @@ func (s *Set) waypointOf(t *Target, waypointOverride string) (istio.Object, erro
 				ObjectName(t.Object), w.Namespace, w.Name, missing))
 		return istio.Object{Namespace: w.Namespace, Name: w.Name}, nil
 	}
-	all := s.lazyLookupTables().findWaypointsOnce()
+	all := s.lazyLookupTables().getCachedWaypoints()
 	switch len(all) {
 	case 0:
 		return istio.Object{}, nil // no policy can apply through a waypoint

@@ -22,8 +22,8 @@ var routingKindReaders = map[string]func(r *manifestReader, at SourceLocation, n
 // label.
 func (r *manifestReader) readIstioGateway(_ SourceLocation, n *documentNode) {
 	if selector := stringMap(n.memberValue("spec").memberValue("selector")); len(selector) > 0 {
-		r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors = append(
-			r.manifestsReadSoFar.parsedMeshResources.istioGatewaySelectors,
+		r.loadedManifests.parsedMeshResources.istioGatewaySelectors = append(
+			r.loadedManifests.parsedMeshResources.istioGatewaySelectors,
 			selector)
 	}
 }
@@ -83,7 +83,7 @@ func (r *manifestReader) readVirtualService(at SourceLocation, n *documentNode) 
 		route := URLRewriteRoute{
 			Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hosts")),
 			rewrittenHost: rewrite.stringField("authority"),
-			Gateways:      gateways, matches: matches, matchesOfCompetingRoutes: competing,
+			Gateways:      gateways, matches: matches, matchRulesOfAllSiblingRoutes: competing,
 		}
 		route.Line = rewrite.line
 		route.rewrite.prefixReplacement = rewrite.stringField("uri")
@@ -157,12 +157,12 @@ func (r *manifestReader) addRoute(one URLRewriteRoute, mesh bool) {
 		if slices.Contains(one.Destinations[:i], to) {
 			continue
 		}
-		r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to] = append(
-			r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to],
+		r.loadedManifests.parsedMeshResources.rewriteRoutesByService[to] = append(
+			r.loadedManifests.parsedMeshResources.rewriteRoutesByService[to],
 			&one)
 		if mesh && len(one.Gateways) > 0 {
-			r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to] = append(
-				r.manifestsReadSoFar.parsedMeshResources.rewriteRoutesByService[to], &forMesh)
+			r.loadedManifests.parsedMeshResources.rewriteRoutesByService[to] = append(
+				r.loadedManifests.parsedMeshResources.rewriteRoutesByService[to], &forMesh)
 		}
 	}
 }
@@ -216,10 +216,10 @@ func (r *manifestReader) readHTTPRoute(at SourceLocation, n *documentNode) {
 	// The rules of all routes with the same parents and hostnames compete with
 	// each other.
 	table := fmt.Sprint(gateways, parents, stringList(spec.memberValue("hostnames")))
-	if r.manifestsReadSoFar.parsedMeshResources.httpRouteMatchesByParentAndHost[table] == nil {
-		r.manifestsReadSoFar.parsedMeshResources.httpRouteMatchesByParentAndHost[table] = new([]routeMatch)
+	if r.loadedManifests.parsedMeshResources.routeMatchesByParentRefAndHost[table] == nil {
+		r.loadedManifests.parsedMeshResources.routeMatchesByParentRefAndHost[table] = new([]routeMatch)
 	}
-	competing := r.manifestsReadSoFar.parsedMeshResources.httpRouteMatchesByParentAndHost[table]
+	competing := r.loadedManifests.parsedMeshResources.routeMatchesByParentRefAndHost[table]
 	for _, rule := range spec.memberValue("rules").elements() {
 		matches := httpRouteMatches(rule.memberValue("matches").elements(), len(*competing))
 		*competing = append(*competing, matches...)
@@ -231,7 +231,7 @@ func (r *manifestReader) readHTTPRoute(at SourceLocation, n *documentNode) {
 			route := URLRewriteRoute{
 				Name: name, SourceLocation: at, hosts: stringList(spec.memberValue("hostnames")),
 				rewrittenHost: rewrite.stringField("hostname"), Gateways: gateways, matches: matches,
-				matchesOfCompetingRoutes: competing,
+				matchRulesOfAllSiblingRoutes: competing,
 			}
 			route.Line = filter.line
 			route.rewrite = pathRewrite{

@@ -31,7 +31,7 @@ type URLRewriteRoute struct {
 	rewrittenHost string // "" keeps the original host
 	// matchesOfCompetingRoutes holds the matches of all rules among which the
 	// proxy chooses, including rules that rewrite nothing.
-	matchesOfCompetingRoutes *[]routeMatch
+	matchRulesOfAllSiblingRoutes *[]routeMatch
 }
 
 // A routeMatch is one parsed match entry of a VirtualService or an HTTPRoute.
@@ -154,7 +154,7 @@ func (r *URLRewriteRoute) Rewrite(q *query.Query) (host, path string, changed bo
 			matchedCondition = m
 		}
 	}
-	if matchedCondition == nil || slices.ContainsFunc(*r.matchesOfCompetingRoutes, func(m routeMatch) bool {
+	if matchedCondition == nil || slices.ContainsFunc(*r.matchRulesOfAllSiblingRoutes, func(m routeMatch) bool {
 		return !m.hasUnknownConditions && m.precedes(matchedCondition) && m.matchesRequest(q)
 	}) {
 		return q.Host, q.Path, false
@@ -202,12 +202,12 @@ func (r *URLRewriteRoute) GuessOriginalRequests(q query.Query) []query.Query {
 
 // BehaviorFingerprint returns a string that is equal for routes with the same
 // behavior, regardless of where they are defined.
-func (r *URLRewriteRoute) BehaviorFingerprint() string {
+func (r *URLRewriteRoute) EquivalenceKey() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, r.Gateways, r.hosts, r.rewrittenHost, r.rewrite.prefixReplacement, r.rewrite.fullPathReplacement,
 		r.rewrite.pattern,
 		r.rewrite.substitution)
-	for _, m := range slices.Concat(r.matches, *r.matchesOfCompetingRoutes) {
+	for _, m := range slices.Concat(r.matches, *r.matchRulesOfAllSiblingRoutes) {
 		fmt.Fprint(&b, m.hasUnknownConditions, m.precedenceSortKey)
 		for _, t := range slices.Concat([]headerOrParamMatch{
 			{stringMatch: m.path}, {stringMatch: m.method}, {stringMatch: m.host},
@@ -240,7 +240,7 @@ func (s *Set) URLRewriteRoutesForService(service istio.Object) []*URLRewriteRout
 // rewrite is attached to a gateway that the manifests do not define as a
 // Gateway API resource. An example is a VirtualService that is bound to a
 // classic Istio Gateway.
-func (s *Set) HasURLRewriteAtUnknownGateway() bool {
+func (s *Set) HasRewriteOnUndefinedGateway() bool {
 	for _, all := range s.parsedMeshResources.rewriteRoutesByService {
 		for _, r := range all {
 			for _, g := range r.Gateways {

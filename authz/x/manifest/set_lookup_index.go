@@ -23,8 +23,8 @@ type manifestLookupTables struct {
 	authenticationIndexesByNamespace map[string][]int // by namespace
 	// hasGatewayTargetRefs is true if any policy targets a Gateway.
 	hasGatewayTargetRefs      bool
-	objectsInPolicyTargetRefs []istio.Object        // from targetRefs, in policy order
-	findWaypointsOnce         func() []istio.Object // memoizes Set.findWaypoints
+	objectsTargetedByPolicies []istio.Object        // from targetRefs, in policy order
+	getCachedWaypoints        func() []istio.Object // memoizes Set.findWaypoints
 }
 
 // A labelKey identifies a label name and value within a namespace.
@@ -68,7 +68,7 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 				if !slices.Contains(refs[:j], o) {
 					indexesByLabel := PolicyAttachmentScope{Object: o}
 					if x.policiesByScope[indexesByLabel] == nil {
-						x.objectsInPolicyTargetRefs = append(x.objectsInPolicyTargetRefs, o)
+						x.objectsTargetedByPolicies = append(x.objectsTargetedByPolicies, o)
 					}
 					x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 					x.hasGatewayTargetRefs = x.hasGatewayTargetRefs || o.Kind == "Gateway"
@@ -79,7 +79,7 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 					x.selectorPoliciesByNamespace[p.Namespace], i)
 				indexesByLabel := PolicyAttachmentScope{Object: workloadObject(p.Namespace, "")}
 				for k, v := range p.Spec.GetSelector().GetMatchLabels() {
-					indexesByLabel.LastPodSelectorLabel = max(indexesByLabel.LastPodSelectorLabel, k+"="+v)
+					indexesByLabel.RequiredPodLabel = max(indexesByLabel.RequiredPodLabel, k+"="+v)
 				}
 				x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 			}
@@ -93,7 +93,7 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 		for i := len(s.Mesh.Gateways) - 1; i >= 0; i-- {
 			x.gatewayIndexByName[s.Mesh.Gateways[i].Namespace+"/"+s.Mesh.Gateways[i].Name] = i
 		}
-		x.workloadsByLabel, x.servicesBySelector, x.findWaypointsOnce = map[labelKey][]int{}, map[labelKey][]int{},
+		x.workloadsByLabel, x.servicesBySelector, x.getCachedWaypoints = map[labelKey][]int{}, map[labelKey][]int{},
 			sync.OnceValue(s.findWaypoints)
 		enter := func(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string, i int) {
 			for name, value := range labels {
@@ -205,7 +205,7 @@ func (s *Set) HasServiceForPodLabels(namespace string, labels map[string]string)
 // minVersionForNamespacedGatewayRefs is Istio 1.25, the first release in which
 // a policy that targets a Gateway must be in the Gateway's namespace. Older
 // releases match the Gateway by name only.
-const minVersionForNamespacedGatewayRefs istio.Version = 25 << 8
+const gatewayNamespaceCheckMinVersion istio.Version = 25 << 8
 
 // PoliciesFor returns the policies that may apply to the proxy t, in input
 // order. It is a prefilter: compiling only these policies gives the same result
@@ -226,7 +226,7 @@ func (s *Set) PoliciesFor(t *istio.Target) []istio.Policy {
 // s.Policies.
 func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	var indexes []int
-	if t.Version != istio.Newest && t.Version < minVersionForNamespacedGatewayRefs {
+	if t.Version != istio.Newest && t.Version < gatewayNamespaceCheckMinVersion {
 		for i := range s.Policies {
 			indexes = append(indexes, i)
 		}
@@ -250,7 +250,7 @@ type PolicyAttachmentScope struct {
 	istio.Object
 	// LastPodSelectorLabel is the selector's last label in sort order, such as
 	// app=cart.
-	LastPodSelectorLabel string
+	RequiredPodLabel string
 }
 
 // PolicyIndexesInScope returns the indexes in s.Policies of the policies that

@@ -15,12 +15,12 @@ import (
 // A SkippedManifestAuthzImpact classifies a manifest that could not be
 // evaluated, such as a Helm template, by how it could change authorization
 // decisions.
-type SkippedManifestAuthzImpact uint8
+type ImpactOfSkippedManifest uint8
 
 // The classes of skipped input, from the least to the most significant.
 const (
 	// ImpactNone means that the input shows no sign of affecting a decision.
-	ImpactNone SkippedManifestAuthzImpact = iota
+	ImpactNone ImpactOfSkippedManifest = iota
 	// ImpactEnforcingProxies means that the input can change which proxies
 	// enforce which policies.
 	ImpactEnforcingProxies
@@ -39,8 +39,8 @@ type SkippedManifest struct {
 	// Line starts at 1. It is 0 if the whole file was skipped.
 	Line int `json:"line,omitempty"`
 	// Reason completes a sentence whose subject is the file.
-	Reason string                     `json:"reason"`
-	Impact SkippedManifestAuthzImpact `json:"-"`
+	Reason                string                  `json:"reason"`
+	ImpactOnAuthorization ImpactOfSkippedManifest `json:"-"`
 	// Digest changes whenever the skipped text, or a value that would be
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
@@ -50,10 +50,10 @@ type SkippedManifest struct {
 	skippedPolicies []templatedPolicySummary
 	// objectsItMayDefine lists the Services, Gateways and Namespaces that the
 	// skipped input may define.
-	objectsItMayDefine []istio.Object
+	possiblyDefinedObjects []istio.Object
 	// templateVariableNames lists the names of the ${...} placeholders in the
 	// skipped input.
-	templateVariableNames []string
+	unresolvedVariableNames []string
 	// kustomizationDir is the directory of the kustomization that the skipped
 	// input belongs to.
 	kustomizationDir string
@@ -76,7 +76,7 @@ func (k *SkippedManifest) Location() SourceLocation {
 // loaded, is known to contain only DENY and CUSTOM policies. Such a manifest
 // could cause more requests to be denied, but could not cause any to be
 // allowed.
-func (k *SkippedManifest) CannotAllowMoreRequests() bool {
+func (k *SkippedManifest) HasOnlyDenyOrCustomPolicies() bool {
 	return len(k.skippedPolicies) > 0 && !slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
 	})
@@ -85,7 +85,7 @@ func (k *SkippedManifest) CannotAllowMoreRequests() bool {
 // HasOnlyWholePoliciesNotPatches reports whether k, a manifest that could not
 // be loaded, is known to contain only complete policies. It returns false if k
 // may contain patches, which could change the policies that were loaded.
-func (k *SkippedManifest) HasOnlyWholePoliciesNotPatches() bool {
+func (k *SkippedManifest) CannotPatchLoadedPolicies() bool {
 	return len(k.skippedPolicies) > 0 &&
 		!slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
 }
@@ -95,8 +95,8 @@ func (k *SkippedManifest) HasOnlyWholePoliciesNotPatches() bool {
 // The optional argument waypoint names a waypoint to consider in addition to
 // the one that the target's labels select.
 func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Object, waypoint ...istio.Object) bool {
-	if k.Impact < ImpactUnknown {
-		return slices.ContainsFunc(k.objectsItMayDefine, func(o istio.Object) bool {
+	if k.ImpactOnAuthorization < ImpactUnknown {
+		return slices.ContainsFunc(k.possiblyDefinedObjects, func(o istio.Object) bool {
 			if o.Kind == "Namespace" {
 				return o.Name == target.Namespace && !s.parsedMeshResources.hasNamespace(o.Name)
 			}
@@ -176,7 +176,7 @@ var (
 // hasPolicies reports whether unparsed text defines Istio policies. It excludes
 // Linkerd's kind of the same name, and Istio's CRDs, which also mention the
 // kinds.
-func hasPolicies(text []byte) bool {
+func textDefinesIstioPolicies(text []byte) bool {
 	contains := func(s string) bool { return bytes.Contains(text, []byte(s)) }
 	return securityKindPattern.Match(text) && !contains("kind: CustomResourceDefinition") &&
 		(contains("security.istio.io") || !contains("linkerd.io"))
@@ -187,9 +187,9 @@ func hasPolicies(text []byte) bool {
 func (r *manifestReader) recordSkippedManifest(k SkippedManifest, text []byte) {
 	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
 	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
-		k.templateVariableNames = append(k.templateVariableNames, string(m[1]))
+		k.unresolvedVariableNames = append(k.unresolvedVariableNames, string(m[1]))
 	}
-	r.manifestsReadSoFar.SkippedInputs = append(r.manifestsReadSoFar.SkippedInputs, k)
+	r.loadedManifests.SkippedInputs = append(r.loadedManifests.SkippedInputs, k)
 }
 
 // skipFile omits a file that cannot be parsed, and records it as skipped input
@@ -198,17 +198,17 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	r.recordNonManifestInput(SourceLocation{File: file}, "file", reason)
 	k := SkippedManifest{File: file, Reason: reason}
 	switch {
-	case hasPolicies(text):
-		k.Impact, k.skippedPolicies = ImpactPolicy, r.policyScopesInHelmTemplate(text)
+	case textDefinesIstioPolicies(text):
+		k.ImpactOnAuthorization, k.skippedPolicies = ImpactPolicy, r.summarizePoliciesInHelmTemplate(text)
 		if k.skippedPolicies == nil && !bytes.Contains(text, []byte("overlay/")) &&
 			!bytes.Contains(text, []byte("PeerAuth")) {
 			// It adds policies, but modifies none.
 			k.skippedPolicies = []templatedPolicySummary{{action: "ALLOW"}}
 		}
 	case enforcingProxySettingsPattern.Match(text):
-		k.Impact, k.objectsItMayDefine = ImpactEnforcingProxies, guessKubeObjectsInRawText(text)
+		k.ImpactOnAuthorization, k.possiblyDefinedObjects = ImpactEnforcingProxies, guessKubeObjectsInRawText(text)
 	case reason == skipReasonInvalidYAML:
-		if k.objectsItMayDefine = guessKubeObjectsInRawText(text); k.objectsItMayDefine == nil {
+		if k.possiblyDefinedObjects = guessKubeObjectsInRawText(text); k.possiblyDefinedObjects == nil {
 			return
 		}
 	default:
@@ -242,7 +242,7 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	r.recordNonManifestInput(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")
 	r.recordSkippedManifest(SkippedManifest{
-		File: at.File, Line: at.Line, Impact: ImpactPolicy,
+		File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy,
 		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.rootNode)},
 		Reason:          fmt.Sprintf("has %s, in which %s", o, problem),
 	}, o.rootNode.toJSON())
@@ -250,9 +250,9 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 
 // recordFluxSubstitutionValues remembers values that Flux may substitute for
 // placeholders.
-func (r *manifestReader) recordFluxSubstitutionValues(values *documentNode) {
+func (r *manifestReader) rememberFluxVariableValues(values *documentNode) {
 	for name, value := range stringMap(values) {
-		r.placeholderValues[name] = append(r.placeholderValues[name], value)
+		r.valuesByTemplateVariable[name] = append(r.valuesByTemplateVariable[name], value)
 	}
 }
 
@@ -263,14 +263,14 @@ func (r *manifestReader) recordFluxSubstitutionValues(values *documentNode) {
 // It also mixes the values of each manifest's ${...} variables into the
 // manifest's Digest, a hash that is used to detect changes. Changing a variable
 // then counts as changing the manifest.
-func (r *manifestReader) sortAndHashSkippedManifests() {
-	slices.SortStableFunc(r.manifestsReadSoFar.SkippedInputs, func(a, b SkippedManifest) int {
-		return cmp.Compare(b.Impact, a.Impact)
+func (r *manifestReader) finalizeListOfSkippedManifests() {
+	slices.SortStableFunc(r.loadedManifests.SkippedInputs, func(a, b SkippedManifest) int {
+		return cmp.Compare(b.ImpactOnAuthorization, a.ImpactOnAuthorization)
 	})
-	for i := range r.manifestsReadSoFar.SkippedInputs {
-		k := &r.manifestsReadSoFar.SkippedInputs[i]
-		for _, name := range k.templateVariableNames {
-			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.placeholderValues[name], "\x00")...))
+	for i := range r.loadedManifests.SkippedInputs {
+		k := &r.loadedManifests.SkippedInputs[i]
+		for _, name := range k.unresolvedVariableNames {
+			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.valuesByTemplateVariable[name], "\x00")...))
 		}
 	}
 }

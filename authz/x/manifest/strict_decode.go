@@ -30,11 +30,11 @@ func listItemPath(list string, i int) string { return list + "[" + strconv.Itoa(
 
 // acceptedButUnreadField is the type of a struct field that is accepted in the
 // input but not read.
-type acceptedButUnreadField struct{}
+type ignoredInputField struct{}
 
 // A nodeUnmarshaler decodes itself from a node. Its method returns an error
 // message, or "" on success.
-type nodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
+type documentNodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
 
 // decode decodes the parsed YAML or JSON value n into the Go value that dest
 // points to, matching fields by their json tags. The argument path is the field
@@ -48,10 +48,10 @@ func (p *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Valu
 	if n.kind == kindNull { // null is treated as absent
 		return
 	}
-	if v.Type() == reflect.TypeFor[acceptedButUnreadField]() {
+	if v.Type() == reflect.TypeFor[ignoredInputField]() {
 		return
 	}
-	if own, ok := v.Addr().Interface().(nodeUnmarshaler); ok {
+	if own, ok := v.Addr().Interface().(documentNodeUnmarshaler); ok {
 		if problem := own.unmarshalNode(n); problem != "" {
 			p.addErrorAt(path, "%s", problem)
 		}

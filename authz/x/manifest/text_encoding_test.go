@@ -11,7 +11,7 @@ import (
 // Windows give the same result as UTF-8, and that invalid UTF-8 is reported in
 // both JSON and YAML.
 func TestReadTextEncodings(t *testing.T) {
-	text := policyNamed("one") + "# ü, 一\n"
+	text := buildPolicyYAMLWithName("one") + "# ü, 一\n"
 	var utf16le, utf16be []byte
 	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
 		utf16le = binary.LittleEndian.AppendUint16(utf16le, unit)

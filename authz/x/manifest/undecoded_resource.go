@@ -201,7 +201,7 @@ type ContainerPortInfo struct {
 	Port     uint16 `json:"containerPort"`
 	Protocol string `json:"protocol"`
 
-	_ acceptedButUnreadField `others:"hostPort hostIP"`
+	_ ignoredInputField `others:"hostPort hostIP"`
 }
 
 // DecodePods decodes the spec of a Pod, or of a controller with a pod template.

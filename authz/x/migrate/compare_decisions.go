@@ -14,10 +14,10 @@ import (
 // A sidecarMigrationProgress describes which steps of a namespace's migration
 // from sidecars to a waypoint have been completed.
 type sidecarMigrationProgress struct {
-	appliedManifestFileCount   int  // number of SidecarToWaypointPlan.Files applied
-	servicesSwitchedToWaypoint bool // the Services use the waypoint
-	podsRestarted              bool // the pods no longer have sidecars
-	oldResourcesDeleted        bool // SidecarToWaypointPlan.ReplacedResources has been deleted
+	numFilesApplied     int  // number of SidecarToWaypointPlan.Files applied
+	servicesUseWaypoint bool // the Services use the waypoint
+	podsRestarted       bool // the pods no longer have sidecars
+	oldResourcesDeleted bool // SidecarToWaypointPlan.ReplacedResources has been deleted
 }
 
 // manifestsAfterCompletedSteps returns the manifests of the mesh as they would
@@ -26,7 +26,7 @@ type sidecarMigrationProgress struct {
 // applies.
 func (p *SidecarToWaypointPlan) manifestsAfterCompletedSteps(s sidecarMigrationProgress) (*manifest.Set, error) {
 	var sources []manifest.SourceFile
-	for _, f := range p.Files[:s.appliedManifestFileCount] {
+	for _, f := range p.Files[:s.numFilesApplied] {
 		sources = append(sources, manifest.SourceFile{Name: f.Name, Data: f.YAML})
 	}
 	added, err := manifest.Read(sources, manifest.Options{})
@@ -62,7 +62,7 @@ func (p *SidecarToWaypointPlan) manifestsAfterCompletedSteps(s sidecarMigrationP
 	}
 	for i := range set.Mesh.Services {
 		svc := &set.Mesh.Services[i]
-		if s.servicesSwitchedToWaypoint && svc.Kind == "Service" && svc.Namespace == p.Namespace &&
+		if s.servicesUseWaypoint && svc.Kind == "Service" && svc.Namespace == p.Namespace &&
 			slices.Contains(p.Services, svc.Name) {
 			svc.Waypoint = waypoint
 		}
@@ -91,9 +91,9 @@ type DecisionDifference struct {
 // CompareDecisions returns the authorization decisions that differ between the
 // mesh with sidecars and the fully migrated mesh. It omits one expected
 // difference: after the migration, the waypoint itself may connect to the pods.
-func (p *SidecarToWaypointPlan) CompareDecisions() ([]DecisionDifference, error) {
+func (p *SidecarToWaypointPlan) FindChangedAuthzDecisions() ([]DecisionDifference, error) {
 	after, err := p.manifestsAfterCompletedSteps(sidecarMigrationProgress{
-		appliedManifestFileCount: len(p.Files), servicesSwitchedToWaypoint: true, podsRestarted: true,
+		numFilesApplied: len(p.Files), servicesUseWaypoint: true, podsRestarted: true,
 		oldResourcesDeleted: true,
 	})
 	if err != nil {
@@ -105,7 +105,7 @@ func (p *SidecarToWaypointPlan) CompareDecisions() ([]DecisionDifference, error)
 	}
 	clients := proxypath.RepresentativeClientIdentities(after) // These clients bypass the waypoint.
 	var differences []DecisionDifference
-	for _, target := range p.requestDestinationsInNamespace() {
+	for _, target := range p.listDestinationsInNamespace() {
 		for _, tcp := range []bool{false, true} {
 			options := policydiff.Options{ExtraClientIdentities: clients}
 			for _, port := range p.originalMesh.Ports(target) {
@@ -131,7 +131,7 @@ func (p *SidecarToWaypointPlan) CompareDecisions() ([]DecisionDifference, error)
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
 			report.Changes = slices.DeleteFunc(report.Changes, func(c policydiff.DecisionChange) bool {
-				return target.Kind == "Workload" && c.After.Result == policydiff.Allowed &&
+				return target.Kind == "Workload" && c.After.Decision == policydiff.Allowed &&
 					strings.TrimPrefix(c.ExampleRequest.ClientIdentity, "spiffe://") == p.WaypointIdentity
 			})
 			if len(report.Changes) > 0 || report.Coverage.SearchLimitReached {
@@ -145,7 +145,7 @@ func (p *SidecarToWaypointPlan) CompareDecisions() ([]DecisionDifference, error)
 
 // requestDestinationsInNamespace returns the Services, workloads and Gateways
 // in the namespace that a client can call.
-func (p *SidecarToWaypointPlan) requestDestinationsInNamespace() (targets []istio.Object) {
+func (p *SidecarToWaypointPlan) listDestinationsInNamespace() (targets []istio.Object) {
 	add := func(o istio.Object) {
 		if o.Namespace == p.Namespace && !slices.Contains(targets, o) {
 			targets = append(targets, o)

@@ -20,17 +20,17 @@ const maxTargetRefs = 16
 func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
 	var covered []*serviceWithWorkloads
 	for _, svc := range p.services {
-		if svc.usesWaypoint && svc.selectsNoneSomeOrAllPods(s.selector) == selectsAllPods {
+		if svc.usesWaypoint && svc.computeSelectorCoverage(s.selector) == selectsAllPods {
 			covered = append(covered, svc)
 		}
 	}
 	if s.policy == nil {
-		p.addWaypointAuthentications(s, covered)
+		p.copyRequestAuthnToWaypoint(s, covered)
 	} else {
 		p.addWaypointPolicies(s, covered)
 		p.addZtunnelPolicy(s)
 	}
-	p.recordEnforcementGaps(s, covered)
+	p.warnIfPolicyEnforcementChanges(s, covered)
 	// Other namespaces still need a mesh-wide resource.
 	if s.Namespace == p.Namespace && p.Namespace != p.originalMesh.RootNamespace() {
 		p.ReplacedResources = append(p.ReplacedResources, s.Object)
@@ -41,9 +41,9 @@ func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
 // sidecar policy s will be enforced differently after the move to a waypoint.
 // The argument covered lists the Services for which the waypoint will enforce
 // s.
-func (p *migrationPlanner) recordEnforcementGaps(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
+func (p *migrationPlanner) warnIfPolicyEnforcementChanges(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
 	selectsAny := slices.ContainsFunc(p.services, func(svc *serviceWithWorkloads) bool {
-		return svc.selectsNoneSomeOrAllPods(s.selector) != selectsNoPods
+		return svc.computeSelectorCoverage(s.selector) != selectsNoPods
 	})
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		if !w.IsSelectedBy(s.selector) {
@@ -53,7 +53,7 @@ func (p *migrationPlanner) recordEnforcementGaps(s sidecarPolicyResource, covere
 		hasService := slices.ContainsFunc(p.services, func(svc *serviceWithWorkloads) bool {
 			return slices.Contains(svc.workloads, w)
 		})
-		if !hasService && !w.Gateway && s.needsHTTP() {
+		if !hasService && !w.Gateway && s.requiresL7Enforcement() {
 			p.addLimitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the "+
 				"workload has no Service", s, w.Name)
 		}
@@ -61,7 +61,7 @@ func (p *migrationPlanner) recordEnforcementGaps(s sidecarPolicyResource, covere
 	if s.Namespace != p.Namespace {
 		return
 	}
-	if !selectsAny && s.needsHTTP() {
+	if !selectsAny && s.requiresL7Enforcement() {
 		p.addLimitation("%s selects no Service or workload in the input, so its HTTP rules were not converted", s)
 	}
 	hasGateway := slices.ContainsFunc(p.originalMesh.Mesh.Gateways, func(g istio.Gateway) bool {
@@ -104,7 +104,7 @@ func targetRefs(services []*serviceWithWorkloads) (refs []*typev1beta1.PolicyTar
 	return refs
 }
 
-func (p *migrationPlanner) addWaypointAuthentications(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
+func (p *migrationPlanner) copyRequestAuthnToWaypoint(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
 	for services := range slices.Chunk(covered, maxTargetRefs) {
 		spec := proto.CloneOf(s.requestAuthenticationSpec)
 		spec.Selector, spec.TargetRefs = nil, targetRefs(services)
@@ -126,7 +126,7 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 	for _, svc := range covered {
 		spec := proto.CloneOf(s.policy.Spec)
 		spec.Selector = nil
-		if usesPorts(spec) {
+		if policyTestsDestinationPort(spec) {
 			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool {
 				return !p.mapPodPortsToServicePorts(svc).translateRulePorts(r)
 			})
@@ -171,7 +171,7 @@ func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource) {
 		// those ports.
 		spec.Rules = append([]*securityv1beta1.Rule{fromWaypoint}, slices.DeleteFunc(old.Rules, ruleNeedsHTTP)...)
 	case securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_CUSTOM:
-		if s.needsHTTP() {
+		if s.requiresL7Enforcement() {
 			file = DenyDirectAccessFile
 		} else if s.Namespace != p.Namespace {
 			// ztunnel enforces the mesh-wide policy itself.

@@ -54,14 +54,14 @@ func stripL7Conditions(r *securityv1beta1.Rule) {
 		t.Operation = ruleOperationWithoutL7Fields(t.GetOperation())
 	}
 	r.When = slices.DeleteFunc(r.When, whenConditionRequiresL7)
-	dropEmptySourcesAndOperations(r)
+	removeMatchAllFromAndToLists(r)
 }
 
 // dropEmptySourcesAndOperations removes the "from" list of r if any of its
 // sources is empty, and the "to" list if any of its operations is empty. An
 // empty entry is meant to match everything, but Istio rejects it. Omitting the
 // list has the intended meaning and is valid.
-func dropEmptySourcesAndOperations(r *securityv1beta1.Rule) {
+func removeMatchAllFromAndToLists(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
 		r.From = nil
 	}
@@ -70,7 +70,7 @@ func dropEmptySourcesAndOperations(r *securityv1beta1.Rule) {
 	}
 }
 
-func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
+func policyTestsDestinationPort(spec *securityv1beta1.AuthorizationPolicy) bool {
 	return slices.ContainsFunc(spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return slices.ContainsFunc(r.GetTo(), func(t *securityv1beta1.Rule_To) bool {
 			return proto.Size(ruleOperationWithoutL7Fields(t.GetOperation())) > 0
@@ -119,7 +119,7 @@ func (m podToServicePortMap) translateRulePorts(r *securityv1beta1.Rule) bool {
 		return len(c.Values)+len(c.NotValues) == 0
 	})
 	canMatch = canMatch && hadTo == (len(r.To) > 0)
-	dropEmptySourcesAndOperations(r)
+	removeMatchAllFromAndToLists(r)
 	return canMatch
 }
 

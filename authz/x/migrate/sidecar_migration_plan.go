@@ -80,7 +80,7 @@ type serviceWithWorkloads struct {
 	workloads []*istio.Workload
 	// workloadMissingFromInput is true if the input has no workload for the
 	// Service, so that only the labels of the Service's selector are known.
-	workloadMissingFromInput bool
+	hasNoWorkloadManifest bool
 	// usesWaypoint is true if the Service will use the waypoint.
 	usesWaypoint bool
 }
@@ -99,7 +99,7 @@ func (s sidecarPolicyResource) String() string { return s.Kind + " " + s.Namespa
 
 // needsHTTP reports whether enforcing s requires inspecting HTTP, which ztunnel
 // cannot do.
-func (s sidecarPolicyResource) needsHTTP() bool {
+func (s sidecarPolicyResource) requiresL7Enforcement() bool {
 	return s.policy == nil || s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM ||
 		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
 }
@@ -239,15 +239,15 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 // A selectedPodsExtent is the result of comparing a policy's label selector
 // with the pods behind a Service. The selector matches none, some or all of
 // those pods.
-type selectedPodsExtent int
+type podSelectorCoverage int
 
 const (
-	selectsNoPods selectedPodsExtent = iota
+	selectsNoPods podSelectorCoverage = iota
 	selectsSomePods
 	selectsAllPods
 )
 
-func (s *serviceWithWorkloads) selectsNoneSomeOrAllPods(selector *typev1beta1.WorkloadSelector) selectedPodsExtent {
+func (s *serviceWithWorkloads) computeSelectorCoverage(selector *typev1beta1.WorkloadSelector) podSelectorCoverage {
 	selected := 0
 	for _, w := range s.workloads {
 		if w.IsSelectedBy(selector) {
@@ -259,7 +259,7 @@ func (s *serviceWithWorkloads) selectsNoneSomeOrAllPods(selector *typev1beta1.Wo
 		return selectsAllPods
 	case selected > 0:
 		return selectsSomePods
-	case !s.workloadMissingFromInput:
+	case !s.hasNoWorkloadManifest:
 		return selectsNoPods
 	}
 	for key, value := range selector.GetMatchLabels() {
@@ -281,7 +281,7 @@ func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResou
 			continue
 		}
 		if s.workloads = p.originalMesh.WorkloadsWithLabels(s.Namespace, s.Selector); len(s.workloads) == 0 {
-			s.workloads, s.workloadMissingFromInput = []*istio.Workload{
+			s.workloads, s.hasNoWorkloadManifest = []*istio.Workload{
 				{Namespace: s.Namespace, Labels: maps.Clone(s.Selector)},
 			}, true
 			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared",
@@ -291,7 +291,7 @@ func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResou
 		if s.usesWaypoint = reason == ""; s.usesWaypoint {
 			p.Services = append(p.Services, s.Name)
 		} else if slices.ContainsFunc(sources, func(x sidecarPolicyResource) bool {
-			return x.needsHTTP() && s.selectsNoneSomeOrAllPods(x.selector) != selectsNoPods
+			return x.requiresL7Enforcement() && s.computeSelectorCoverage(x.selector) != selectsNoPods
 		}) {
 			p.addLimitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s",
 				s.Kind, s.Namespace, s.Name, reason)
@@ -310,12 +310,12 @@ func (p *migrationPlanner) waypointIneligibleReason(s *serviceWithWorkloads, sou
 		return "it is headless, so clients connect to its pods directly"
 	}
 	for _, x := range sources {
-		switch covered := s.selectsNoneSomeOrAllPods(x.selector); {
-		case covered == selectsSomePods && s.workloadMissingFromInput:
+		switch covered := s.computeSelectorCoverage(x.selector); {
+		case covered == selectsSomePods && s.hasNoWorkloadManifest:
 			return fmt.Sprintf("the input does not show whether %s selects its pods; add the workload's manifest", x)
 		case covered == selectsSomePods:
 			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
-		case covered == selectsAllPods && x.policy != nil && usesPorts(x.policy.Spec) &&
+		case covered == selectsAllPods && x.policy != nil && policyTestsDestinationPort(x.policy.Spec) &&
 			p.mapPodPortsToServicePorts(s) == nil:
 			return fmt.Sprintf(
 				"%s matches ports, but the Service's target ports are unknown or differ between its pods", x)

@@ -107,7 +107,7 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	decision, _ := result.Decision()
+	decision, _ := result.OverallDecision()
 	return decision
 }
 
@@ -137,13 +137,13 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		differences, err := plan.CompareDecisions()
+		differences, err := plan.FindChangedAuthzDecisions()
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		var states []sidecarMigrationProgress
 		for files := range len(plan.Files) + 1 {
-			states = append(states, sidecarMigrationProgress{appliedManifestFileCount: files})
+			states = append(states, sidecarMigrationProgress{numFilesApplied: files})
 		}
 		all := len(plan.Files)
 		states = append(states, sidecarMigrationProgress{all, true, false, false},
@@ -184,7 +184,7 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 			if !slices.ContainsFunc(differences, func(d DecisionDifference) bool {
 				return d.DestinationName == target && d.TCP == q.IsTCPConnection &&
 					slices.ContainsFunc(d.Changes, func(c policydiff.DecisionChange) bool {
-						return c.Before.Result == words[before] && c.After.Result == words[after]
+						return c.Before.Decision == words[before] && c.After.Decision == words[after]
 					})
 			}) {
 				fail("the change is not reported")

@@ -92,7 +92,7 @@ type AuthzOutcome struct {
 	// [DependsOnProxyPath]. Delegated means that the request passes if an
 	// extension provider allows it. Depends means that the outcome depends on
 	// which proxies enforce the policies, which the input does not show.
-	Result string `json:"verdict"`
+	Decision string `json:"verdict"`
 	// DecidedBy names the deciding policy and rule, such as "shop/readers
 	// rules[0]", or explains that no policy matched.
 	DecidedBy string `json:"by"`
@@ -117,11 +117,11 @@ type PolicyEdit struct {
 	ChangeType string `json:"what"` // "added", "removed" or "changed"
 	// ChangesDecisions is true if at least one of the reported changes depends
 	// on this edit.
-	ChangesDecisions bool `json:"effect"`
+	AffectsAuthzDecisions bool `json:"effect"`
 }
 
 func (c DecisionChange) String() string {
-	return fmt.Sprintf("%s -> %s  %s -> %s: %v", c.Before.Result, c.After.Result, c.Before.DecidedBy,
+	return fmt.Sprintf("%s -> %s  %s -> %s: %v", c.Before.Decision, c.After.Decision, c.Before.DecidedBy,
 		c.After.DecidedBy, &c.ExampleRequest)
 }
 
@@ -137,37 +137,37 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("after: %w", err)
 	}
-	for side, j := range map[string]*oldOrNewPolicyEvaluator{"before": was, "after": is} {
-		for _, p := range j.allProxiesBeforeDestination() {
+	for side, j := range map[string]*policyRevisionEvaluator{"before": was, "after": is} {
+		for _, p := range j.listProxiesOnAllPaths() {
 			if _, err := j.CompiledRulesForProxy(p); err != nil {
 				return nil, fmt.Errorf("%s: %w", side, err)
 			}
 		}
 	}
-	edits, changed := diffPolicies(was.policies, is.policies)
+	edits, changed := diffPolicies(was.enforcedPolicies, is.enforcedPolicies)
 	report := &Report{PolicyEdits: edits}
-	if len(edits) == 0 && was.fingerprintProxiesAndPolicies() == is.fingerprintProxiesAndPolicies() {
+	if len(edits) == 0 && was.buildKeyFromProxiesAndPolicies() == is.buildKeyFromProxiesAndPolicies() {
 		return report, nil
 	}
-	issuers := slices.Concat(was.jwtIssuers, is.jwtIssuers)
+	issuers := slices.Concat(was.acceptedJWTIssuers, is.acceptedJWTIssuers)
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		PolicyCompileSettings: is.settingsForGeneratingRequests(), PathOptions: after.PathOptions,
-		DefaultRequestAttributes: o.DefaultRequest,
-		JWTIssuers:               issuers,
-		Ports:                    o.Ports, MaxRequests: o.MaxRequests,
+		MeshAndProtocolSettings: is.meshSettingsForTestRequests(), PathOptions: after.PathOptions,
+		RequestTemplate: o.DefaultRequest,
+		JWTIssuers:      issuers,
+		Ports:           o.Ports, MaxRequests: o.MaxRequests,
 	})
 	if err != nil {
 		return nil, err
 	}
 	plain := len(found.Queries)
-	found.Queries = append(found.Queries, requestsBeforeRouteRewrite(found.Queries, was, is)...)
+	found.Queries = append(found.Queries, undoRouteRewritesInRequests(found.Queries, was, is)...)
 	perClient := slices.Concat(found.Queries[:min(plain, maxRequestsPerClient)], found.Queries[plain:])
 	// Policies may distinguish clients on the same path, but trying each of a
 	// hundred gateways would take too long.
 	const maxClientsPerPath = 3
 	tried := map[[2]string]int{{}: maxClientsPerPath}
 	for _, client := range o.ExtraClientIdentities {
-		pathKeys := [2]string{was.fingerprintProxiesUsedByClient(client), is.fingerprintProxiesUsedByClient(client)}
+		pathKeys := [2]string{was.buildProxyChainKeyForClient(client), is.buildProxyChainKeyForClient(client)}
 		if tried[pathKeys]++; tried[pathKeys] > maxClientsPerPath {
 			continue
 		}
@@ -188,8 +188,8 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		if is.err != nil {
 			return nil, fmt.Errorf("after: %w", is.err)
 		}
-		if pair[0].Result == pair[1].Result &&
-			(pair[0].Result != DelegatedToProvider || pair[0].DecidingRule.Provider == pair[1].DecidingRule.Provider) {
+		if pair[0].Decision == pair[1].Decision &&
+			(pair[0].Decision != DelegatedToProvider || pair[0].DecidingRule.Provider == pair[1].DecidingRule.Provider) {
 			continue
 		}
 		j, known := at[pair]
@@ -204,7 +204,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		}
 		// The search yields simple requests first, so a later request replaces
 		// the witness only if it specifies fewer attributes.
-		if requestComplexityScore(q) < requestComplexityScore(&c.ExampleRequest) {
+		if scoreRequestComplexity(q) < scoreRequestComplexity(&c.ExampleRequest) {
 			c.ExampleRequest = *q
 		}
 	}
@@ -218,7 +218,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 			cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
 	})
 	for i := range report.PolicyEdits {
-		if err := report.flagEditIfItCausesDecisionChange(&report.PolicyEdits[i], was, is); err != nil {
+		if err := report.markEditIfItAffectsDecisions(&report.PolicyEdits[i], was, is); err != nil {
 			return nil, err
 		}
 	}
@@ -232,11 +232,11 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 // Test requests are generated from the paths and hosts in policies. A proxy may
 // see those values only after a rewrite, so the client's original requests must
 // be tested too.
-func requestsBeforeRouteRewrite(all []query.Query, sides ...*oldOrNewPolicyEvaluator) []query.Query {
+func undoRouteRewritesInRequests(all []query.Query, sides ...*policyRevisionEvaluator) []query.Query {
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
 		for _, j := range sides {
-			for _, r := range j.Manifests.URLRewriteRoutesForService(j.proxyPathsToDestination.Destination) {
+			for _, r := range j.Manifests.URLRewriteRoutesForService(j.possibleProxyChains.Destination) {
 				if !all[i].IsTCPConnection {
 					out = append(out, r.GuessOriginalRequests(all[i])...)
 				}
@@ -249,7 +249,7 @@ func requestsBeforeRouteRewrite(all []query.Query, sides ...*oldOrNewPolicyEvalu
 // requestComplexityScore measures how many attributes q specifies. A client
 // without an identity counts as more complex than one with an identity, because
 // it is less plausible.
-func requestComplexityScore(q *query.Query) int {
+func scoreRequestComplexity(q *query.Query) int {
 	n := len(q.CheckCommandArgs())
 	if q.ClientIdentity == "" {
 		n += 3
@@ -275,18 +275,18 @@ const maxRequestsPerClient = 5000
 // The edit is tested in two ways: it is applied alone to the old policies, and
 // reverted alone in the new policies. It is responsible if either test changes
 // the decision for one of the report's example requests.
-func (r *Report) flagEditIfItCausesDecisionChange(e *PolicyEdit, was, is *oldOrNewPolicyEvaluator) error {
-	for _, side := range [][2]*oldOrNewPolicyEvaluator{{was, is}, {is, was}} {
-		swapped := side[0].withOnePolicyReplaced(e, side[1].Manifests)
+func (r *Report) markEditIfItAffectsDecisions(e *PolicyEdit, was, is *policyRevisionEvaluator) error {
+	for _, side := range [][2]*policyRevisionEvaluator{{was, is}, {is, was}} {
+		swapped := side[0].cloneWithPolicyReplaced(e, side[1].Manifests)
 		for _, c := range r.Changes {
 			for i := range c.sampleRequests {
-				a, b := swapped.authorizeRequest(&c.sampleRequests[i]).Result,
-					side[0].authorizeRequest(&c.sampleRequests[i]).Result
+				a, b := swapped.authorizeRequest(&c.sampleRequests[i]).Decision,
+					side[0].authorizeRequest(&c.sampleRequests[i]).Decision
 				if err := cmp.Or(swapped.err, side[0].err); err != nil {
 					return err
 				}
 				if a != b {
-					e.ChangesDecisions = true
+					e.AffectsAuthzDecisions = true
 					return nil
 				}
 			}
@@ -296,7 +296,7 @@ func (r *Report) flagEditIfItCausesDecisionChange(e *PolicyEdit, was, is *oldOrN
 }
 
 func (v AuthzOutcome) permissiveness() int {
-	return map[string]int{Denied: 0, DependsOnProxyPath: 1, DelegatedToProvider: 2, Allowed: 3}[v.Result]
+	return map[string]int{Denied: 0, DependsOnProxyPath: 1, DelegatedToProvider: 2, Allowed: 3}[v.Decision]
 }
 
 // diffPolicies compares the policies in before and after, pairing them by

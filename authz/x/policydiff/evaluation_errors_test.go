@@ -41,7 +41,7 @@ spec:
   selector: {matchLabels: {app: cart}}
   rules: [{to: [{operation: {ports: [http]}}]}]
 `
-	was, is := newPolicyRevision(t, mesh), newPolicyRevision(t, mesh)
+	was, is := parsePolicyRevisionFromYAML(t, mesh), parsePolicyRevisionFromYAML(t, mesh)
 	is.PathOptions = pathnorm.MergeSlashes // makes the sides differ
 	was.Options.Port, is.Options.Port = 9090, 9090
 	_, err := policydiff.Compare(was, is, policydiff.Options{DefaultRequest: query.Query{Port: 80}})

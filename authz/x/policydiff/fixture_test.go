@@ -26,7 +26,7 @@ func TestCompareFixtures(t *testing.T) {
 
 func compareAndFormat(t *testing.T, before, after string) string {
 	t.Helper()
-	report, err := policydiff.Compare(newPolicyRevision(t, before), newPolicyRevision(t, after), policydiff.Options{})
+	report, err := policydiff.Compare(parsePolicyRevisionFromYAML(t, before), parsePolicyRevisionFromYAML(t, after), policydiff.Options{})
 	if err != nil {
 		return "error: " + err.Error() + "\n"
 	}
@@ -35,15 +35,15 @@ func compareAndFormat(t *testing.T, before, after string) string {
 		fmt.Fprintf(&b, "%v\n    %s\n", c, c.ExampleRequest.ShellArgs())
 	}
 	for _, e := range report.PolicyEdits {
-		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.ChangeType, e.ChangesDecisions)
+		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.ChangeType, e.AffectsAuthzDecisions)
 	}
 	c := report.Coverage
-	fmt.Fprintf(&b, "%d of %d alternatives, %d of %d clauses\n", c.MatchedAlternativeCount, c.RuleAlternativeCount,
-		c.IndividuallyTestedClauseCount, c.ClauseCount)
+	fmt.Fprintf(&b, "%d of %d alternatives, %d of %d clauses\n", c.MatchedRuleBranches, c.TotalRuleBranches,
+		c.ClausesTestedInIsolation, c.ClauseCount)
 	return b.String()
 }
 
-func newPolicyRevision(t *testing.T, text string) policydiff.PolicyRevision {
+func parsePolicyRevisionFromYAML(t *testing.T, text string) policydiff.PolicyRevision {
 	t.Helper()
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "policies.yaml", Data: []byte(text)}}, manifest.Options{})
 	if err != nil {

@@ -15,48 +15,48 @@ import (
 
 // An oldOrNewPolicyEvaluator evaluates requests against one of the two policy
 // sets that are being compared: the one before the change or the one after it.
-type oldOrNewPolicyEvaluator struct {
+type policyRevisionEvaluator struct {
 	proxypath.Evaluator
-	options                 proxypath.ClientAndDestinationOptions
-	proxyPathsToDestination *proxypath.PossiblePaths
-	policies                []istio.Policy // enforced by some proxy on the path
-	jwtIssuers              []string       // JWT issuers that those proxies accept
-	err                     error          // evaluation error; aborts the comparison
+	clientAndDestination proxypath.ClientAndDestinationOptions
+	possibleProxyChains  *proxypath.PossibleProxyChains
+	enforcedPolicies     []istio.Policy // enforced by some proxy on the path
+	acceptedJWTIssuers   []string       // JWT issuers that those proxies accept
+	err                  error          // evaluation error; aborts the comparison
 }
 
-func newRevisionEvaluator(s PolicyRevision) (*oldOrNewPolicyEvaluator, error) {
-	j := &oldOrNewPolicyEvaluator{
-		Evaluator: proxypath.Evaluator{Manifests: s.Manifests, URLPathNormalization: s.PathOptions}, options: s.Options,
+func newRevisionEvaluator(s PolicyRevision) (*policyRevisionEvaluator, error) {
+	j := &policyRevisionEvaluator{
+		Evaluator: proxypath.Evaluator{Manifests: s.Manifests, URLPathNormalization: s.PathOptions}, clientAndDestination: s.Options,
 	}
 	var err error
-	if j.proxyPathsToDestination, err = j.PossibleProxyPaths(s.Options); err != nil {
+	if j.possibleProxyChains, err = j.PossibleProxyPaths(s.Options); err != nil {
 		return nil, err
 	}
 	var indexes []int
-	for _, p := range j.allProxiesBeforeDestination() {
+	for _, p := range j.listProxiesOnAllPaths() {
 		for _, i := range s.Manifests.PolicyIndexesFor(&p.Target.Target) {
 			if policy := &s.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 				indexes = append(indexes, i)
 			}
 		}
 		for _, r := range jwtsim.JWTRulesForTarget(s.Manifests, &p.Target) {
-			if !slices.Contains(j.jwtIssuers, r.Issuer) {
-				j.jwtIssuers = append(j.jwtIssuers, r.Issuer)
+			if !slices.Contains(j.acceptedJWTIssuers, r.Issuer) {
+				j.acceptedJWTIssuers = append(j.acceptedJWTIssuers, r.Issuer)
 			}
 		}
 	}
 	slices.Sort(indexes)
 	for _, i := range slices.Compact(indexes) {
-		j.policies = append(j.policies, s.Manifests.Policies[i].Policy)
+		j.enforcedPolicies = append(j.enforcedPolicies, s.Manifests.Policies[i].Policy)
 	}
 	return j, nil
 }
 
-func (j *oldOrNewPolicyEvaluator) allProxiesBeforeDestination() []*proxypath.Proxy {
+func (j *policyRevisionEvaluator) listProxiesOnAllPaths() []*proxypath.Proxy {
 	var out []*proxypath.Proxy
-	for i := range j.proxyPathsToDestination.Paths {
-		for k := range j.proxyPathsToDestination.Paths[i].Proxies {
-			out = append(out, &j.proxyPathsToDestination.Paths[i].Proxies[k])
+	for i := range j.possibleProxyChains.Paths {
+		for k := range j.possibleProxyChains.Paths[i].Proxies {
+			out = append(out, &j.possibleProxyChains.Paths[i].Proxies[k])
 		}
 	}
 	return out
@@ -81,9 +81,9 @@ func DestinationPolicyFingerprint(
 	if err != nil {
 		return "", false, err
 	}
-	a, b := was.fingerprintProxiesAndPolicies(), is.fingerprintProxiesAndPolicies()
+	a, b := was.buildKeyFromProxiesAndPolicies(), is.buildKeyFromProxiesAndPolicies()
 	same = a == b &&
-		!slices.ContainsFunc(is.policies, func(p istio.Policy) bool {
+		!slices.ContainsFunc(is.enforcedPolicies, func(p istio.Policy) bool {
 			return isPolicyChanged(p.Namespace + "/" + p.Name)
 		})
 	return a + "\n" + b, same, nil
@@ -93,31 +93,31 @@ func DestinationPolicyFingerprint(
 // policy names and route rewrites that apply to requests for j's destination.
 // If two evaluators have the same fingerprint and none of those policies was
 // edited, they decide every request in the same way.
-func (j *oldOrNewPolicyEvaluator) fingerprintProxiesAndPolicies() string {
-	return j.fingerprintProxyPaths(j.proxyPathsToDestination) + j.fingerprintURLRewrites()
+func (j *policyRevisionEvaluator) buildKeyFromProxiesAndPolicies() string {
+	return j.buildKeyFromProxyChains(j.possibleProxyChains) + j.buildKeyFromURLRewrites()
 }
 
 // fingerprintURLRewrites returns a summary of the routes that rewrite requests
 // before they reach the destination. Two evaluators have equal keys if their
 // routes perform the same rewrites.
-func (j *oldOrNewPolicyEvaluator) fingerprintURLRewrites() string {
+func (j *policyRevisionEvaluator) buildKeyFromURLRewrites() string {
 	var all []string
-	for _, r := range j.Manifests.URLRewriteRoutesForService(j.proxyPathsToDestination.Destination) {
-		all = append(all, r.BehaviorFingerprint())
+	for _, r := range j.Manifests.URLRewriteRoutesForService(j.possibleProxyChains.Destination) {
+		all = append(all, r.EquivalenceKey())
 	}
 	slices.Sort(all)
 	return strings.Join(all, "")
 }
 
-func (j *oldOrNewPolicyEvaluator) fingerprintProxyPaths(plan *proxypath.PossiblePaths) string {
+func (j *policyRevisionEvaluator) buildKeyFromProxyChains(plan *proxypath.PossibleProxyChains) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.URLPathNormalization, plan.TCP, plan.DestinationPort, j.jwtIssuers)
+	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.URLPathNormalization, plan.IsPlainTCP, plan.DestinationPort, j.acceptedJWTIssuers)
 	for _, w := range plan.Paths {
-		fmt.Fprintf(&b, "\n%v", w.ConditionDescription != "")
+		fmt.Fprintf(&b, "\n%v", w.AppliesWhenText != "")
 		for i := range w.Proxies {
 			p := &w.Proxies[i]
 			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.PrecedingWaypointIdentity, p.Target.TCP,
-				p.Target.TrustDomains, len(p.URLRewritesByEarlierProxies), p.NoClientIdentity)
+				p.Target.TrustDomains, len(p.PrecedingURLRewrites), p.ReceivesPlaintext)
 			fmt.Fprint(&b, p.RejectionReason != "")
 			var names []string
 			for _, i := range j.Manifests.PolicyIndexesFor(&p.Target.Target) {
@@ -139,28 +139,28 @@ func (j *oldOrNewPolicyEvaluator) fingerprintProxyPaths(plan *proxypath.Possible
 // the proxies that their requests pass through. Clients with the same key are
 // subject to the same policies. The key is "" for a client that uses the
 // default proxies, which are those assumed when no client is specified.
-func (j *oldOrNewPolicyEvaluator) fingerprintProxiesUsedByClient(client string) string {
-	o := j.options
+func (j *policyRevisionEvaluator) buildProxyChainKeyForClient(client string) string {
+	o := j.clientAndDestination
 	o.ClientIdentity = client
 	plan, err := j.PossibleProxyPaths(o)
-	if err != nil || plan == j.proxyPathsToDestination ||
-		j.fingerprintProxyPaths(plan) == j.fingerprintProxyPaths(j.proxyPathsToDestination) {
+	if err != nil || plan == j.possibleProxyChains ||
+		j.buildKeyFromProxyChains(plan) == j.buildKeyFromProxyChains(j.possibleProxyChains) {
 		return ""
 	}
 	if len(j.Manifests.URLRewriteRoutesForService(plan.Destination)) > 0 {
 		return client // each gateway has different routes
 	}
-	return j.fingerprintProxyPaths(plan)
+	return j.buildKeyFromProxyChains(plan)
 }
 
 // settingsForGeneratingRequests returns the settings for generating test
 // requests: the Istio version, the trust domains, the root namespace and the
 // protocol. It names no proxy, because the requests are generated as the client
 // sends them, regardless of which proxies enforce the policies.
-func (j *oldOrNewPolicyEvaluator) settingsForGeneratingRequests() istio.Target {
+func (j *policyRevisionEvaluator) meshSettingsForTestRequests() istio.Target {
 	t := istio.Target{
-		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Manifests.RootNamespace(),
-		TCP: j.proxyPathsToDestination.TCP,
+		Version: j.clientAndDestination.Version, TrustDomains: j.clientAndDestination.TrustDomains, RootNamespace: j.Manifests.RootNamespace(),
+		TCP: j.possibleProxyChains.IsPlainTCP,
 	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = j.Manifests.TrustDomains()
@@ -172,7 +172,7 @@ func (j *oldOrNewPolicyEvaluator) settingsForGeneratingRequests() istio.Target {
 // version of one policy. The edit e names the policy, and the argument other
 // holds the manifests with the version to use. If those manifests do not
 // contain the policy, the copy evaluates requests without it.
-func (j *oldOrNewPolicyEvaluator) withOnePolicyReplaced(e *PolicyEdit, other *manifest.Set) *oldOrNewPolicyEvaluator {
+func (j *policyRevisionEvaluator) cloneWithPolicyReplaced(e *PolicyEdit, other *manifest.Set) *policyRevisionEvaluator {
 	out := *j
 	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, URLPathNormalization: j.URLPathNormalization,
 		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
@@ -187,15 +187,15 @@ func (j *oldOrNewPolicyEvaluator) withOnePolicyReplaced(e *PolicyEdit, other *ma
 	return &out
 }
 
-func (j *oldOrNewPolicyEvaluator) authorizeRequest(q *query.Query) AuthzOutcome {
-	result, err := j.Evaluate(j.options, q)
+func (j *policyRevisionEvaluator) authorizeRequest(q *query.Query) AuthzOutcome {
+	result, err := j.Evaluate(j.clientAndDestination, q)
 	if err != nil {
 		j.err = err
 		return AuthzOutcome{}
 	}
-	decision, decider := result.Decision()
+	decision, decider := result.OverallDecision()
 	out := AuthzOutcome{
-		Result: map[proxypath.AuthzDecision]string{
+		Decision: map[proxypath.AuthzDecision]string{
 			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: DelegatedToProvider,
 			proxypath.DependsOnProxyPath: DependsOnProxyPath,
 		}[decision],

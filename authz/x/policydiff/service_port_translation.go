@@ -13,13 +13,13 @@ import (
 // withServicePorts returns policies with container ports translated to Service
 // ports. Policies that sidecars or ztunnel enforce refer to container ports,
 // but requests are generated with the ports that clients dial.
-func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*oldOrNewPolicyEvaluator) []istio.Policy {
+func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*policyRevisionEvaluator) []istio.Policy {
 	servicePorts := map[string][]string{}
 	for _, port := range ports {
 		for _, j := range sides {
-			for _, p := range j.allProxiesBeforeDestination() {
+			for _, p := range j.listProxiesOnAllPaths() {
 				if w := p.Target.Workload; w != nil {
-					at, as := strconv.Itoa(int(j.Manifests.PodPort(j.proxyPathsToDestination.Destination, port, w))),
+					at, as := strconv.Itoa(int(j.Manifests.PodPort(j.possibleProxyChains.Destination, port, w))),
 						strconv.Itoa(int(port))
 					if !slices.Contains(servicePorts[at], as) {
 						servicePorts[at] = append(servicePorts[at], as)

@@ -34,8 +34,8 @@ func (a *MeshUnderTest) Run(cases []Case) (*Result, error) {
 	}
 	r := &policyTestRunner{
 		MeshUnderTest: a, evaluator: proxypath.Evaluator{Manifests: a.Manifests, URLPathNormalization: a.PathOptions},
-		coverage:                     newCoverageTracker(policies),
-		ruleCoverageRecordersByProxy: map[*proxypath.ProxyRules][]ruleCoverageRecorder{},
+		coverage:                 newCoverageTracker(policies),
+		coverageRecordersByProxy: map[*proxypath.ProxyRules][]ruleCoverageRecorder{},
 	}
 	out := &Result{}
 	for _, c := range cases {

@@ -23,44 +23,44 @@ var (
 	requestFields = append([]string{"for"}, fromAndToFields...)
 )
 
-func (p *testTableParser) parseFields(n *yaml.Node, at string, f *testRequestOverrides, knownKeys []string) {
-	p.forEachKnownMember(n, at, knownKeys, func(key string, v *yaml.Node) { p.parseField(key, v, at+"."+key, f) })
+func (p *testTableParser) parseFields(n *yaml.Node, at string, f *requestFieldSetters, knownKeys []string) {
+	p.forEachKeyRejectingUnknown(n, at, knownKeys, func(key string, v *yaml.Node) { p.parseField(key, v, at+"."+key, f) })
 }
 
 // parseField parses the request field key, whose value is n, and adds a setter
 // for it to f.
-func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *testRequestOverrides) {
+func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *requestFieldSetters) {
 	switch key {
 	case "jwt":
 		claims := p.parseFreeformObject(n, at)
-		f.addFieldSetter(func(c *Case) { c.Query.Claims = claims })
+		f.appendSetter(func(c *Case) { c.Query.Claims = claims })
 	case "headers":
 		headers := p.parseHeaders(n, at)
-		f.addFieldSetter(func(c *Case) { c.Query.Headers = mergeHeaders(c.Query.Headers, headers) })
+		f.appendSetter(func(c *Case) { c.Query.Headers = mergeHeaders(c.Query.Headers, headers) })
 	case "metadata":
 		filters := map[string]map[string]any{}
 		p.forEachMember(n, at, func(filter string, v *yaml.Node) {
 			filters[filter] = p.parseFreeformObject(v, at+"."+filter)
 		})
-		f.addFieldSetter(func(c *Case) { c.Query.Metadata = filters })
+		f.appendSetter(func(c *Case) { c.Query.Metadata = filters })
 	case "tcp":
 		var tcp bool
 		if err := n.Decode(&tcp); err != nil {
 			p.addError(n, at, "invalid value %q: must be true or false", n.Value)
 		}
-		f.addFieldSetter(func(c *Case) { c.Query.IsTCPConnection = tcp })
+		f.appendSetter(func(c *Case) { c.Query.IsTCPConnection = tcp })
 	case "port":
 		port, err := strconv.ParseUint(n.Value, 10, 16)
 		if err != nil || port == 0 {
 			p.addError(n, at, "invalid port %q: must be between 1 and 65535", n.Value)
 		}
-		f.addFieldSetter(func(c *Case) { c.Query.Port = uint16(port) })
+		f.appendSetter(func(c *Case) { c.Query.Port = uint16(port) })
 	case "sourceIp", "remoteIp", "destinationIp":
 		addr, err := netip.ParseAddr(n.Value)
 		if err != nil {
 			p.addError(n, at, "%q is not an IP address", n.Value)
 		}
-		f.addFieldSetter(func(c *Case) {
+		f.appendSetter(func(c *Case) {
 			*map[string]*netip.Addr{
 				"sourceIp": &c.Query.SourceIP, "remoteIp": &c.Query.RemoteIP, "destinationIp": &c.Query.DestinationIP,
 			}[key] = addr
@@ -73,7 +73,7 @@ func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *tes
 		case key == "path" && !strings.HasPrefix(text, "/") && text != "*":
 			p.addError(n, at, "invalid path %q: must start with a slash", text)
 		}
-		f.addFieldSetter(func(c *Case) {
+		f.appendSetter(func(c *Case) {
 			*map[string]*string{
 				"for": &c.TargetName, "source": &c.Query.ClientIdentity, "method": &c.Query.Method,
 				"path":   &c.Query.Path,
@@ -197,7 +197,7 @@ func (p *testTableParser) forEachMember(n *yaml.Node, at string, visit func(key 
 
 // forEachKnownMember is like forEachMember but reports an error for any key
 // that is not in knownKeys.
-func (p *testTableParser) forEachKnownMember(
+func (p *testTableParser) forEachKeyRejectingUnknown(
 	n *yaml.Node, at string, knownKeys []string, visit func(key string, v *yaml.Node),
 ) bool {
 	return p.forEachMember(n, at, func(key string, v *yaml.Node) {

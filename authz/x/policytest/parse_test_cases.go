@@ -113,19 +113,19 @@ func (e Errors) Error() string {
 }
 
 type testTableParser struct {
-	file                 string
-	errors               Errors
-	defaultRequestFields testRequestOverrides
-	clientsByName        map[string]testCaseFromOrToEntry
-	yamlMergeKeyCount    int
+	file                    string
+	errors                  Errors
+	defaultRequestFields    requestFieldSetters
+	clientDefinitionsByName map[string]namedClientOrOperation
+	yamlMergeKeyCount       int
 }
 
 // A testCaseFromOrToEntry is one entry of a test case's "from" list (a client)
 // or "to" list (an operation), together with the name under which test reports
 // show it.
-type testCaseFromOrToEntry struct {
-	name             string
-	requestOverrides testRequestOverrides
+type namedClientOrOperation struct {
+	name          string
+	requestFields requestFieldSetters
 }
 
 func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...any) {
@@ -134,9 +134,9 @@ func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...a
 
 // parseTable parses the top-level object of the document.
 func (p *testTableParser) parseTable(n *yaml.Node) []Case {
-	p.clientsByName = map[string]testCaseFromOrToEntry{}
+	p.clientDefinitionsByName = map[string]namedClientOrOperation{}
 	var cases *yaml.Node
-	p.forEachKnownMember(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
+	p.forEachKeyRejectingUnknown(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
 		switch key {
 		case "defaults":
 			p.parseFields(v, "defaults", &p.defaultRequestFields, requestFields)
@@ -146,7 +146,7 @@ func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 				if name == "nobody" {
 					p.addError(v, at, "the name \"nobody\" is reserved for the client without an identity")
 				}
-				p.clientsByName[name] = testCaseFromOrToEntry{name, p.parseClientFields(v, at)}
+				p.clientDefinitionsByName[name] = namedClientOrOperation{name, p.parseClientFields(v, at)}
 			})
 		case "cases":
 			cases = v
@@ -163,9 +163,9 @@ func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 // combination of client and operation.
 func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 	c := Case{File: p.file, Line: n.Line}
-	var own testRequestOverrides
+	var own requestFieldSetters
 	var from, to, expect *yaml.Node
-	ok := p.forEachKnownMember(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...),
+	ok := p.forEachKeyRejectingUnknown(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...),
 		func(key string, v *yaml.Node) {
 			switch key {
 			case "name":
@@ -207,8 +207,8 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 		for j, operation := range operations {
 			one := c
 			one.Expect.Decision = decisions[i][j]
-			for _, f := range []*testRequestOverrides{
-				&p.defaultRequestFields, &own, &caller.requestOverrides, &operation.requestOverrides,
+			for _, f := range []*requestFieldSetters{
+				&p.defaultRequestFields, &own, &caller.requestFields, &operation.requestFields,
 			} {
 				f.applyToTestCase(&one)
 			}
@@ -242,7 +242,7 @@ func joinNonEmpty(parts ...string) string {
 // to decisions. If it is a map, parseDecisionMatrix sets *clients to the
 // clients that the map names.
 func (p *testTableParser) parseDecisionMatrix(
-	n *yaml.Node, at string, clients *[]testCaseFromOrToEntry, operations int, hasFrom bool,
+	n *yaml.Node, at string, clients *[]namedClientOrOperation, operations int, hasFrom bool,
 ) [][]Decision {
 	if n.Kind != yaml.MappingNode {
 		v, ok := p.parseDecision(n, at)
@@ -301,17 +301,17 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 // which is a single entry or a list. It calls the function read for each entry.
 // If n is nil, it returns one entry without fields.
 func (p *testTableParser) parseClientsOrOperations(
-	n *yaml.Node, at string, read func(*yaml.Node, string) testCaseFromOrToEntry,
-) []testCaseFromOrToEntry {
+	n *yaml.Node, at string, read func(*yaml.Node, string) namedClientOrOperation,
+) []namedClientOrOperation {
 	switch {
 	case n == nil:
-		return []testCaseFromOrToEntry{{}}
+		return []namedClientOrOperation{{}}
 	case n.Kind != yaml.SequenceNode:
-		return []testCaseFromOrToEntry{read(n, at)}
+		return []namedClientOrOperation{read(n, at)}
 	case len(n.Content) == 0:
 		p.addError(n, at, "the list must not be empty")
 	}
-	var out []testCaseFromOrToEntry
+	var out []namedClientOrOperation
 	for i, item := range n.Content {
 		out = append(out, read(resolveAlias(item), fmt.Sprintf("%s[%d]", at, i)))
 	}
@@ -328,28 +328,28 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 }
 
 // parseClient parses one client in the "from" list of a test case.
-func (p *testTableParser) parseClient(n *yaml.Node, at string) testCaseFromOrToEntry {
+func (p *testTableParser) parseClient(n *yaml.Node, at string) namedClientOrOperation {
 	if n.Kind != yaml.ScalarNode {
 		f := p.parseClientFields(n, at)
-		return testCaseFromOrToEntry{f.displayName(), f}
+		return namedClientOrOperation{f.displayName(), f}
 	}
 	name := p.parseString(n, at)
-	if c, ok := p.clientsByName[name]; ok {
+	if c, ok := p.clientDefinitionsByName[name]; ok {
 		return c
 	}
 	if name != "nobody" && !strings.Contains(name, "/") {
-		known := slices.Sorted(maps.Keys(p.clientsByName))
+		known := slices.Sorted(maps.Keys(p.clientDefinitionsByName))
 		if !slices.Contains(known, "nobody") {
 			known = append(known, "nobody")
 		}
 		p.addError(n, at, "unknown client %q; defined clients are %s", name, strings.Join(known, ", "))
-		return testCaseFromOrToEntry{}
+		return namedClientOrOperation{}
 	}
-	return testCaseFromOrToEntry{name, p.parseClientFields(n, at)}
+	return namedClientOrOperation{name, p.parseClientFields(n, at)}
 }
 
-func (p *testTableParser) parseClientFields(n *yaml.Node, at string) testRequestOverrides {
-	var f testRequestOverrides
+func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFieldSetters {
+	var f requestFieldSetters
 	if n.Kind == yaml.ScalarNode {
 		p.parseField("source", n, at, &f)
 		return f
@@ -359,34 +359,34 @@ func (p *testTableParser) parseClientFields(n *yaml.Node, at string) testRequest
 }
 
 // parseOperation parses one operation in the "to" list of a test case.
-func (p *testTableParser) parseOperation(n *yaml.Node, at string) testCaseFromOrToEntry {
-	var f testRequestOverrides
+func (p *testTableParser) parseOperation(n *yaml.Node, at string) namedClientOrOperation {
+	var f requestFieldSetters
 	if n.Kind != yaml.ScalarNode {
 		p.parseFields(n, at, &f, fromAndToFields)
-		return testCaseFromOrToEntry{f.displayName(), f}
+		return namedClientOrOperation{f.displayName(), f}
 	}
 	words := strings.Fields(p.parseString(n, at))
 	switch {
 	case len(words) == 1 && words[0] == "TCP":
-		f.addFieldSetter(func(c *Case) { c.Query.IsTCPConnection = true })
+		f.appendSetter(func(c *Case) { c.Query.IsTCPConnection = true })
 	case len(words) == 2 && strings.HasPrefix(words[1], "/"):
-		f.addFieldSetter(func(c *Case) { c.Query.Method, c.Query.Path = words[0], words[1] })
+		f.appendSetter(func(c *Case) { c.Query.Method, c.Query.Path = words[0], words[1] })
 	case len(words) == 1 && strings.HasPrefix(words[0], "/"):
-		f.addFieldSetter(func(c *Case) { c.Query.Path = words[0] })
+		f.appendSetter(func(c *Case) { c.Query.Path = words[0] })
 	default:
 		p.addError(n, at,
 			"invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
 	}
-	return testCaseFromOrToEntry{n.Value, f}
+	return namedClientOrOperation{n.Value, f}
 }
 
 // testRequestOverrides holds the functions that apply the request fields of an
 // object to a Case, in order.
-type testRequestOverrides struct{ setters []func(*Case) }
+type requestFieldSetters struct{ setters []func(*Case) }
 
-func (f *testRequestOverrides) addFieldSetter(set func(*Case)) { f.setters = append(f.setters, set) }
+func (f *requestFieldSetters) appendSetter(set func(*Case)) { f.setters = append(f.setters, set) }
 
-func (f *testRequestOverrides) applyToTestCase(c *Case) {
+func (f *requestFieldSetters) applyToTestCase(c *Case) {
 	for _, set := range f.setters {
 		set(c)
 	}
@@ -394,7 +394,7 @@ func (f *testRequestOverrides) applyToTestCase(c *Case) {
 
 // displayName returns a display name for a test case's client or operation,
 // made of the request fields that f sets.
-func (f *testRequestOverrides) displayName() string {
+func (f *requestFieldSetters) displayName() string {
 	var c Case
 	f.applyToTestCase(&c)
 	var words []string

@@ -19,10 +19,10 @@ import (
 type PolicyRuleCoverage struct {
 	// RuleAlternativeCount is the number of alternatives in the policies that
 	// target a Service or Gateway, or that select the pods of some case.
-	RuleAlternativeCount    int `json:"alternatives"`
-	CoveredAlternativeCount int `json:"hit"`
+	TotalRuleBranches   int `json:"alternatives"`
+	CoveredRuleBranches int `json:"hit"`
 	// UncoveredAlternatives lists the alternatives that no case hits.
-	UncoveredAlternatives []UncoveredRuleAlternative `json:"missed,omitempty"`
+	UncoveredRuleBranches []UncoveredRuleBranch `json:"missed,omitempty"`
 	// ExcludedPolicies lists the policies without targetRefs whose pods no case
 	// targets. They do not count toward coverage.
 	ExcludedPolicies []string `json:"uncounted,omitempty"`
@@ -30,34 +30,34 @@ type PolicyRuleCoverage struct {
 
 // An UncoveredRuleAlternative is a combination of a policy rule's "from" and
 // "to" entries that no test case exercises.
-type UncoveredRuleAlternative struct {
-	Policy           string `json:"policy"` // namespace/name
+type UncoveredRuleBranch struct {
+	PolicyName       string `json:"policy"` // namespace/name
 	LocationInPolicy string `json:"part"`   // such as rules[0] from[1] to[0]
 	FieldPath        string `json:"field"`  // field path, for finding the line
 	PolicyIndex      int    `json:"-"`      // index in the input's policies
 	// Reason explains why no case can hit the alternative if no case has a
 	// target that its policy applies to. Otherwise it is empty.
-	Reason string `json:"why,omitempty"`
+	UnreachableReason string `json:"why,omitempty"`
 }
 
 // Percent returns the test coverage of the policies as a percentage from 0 to 100.
 // Each combination of a rule's "from" and "to" entries counts as one unit. If
 // there is nothing to cover, Percent returns 100.
 func (c PolicyRuleCoverage) Percent() float64 {
-	if c.RuleAlternativeCount == 0 {
+	if c.TotalRuleBranches == 0 {
 		return 100
 	}
-	return 100 * float64(c.CoveredAlternativeCount) / float64(c.RuleAlternativeCount)
+	return 100 * float64(c.CoveredRuleBranches) / float64(c.TotalRuleBranches)
 }
 
 // A coverageTracker records which combinations of "from" and "to" entries in
 // the policy rules are exercised by the test cases.
 type coverageTracker struct {
-	ruleAlternatives         []dnf.ExpandedRule
-	isRuleAlternativeCovered []bool
+	ruleBranches        []dnf.ExpandedRule
+	isRuleBranchCovered []bool
 	// policyAppliesToSomeCase records, for each policy, whether some case has a
 	// target that the policy applies to or hits the policy at a later proxy.
-	policyAppliesToSomeCase  []bool
+	isPolicyUsedByAnyTest    []bool
 	policies                 []istio.Policy
 	ruleAlternativesByPolicy [][]int // indexes into alternatives
 }
@@ -69,8 +69,8 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 		of[all[i].PolicyIndex] = append(of[all[i].PolicyIndex], i)
 	}
 	return coverageTracker{
-		ruleAlternatives: all, isRuleAlternativeCovered: make([]bool, len(all)),
-		policyAppliesToSomeCase:  make([]bool, len(policies)),
+		ruleBranches: all, isRuleBranchCovered: make([]bool, len(all)),
+		isPolicyUsedByAnyTest:    make([]bool, len(policies)),
 		policies:                 policies,
 		ruleAlternativesByPolicy: of,
 	}
@@ -82,10 +82,10 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 // booleans that isRuleCoveredByTest and isPolicyExercisedByTest point to. The
 // coverageTracker owns those booleans.
 type ruleCoverageRecorder struct {
-	ruleMatcher             dnf.Matcher
-	policyActionPrecedence  int // see actionOrder
-	isRuleCoveredByTest     *bool
-	isPolicyExercisedByTest *bool
+	compiledRule          dnf.Matcher
+	actionEvaluationOrder int // see actionOrder
+	ruleCoveredFlag       *bool
+	policyCoveredFlag     *bool
 }
 
 // actionOrder returns the position of action in the order of evaluation.
@@ -98,11 +98,11 @@ func actionOrder(action string) int {
 // before the rule was evaluated. For example, a request that a DENY policy
 // denies covers no ALLOW rule. The argument v is the proxy's decision for r.
 func (a *ruleCoverageRecorder) recordHit(r *authz.Request, v *authz.Verdict) {
-	if *a.isRuleCoveredByTest || !a.ruleMatcher.Match(r) {
+	if *a.ruleCoveredFlag || !a.compiledRule.Match(r) {
 		return
 	}
-	if v.Allowed || actionOrder(actionOfDecidingPolicy(v)) >= a.policyActionPrecedence {
-		*a.isRuleCoveredByTest, *a.isPolicyExercisedByTest = true, true
+	if v.Allowed || actionOrder(actionOfDecidingPolicy(v)) >= a.actionEvaluationOrder {
+		*a.ruleCoveredFlag, *a.policyCoveredFlag = true, true
 	}
 }
 
@@ -119,7 +119,7 @@ func actionOfDecidingPolicy(v *authz.Verdict) string {
 // compiled matcher that marks the combination as covered when a request
 // matches. The argument indexes selects policies from c.policies. Policies that
 // do not apply to t are skipped.
-func (c *coverageTracker) newRecordersForPolicyRules(indexes []int, t istio.Target) ([]ruleCoverageRecorder, error) {
+func (c *coverageTracker) newRecorderForEachRuleBranch(indexes []int, t istio.Target) ([]ruleCoverageRecorder, error) {
 	var out []ruleCoverageRecorder
 	for _, i := range indexes {
 		rules, err := istio.Compile(c.policies[i:i+1], t)
@@ -134,16 +134,16 @@ func (c *coverageTracker) newRecordersForPolicyRules(indexes []int, t istio.Targ
 			continue
 		}
 		if len(c.ruleAlternativesByPolicy[i]) == 0 { // no alternatives that could be missed
-			c.policyAppliesToSomeCase[i] = true
+			c.isPolicyUsedByAnyTest[i] = true
 		}
 		for _, j := range c.ruleAlternativesByPolicy[i] {
-			a := &c.ruleAlternatives[j]
+			a := &c.ruleBranches[j]
 			m, err := a.CompileMatcher(t)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", a.Location(), err)
 			}
 			out = append(out, ruleCoverageRecorder{
-				m, actionOrder(a.Action().String()), &c.isRuleAlternativeCovered[j], &c.policyAppliesToSomeCase[i],
+				m, actionOrder(a.Action().String()), &c.isRuleBranchCovered[j], &c.isPolicyUsedByAnyTest[i],
 			})
 		}
 	}
@@ -153,28 +153,28 @@ func (c *coverageTracker) newRecordersForPolicyRules(indexes []int, t istio.Targ
 func (c *coverageTracker) result() PolicyRuleCoverage {
 	var out PolicyRuleCoverage
 	for i := range c.policies {
-		if p := &c.policies[i]; !hasTargetRefs(p) && !c.policyAppliesToSomeCase[i] {
+		if p := &c.policies[i]; !hasTargetRefs(p) && !c.isPolicyUsedByAnyTest[i] {
 			out.ExcludedPolicies = append(out.ExcludedPolicies, p.Namespace+"/"+p.Name)
 		}
 	}
-	for i := range c.ruleAlternatives {
-		a := &c.ruleAlternatives[i]
-		if !hasTargetRefs(a.Policy()) && !c.policyAppliesToSomeCase[a.PolicyIndex] {
+	for i := range c.ruleBranches {
+		a := &c.ruleBranches[i]
+		if !hasTargetRefs(a.Policy()) && !c.isPolicyUsedByAnyTest[a.PolicyIndex] {
 			continue
 		}
-		out.RuleAlternativeCount++
-		if c.isRuleAlternativeCovered[i] {
-			out.CoveredAlternativeCount++
+		out.TotalRuleBranches++
+		if c.isRuleBranchCovered[i] {
+			out.CoveredRuleBranches++
 			continue
 		}
-		m := UncoveredRuleAlternative{
-			Policy: a.Policy().Namespace + "/" + a.Policy().Name, LocationInPolicy: a.LocationInPolicy(),
-			PolicyIndex: a.PolicyIndex, FieldPath: ruleAlternativeFieldPath(a),
+		m := UncoveredRuleBranch{
+			PolicyName: a.Policy().Namespace + "/" + a.Policy().Name, LocationInPolicy: a.LocationInPolicy(),
+			PolicyIndex: a.PolicyIndex, FieldPath: fieldPathOfRuleBranch(a),
 		}
-		if !c.policyAppliesToSomeCase[a.PolicyIndex] {
-			m.Reason = "no case has a target that this policy applies to"
+		if !c.isPolicyUsedByAnyTest[a.PolicyIndex] {
+			m.UnreachableReason = "no case has a target that this policy applies to"
 		}
-		out.UncoveredAlternatives = append(out.UncoveredAlternatives, m)
+		out.UncoveredRuleBranches = append(out.UncoveredRuleBranches, m)
 	}
 	return out
 }
@@ -187,7 +187,7 @@ func hasTargetRefs(p *istio.Policy) bool {
 // rule in a coverage report, such as spec.rules[0].to[1]. The part is one
 // combination of the rule's "from" and "to" entries. The path names the entry
 // that best distinguishes this combination from the rule's others.
-func ruleAlternativeFieldPath(a *dnf.ExpandedRule) string {
+func fieldPathOfRuleBranch(a *dnf.ExpandedRule) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {
 	case a.ToIndex > 0 || a.FromIndex < 0 && a.ToIndex >= 0:

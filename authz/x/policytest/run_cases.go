@@ -51,9 +51,9 @@ func (r *Result) FailedCount() int {
 // A policyTestRunner holds the state of one call to [MeshUnderTest.Run].
 type policyTestRunner struct {
 	*MeshUnderTest
-	evaluator                    proxypath.Evaluator
-	coverage                     coverageTracker
-	ruleCoverageRecordersByProxy map[*proxypath.ProxyRules][]ruleCoverageRecorder
+	evaluator                proxypath.Evaluator
+	coverage                 coverageTracker
+	coverageRecordersByProxy map[*proxypath.ProxyRules][]ruleCoverageRecorder
 }
 
 func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
@@ -71,15 +71,15 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 		return o, nil //nolint:nilerr // fails the case, not the run
 	}
 	o.Case.TargetName, o.Case.Query.Port, o.Case.Query.IsTCPConnection = manifest.ObjectName(result.Destination),
-		result.DestinationPort, result.TCP
+		result.DestinationPort, result.IsPlainTCP
 	if err := r.recordCoverage(result); err != nil {
 		return o, err
 	}
-	decision, proxyResult := result.Decision()
+	decision, proxyResult := result.OverallDecision()
 	if decision == proxypath.DependsOnProxyPath {
 		o.Err = fmt.Errorf("cannot determine which proxies enforce the policies: %s. Add the Namespace, the Service "+
 			"and its pods to the input, or use --pods ambient or --pods sidecar", result.DescribeOutcomes())
-		if result.DependsOnlyOnReceivingPod {
+		if result.VariesOnlyByDestinationPod {
 			o.Err = fmt.Errorf("the decision differs between pods: %s", result.DescribeOutcomes())
 		}
 		return o, nil
@@ -116,23 +116,23 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 // request. For each proxy that the request reached, it marks the matching parts
 // of that proxy's policy rules as covered.
 func (r *policyTestRunner) recordCoverage(a *proxypath.AuthzResultsByPath) error {
-	for _, proxyResult := range a.ResultsByPathAndProxy {
+	for _, proxyResult := range a.ProxyResultsForEachPath {
 		for i := range proxyResult {
 			s := &proxyResult[i]
-			probes, known := r.ruleCoverageRecordersByProxy[s.Rules]
+			probes, known := r.coverageRecordersByProxy[s.Rules]
 			if !known {
 				var err error
-				if probes, err = r.coverage.newRecordersForPolicyRules(r.Manifests.PolicyIndexesFor(&s.Target.Target),
+				if probes, err = r.coverage.newRecorderForEachRuleBranch(r.Manifests.PolicyIndexesFor(&s.Target.Target),
 					s.Target.Target); err != nil {
 					return err
 				}
-				r.ruleCoverageRecordersByProxy[s.Rules] = probes
+				r.coverageRecordersByProxy[s.Rules] = probes
 			}
 			// Later proxies see the waypoint as the client, so most of their
 			// rules cannot be hit.
 			if i == 0 {
 				for _, a := range probes {
-					*a.isPolicyExercisedByTest = true
+					*a.policyCoveredFlag = true
 				}
 			}
 			if s.RejectReason != "" {
@@ -198,7 +198,7 @@ func (r *policyTestRunner) explainFailure(x authz.ChainExplanation, want Expecta
 				decided := p.Matched && s.Reached && p.Policy == e.Decision.Policy &&
 					want.Decision != Allowed == (p.Action == authz.Allow)
 				if p.Matched && (decided || s.Reached && p.Action == authz.Deny) {
-					out = append(out, fmt.Sprintf("%s matches: %s", ruleName(p), r.describeMatch(p.Reasons)))
+					out = append(out, fmt.Sprintf("%s matches: %s", ruleName(p), r.explainWhyRuleMatched(p.Reasons)))
 				} else if !p.Matched && (expected || nearest) {
 					out = append(out, fmt.Sprintf("%s does not match: %s", ruleName(p), r.describeMismatch(p.Reasons)))
 				}
@@ -232,7 +232,7 @@ func ruleName(p authz.PolicyExplanation) string {
 	return fmt.Sprintf("%s/%s[%d]", p.Source.Namespace, p.Source.Name, p.Source.Rule)
 }
 
-func (r *policyTestRunner) describeMatch(reasons []authz.Reason) string {
+func (r *policyTestRunner) explainWhyRuleMatched(reasons []authz.Reason) string {
 	if len(reasons) == 0 {
 		return "the rule matches every request"
 	}

@@ -9,13 +9,13 @@ import (
 
 // A PolicyFieldFileAndLineFunc returns the position of a field of the policy
 // with the given index, such as policies/cart.yaml:12.
-type PolicyFieldFileAndLineFunc func(policy int, field string) string
+type LocatePolicyFieldFunc func(policy int, field string) string
 
 // WriteText writes each failed test case as a diff, followed by the parts of
 // policy rules that no case exercises and a summary. The last line is "<n>
 // passed, <n> failed". The function locateField supplies the file positions of
 // policy fields, and may be nil.
-func (r *Result) WriteText(w io.Writer, locateField PolicyFieldFileAndLineFunc) error {
+func (r *Result) WriteText(w io.Writer, locateField LocatePolicyFieldFunc) error {
 	var b strings.Builder
 	for _, o := range r.Outcomes {
 		if !o.Passed {
@@ -23,14 +23,14 @@ func (r *Result) WriteText(w io.Writer, locateField PolicyFieldFileAndLineFunc) 
 		}
 	}
 	c := r.Coverage
-	if len(c.UncoveredAlternatives) > 0 {
+	if len(c.UncoveredRuleBranches) > 0 {
 		b.WriteString("Not covered by any case:\n")
-		for _, m := range c.UncoveredAlternatives {
+		for _, m := range c.UncoveredRuleBranches {
 			at := ""
 			if locateField != nil {
 				at = locateField(m.PolicyIndex, m.FieldPath) + ": "
 			}
-			fmt.Fprintf(&b, "  %s%s %s%s\n", at, m.Policy, m.LocationInPolicy, prependColonIfNonEmpty(m.Reason))
+			fmt.Fprintf(&b, "  %s%s %s%s\n", at, m.PolicyName, m.LocationInPolicy, prependColonIfNonEmpty(m.UnreachableReason))
 		}
 	}
 	const listed = 5
@@ -42,8 +42,8 @@ func (r *Result) WriteText(w io.Writer, locateField PolicyFieldFileAndLineFunc) 
 		}
 		fmt.Fprintf(&b, "Excluded from coverage: %s selects pods that no case targets\n", name)
 	}
-	fmt.Fprintf(&b, "coverage: %d of %d rule alternatives (%.0f%%)\n", c.CoveredAlternativeCount,
-		c.RuleAlternativeCount, c.Percent())
+	fmt.Fprintf(&b, "coverage: %d of %d rule alternatives (%.0f%%)\n", c.CoveredRuleBranches,
+		c.TotalRuleBranches, c.Percent())
 	fmt.Fprintf(&b, "%d passed, %d failed\n", len(r.Outcomes)-r.FailedCount(), r.FailedCount())
 	_, err := io.WriteString(w, b.String())
 	return err

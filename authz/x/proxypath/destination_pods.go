@@ -14,8 +14,8 @@ import (
 // request.
 type possibleDestinationPods struct {
 	istio.Workload
-	kubeObjectRef             istio.Object
-	noteIfPodsAreHypothetical string // "" if the pods are known to exist
+	workloadRef            istio.Object
+	unconfirmedPodsWarning string // "" if the pods are known to exist
 }
 
 // findWorkloadPaths adds the possible sequences of proxies for a request to a
@@ -26,7 +26,7 @@ func (f *pathFinder) findWorkloadPaths() {
 	var cases []possibleDestinationPods
 	for _, w := range f.manifests.Workloads(o.Namespace) {
 		if w.Name == o.Name {
-			cases = append(cases, possibleDestinationPods{Workload: *w, kubeObjectRef: o})
+			cases = append(cases, possibleDestinationPods{Workload: *w, workloadRef: o})
 		}
 	}
 	if cases == nil {
@@ -37,7 +37,7 @@ func (f *pathFinder) findWorkloadPaths() {
 					Namespace: o.Namespace, Labels: parseLabels(o.Name),
 					Mode:     f.manifests.NamespaceDataplaneMode(o.Namespace),
 					Waypoint: waypoint,
-				}, kubeObjectRef: o,
+				}, workloadRef: o,
 			},
 		}
 	}
@@ -65,7 +65,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	return []Proxy{
 		{
 			Enforcer: istio.ByWaypoint, GatewayOrWorkload: *at, Target: t, Port: f.foundPaths.DestinationPort,
-			URLRewritesByEarlierProxies: f.urlRewriteRoutesPerProxy(false),
+			PrecedingURLRewrites: f.findURLRewritesAtEachProxy(false),
 		},
 	}
 }
@@ -83,13 +83,13 @@ func parseLabels(text string) map[string]string {
 
 // anyPodName is the workload name that represents pods of which only the
 // namespace is known.
-const anyPodName = "*"
+const wildcardWorkloadName = "*"
 
 // formatLabels formats labels as a=b,c=d. It returns anyPodName if there are
 // none.
 func formatLabels(labels map[string]string) string {
 	if len(labels) == 0 {
-		return anyPodName
+		return wildcardWorkloadName
 	}
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(labels)) {
@@ -116,7 +116,7 @@ func (f *pathFinder) servicePods() []possibleDestinationPods {
 	var out []possibleDestinationPods
 	for _, w := range f.manifests.WorkloadsWithLabels(o.Namespace, svc.Selector) {
 		out = append(out, possibleDestinationPods{
-			Workload: *w, kubeObjectRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
+			Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
 		})
 	}
 	if len(out) > 0 {
@@ -126,7 +126,7 @@ func (f *pathFinder) servicePods() []possibleDestinationPods {
 		Workload: istio.Workload{
 			Namespace: o.Namespace, Labels: svc.Selector, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace),
 		},
-		kubeObjectRef: o,
+		workloadRef: o,
 	}, func(map[string]string) bool { return true })
 }
 
@@ -140,13 +140,13 @@ func (f *pathFinder) guessPodsByName() []possibleDestinationPods {
 			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
 				manifest.ObjectName(o), w.Namespace, w.Name)
 			return []possibleDestinationPods{
-				{Workload: *w, kubeObjectRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
+				{Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
 			}
 		}
 	}
 	base := possibleDestinationPods{
-		Workload:      istio.Workload{Namespace: o.Namespace, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace)},
-		kubeObjectRef: o,
+		Workload:    istio.Workload{Namespace: o.Namespace, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace)},
+		workloadRef: o,
 	}
 	return f.guessPodLabelsFromSelectors(base, func(labels map[string]string) bool {
 		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
@@ -175,15 +175,15 @@ func (f *pathFinder) guessPodLabelsFromSelectors(
 			with.Labels = map[string]string{}
 		}
 		maps.Copy(with.Labels, more)
-		with.noteIfPodsAreHypothetical = "its pods have " + formatLabels(more)
+		with.unconfirmedPodsWarning = "its pods have " + formatLabels(more)
 		if !slices.ContainsFunc(out, func(c possibleDestinationPods) bool {
-			return c.noteIfPodsAreHypothetical == with.noteIfPodsAreHypothetical
+			return c.unconfirmedPodsWarning == with.unconfirmedPodsWarning
 		}) {
 			out = append(out, with)
 		}
 	}
 	if len(out) > 1 {
-		out[0].noteIfPodsAreHypothetical = "no policy selects its pods by label"
+		out[0].unconfirmedPodsWarning = "no policy selects its pods by label"
 	}
 	return out
 }
@@ -221,49 +221,49 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 	for i := range cases {
 		c := &cases[i]
 		for _, mode := range f.possibleDataplaneModes(c, len(precedingProxies) > 0) {
-			p, enforced := f.proxyServingDestinationPods(c, mode, precedingProxies)
+			p, enforced := f.findInboundProxyOfPods(c, mode, precedingProxies)
 			transports := f.possibleInboundConnectionModes(&p)
 			uncertain = uncertain || len(transports) > 1
 			for _, t := range transports {
-				p.NoClientIdentity, p.RejectionReason = t.plaintext, t.reasonProxyClosesConnection
+				p.ReceivesPlaintext, p.RejectionReason = t.plaintext, t.rejectionReason
 				w := ProxySequence{
-					ConditionDescription: c.noteIfPodsAreHypothetical, Proxies: slices.Clone(precedingProxies),
+					AppliesWhenText: c.unconfirmedPodsWarning, Proxies: slices.Clone(precedingProxies),
 				}
-				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.reasonProxyClosesConnection != "")
+				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
 				if decides {
 					w.Proxies, key = append(w.Proxies, p),
-						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.reasonProxyClosesConnection)
-					if f.guessedWaypointNameWarning != "" {
-						f.addNote("%s", f.guessedWaypointNameWarning)
-						f.guessedWaypointNameWarning = ""
+						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
+					if f.warningThatWaypointWasGuessed != "" {
+						f.addNote("%s", f.warningThatWaypointWasGuessed)
+						f.warningThatWaypointWasGuessed = ""
 					}
 				}
 				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
 					p.Enforcer != istio.ByGateway {
-					w.ConditionDescription = joinConditionDescriptions(c.noteIfPodsAreHypothetical,
+					w.AppliesWhenText = joinConditionDescriptions(c.unconfirmedPodsWarning,
 						map[istio.Mode]string{
 							istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
 						}[mode])
 				}
-				if w.ConditionDescription == "" && len(cases) > 1 {
-					w.ConditionDescription = "the request goes to " + describePods(c.kubeObjectRef)
+				if w.AppliesWhenText == "" && len(cases) > 1 {
+					w.AppliesWhenText = "the request goes to " + describePods(c.workloadRef)
 				}
-				w.ConditionDescription = joinConditionDescriptions(w.ConditionDescription, t.conditionDescription)
+				w.AppliesWhenText = joinConditionDescriptions(w.AppliesWhenText, t.appliesWhenText)
 				if !slices.ContainsFunc(groups, func(g group) bool { return g.key == key }) {
 					groups = append(groups, group{w, key})
 				}
 			}
 		}
 	}
-	f.foundPaths.DependsOnlyOnReceivingPod = !uncertain &&
+	f.foundPaths.VariesOnlyByDestinationPod = !uncertain &&
 		!slices.ContainsFunc(cases, func(c possibleDestinationPods) bool {
-			return c.noteIfPodsAreHypothetical != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
+			return c.unconfirmedPodsWarning != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
 		})
 	if len(groups) == 0 {
 		groups = []group{{path: ProxySequence{Proxies: precedingProxies}}}
 	}
 	if len(groups) == 1 {
-		groups[0].path.ConditionDescription = ""
+		groups[0].path.AppliesWhenText = ""
 	}
 	for _, g := range groups {
 		f.addProxySequenceToResult(g.path)
@@ -311,7 +311,7 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 // a sidecar, a ztunnel, or the pod itself if it is a gateway. The string
 // enforced lists the policies that the proxy enforces, and is empty if there
 // are none.
-func (f *pathFinder) proxyServingDestinationPods(
+func (f *pathFinder) findInboundProxyOfPods(
 	c *possibleDestinationPods, mode istio.Mode, precedingProxies []Proxy,
 ) (p Proxy, enforced string) {
 	if mode == istio.NotInMesh {
@@ -320,10 +320,10 @@ func (f *pathFinder) proxyServingDestinationPods(
 	w := c.Workload
 	w.Mode = mode
 	p = Proxy{
-		Enforcer: istio.ByZtunnel, GatewayOrWorkload: c.kubeObjectRef, Target: f.newTarget(f.foundPaths.Destination),
-		NoClientIdentity: f.client.outsideMesh,
+		Enforcer: istio.ByZtunnel, GatewayOrWorkload: c.workloadRef, Target: f.newTarget(f.foundPaths.Destination),
+		ReceivesPlaintext: f.client.outsideMesh,
 	}
-	p.URLRewritesByEarlierProxies = f.urlRewriteRoutesPerProxy(len(precedingProxies) > 0)
+	p.PrecedingURLRewrites = f.findURLRewritesAtEachProxy(len(precedingProxies) > 0)
 	if mode == istio.HasSidecar {
 		p.Enforcer = istio.BySidecar
 	}

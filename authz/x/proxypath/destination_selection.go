@@ -23,7 +23,7 @@ var workloadKinds = []string{
 func (f *pathFinder) resolveTarget() (istio.Object, error) {
 	if f.TargetName == "" {
 		if len(f.manifests.CandidateTargets()) == 0 && f.manifests.HasWorkloadPolicies() {
-			return f.inferDestinationFromSelectors()
+			return f.pickDestinationByPolicySelector()
 		}
 		if len(f.manifests.CandidateTargets()) == 0 && f.hasGatewayClassPolicy() {
 			// The same policies apply to all of them.
@@ -40,14 +40,14 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 		if err != nil {
 			return o, err
 		}
-		return o, f.checkTargetName(o)
+		return o, f.rejectMisspelledDestination(o)
 	}
 	namespace, name, ok := strings.Cut(rest, "/")
 	if !ok {
 		namespace, name = firstNonEmpty(f.Namespace, "default"), rest
 	}
 	o := istio.Object{Kind: "Workload", Namespace: namespace, Name: name}
-	if strings.Contains(name, "=") || name == anyPodName || f.SkipTargetNameCheck {
+	if strings.Contains(name, "=") || name == wildcardWorkloadName || f.SkipTargetNameCheck {
 		return o, nil
 	}
 	var names []string
@@ -94,9 +94,9 @@ func (f *pathFinder) serviceNames(namespace string) []string {
 //   - The manifests contain a similar name.
 //   - They contain nothing in the namespace of o.
 //   - They contain other objects of the same kind in that namespace.
-func (f *pathFinder) checkTargetName(o istio.Object) error {
+func (f *pathFinder) rejectMisspelledDestination(o istio.Object) error {
 	all := f.manifests.Targets()
-	if slices.Contains(all, o) || o.Name == anyNamespaceOrGatewayName {
+	if slices.Contains(all, o) || o.Name == wildcardResourceName {
 		return nil
 	}
 	var names, same []string
@@ -115,7 +115,7 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 	near := manifest.SuggestName(o.Name, same)
 	if len(names) == 0 ||
 		near == "" && f.manifests.HasNamespace(o.Namespace) && !f.manifests.NamespaceHasObjectOfKind(o.Kind, o.Namespace) {
-		if o.Kind == "Gateway" && !f.isGatewayNamedByUseWaypointLabel(o) {
+		if o.Kind == "Gateway" && !f.isGatewayUsedAsWaypoint(o) {
 			return fmt.Errorf("%s is not in the input, and no policy targets it; add its manifest to the input",
 				manifest.ObjectName(o))
 		}
@@ -132,7 +132,7 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 
 // isGatewayNamedByUseWaypointLabel reports whether a label in the input selects
 // gateway as a waypoint.
-func (f *pathFinder) isGatewayNamedByUseWaypointLabel(gateway istio.Object) bool {
+func (f *pathFinder) isGatewayUsedAsWaypoint(gateway istio.Object) bool {
 	inherited, _ := f.manifests.NamespaceWaypoint(gateway.Namespace)
 	return inherited != nil && *inherited == gateway ||
 		slices.ContainsFunc(f.manifests.Mesh.Services, func(s istio.Service) bool {
@@ -144,9 +144,9 @@ func (f *pathFinder) isGatewayNamedByUseWaypointLabel(gateway istio.Object) bool
 // covered by a policy with a label selector, or by a namespace-wide or
 // mesh-wide policy. Two such destinations have the same enforcementFingerprint
 // if they have the same data plane mode and the same policies.
-type destinationOfSelectorPolicies struct {
+type destinationMatchedBySelector struct {
 	istio.Object
-	enforcementFingerprint string
+	dataPlaneModeAndPoliciesKey string
 }
 
 // inferDestinationFromSelectors picks the Service or workload to evaluate when
@@ -154,14 +154,14 @@ type destinationOfSelectorPolicies struct {
 // returns a destination that those policies apply to. It returns an error if
 // there is no such destination, or if the candidates differ in their policies
 // or data plane mode.
-func (f *pathFinder) inferDestinationFromSelectors() (istio.Object, error) {
+func (f *pathFinder) pickDestinationByPolicySelector() (istio.Object, error) {
 	all := f.destinationsMatchedBySelectors(false)
 	switch {
 	case len(all) == 0:
 		return istio.Object{}, errors.New("no policy applies to any Service or workload in the input; specify a " +
 			"target with --for")
-	case slices.ContainsFunc(all, func(t destinationOfSelectorPolicies) bool {
-		return t.enforcementFingerprint != all[0].enforcementFingerprint
+	case slices.ContainsFunc(all, func(t destinationMatchedBySelector) bool {
+		return t.dataPlaneModeAndPoliciesKey != all[0].dataPlaneModeAndPoliciesKey
 	}):
 		var names []istio.Object
 		for _, t := range all {
@@ -180,7 +180,7 @@ func (f *pathFinder) inferDestinationFromSelectors() (istio.Object, error) {
 //   - the Services and workloads whose pods policies select, and
 //   - the pods that are known only from the selector of a policy.
 func DestinationsAffectedByPolicies(set *manifest.Set) []istio.Object {
-	f := &pathFinder{manifests: set, foundPaths: &PossiblePaths{}}
+	f := &pathFinder{manifests: set, foundPaths: &PossibleProxyChains{}}
 	out := set.CandidateTargets()
 	known := map[istio.Object]bool{}
 	for _, o := range out {
@@ -209,7 +209,7 @@ func DestinationsAffectedByPolicies(set *manifest.Set) []istio.Object {
 	}
 	if f.hasGatewayClassPolicy() {
 		for _, o := range f.destinationsOfGatewayClassPolicy() {
-			if o.Kind != "Gateway" || len(out) == 0 || o.Name != anyNamespaceOrGatewayName && len(set.Mesh.Services) == 0 {
+			if o.Kind != "Gateway" || len(out) == 0 || o.Name != wildcardResourceName && len(set.Mesh.Services) == 0 {
 				add(o)
 			}
 		}
@@ -238,7 +238,7 @@ func (f *pathFinder) destinationsOfGatewayClassPolicy() []istio.Object {
 		}
 	}
 	return append(out, istio.Object{
-		Group: gatewayGroup, Kind: "Gateway", Namespace: f.manifests.RootNamespace(), Name: anyNamespaceOrGatewayName,
+		Group: gatewayGroup, Kind: "Gateway", Namespace: f.manifests.RootNamespace(), Name: wildcardResourceName,
 	})
 }
 
@@ -249,8 +249,8 @@ func (f *pathFinder) destinationsOfGatewayClassPolicy() []istio.Object {
 // such Services, or if the argument all is true, the result also has two other
 // kinds of destination. These are workloads without a Service, and dummy
 // workloads that are built from a policy's matchLabels.
-func (f *pathFinder) destinationsMatchedBySelectors(all bool) []destinationOfSelectorPolicies {
-	var out []destinationOfSelectorPolicies
+func (f *pathFinder) destinationsMatchedBySelectors(all bool) []destinationMatchedBySelector {
+	var out []destinationMatchedBySelector
 	known := map[istio.Object]bool{}
 	add := func(o istio.Object, w istio.Workload) {
 		if known[o] {
@@ -267,7 +267,7 @@ func (f *pathFinder) destinationsMatchedBySelectors(all bool) []destinationOfSel
 		}
 		if some {
 			known[o] = true
-			out = append(out, destinationOfSelectorPolicies{o, enforced})
+			out = append(out, destinationMatchedBySelector{o, enforced})
 		}
 	}
 	served := map[*istio.Workload]bool{}

@@ -32,20 +32,20 @@ type Evaluator struct {
 	// request is rejected before policies are evaluated.
 	Authenticate func(p *Proxy, seen *query.Query) (rejection string, err error)
 
-	possiblePathsCache      map[possiblePathsCacheKey]*PossiblePaths
-	pathFingerprintByClient map[clientAndDestination]string
-	compiledRulesCache      map[string]*ProxyRules
-	rulesByProxy            map[*Proxy]*ProxyRules
+	possiblePathsCache    map[proxyChainCacheKey]*PossibleProxyChains
+	proxyChainKeyByClient map[clientDestinationCacheKey]string
+	compiledRulesCache    map[string]*ProxyRules
+	rulesByProxy          map[*Proxy]*ProxyRules
 }
 
-type possiblePathsCacheKey struct {
+type proxyChainCacheKey struct {
 	target, waypoint, client string
 	port                     uint16
 	tcp, skipTargetNameCheck bool
 	defaultPodMode           istio.Mode
 }
 
-type clientAndDestination struct {
+type clientDestinationCacheKey struct {
 	destination istio.Object
 	client      string
 }
@@ -64,10 +64,10 @@ type ProxyRules struct {
 // An AuthzResultsByPath holds the authorization outcome of a request for each
 // sequence of proxies that the request may pass through.
 type AuthzResultsByPath struct {
-	*PossiblePaths
+	*PossibleProxyChains
 	// ResultsByPathAndProxy holds the result of each proxy on each of the
 	// plan's paths, indexed by path and then by proxy.
-	ResultsByPathAndProxy [][]ProxyResult
+	ProxyResultsForEachPath [][]ProxyResult
 }
 
 // A ProxyResult is the outcome of a request at one proxy. Proxies after a
@@ -112,7 +112,7 @@ func (j *Evaluator) Evaluate(o ClientAndDestinationOptions, q *query.Query) (*Au
 	if err != nil {
 		return nil, err
 	}
-	out := &AuthzResultsByPath{PossiblePaths: plan}
+	out := &AuthzResultsByPath{PossibleProxyChains: plan}
 	for i := range plan.Paths {
 		w := &plan.Paths[i]
 		results := make([]ProxyResult, len(w.Proxies))
@@ -121,7 +121,7 @@ func (j *Evaluator) Evaluate(o ClientAndDestinationOptions, q *query.Query) (*Au
 				return nil, err
 			}
 		}
-		out.ResultsByPathAndProxy = append(out.ResultsByPathAndProxy, results)
+		out.ProxyResultsForEachPath = append(out.ProxyResultsForEachPath, results)
 	}
 	return out, nil
 }
@@ -132,7 +132,7 @@ func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 	if out.Rules, err = j.CompiledRulesForProxy(p); err != nil {
 		return out, err
 	}
-	seen := p.RequestAfterEarlierProxies(*q)
+	seen := p.ToRequestAsReceived(*q)
 	switch {
 	case j.Authenticate != nil:
 		out.RejectReason, err = j.Authenticate(p, &seen)
@@ -154,33 +154,33 @@ func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 // PossibleProxyPaths returns the sequences of proxies that a request may pass
 // through between the client and the destination that o describes. It is like
 // [FindPossiblePaths], but caches its results for later calls.
-func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*PossiblePaths, error) {
+func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*PossibleProxyChains, error) {
 	client := o.ClientIdentity
 	o.ClientIdentity = ""
-	plan, err := j.findPathsWithCache(possiblePathsCacheKey{target: o.TargetName}, o)
+	plan, err := j.findPathsWithCache(proxyChainCacheKey{target: o.TargetName}, o)
 	if err != nil || client == "" {
 		return plan, err
 	}
-	key := clientAndDestination{plan.Destination, client}
-	kind, known := j.pathFingerprintByClient[key]
+	key := clientDestinationCacheKey{plan.Destination, client}
+	kind, known := j.proxyChainKeyByClient[key]
 	if !known {
-		if j.pathFingerprintByClient == nil || len(j.pathFingerprintByClient) >= maxCacheEntries {
-			j.pathFingerprintByClient = map[clientAndDestination]string{}
+		if j.proxyChainKeyByClient == nil || len(j.proxyChainKeyByClient) >= maxCacheEntries {
+			j.proxyChainKeyByClient = map[clientDestinationCacheKey]string{}
 		}
 		kind = classifyClient(j.Manifests, plan.Destination, client).proxyPathCacheKey()
-		j.pathFingerprintByClient[key] = kind
+		j.proxyChainKeyByClient[key] = kind
 	}
 	// An unknown client takes the default path.
 	if kind == "" {
 		return plan, nil
 	}
 	o.ClientIdentity = client
-	return j.findPathsWithCache(possiblePathsCacheKey{target: o.TargetName, client: kind}, o)
+	return j.findPathsWithCache(proxyChainCacheKey{target: o.TargetName, client: kind}, o)
 }
 
 func (j *Evaluator) findPathsWithCache(
-	key possiblePathsCacheKey, o ClientAndDestinationOptions,
-) (*PossiblePaths, error) {
+	key proxyChainCacheKey, o ClientAndDestinationOptions,
+) (*PossibleProxyChains, error) {
 	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
 		o.SkipTargetNameCheck,
 		o.DefaultPodMode
@@ -192,7 +192,7 @@ func (j *Evaluator) findPathsWithCache(
 		return nil, err
 	}
 	if j.possiblePathsCache == nil || len(j.possiblePathsCache) >= maxCacheEntries {
-		j.possiblePathsCache, j.rulesByProxy = map[possiblePathsCacheKey]*PossiblePaths{}, nil
+		j.possiblePathsCache, j.rulesByProxy = map[proxyChainCacheKey]*PossibleProxyChains{}, nil
 	}
 	j.possiblePathsCache[key] = plan
 	return plan, nil
@@ -235,7 +235,7 @@ func (j *Evaluator) CompiledRulesForProxy(p *Proxy) (*ProxyRules, error) {
 func (p *Proxy) authzConfigFingerprint() string {
 	t := &p.Target
 	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.PrecedingWaypointIdentity != "",
-		p.NoClientIdentity)
+		p.ReceivesPlaintext)
 	if w := t.Workload; w != nil {
 		key += fmt.Sprint(" ", w.Namespace, w.Mode, w.Labels) // fmt prints maps in key order
 	}
@@ -291,9 +291,9 @@ func (s *ProxyResult) Decision() AuthzDecision {
 // [DependsOnProxyPath] and nil. If they agree, the proxy is chosen from the
 // first route that has any policy. The proxy is nil if nothing is enforced on
 // any route.
-func (a *AuthzResultsByPath) Decision() (AuthzDecision, *ProxyResult) {
+func (a *AuthzResultsByPath) OverallDecision() (AuthzDecision, *ProxyResult) {
 	out, by := AuthzDecision(""), (*ProxyResult)(nil)
-	for _, results := range a.ResultsByPathAndProxy {
+	for _, results := range a.ProxyResultsForEachPath {
 		one, d := Allow, ResultOfDecidingProxy(results)
 		if d != nil {
 			one = d.Decision()
@@ -315,12 +315,12 @@ func (a *AuthzResultsByPath) Decision() (AuthzDecision, *ProxyResult) {
 // sidecars".
 func (a *AuthzResultsByPath) DescribeOutcomes() string {
 	var parts []string
-	for i, results := range a.ResultsByPathAndProxy {
+	for i, results := range a.ProxyResultsForEachPath {
 		one := Allow
 		if d := ResultOfDecidingProxy(results); d != nil {
 			one = d.Decision()
 		}
-		parts = append(parts, fmt.Sprintf("%s if %s", one, a.Paths[i].ConditionDescription))
+		parts = append(parts, fmt.Sprintf("%s if %s", one, a.Paths[i].AppliesWhenText))
 	}
 	return strings.Join(parts, ", ")
 }

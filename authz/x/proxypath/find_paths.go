@@ -14,20 +14,20 @@ import (
 type pathFinder struct {
 	ClientAndDestinationOptions
 	manifests  *manifest.Set
-	foundPaths *PossiblePaths
-	client     clientDataplaneConfig
+	foundPaths *PossibleProxyChains
+	client     clientMeshEnrollment
 	// guessedWaypointNameWarning is a pending note that the waypoint's name was
 	// guessed. It is added to the plan only if a later proxy checks the
 	// waypoint's identity.
-	guessedWaypointNameWarning string
+	warningThatWaypointWasGuessed string
 }
 
 // FindPossiblePaths returns the paths that a request can take from the client
 // to the destination that o describes. If the destination is ambiguous or
 // unknown, the error lists the options or suggests a similar name.
-func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*PossiblePaths, error) {
+func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*PossibleProxyChains, error) {
 	f := &pathFinder{
-		ClientAndDestinationOptions: o, manifests: set, foundPaths: &PossiblePaths{DestinationPort: o.Port},
+		ClientAndDestinationOptions: o, manifests: set, foundPaths: &PossibleProxyChains{DestinationPort: o.Port},
 	}
 	var err error
 	if f.foundPaths.Destination, err = f.resolveTarget(); err != nil {
@@ -42,7 +42,7 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 	declared, known := set.FindServicePort(f.foundPaths.Destination, f.foundPaths.DestinationPort)
 	asTCP := known && !declared.HTTP && !f.TCP
 	f.TCP = f.TCP || asTCP
-	f.foundPaths.TCP = f.TCP
+	f.foundPaths.IsPlainTCP = f.TCP
 	switch f.foundPaths.Destination.Kind {
 	case "Gateway":
 		f.findGatewayPaths()
@@ -61,7 +61,7 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 	if asTCP {
 		f.addNote("port %d of %s is not declared as HTTP, so a %s cannot see the method, path, host or headers",
 			f.foundPaths.DestinationPort, manifest.ObjectName(f.foundPaths.Destination),
-			f.foundPaths.firstProxyTypeName())
+			f.foundPaths.describeFirstProxyKind())
 	}
 	return f.foundPaths, nil
 }
@@ -69,7 +69,7 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 // firstProxyTypeName returns the kind of the first proxy that the request
 // passes through, such as "waypoint", for use in a message. If there is no
 // proxy, it returns the generic word "proxy".
-func (p *PossiblePaths) firstProxyTypeName() string {
+func (p *PossibleProxyChains) describeFirstProxyKind() string {
 	for _, w := range p.Paths {
 		if len(w.Proxies) > 0 {
 			return w.Proxies[0].Enforcer.String()
@@ -123,8 +123,8 @@ func (f *pathFinder) findGatewayPaths() {
 	}
 	if g := f.manifests.GatewayByName(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
 		p.Enforcer, p.Target = istio.ByGateway, f.gatewayTarget(o, true)
-	} else if g == nil && o.Name != anyNamespaceOrGatewayName && !strings.Contains(o.Name, "waypoint") &&
-		!f.isGatewayNamedByUseWaypointLabel(o) {
+	} else if g == nil && o.Name != wildcardResourceName && !strings.Contains(o.Name, "waypoint") &&
+		!f.isGatewayUsedAsWaypoint(o) {
 		// Policies without targetRefs apply to an ingress gateway but not to a
 		// waypoint. If there are such policies, the Gateway's unknown class
 		// matters.
@@ -136,10 +136,10 @@ func (f *pathFinder) findGatewayPaths() {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
 		}) {
 			f.addProxySequenceToResult(ProxySequence{
-				ConditionDescription: "the Gateway is a waypoint", Proxies: []Proxy{p},
+				AppliesWhenText: "the Gateway is a waypoint", Proxies: []Proxy{p},
 			})
 			f.addProxySequenceToResult(ProxySequence{
-				ConditionDescription: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress},
+				AppliesWhenText: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress},
 			})
 			return
 		}
@@ -174,10 +174,10 @@ func (f *pathFinder) findServicePaths() error {
 	if s := f.manifests.Service(f.foundPaths.Destination); s != nil && s.Headless && len(s.Selector) > 0 &&
 		f.Waypoint == "" {
 		cases := f.servicePods()
-		if cases[0].kubeObjectRef.Kind != "Workload" {
+		if cases[0].workloadRef.Kind != "Workload" {
 			cases[0].Waypoint, _ = f.manifests.NamespaceWaypoint(s.Namespace)
 		}
-		if s.Waypoint != nil || f.manifests.IsTargetRefOfAnyPolicy(s.Object) {
+		if s.Waypoint != nil || f.manifests.HasPolicyTargetingObject(s.Object) {
 			f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the "+
 				"Service do not "+
 				"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
@@ -205,7 +205,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	o := f.foundPaths.Destination
 	svc := f.manifests.Service(o)
 	forAll := f.hasGatewayClassPolicy()
-	named := f.manifests.IsTargetRefOfAnyPolicy(o) ||
+	named := f.manifests.HasPolicyTargetingObject(o) ||
 		f.manifests.HasAuthentication(&manifest.Target{
 			Object: o, Target: istio.Target{RootNamespace: f.manifests.RootNamespace()},
 		})
@@ -240,7 +240,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 			"does not show "+
 			"whether it has one", manifest.ObjectName(o))
 	case t.Gateway.Name == "":
-		f.guessedWaypointNameWarning = fmt.Sprintf(
+		f.warningThatWaypointWasGuessed = fmt.Sprintf(
 			"assuming that %s uses waypoint %s/waypoint, because a policy targets it; override "+
 				"with --waypoint", manifest.ObjectName(o), o.Namespace)
 	}
@@ -250,14 +250,14 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	}
 	return &Proxy{
 		Enforcer: istio.ByWaypoint, GatewayOrWorkload: at, Target: t, Port: f.foundPaths.DestinationPort,
-		URLRewritesByEarlierProxies: f.urlRewriteRoutesPerProxy(false),
+		PrecedingURLRewrites: f.findURLRewritesAtEachProxy(false),
 	}, nil
 }
 
 // hasGatewayClassPolicy reports whether a policy targets the waypoint
 // GatewayClass, and therefore all waypoints.
 func (f *pathFinder) hasGatewayClassPolicy() bool {
-	return f.manifests.IsTargetRefOfAnyPolicy(istio.Object{
+	return f.manifests.HasPolicyTargetingObject(istio.Object{
 		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.manifests.RootNamespace(), Name: istio.WaypointClass,
 	})
 }
@@ -290,7 +290,7 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 // result has up to two lists, in the order in which they apply. The first has
 // the rules of the client, if it is a gateway. The second has the mesh rules,
 // which apply if the client has a sidecar or if behindWaypoint is true.
-func (f *pathFinder) urlRewriteRoutesPerProxy(behindWaypoint bool) [][]*manifest.URLRewriteRoute {
+func (f *pathFinder) findURLRewritesAtEachProxy(behindWaypoint bool) [][]*manifest.URLRewriteRoute {
 	var ofGateway, ofMesh []*manifest.URLRewriteRoute
 	for _, r := range f.manifests.URLRewriteRoutesForService(f.foundPaths.Destination) {
 		switch {

@@ -65,7 +65,7 @@ const spiffePrefix = "spiffe://"
 // placeholderDestination is used as the destination address if only the port is
 // known, so that conditions on the port can be evaluated. It is in TEST-NET-1
 // (RFC 5737), which no policy should refer to.
-var placeholderDestination = netip.MustParseAddr("192.0.2.1")
+var dummyDestinationIP = netip.MustParseAddr("192.0.2.1")
 
 // ErrInvalidPath indicates that a proxy rejects the request's path with status
 // 400 before evaluating any policy.
@@ -96,10 +96,10 @@ func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	if q.DestinationIP.IsValid() {
 		r.Destination = netip.AddrPortFrom(q.DestinationIP, q.Port)
 	} else if q.Port != 0 {
-		r.Destination = netip.AddrPortFrom(placeholderDestination, q.Port)
+		r.Destination = netip.AddrPortFrom(dummyDestinationIP, q.Port)
 	}
 	if id := q.Identity(); id != "" {
-		r.FilterState = peerIdentityFilterState(id)
+		r.FilterState = clientIdentityState(id)
 	}
 	m, err := q.buildMetadata()
 	if err != nil {
@@ -122,15 +122,15 @@ func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	return r, nil
 }
 
-func (q *Query) buildMetadata() (dynamicMetadata, error) {
-	var m dynamicMetadata
+func (q *Query) buildMetadata() (dynamicMetadataByFilter, error) {
+	var m dynamicMetadataByFilter
 	set := func(filter string, values map[string]any) error {
 		s, err := structpb.NewStruct(values)
 		if err != nil {
 			return fmt.Errorf("%s: %w", filter, err)
 		}
 		if m == nil {
-			m = dynamicMetadata{}
+			m = dynamicMetadataByFilter{}
 		}
 		m[filter] = s
 		return nil
@@ -148,9 +148,9 @@ func (q *Query) buildMetadata() (dynamicMetadata, error) {
 	return m, nil
 }
 
-type peerIdentityFilterState string
+type clientIdentityState string
 
-func (p peerIdentityFilterState) FilterState(key string) (string, bool) {
+func (p clientIdentityState) FilterState(key string) (string, bool) {
 	return string(p), key == authz.PeerPrincipal
 }
 
@@ -169,10 +169,10 @@ func (h requestHeaderList) Header(name string, i int) (string, bool) {
 	return "", false
 }
 
-type dynamicMetadata map[string]*structpb.Struct
+type dynamicMetadataByFilter map[string]*structpb.Struct
 
 // Metadata implements [authz.Metadata].
-func (m dynamicMetadata) Metadata(source authz.MetadataSource, filter string) *structpb.Struct {
+func (m dynamicMetadataByFilter) Metadata(source authz.MetadataSource, filter string) *structpb.Struct {
 	if source != authz.DynamicMetadata {
 		return nil
 	}

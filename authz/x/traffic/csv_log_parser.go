@@ -68,7 +68,7 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 // parsing. Using it does not affect r's statistics.
 func (r *LogReader) cloneWithSeparateStats() *LogReader {
 	names := *r.jsonFieldMapper
-	names.fieldNameByJSONKey = map[string]string{}
+	names.displayNameByJSONKey = map[string]string{}
 	return &LogReader{textLogFormats: r.textLogFormats, jsonFieldMapper: &names, servicesByIP: map[netip.Addr]string{}}
 }
 
@@ -156,7 +156,7 @@ func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 	object := map[string]any{}
 	for i, value := range row {
 		if i < len(t.columnNames) {
-			setNestedValue(object, splitColumnName(t.columnNames[i]), value)
+			setMapValueAtKeyPath(object, splitColumnName(t.columnNames[i]), value)
 		}
 	}
 	return t.logReader.readJSONValue(object, 0, onEntry)
@@ -184,7 +184,7 @@ func splitColumnName(column string) []string {
 }
 
 // setNestedValue stores value in object under the nested keys in path.
-func setNestedValue(object map[string]any, path []string, value string) {
+func setMapValueAtKeyPath(object map[string]any, path []string, value string) {
 	for len(path) > 1 {
 		next, ok := object[path[0]].(map[string]any)
 		if !ok {

@@ -64,23 +64,23 @@ var logFieldsByCLIName = map[string]logField{
 }
 
 type jsonKeyMapping struct {
-	accessLogField       logField
-	rankAmongSynonymKeys int
+	targetField       logField
+	keyPreferenceRank int
 }
 
 // A jsonFieldMapper determines which keys of a JSON access log hold which
 // request attributes, such as the method or the path. It also records the keys
 // that it has used, so that they can be shown to the user.
 type jsonFieldMapper struct {
-	fieldsByName       map[string]jsonKeyMapping // by normalized key
-	fieldNameByJSONKey map[string]string         // key in the log to field name, for display
+	fieldsByName         map[string]jsonKeyMapping // by normalized key
+	displayNameByJSONKey map[string]string         // key in the log to field name, for display
 	// longestStringInLastJSONObject is the longest string value in the most
 	// recently parsed object.
-	longestStringInLastJSONObject string
+	longestValueInLastObject string
 }
 
 func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
-	n := &jsonFieldMapper{fieldsByName: map[string]jsonKeyMapping{}, fieldNameByJSONKey: map[string]string{}}
+	n := &jsonFieldMapper{fieldsByName: map[string]jsonKeyMapping{}, displayNameByJSONKey: map[string]string{}}
 	for field, all := range jsonFieldNames {
 		for rank, name := range all {
 			n.fieldsByName[name] = jsonKeyMapping{field, rank + 1}
@@ -109,11 +109,11 @@ func normalizeKey(s string) string {
 	}, s)
 }
 
-type jsonFieldCandidate struct {
-	rankAmongSynonymKeys int
-	name                 string
-	value                string
-	enclosingJSONKeyPath string // keys of the enclosing objects
+type candidateKeyForLogField struct {
+	keyPreferenceRank int
+	name              string
+	value             string
+	parentObjectPath  string // keys of the enclosing objects
 }
 
 // parseObject fills in e from a JSON object whose keys are access log fields,
@@ -124,8 +124,8 @@ type jsonFieldCandidate struct {
 // line, which the caller should parse. The text is "" if there is no such
 // string.
 func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bool, text string) {
-	all := map[logField]jsonFieldCandidate{}
-	n.longestStringInLastJSONObject = ""
+	all := map[logField]candidateKeyForLogField{}
+	n.longestValueInLastObject = ""
 	n.collectFieldCandidates(object, "", "", all, &text, 0)
 	if _, has := all[fieldMethod]; !has && text != "" {
 		return false, text
@@ -134,21 +134,21 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	path, hasPath := all[fieldPath]
 	if _, has := all[fieldCluster]; !has &&
 		// A collector's "path" key is the path of the log file.
-		(!hasPath || !hasMethod && path.rankAmongSynonymKeys > 0 &&
-			httpRequestLinePattern.MatchString(n.longestStringInLastJSONObject)) {
-		return false, n.longestStringInLastJSONObject // the line can be under any key
+		(!hasPath || !hasMethod && path.keyPreferenceRank > 0 &&
+			httpRequestLinePattern.MatchString(n.longestValueInLastObject)) {
+		return false, n.longestValueInLastObject // the line can be under any key
 	}
-	if host := all[fieldHost]; host.rankAmongSynonymKeys > 0 &&
-		normalizeKey(strings.TrimPrefix(host.name, host.enclosingJSONKeyPath)) == "host" &&
-		host.enclosingJSONKeyPath != method.enclosingJSONKeyPath {
+	if host := all[fieldHost]; host.keyPreferenceRank > 0 &&
+		normalizeKey(strings.TrimPrefix(host.name, host.parentObjectPath)) == "host" &&
+		host.parentObjectPath != method.parentObjectPath {
 		// It is the host on which the collector ran.
 		delete(all, fieldHost)
 	}
 	for f := fieldMethod; f <= fieldResponseCodeDetails; f++ {
 		if v, has := all[f]; has {
 			e.setField(f, v.value)
-			if _, known := n.fieldNameByJSONKey[v.name]; !known && len(n.fieldNameByJSONKey) < 100 {
-				n.fieldNameByJSONKey[v.name] = fieldFlagName(f)
+			if _, known := n.displayNameByJSONKey[v.name]; !known && len(n.displayNameByJSONKey) < 100 {
+				n.displayNameByJSONKey[v.name] = fieldFlagName(f)
 			}
 		}
 	}
@@ -156,7 +156,7 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 }
 
 func (n *jsonFieldMapper) collectFieldCandidates(
-	object map[string]any, plain, full string, into map[logField]jsonFieldCandidate, text *string, depth int,
+	object map[string]any, plain, full string, into map[logField]candidateKeyForLogField, text *string, depth int,
 ) {
 	for name, value := range object {
 		key, whole := plain+normalizeKey(name), full+name
@@ -174,8 +174,8 @@ func (n *jsonFieldMapper) collectFieldCandidates(
 			n.collectFieldCandidates(v, key, whole+".", into, text, depth+1)
 		case string:
 			n.addFieldCandidate(key, full, whole, v, into)
-			if len(v) > len(n.longestStringInLastJSONObject) {
-				n.longestStringInLastJSONObject = v
+			if len(v) > len(n.longestValueInLastObject) {
+				n.longestValueInLastObject = v
 			}
 			if slices.Contains(embeddedLogLineKeys, key) && len(v) > len(*text) {
 				*text = v
@@ -188,32 +188,32 @@ func (n *jsonFieldMapper) collectFieldCandidates(
 	}
 }
 
-func (n *jsonFieldMapper) addFieldCandidate(key, within, name, value string, into map[logField]jsonFieldCandidate) {
+func (n *jsonFieldMapper) addFieldCandidate(key, within, name, value string, into map[logField]candidateKeyForLogField) {
 	p, ok := n.fieldsByName[key]
 	if !ok {
 		return
 	}
-	if p.rankAmongSynonymKeys > 0 && p.accessLogField == fieldIdentity && value != "" && value != "-" &&
+	if p.keyPreferenceRank > 0 && p.targetField == fieldIdentity && value != "" && value != "-" &&
 		!strings.Contains(value, "/ns/") {
 		return // another tool's principal
 	}
-	if _, err := strconv.ParseUint(value, 10, 16); p.rankAmongSynonymKeys > 0 &&
-		p.accessLogField == fieldStatus && err != nil {
+	if _, err := strconv.ParseUint(value, 10, 16); p.keyPreferenceRank > 0 &&
+		p.targetField == fieldStatus && err != nil {
 		return // a severity, not an HTTP status
 	}
-	if p.rankAmongSynonymKeys > 0 && p.accessLogField == fieldCluster && strings.Count(value, "|") != 3 {
+	if p.keyPreferenceRank > 0 && p.targetField == fieldCluster && strings.Count(value, "|") != 3 {
 		return // a Kubernetes cluster or route name
 	}
-	if p.rankAmongSynonymKeys > 0 &&
-		(p.accessLogField == fieldRemoteAddr || p.accessLogField == fieldLocalAddr ||
-			p.accessLogField == fieldDirectRemoteAddr) {
+	if p.keyPreferenceRank > 0 &&
+		(p.targetField == fieldRemoteAddr || p.targetField == fieldLocalAddr ||
+			p.targetField == fieldDirectRemoteAddr) {
 		if _, ok := new(LogEntry).parseAddress(value); !ok {
 			return
 		}
 	}
-	if had, ok := into[p.accessLogField]; !ok || p.rankAmongSynonymKeys < had.rankAmongSynonymKeys ||
-		p.rankAmongSynonymKeys == had.rankAmongSynonymKeys && name < had.name {
-		into[p.accessLogField] = jsonFieldCandidate{p.rankAmongSynonymKeys, name, value, within}
+	if had, ok := into[p.targetField]; !ok || p.keyPreferenceRank < had.keyPreferenceRank ||
+		p.keyPreferenceRank == had.keyPreferenceRank && name < had.name {
+		into[p.targetField] = candidateKeyForLogField{p.keyPreferenceRank, name, value, within}
 	}
 }
 

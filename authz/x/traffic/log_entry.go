@@ -34,11 +34,11 @@ import (
 
 // A RequestAttributeMask is a bit set of request attributes that policies can
 // match on.
-type RequestAttributeMask uint16
+type RequestAttributeBitSet uint16
 
 // The request attributes that a log may contain.
 const (
-	Method RequestAttributeMask = 1 << iota
+	Method RequestAttributeBitSet = 1 << iota
 	Path
 	Host
 	Identity
@@ -58,7 +58,7 @@ var fieldDisplayNames = []string{
 	"SNI", "user agent", "tokens or other headers",
 }
 
-func (f RequestAttributeMask) String() string {
+func (f RequestAttributeBitSet) String() string {
 	var out []string
 	for i, name := range fieldDisplayNames {
 		if f&(1<<i) != 0 {
@@ -73,7 +73,7 @@ type LogEntry struct {
 	query.Query
 	// AttributesPresentInLog is the set of attributes that the log contains.
 	// The other fields of Query are meaningless.
-	AttributesPresentInLog RequestAttributeMask
+	AttributesPresentInLog RequestAttributeBitSet
 	// ServiceHost is the host name of the destination, taken from the cluster
 	// or route name. It is empty if the log does not identify the destination.
 	ServiceHost string
@@ -93,10 +93,10 @@ type LogEntry struct {
 	// loggedAtWaypoint is true if ServiceHost was taken from a waypoint's
 	// route, which may have sent the request to a different Service than the
 	// one that was called.
-	loggedAtWaypoint bool
+	serviceHostIsFromWaypointRoute bool
 	// isFromDestinationSidecarOrZtunnel is true if the entry was logged by the
 	// destination's sidecar or ztunnel.
-	isFromDestinationSidecarOrZtunnel bool
+	loggedByDestinationProxy bool
 	// loggedByClientProxy is true if the entry was logged by the client's
 	// sidecar or by a gateway. identityNotLogged is true if the log format has
 	// an identity field that is empty for this reason: a sidecar applies its
@@ -215,11 +215,11 @@ func (e *LogEntry) setField(f logField, value string) {
 // istiod's format, <direction>|<port>|<subset or protocol>|<host>.
 func (e *LogEntry) parseClusterName(name string) {
 	parts := strings.Split(strings.TrimSuffix(name, ";"), "|")
-	e.isFromDestinationSidecarOrZtunnel = e.isFromDestinationSidecarOrZtunnel || len(parts) == 4 && parts[0] == "inbound"
+	e.loggedByDestinationProxy = e.loggedByDestinationProxy || len(parts) == 4 && parts[0] == "inbound"
 	if len(parts) != 4 || parts[3] == "" || e.ServiceHost != "" {
 		return
 	}
-	e.ServiceHost, e.loggedAtWaypoint = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
+	e.ServiceHost, e.serviceHostIsFromWaypointRoute = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
 	if port, err := strconv.ParseUint(parts[1], 10, 16); err == nil && port != 0 {
 		e.AttributesPresentInLog |= Port
 		e.Port = uint16(port)
@@ -237,7 +237,7 @@ func (e *LogEntry) fillDerivedFieldsAndValidate() (ok bool) {
 		e.ClientIdentity == ""; e.identityNotLogged {
 		e.AttributesPresentInLog &^= Identity
 	}
-	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.isFromDestinationSidecarOrZtunnel && e.ServiceHost == "" &&
+	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedByDestinationProxy && e.ServiceHost == "" &&
 		strings.HasSuffix(host, ".svc.cluster.local") {
 		// A sidecar's inbound cluster name has no host.
 		e.ServiceHost = host

@@ -164,8 +164,8 @@ func (r *LogReader) Read(name string, log io.Reader, onEntry func(*LogEntry)) er
 // far.
 func (r *LogReader) recordJSONFieldNames() {
 	r.Stats.JSONFieldNames = nil
-	for _, key := range slices.Sorted(maps.Keys(r.jsonFieldMapper.fieldNameByJSONKey)) {
-		if word := r.jsonFieldMapper.fieldNameByJSONKey[key]; word != "" {
+	for _, key := range slices.Sorted(maps.Keys(r.jsonFieldMapper.displayNameByJSONKey)) {
+		if word := r.jsonFieldMapper.displayNameByJSONKey[key]; word != "" {
 			r.Stats.JSONFieldNames = append(r.Stats.JSONFieldNames, fmt.Sprintf("%s is %q", word, key))
 		}
 	}
@@ -194,13 +194,13 @@ func (r *LogReader) processLine(name string, number int, raw []byte, tooLong boo
 	case tooLong:
 		r.countUnparsedLine(text)
 	case r.readEntries(text, 0, onEntry) == 0:
-		r.countNonEntryLine(text)
+		r.countSkippedLine(text)
 	}
 }
 
 // countNonEntryLine counts a line that is not a log entry, either as a line of
 // the proxy's own log or as unparsed.
-func (r *LogReader) countNonEntryLine(text string) {
+func (r *LogReader) countSkippedLine(text string) {
 	if isProxyLogLine(text) {
 		r.countProxyLogLine()
 	} else {
@@ -263,7 +263,7 @@ func (r *LogReader) emitEntry(e *LogEntry, onEntry func(*LogEntry)) int {
 	}
 	r.Stats.LineCount++
 	r.Stats.EntryCount++
-	r.setServiceHostBeforeRouting(e)
+	r.restoreOriginallyCalledService(e)
 	onEntry(e)
 	return 1
 }

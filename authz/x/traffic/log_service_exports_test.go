@@ -349,7 +349,7 @@ func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 // TestScannerTrafficIsNotAllowed verifies that the pages that a scanner
 // requests are not collapsed into a wildcard path, even if the scanner runs
 // repeatedly.
-func TestScannerTrafficIsNotAllowed(t *testing.T) {
+func TestVulnerabilityScanPathsAreNotMergedIntoWildcardRule(t *testing.T) {
 	var s traffic.PolicyGenerator
 	add := func(path string, times int) {
 		all, _ := readLog(t, traffic.LogReaderOptions{},

@@ -47,7 +47,7 @@ const (
 // A ClientDestinationPair is a pair of a client and a destination that the
 // client called, according to Istio's Prometheus metrics.
 type ClientDestinationPair struct {
-	IstioReporterLabel string `json:"reporter"`
+	MetricReporter string `json:"reporter"`
 	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
 	Protocol string `json:"protocol"`
 	// ClientIdentity is the client's identity. If the client has none,
@@ -66,7 +66,7 @@ type ClientDestinationPair struct {
 
 // An ObservedCall summarizes the traffic from one client to one destination,
 // according to Istio's Prometheus metrics.
-type ObservedCall struct {
+type ObservedTrafficSummary struct {
 	ClientDestinationPair
 	// Denied is true if every request or connection was denied.
 	Denied bool `json:"denied,omitempty"`
@@ -78,49 +78,49 @@ type ObservedCall struct {
 }
 
 // ToLogEntry returns c as an access log entry.
-func (c *ObservedCall) ToLogEntry() *LogEntry {
+func (c *ObservedTrafficSummary) ToLogEntry() *LogEntry {
 	e := &LogEntry{
 		AttributesPresentInLog: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied,
 		RequestCount:         c.Count,
 		destinationNamespace: c.Namespace,
 	}
 	e.ClientIdentity, e.IsTCPConnection = c.ClientIdentity, c.Protocol == "tcp"
-	if e.isFromDestinationSidecarOrZtunnel = c.IstioReporterLabel ==
-		ReporterDestination; e.isFromDestinationSidecarOrZtunnel && c.Workload != "" {
+	if e.loggedByDestinationProxy = c.MetricReporter ==
+		ReporterDestination; e.loggedByDestinationProxy && c.Workload != "" {
 		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
 	}
-	e.protocolUnknown = e.isFromDestinationSidecarOrZtunnel && e.IsTCPConnection
+	e.protocolUnknown = e.loggedByDestinationProxy && e.IsTCPConnection
 	if c.Port != 0 {
 		e.AttributesPresentInLog, e.Port, e.dialedPort = e.AttributesPresentInLog|Port, c.Port, c.Port
 	}
 	return e
 }
 
-type jsonLineTypeFields struct {
-	FileFormatName string `json:"format"`
-	RecordKind     string `json:"kind"`
+type jsonRecordHeader struct {
+	FormatID   string `json:"format"`
+	RecordType string `json:"kind"`
 }
 
 // WriteObservedCallsAsJSONLines writes the output of "waypoint authz observe"
 // as JSON Lines: the observed time period and the calls between clients and
 // destinations in it. Each line names the format, so files can be concatenated
 // and filtered.
-func WriteObservedCallsAsJSONLines(w io.Writer, window ObservationWindow, calls []ObservedCall) error {
+func WriteObservedCallsAsJSONLines(w io.Writer, window ObservationWindow, calls []ObservedTrafficSummary) error {
 	out := json.NewEncoder(w)
 	err := out.Encode(struct {
-		jsonLineTypeFields
+		jsonRecordHeader
 		ObservationWindow
-	}{jsonLineTypeFields{ObservedCallsFormatID, "window"}, window})
+	}{jsonRecordHeader{ObservedCallsFormatID, "window"}, window})
 	for i := 0; i < len(calls) && err == nil; i++ {
 		err = out.Encode(struct {
-			jsonLineTypeFields
-			ObservedCall
-		}{jsonLineTypeFields{ObservedCallsFormatID, "call"}, calls[i]})
+			jsonRecordHeader
+			ObservedTrafficSummary
+		}{jsonRecordHeader{ObservedCallsFormatID, "call"}, calls[i]})
 	}
 	return err
 }
 
-func isObservedCallsLine(v map[string]any) bool {
+func isOutputOfObserveCommand(v map[string]any) bool {
 	format, _ := v["format"].(string)
 	return strings.HasPrefix(format, "gowaypoint.calls/")
 }
@@ -129,28 +129,28 @@ func isObservedCallsLine(v map[string]any) bool {
 // "waypoint authz observe". If the line describes a call between services, it
 // is converted to a LogEntry and passed to onEntry. The result is the number of
 // valid lines read, 1 or 0.
-func (r *LogReader) readObservedCallsLine(v map[string]any, onEntry func(*LogEntry)) int {
+func (r *LogReader) parseLineFromObserveCommand(v map[string]any, onEntry func(*LogEntry)) int {
 	if v["format"] != ObservedCallsFormatID {
 		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.currentFileName, r.lineNumber,
 			v["format"], ObservedCallsFormatID)
 		return 0
 	}
 	var line struct {
-		jsonLineTypeFields
+		jsonRecordHeader
 		ObservationWindow
-		ObservedCall
+		ObservedTrafficSummary
 	}
 	text, err := json.Marshal(v)
 	if err != nil || json.Unmarshal(text, &line) != nil {
 		return 0
 	}
-	if line.RecordKind == "window" {
+	if line.RecordType == "window" {
 		r.Stats.ObservedTimeRanges = append(r.Stats.ObservedTimeRanges, line.ObservationWindow)
 		return 1
 	}
 	_, hasSource := v["source"]
-	valid := line.RecordKind == "call" && hasSource && (line.ClientIdentity == "" || isIdentity(line.ClientIdentity)) &&
-		(line.IstioReporterLabel == ReporterWaypoint || line.IstioReporterLabel == ReporterDestination) &&
+	valid := line.RecordType == "call" && hasSource && (line.ClientIdentity == "" || isIdentity(line.ClientIdentity)) &&
+		(line.MetricReporter == ReporterWaypoint || line.MetricReporter == ReporterDestination) &&
 		(line.Protocol == "http" || line.Protocol == "tcp") && line.Count > 0 && line.Count <= MaxCallCount
 	if !valid {
 		return 0

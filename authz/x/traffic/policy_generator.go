@@ -41,7 +41,7 @@ type PolicyGenerator struct {
 // a Service, for which the waypoint enforces the policy, or the Service's pods.
 type generatedPolicyTarget struct {
 	istio.Object
-	targetsPodsNotWaypoint bool
+	usesWorkloadSelector bool
 }
 
 // An observedRequestKey groups logged requests that have the same destination,
@@ -79,7 +79,7 @@ const (
 // policies should allow. If no rule can be generated for e, Add counts it in
 // s.SkippedByReason instead.
 func (s *PolicyGenerator) Add(e *LogEntry) {
-	s.ClientIdentifiedByIP = e.ResolveIdentity(s.Mesh) || s.ClientIdentifiedByIP
+	s.ClientIdentifiedByIP = e.FillClientIdentityFromPodIP(s.Mesh) || s.ClientIdentifiedByIP
 	service, ok := e.Destination(s.Mesh)
 	if !ok && e.ServiceHost == "" && e.destinationWorkload.Name == "" {
 		service = s.DefaultService
@@ -93,7 +93,7 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 	switch {
 	case !e.IsTCPConnection && e.RequestCount == 0 && !s.usesZtunnel(to):
 		path, _ := normalizePath(e.Path)
-		key.method, key.path = e.Method, wildcardObviousIDsInPath(path)
+		key.method, key.path = e.Method, replaceObviousIDsWithWildcards(path)
 	case port != 0:
 		key.path = strconv.Itoa(int(port))
 	}
@@ -107,7 +107,7 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 	}
 	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
 		if !s.tooManyDistinctRequests {
-			s.requestCounts = wildcardHighCardinalitySegments(s.requestCounts, wildcardThresholdWhenFull)
+			s.requestCounts = mergeSimilarPathsIntoWildcards(s.requestCounts, wildcardThresholdWhenFull)
 			// Collapsing again for every new entry would take quadratic time.
 			s.tooManyDistinctRequests = len(s.requestCounts) > maxRequestKeys*3/4
 		}
@@ -182,7 +182,7 @@ const (
 // segment, if that segment has more than threshold distinct values. For
 // example, /users/ann, /users/bob and many more become /users/{*}. It returns
 // the request counts for the merged paths.
-func wildcardHighCardinalitySegments(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
+func mergeSimilarPathsIntoWildcards(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
 	for changed := true; changed; {
 		changed = false
 		type spot struct {
@@ -247,10 +247,10 @@ func wildcardHighCardinalitySegments(all map[observedRequestKey]int, threshold i
 // A GeneratedPolicy is a generated AuthorizationPolicy that allows the observed
 // traffic to one Service.
 type GeneratedPolicy struct {
-	Service      istio.Object    `json:"-"`
-	TargetName   string          `json:"for"`
-	RequestCount int             `json:"requests"`
-	Rules        []GeneratedRule `json:"rules"`
+	Service               istio.Object    `json:"-"`
+	ProtectedResourceName string          `json:"for"`
+	RequestCount          int             `json:"requests"`
+	Rules                 []GeneratedRule `json:"rules"`
 	// Name is the name of the AuthorizationPolicy.
 	Name string `json:"name"`
 	// UsesWorkloadSelector is true if the policy selects the Service's pods
@@ -268,11 +268,11 @@ type GeneratedPolicy struct {
 	// LacksPolicyForDirectPodAccess is true if the policy is enforced at a
 	// waypoint and no policy was generated for the pods, because the Service is
 	// not in the input.
-	LacksPolicyForDirectPodAccess bool `json:"podsOpen,omitempty"`
+	LeavesPodsUnprotected bool `json:"podsOpen,omitempty"`
 	// OmittedRareRequests lists the infrequent requests that the rules do not
 	// allow, and AllowedRareRequests lists those that they do.
-	OmittedRareRequests []ObservedRequest `json:"rare,omitempty"`
-	AllowedRareRequests []ObservedRequest `json:"rareAllowed,omitempty"`
+	RareRequestsNotAllowed []ObservedRequest `json:"rare,omitempty"`
+	AllowedRareRequests    []ObservedRequest `json:"rareAllowed,omitempty"`
 	// DryRun adds the istio.io/dry-run annotation.
 	DryRun bool `json:"dryRun,omitempty"`
 }
@@ -307,7 +307,7 @@ type ObservedRequest struct {
 // Policies returns the generated policies, sorted by Service.
 func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	all := map[generatedPolicyTarget]map[observedRequestKey]int{}
-	for k, n := range wildcardHighCardinalitySegments(s.requestCounts, maxSegmentValuesBeforeWildcard) {
+	for k, n := range mergeSimilarPathsIntoWildcards(s.requestCounts, maxSegmentValuesBeforeWildcard) {
 		if all[k.destination] == nil {
 			all[k.destination] = map[observedRequestKey]int{}
 		}
@@ -329,11 +329,11 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 // the policy allows none of its rare requests. The limit separates legitimate
 // rare calls from probing. A batch job sends a few different requests, whereas
 // a vulnerability scanner sends hundreds.
-const maxRareRequestsPerClient = 20
+const maxRareRequestsToAllowPerClient = 20
 
 func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observedRequestKey]int) GeneratedPolicy {
 	p := GeneratedPolicy{
-		Service: to.Object, TargetName: manifest.ObjectName(to.Object), UsesWorkloadSelector: to.targetsPodsNotWaypoint,
+		Service: to.Object, ProtectedResourceName: manifest.ObjectName(to.Object), UsesWorkloadSelector: to.usesWorkloadSelector,
 	}
 	for _, n := range all {
 		p.RequestCount += n
@@ -355,8 +355,8 @@ func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observed
 			// the rule would admit every client, or the client looks like a
 			// scanner.
 			e := ObservedRequest{k.client, k.method, k.path, all[k]}
-			if s.MinOccurrencesToAllow > 0 || k.client == "" || rareKinds[k.client] > maxRareRequestsPerClient {
-				p.OmittedRareRequests = append(p.OmittedRareRequests, e)
+			if s.MinOccurrencesToAllow > 0 || k.client == "" || rareKinds[k.client] > maxRareRequestsToAllowPerClient {
+				p.RareRequestsNotAllowed = append(p.RareRequestsNotAllowed, e)
 				continue
 			}
 			p.AllowedRareRequests = append(p.AllowedRareRequests, e)
@@ -366,10 +366,10 @@ func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observed
 		}
 		clients[k.client][k] = all[k]
 	}
-	slices.SortStableFunc(p.OmittedRareRequests, func(a, b ObservedRequest) int {
+	slices.SortStableFunc(p.RareRequestsNotAllowed, func(a, b ObservedRequest) int {
 		return cmp.Compare(b.Count, a.Count)
 	})
-	literal := literalPathsByTemplate(all)
+	literal := groupExactPathsByWildcardPath(all)
 	restrictPorts := s.hasSeveralPorts(to)
 	rules := map[string]*GeneratedRule{}
 	var order []*GeneratedRule
@@ -424,7 +424,7 @@ func compareRequestKeys(a, b observedRequestKey) int {
 // literalPathsByTemplate finds the overlaps between wildcard paths and exact
 // paths in the logged requests. For example, if the requests include /users/{*}
 // and /users/admin, the result maps "/users/{*}" to ["/users/admin"].
-func literalPathsByTemplate(all map[observedRequestKey]int) map[string][]string {
+func groupExactPathsByWildcardPath(all map[observedRequestKey]int) map[string][]string {
 	found := map[string]bool{}
 	var wide pathTemplateTrie
 	for k := range all {

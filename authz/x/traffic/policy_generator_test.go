@@ -41,7 +41,7 @@ func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 // TestPolicyIsGeneratedForEnforcingProxy verifies that a policy is generated
 // for the proxy that will enforce it in the mesh, regardless of which proxy
 // wrote the log.
-func TestPolicyIsGeneratedForEnforcingProxy(t *testing.T) {
+func TestGeneratedPolicyTargetsEnforcingProxyNotLoggingProxy(t *testing.T) {
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: shop}\nspec: {selector: " +
 		"{app.kubernetes.io/name: cart}, ports: [{name: http, port: 80}]}\n---\napiVersion: v1\nkind: " +
 		"Namespace\nmetadata: {name: shop, labels: {%s}}\n"

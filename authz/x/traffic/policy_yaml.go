@@ -76,11 +76,11 @@ func (p *GeneratedPolicy) writeYAML(b *strings.Builder) {
 	if p.WaypointIdentity != "" {
 		fmt.Fprintf(b, "---\n# Restricts direct access to the pods of %s, which would bypass the waypoint.\n"+
 			"# Ingress gateways, sidecars and metrics scrapers connect directly. They are denied unless listed here.\n",
-			p.TargetName)
+			p.ProtectedResourceName)
 	} else {
-		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", formatRequestCount(p.RequestCount), p.TargetName)
+		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", formatRequestCount(p.RequestCount), p.ProtectedResourceName)
 	}
-	if p.LacksPolicyForDirectPodAccess {
+	if p.LeavesPodsUnprotected {
 		b.WriteString(
 			"# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
 	}
@@ -90,12 +90,12 @@ func (p *GeneratedPolicy) writeYAML(b *strings.Builder) {
 		}
 		fmt.Fprintf(b, "#   %s: %s\n", formatRequestCount(e.Count), e)
 	}
-	for i, e := range p.OmittedRareRequests {
+	for i, e := range p.RareRequestsNotAllowed {
 		if i == 0 {
 			b.WriteString("# Omitted because they are too rare:\n")
 		}
 		if i == maxListedRareRequests {
-			fmt.Fprintf(b, "#   and %d more\n", len(p.OmittedRareRequests)-i)
+			fmt.Fprintf(b, "#   and %d more\n", len(p.RareRequestsNotAllowed)-i)
 			break
 		}
 		fmt.Fprintf(b, "#   %s: %s\n", formatRequestCount(e.Count), e)

@@ -36,7 +36,7 @@ func TestReadLogFormats(t *testing.T) {
 	for _, c := range []struct {
 		name, log string
 		options   traffic.LogReaderOptions
-		lacks     traffic.RequestAttributeMask
+		lacks     traffic.RequestAttributeBitSet
 	}{
 		{"Istio's text", istioLogLine, traffic.LogReaderOptions{}, traffic.Identity},
 		{

@@ -50,9 +50,9 @@ type Replayer struct {
 	PathOptions    pathnorm.Options
 	// EvaluationAssumptions describes the assumptions that were made during
 	// evaluation.
-	EvaluationAssumptions []string
+	AssumptionNotes []string
 
-	evaluatorCacheByLogFieldSet map[RequestAttributeMask]*worstAndBestCaseEvaluators
+	evaluatorsByLoggedAttributes map[RequestAttributeBitSet]*incompleteLogEvaluator
 }
 
 // A worstAndBestCaseEvaluators evaluates logged requests for the worst and the
@@ -60,10 +60,10 @@ type Replayer struct {
 // test, such as a header. The strict evaluator assumes that each such test
 // leads toward denying the request. The permissive evaluator assumes that it
 // leads toward allowing the request.
-type worstAndBestCaseEvaluators struct {
+type incompleteLogEvaluator struct {
 	strict, permissive *proxypath.Evaluator
 	// Unknown attributes the proxy's policies use.
-	neededAttributesMissingFromLog func(*proxypath.Proxy) RequestAttributeMask
+	findMissingAttributesForProxy func(*proxypath.Proxy) RequestAttributeBitSet
 }
 
 // maxCachedProxies is the maximum number of proxies in a Replayer's cache,
@@ -74,7 +74,7 @@ const maxCachedProxies = 10_000
 // EntryMayBeForSelectedService reports whether the log entry e may be a request
 // to the destination selected by p.TargetOptions. It returns false if the log
 // shows that another Service was called.
-func (p *Replayer) EntryMayBeForSelectedService(e *LogEntry) bool {
+func (p *Replayer) MayMatchServiceFilter(e *LogEntry) bool {
 	if p.TargetOptions.TargetName == "" || e.ServiceHost == "" {
 		return true
 	}
@@ -97,7 +97,7 @@ func (p *Replayer) EntryMayBeForSelectedService(e *LogEntry) bool {
 // header. Decide therefore evaluates both the best case and the worst case for
 // the missing attributes. If the two disagree, the decision is [Unknown].
 func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
-	if e.ResolveIdentity(p.Manifests) {
+	if e.FillClientIdentityFromPodIP(p.Manifests) {
 		p.addNote(ClientIdentifiedByIPWarning)
 	}
 	o, known := e.Target(p.Manifests)
@@ -114,7 +114,7 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	}
 	q := p.requestAsSentByClient(e, options.TargetName)
 	options.TCP = q.IsTCPConnection
-	j := p.evaluatorsForLogFields(e.AttributesPresentInLog)
+	j := p.getEvaluatorForLoggedAttributes(e.AttributesPresentInLog)
 	permissiveResult, err := j.permissive.Evaluate(options, &q)
 	if wrong := (manifest.Errors)(nil); err != nil && options.TargetName == "" && !errors.As(err, &wrong) {
 		return ReplayResult{}, errors.New("the log does not identify the destination Service; specify it with --for")
@@ -134,9 +134,9 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 		return ReplayResult{}, err
 	}
 	var out ReplayResult
-	for i := range permissiveResult.ResultsByPathAndProxy {
+	for i := range permissiveResult.ProxyResultsForEachPath {
 		from := 0
-		if results := permissiveResult.ResultsByPathAndProxy[i]; e.isFromDestinationSidecarOrZtunnel &&
+		if results := permissiveResult.ProxyResultsForEachPath[i]; e.loggedByDestinationProxy &&
 			len(results) > 0 &&
 			results[0].Enforcer == istio.ByWaypoint &&
 			e.clientName() == proxypath.WaypointIdentity(p.Manifests, results[0].Proxy) {
@@ -146,8 +146,8 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 			p.addNote("connections from a waypoint to the pods are evaluated only against the pods' policies; replay " +
 				"the waypoint's own log to check its policies")
 		}
-		a := j.mergeIntoSingleDecision(strictResult.ResultsByPathAndProxy[i][from:],
-			permissiveResult.ResultsByPathAndProxy[i][from:])
+		a := j.mergeStrictAndPermissiveResults(strictResult.ProxyResultsForEachPath[i][from:],
+			permissiveResult.ProxyResultsForEachPath[i][from:])
 		if i > 0 && a.Decision != out.Decision {
 			return ReplayResult{
 				Decision: Unknown, Explain: constantStringFunc(
@@ -172,7 +172,7 @@ func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query
 		// Placeholders: e.AttributesPresentInLog says that both are unknown.
 		q.Method, q.Path = "GET", "/"
 	}
-	if e.isFromDestinationSidecarOrZtunnel && e.dialedPort != 0 {
+	if e.loggedByDestinationProxy && e.dialedPort != 0 {
 		o, _ := manifest.ParseObjectInNamespace(called,
 			p.TargetOptions.Namespace) //nolint:errcheck // only a Service has ports to map
 		q.Port = cmp.Or(p.Manifests.ServicePort(o, e.dialedPort), e.dialedPort)
@@ -181,8 +181,8 @@ func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query
 }
 
 func (p *Replayer) addNote(text string) {
-	if len(p.EvaluationAssumptions) < 20 && !slices.Contains(p.EvaluationAssumptions, text) {
-		p.EvaluationAssumptions = append(p.EvaluationAssumptions, text)
+	if len(p.AssumptionNotes) < 20 && !slices.Contains(p.AssumptionNotes, text) {
+		p.AssumptionNotes = append(p.AssumptionNotes, text)
 	}
 }
 
@@ -190,8 +190,8 @@ func (p *Replayer) addNote(text string) {
 // contain only the request attributes in loggedFields. Where a policy tests a
 // missing attribute, one evaluator assumes the result that favors denying the
 // request, and the other the result that favors allowing it.
-func (p *Replayer) evaluatorsForLogFields(loggedFields RequestAttributeMask) *worstAndBestCaseEvaluators {
-	if j := p.evaluatorCacheByLogFieldSet[loggedFields]; j != nil {
+func (p *Replayer) getEvaluatorForLoggedAttributes(loggedFields RequestAttributeBitSet) *incompleteLogEvaluator {
+	if j := p.evaluatorsByLoggedAttributes[loggedFields]; j != nil {
 		return j
 	}
 	with := func(unknownMatches func(policyAction) bool) *proxypath.Evaluator {
@@ -199,28 +199,28 @@ func (p *Replayer) evaluatorsForLogFields(loggedFields RequestAttributeMask) *wo
 			SkipAuthentication: true,
 			TransformPolicies: func(proxy *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 				out, _ := rewritePoliciesForUnloggedAttributes(policies,
-					attributesLoggedOrInvisibleToProxy(proxy, loggedFields), unknownMatches)
+					knownOrIrrelevantAttributes(proxy, loggedFields), unknownMatches)
 				return out
 			}}
 	}
-	known := map[*proxypath.Proxy]RequestAttributeMask{}
-	j := &worstAndBestCaseEvaluators{strict: with(worstCaseAssumesConditionMatches),
-		permissive: with(bestCaseAssumesConditionMatches),
-		neededAttributesMissingFromLog: func(proxy *proxypath.Proxy) RequestAttributeMask {
+	known := map[*proxypath.Proxy]RequestAttributeBitSet{}
+	j := &incompleteLogEvaluator{strict: with(matchFavorsDenyingRequest),
+		permissive: with(matchFavorsAllowingRequest),
+		findMissingAttributesForProxy: func(proxy *proxypath.Proxy) RequestAttributeBitSet {
 			missing, ok := known[proxy]
 			if !ok {
 				_, missing = rewritePoliciesForUnloggedAttributes(p.Manifests.PoliciesFor(&proxy.Target.Target),
-					attributesLoggedOrInvisibleToProxy(proxy, loggedFields), worstCaseAssumesConditionMatches)
+					knownOrIrrelevantAttributes(proxy, loggedFields), matchFavorsDenyingRequest)
 				if len(known) < maxCachedProxies {
 					known[proxy] = missing
 				}
 			}
 			return missing
 		}}
-	if p.evaluatorCacheByLogFieldSet == nil {
-		p.evaluatorCacheByLogFieldSet = map[RequestAttributeMask]*worstAndBestCaseEvaluators{}
+	if p.evaluatorsByLoggedAttributes == nil {
+		p.evaluatorsByLoggedAttributes = map[RequestAttributeBitSet]*incompleteLogEvaluator{}
 	}
-	p.evaluatorCacheByLogFieldSet[loggedFields] = j
+	p.evaluatorsByLoggedAttributes[loggedFields] = j
 	return j
 }
 
@@ -229,7 +229,7 @@ func (p *Replayer) evaluatorsForLogFields(loggedFields RequestAttributeMask) *wo
 // the attributes in loggedFields, and those that p cannot see and that
 // therefore do not matter, such as the path at a ztunnel. The port counts as
 // known only if p.Port is set.
-func attributesLoggedOrInvisibleToProxy(p *proxypath.Proxy, loggedFields RequestAttributeMask) RequestAttributeMask {
+func knownOrIrrelevantAttributes(p *proxypath.Proxy, loggedFields RequestAttributeBitSet) RequestAttributeBitSet {
 	if p.Port != 0 {
 		loggedFields |= Port
 	} else {
@@ -242,7 +242,7 @@ func attributesLoggedOrInvisibleToProxy(p *proxypath.Proxy, loggedFields Request
 	if p.Enforcer == istio.ByZtunnel {
 		loggedFields |= RemoteIP | SNI | attributeNeverLogged
 	}
-	if p.NoClientIdentity {
+	if p.ReceivesPlaintext {
 		loggedFields |= Identity
 	}
 	if p.PrecedingWaypointIdentity != "" {
@@ -260,11 +260,11 @@ func attributesLoggedOrInvisibleToProxy(p *proxypath.Proxy, loggedFields Request
 // they were assumed to lead toward allowing the request. Each slice has one
 // element per proxy on the request's route. If the two evaluations disagree,
 // the decision is Unknown.
-func (j *worstAndBestCaseEvaluators) mergeIntoSingleDecision(
+func (j *incompleteLogEvaluator) mergeStrictAndPermissiveResults(
 	strictResult, permissiveResult []proxypath.ProxyResult,
 ) ReplayResult {
 	out := ReplayResult{Decision: Allowed}
-	var open RequestAttributeMask
+	var open RequestAttributeBitSet
 	for i := range permissiveResult {
 		s, b := &strictResult[i], &permissiveResult[i]
 		if b.RejectReason != "" {
@@ -282,11 +282,11 @@ func (j *worstAndBestCaseEvaluators) mergeIntoSingleDecision(
 			return ReplayResult{Decision: Denied,
 				DecidedBy: reasontext.PolicyRuleDisplayName(b.Verdict.Policy, b.Verdict.Source),
 				Explain: func() string {
-					return proxyNamePrefixUnlessWaypoint(b.Proxy) +
+					return messagePrefixForProxy(b.Proxy) +
 						reasontext.Explain(b.Rules.AuthzFilterChain[b.Verdict.Stage].Enforced.Why(b.Request, 1000))
 				}}
 		default:
-			open |= j.neededAttributesMissingFromLog(b.Proxy)
+			open |= j.findMissingAttributesForProxy(b.Proxy)
 		}
 	}
 	if open != 0 {
@@ -297,7 +297,7 @@ func (j *worstAndBestCaseEvaluators) mergeIntoSingleDecision(
 
 func constantStringFunc(s string) func() string { return func() string { return s } }
 
-func proxyNamePrefixUnlessWaypoint(p *proxypath.Proxy) string {
+func messagePrefixForProxy(p *proxypath.Proxy) string {
 	if p.Enforcer == istio.ByWaypoint {
 		return ""
 	}

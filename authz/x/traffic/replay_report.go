@@ -28,7 +28,7 @@ type ReplayReport struct {
 	AllowedCountByRule map[string]int `json:"allowedBy"`
 	// RequestsBeyondGroupLimit counts the requests that are not in Groups
 	// because the limit of 1,000 groups was reached.
-	RequestsBeyondGroupLimit int `json:"more,omitempty"`
+	UngroupedRequestCount int `json:"more,omitempty"`
 
 	groupsByKey map[requestGroupKey]*SimilarRequestGroup
 }
@@ -67,7 +67,7 @@ type requestGroupKey struct {
 	// {*}.
 	Path string `json:"path,omitempty"`
 	// DecidingPolicyRule is the deciding rule. It is empty if no rule matches.
-	DecidingPolicyRule string `json:"by,omitempty"`
+	MatchedRuleName string `json:"by,omitempty"`
 }
 
 const maxRequestGroups = 1000
@@ -96,7 +96,7 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 		return
 	}
 	key := requestGroupKey{
-		Decision: a.Decision, Client: e.clientName(), Service: e.destinationName(), DecidingPolicyRule: a.DecidedBy,
+		Decision: a.Decision, Client: e.clientName(), Service: e.destinationName(), MatchedRuleName: a.DecidedBy,
 	}
 	if previous != nil {
 		key.PreviousDecision = previous.Decision
@@ -108,7 +108,7 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 	g := r.groupsByKey[key]
 	if g == nil {
 		if len(r.groupsByKey) == maxRequestGroups {
-			r.RequestsBeyondGroupLimit += e.effectiveRequestCount()
+			r.UngroupedRequestCount += e.effectiveRequestCount()
 			return
 		}
 		g = &SimilarRequestGroup{requestGroupKey: key, Example: e.String(), IsDerivedFromMetrics: e.RequestCount > 0}

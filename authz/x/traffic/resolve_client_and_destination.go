@@ -10,7 +10,7 @@ import (
 
 // ResolveIdentity fills in a missing client identity from the Pod in set that
 // has the client's address. It reports whether it did so.
-func (e *LogEntry) ResolveIdentity(set *manifest.Set) bool {
+func (e *LogEntry) FillClientIdentityFromPodIP(set *manifest.Set) bool {
 	if set == nil || e.AttributesPresentInLog&Identity != 0 || e.AttributesPresentInLog&SourceIP == 0 {
 		return false
 	}

@@ -50,7 +50,7 @@ type TextLogFormat struct {
 	// untrustedHeaderFieldIndex is the index of the field that holds a
 	// client-controlled header and so can contain anything, including quotes.
 	// It is -1 if there is no such field.
-	untrustedHeaderFieldIndex int
+	indexOfClientControlledField int
 	// lineRegexp parses a line by the syntax of its fields, which is slower
 	// than splitting it. It is needed if the separators do not show where the
 	// fields end.
@@ -67,7 +67,7 @@ var commandOperatorPattern = regexp.MustCompile(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)
 func ParseFormat(text string) (*TextLogFormat, error) {
 	// Undo the escapes of a quoted YAML string.
 	text = strings.TrimSpace(strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`).Replace(text))
-	f := &TextLogFormat{untrustedHeaderFieldIndex: -1}
+	f := &TextLogFormat{indexOfClientControlledField: -1}
 	var forms []string
 	at, literal := 0, ""
 	for _, m := range commandOperatorPattern.FindAllStringSubmatchIndex(text, -1) {
@@ -97,12 +97,12 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			f.needsRegexpParsing = true
 		}
 		if name == "REQ" && (argument == "user-agent" ||
-			f.untrustedHeaderFieldIndex < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
-			f.untrustedHeaderFieldIndex = len(f.fields)
+			f.indexOfClientControlledField < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
+			f.indexOfClientControlledField = len(f.fields)
 		}
 		form := fieldValueRegexp(field, name)
 		f.needsRegexpParsing = f.needsRegexpParsing ||
-			form == anyTextExpr && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
+			form == nonGreedyAnyTextRegexp && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
 		f.separatorLiterals, f.fields, f.fieldMaxLengths, forms = append(f.separatorLiterals, literal),
 			append(f.fields, field),
 			append(f.fieldMaxLengths, limit), append(forms, form)
@@ -207,7 +207,7 @@ func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
 		return false
 	}
 	last := len(f.fields) - 1
-	free := f.untrustedHeaderFieldIndex
+	free := f.indexOfClientControlledField
 	if free < 0 {
 		free = last
 	}

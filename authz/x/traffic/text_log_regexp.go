@@ -9,11 +9,11 @@ import (
 // certificate subject. Formats often leave such values unquoted, so the line
 // must be parsed by the syntax of its other fields.
 
-const anyTextExpr = `.*?`
+const nonGreedyAnyTextRegexp = `.*?`
 
 // operatorWithSpacesPattern matches the names of operators whose values may
 // contain spaces.
-var operatorWithSpacesPattern = regexp.MustCompile(
+var multiWordLogOperatorRegexp = regexp.MustCompile(
 	`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)
 
 // fieldValueRegexp returns a regular expression that matches one field of an
@@ -35,8 +35,8 @@ func fieldValueRegexp(field logField, name string) string {
 		return `HTTP/[0-9.]+|-`
 	case fieldDirectRemoteAddr, fieldRemoteAddr, fieldLocalAddr, fieldCluster, fieldResponseCodeDetails:
 	case fieldUserAgent, fieldOther:
-		if operatorWithSpacesPattern.MatchString(name) {
-			return anyTextExpr
+		if multiWordLogOperatorRegexp.MatchString(name) {
+			return nonGreedyAnyTextRegexp
 		}
 	}
 	return `\S*?`
@@ -46,7 +46,7 @@ func (f *TextLogFormat) compilePattern(forms []string) (*regexp.Regexp, error) {
 	var b strings.Builder
 	b.WriteString(`^(?:.*? )??`)
 	for i, form := range forms {
-		if i == f.untrustedHeaderFieldIndex {
+		if i == f.indexOfClientControlledField {
 			// Match greedily, so that a client-controlled header cannot forge
 			// the fields after it.
 			form = `.*`

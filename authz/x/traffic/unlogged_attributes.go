@@ -21,20 +21,20 @@ import (
 // Every rule keeps its index, so that a decision still refers to the right rule
 // in the original file.
 func rewritePoliciesForUnloggedAttributes(
-	policies []istio.Policy, knownFields RequestAttributeMask, unknownMatches func(policyAction) bool,
-) (out []istio.Policy, missing RequestAttributeMask) {
+	policies []istio.Policy, knownFields RequestAttributeBitSet, unknownMatches func(policyAction) bool,
+) (out []istio.Policy, missing RequestAttributeBitSet) {
 	for _, p := range policies {
-		a := missingLogFieldRuleSimplifier{
-			loggedAttributes: knownFields, treatMissingFieldsAsMatching: unknownMatches(p.Spec.GetAction()),
+		a := unloggedConditionRemover{
+			loggedAttributes: knownFields, assumeUnloggedConditionsMatch: unknownMatches(p.Spec.GetAction()),
 		}
-		a.resolvesUnknownsTowardDeny = a.treatMissingFieldsAsMatching !=
-			bestCaseAssumesConditionMatches(p.Spec.GetAction())
+		a.preferDenyWhenUnknown = a.assumeUnloggedConditionsMatch !=
+			matchFavorsAllowingRequest(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
 		// Keep the original selector, because a copy may select different pods.
 		// See istio.SelectsNobody.
 		spec.Selector = p.Spec.GetSelector()
 		for i, rule := range spec.GetRules() {
-			if !a.dropConditionsOnMissingFields(rule) {
+			if !a.removeFromRule(rule) {
 				spec.Rules[i] = neverMatchingRule(spec.GetAction())
 			}
 		}
@@ -50,12 +50,12 @@ func rewritePoliciesForUnloggedAttributes(
 // favors allowing the request. The result is true (a match) for the action
 // ALLOW, and false for all other actions. worstCaseAssumesConditionMatches
 // returns the opposite.
-func bestCaseAssumesConditionMatches(a policyAction) bool {
+func matchFavorsAllowingRequest(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-func worstCaseAssumesConditionMatches(a policyAction) bool {
-	return !bestCaseAssumesConditionMatches(a)
+func matchFavorsDenyingRequest(a policyAction) bool {
+	return !matchFavorsAllowingRequest(a)
 }
 
 // neverMatchingRule returns an AuthorizationPolicy rule that matches no request
@@ -83,16 +83,16 @@ func neverMatchingRule(of policyAction) *securityv1beta1.Rule {
 
 type policyAction = securityv1beta1.AuthorizationPolicy_Action
 
-type missingLogFieldRuleSimplifier struct {
-	loggedAttributes, unloggedAttributesUsed RequestAttributeMask
-	treatMissingFieldsAsMatching             bool
-	resolvesUnknownsTowardDeny               bool
+type unloggedConditionRemover struct {
+	loggedAttributes, unloggedAttributesUsed RequestAttributeBitSet
+	assumeUnloggedConditionsMatch            bool
+	preferDenyWhenUnknown                    bool
 }
 
 // shouldDropConditionOnAttribute reports whether a policy condition on the
 // request attribute f must be removed, because the log does not contain f. As a
 // side effect, it records f in a.unloggedAttributesUsed if the log lacks it.
-func (a *missingLogFieldRuleSimplifier) shouldDropConditionOnAttribute(f RequestAttributeMask) bool {
+func (a *unloggedConditionRemover) shouldRemoveCondition(f RequestAttributeBitSet) bool {
 	if a.loggedAttributes&f != 0 {
 		return false
 	}
@@ -100,7 +100,7 @@ func (a *missingLogFieldRuleSimplifier) shouldDropConditionOnAttribute(f Request
 	// Proxies already resolve an unknown address or port against the request,
 	// so in strict mode such a condition is kept. Without it, the rest of the
 	// rule might have no condition that ztunnel evaluates.
-	return !a.resolvesUnknownsTowardDeny || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
+	return !a.preferDenyWhenUnknown || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
 // dropConditionsOnMissingFields modifies the policy rule r so that it tests
@@ -108,10 +108,10 @@ func (a *missingLogFieldRuleSimplifier) shouldDropConditionOnAttribute(f Request
 // removed. If a.treatMissingFieldsAsMatching is false, those conditions count
 // as failed. dropConditionsOnMissingFields returns false if, as a result, the
 // rule can no longer match.
-func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securityv1beta1.Rule) bool {
+func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
-			return !a.clearRuleFieldsMissingFromLog(sourceValueLists(f.GetSource()))
+			return !a.removeFromSourceOrOperation(listFieldsOfRuleSource(f.GetSource()))
 		})
 		if len(r.From) == 0 {
 			return false
@@ -124,7 +124,7 @@ func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securit
 	}
 	if len(r.GetTo()) > 0 {
 		r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
-			return !a.clearRuleFieldsMissingFromLog(fieldsOfRuleOperation(t.GetOperation()))
+			return !a.removeFromSourceOrOperation(fieldsOfRuleOperation(t.GetOperation()))
 		})
 		if len(r.To) == 0 {
 			return false
@@ -137,13 +137,13 @@ func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securit
 	}
 	dropped := false
 	r.When = slices.DeleteFunc(r.When, func(c *securityv1beta1.Condition) bool {
-		if !a.shouldDropConditionOnAttribute(attributeForConditionKey(c.GetKey())) {
+		if !a.shouldRemoveCondition(attributeForConditionKey(c.GetKey())) {
 			return false
 		}
 		dropped = true
 		return true
 	})
-	return !dropped || a.treatMissingFieldsAsMatching
+	return !dropped || a.assumeUnloggedConditionsMatch
 }
 
 // clearRuleFieldsMissingFromLog sets to nil each list in all that tests an
@@ -152,27 +152,27 @@ func (a *missingLogFieldRuleSimplifier) dropConditionsOnMissingFields(r *securit
 //
 // It returns false if the entry can no longer match. That happens if a list was
 // cleared and a.treatMissingFieldsAsMatching is false.
-func (a *missingLogFieldRuleSimplifier) clearRuleFieldsMissingFromLog(all []policyRuleFieldRef) bool {
+func (a *unloggedConditionRemover) removeFromSourceOrOperation(all []ruleFieldPointer) bool {
 	ok := true
 	for _, l := range all {
-		if len(*l.fieldValues) > 0 && a.shouldDropConditionOnAttribute(l.testedRequestAttribute) {
-			*l.fieldValues = nil
-			ok = a.treatMissingFieldsAsMatching
+		if len(*l.values) > 0 && a.shouldRemoveCondition(l.attributeToMatch) {
+			*l.values = nil
+			ok = a.assumeUnloggedConditionsMatch
 		}
 	}
 	return ok
 }
 
-type policyRuleFieldRef struct {
-	testedRequestAttribute RequestAttributeMask
-	fieldValues            *[]string
+type ruleFieldPointer struct {
+	attributeToMatch RequestAttributeBitSet
+	values           *[]string
 }
 
-func sourceValueLists(s *securityv1beta1.Source) []policyRuleFieldRef {
+func listFieldsOfRuleSource(s *securityv1beta1.Source) []ruleFieldPointer {
 	if s == nil {
 		return nil
 	}
-	return []policyRuleFieldRef{
+	return []ruleFieldPointer{
 		{Identity, &s.Principals}, {Identity, &s.NotPrincipals}, {Identity, &s.Namespaces},
 		{Identity, &s.NotNamespaces}, {Identity, &s.ServiceAccounts},
 		{Identity, &s.NotServiceAccounts}, {Identity, &s.TrustDomains}, {Identity, &s.NotTrustDomains},
@@ -182,17 +182,17 @@ func sourceValueLists(s *securityv1beta1.Source) []policyRuleFieldRef {
 	}
 }
 
-func fieldsOfRuleOperation(o *securityv1beta1.Operation) []policyRuleFieldRef {
+func fieldsOfRuleOperation(o *securityv1beta1.Operation) []ruleFieldPointer {
 	if o == nil {
 		return nil
 	}
-	return []policyRuleFieldRef{
+	return []ruleFieldPointer{
 		{Host, &o.Hosts}, {Host, &o.NotHosts}, {Port, &o.Ports}, {Port, &o.NotPorts}, {Method, &o.Methods},
 		{Method, &o.NotMethods}, {Path, &o.Paths}, {Path, &o.NotPaths},
 	}
 }
 
-func attributeForConditionKey(key string) RequestAttributeMask {
+func attributeForConditionKey(key string) RequestAttributeBitSet {
 	switch {
 	case key == "source.ip":
 		return SourceIP

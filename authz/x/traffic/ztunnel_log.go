@@ -24,7 +24,7 @@ func parseZtunnelLine(text string) (field func(string) string, ok bool) {
 // collector may have nested it. It returns a function that looks up the entry's
 // fields by name, or nil if there is no entry. Log stores may convert dotted
 // names to nested objects, or replace the dots with underscores.
-func findZtunnelObject(v map[string]any, depth int) func(string) string {
+func findZtunnelLogEntryInJSON(v map[string]any, depth int) func(string) string {
 	if _, ok := v["direction"]; ok {
 		field := func(name string) string {
 			first, rest, _ := strings.Cut(name, ".")
@@ -42,7 +42,7 @@ func findZtunnelObject(v map[string]any, depth int) func(string) string {
 	}
 	for _, value := range v {
 		if inner, ok := value.(map[string]any); ok && depth < 3 {
-			if field := findZtunnelObject(inner, depth+1); field != nil {
+			if field := findZtunnelLogEntryInJSON(inner, depth+1); field != nil {
 				return field
 			}
 		}
@@ -71,7 +71,7 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 		return 0
 	}
 	e := LogEntry{
-		isFromDestinationSidecarOrZtunnel: true, protocolUnknown: true,
+		loggedByDestinationProxy: true, protocolUnknown: true,
 		WasDenied: strings.Contains(field("error"), "policy rejection"),
 	}
 	e.setField(fieldIdentity, field("src.identity"))

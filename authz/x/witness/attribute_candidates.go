@@ -22,14 +22,14 @@ const (
 // ignored.
 func candidateValues(
 	d dnf.RequestAttribute, constraints []dnf.AttributeConstraint, trustDomain string, issuers []string,
-) []attributeTestValue {
+) []candidateAttributeValue {
 	var own []dnf.AttributeConstraint
 	for _, t := range constraints {
 		if t.Attribute == d {
 			own = append(own, t)
 		}
 	}
-	var out []attributeTestValue
+	var out []candidateAttributeValue
 	switch d.Kind {
 	case dnf.Source:
 		out = identityCandidates(own, trustDomain)
@@ -39,10 +39,10 @@ func candidateValues(
 		out = matchingAndNearMissValues(own, hostVariants)
 		out = append(out, stringCandidates(nonMatchingName+".example")...)
 	case dnf.Path:
-		out = matchingAndNearMissValues(own, equivalentAndChildURLPaths)
+		out = matchingAndNearMissValues(own, generatePathBypassVariants)
 		out = append(out, stringCandidates("/", "/"+nonMatchingName)...)
 		// Clients never send such paths.
-		out = slices.DeleteFunc(out, func(v attributeTestValue) bool { return !strings.HasPrefix(v.stringValue, "/") })
+		out = slices.DeleteFunc(out, func(v candidateAttributeValue) bool { return !strings.HasPrefix(v.stringValue, "/") })
 	case dnf.Port:
 		out = portCandidates(own)
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
@@ -55,20 +55,20 @@ func candidateValues(
 			if strings.HasPrefix(v.stringValue, "[") && strings.HasSuffix(v.stringValue, "]") {
 				v.stringValue = strings.Trim(v.stringValue, "[]")
 			}
-			out = append(out, v, attributeTestValue{structuredValue: []any{v.stringValue}},
-				attributeTestValue{structuredValue: []any{nonMatchingValue, v.stringValue}})
+			out = append(out, v, candidateAttributeValue{structuredValue: []any{v.stringValue}},
+				candidateAttributeValue{structuredValue: []any{nonMatchingValue, v.stringValue}})
 		}
-		out = append(out, attributeTestValue{stringValue: nonMatchingValue}, attributeTestValue{attributeAbsent: true})
+		out = append(out, candidateAttributeValue{stringValue: nonMatchingValue}, candidateAttributeValue{attributeAbsent: true})
 	default:
-		out = append(matchingAndNearMissValues(own, nil), attributeTestValue{stringValue: nonMatchingValue},
-			attributeTestValue{attributeAbsent: true})
+		out = append(matchingAndNearMissValues(own, nil), candidateAttributeValue{stringValue: nonMatchingValue},
+			candidateAttributeValue{attributeAbsent: true})
 	}
 	return dedupeCandidates(out)
 }
 
 // collectValuesAndNotValues returns all values of the given constraints, with
 // the positive values first.
-func collectValuesAndNotValues(constraints []dnf.AttributeConstraint) []string {
+func collectIncludedAndExcludedValues(constraints []dnf.AttributeConstraint) []string {
 	var out []string
 	for _, t := range constraints {
 		out = append(out, t.Values...)
@@ -86,8 +86,8 @@ func collectValuesAndNotValues(constraints []dnf.AttributeConstraint) []string {
 // other spellings of a path.
 func matchingAndNearMissValues(
 	constraints []dnf.AttributeConstraint, extraVariants func(string) []string,
-) []attributeTestValue {
-	all := collectValuesAndNotValues(constraints)
+) []candidateAttributeValue {
+	all := collectIncludedAndExcludedValues(constraints)
 	var plain, edges []string
 	for _, c := range all {
 		plain = append(plain, exampleStringsForPattern(c)...)
@@ -113,7 +113,7 @@ func matchingAndNearMissValues(
 // match two policy patterns at the same time. For example, "a*" and "*b" yield
 // the value "ab". At most this many prefix patterns are paired with at most
 // this many suffix patterns.
-const maxPrefixSuffixPatternsToCombine = 20
+const maxWildcardPatternsToPair = 20
 
 // literalPrefixesAndSuffixes returns the literal parts of the prefix patterns
 // and of the suffix patterns among constants.
@@ -121,9 +121,9 @@ func literalPrefixesAndSuffixes(constants []string) (prefixes, suffixes []string
 	for _, c := range constants {
 		switch {
 		case c == "*":
-		case strings.HasSuffix(c, "*") && len(prefixes) < maxPrefixSuffixPatternsToCombine:
+		case strings.HasSuffix(c, "*") && len(prefixes) < maxWildcardPatternsToPair:
 			prefixes = append(prefixes, c[:len(c)-1])
-		case strings.HasPrefix(c, "*") && len(suffixes) < maxPrefixSuffixPatternsToCombine:
+		case strings.HasPrefix(c, "*") && len(suffixes) < maxWildcardPatternsToPair:
 			suffixes = append(suffixes, c[1:])
 		}
 	}
@@ -180,7 +180,7 @@ func hostVariants(h string) []string {
 // equivalentAndChildURLPaths returns variations of the URL path p for testing
 // whether a policy can be bypassed. Some servers treat them as p itself or as a
 // path under p. For /a, examples are /a/, //a, /x/../a and /a;v=1.
-func equivalentAndChildURLPaths(p string) []string {
+func generatePathBypassVariants(p string) []string {
 	if !strings.HasPrefix(p, "/") {
 		return []string{"/" + p}
 	}
@@ -196,9 +196,9 @@ func equivalentAndChildURLPaths(p string) []string {
 
 func upperHex(c byte) string { return strings.ToUpper(strconv.FormatUint(uint64(c), 16)) }
 
-func portCandidates(constraints []dnf.AttributeConstraint) []attributeTestValue {
-	var out []attributeTestValue
-	for _, c := range collectValuesAndNotValues(constraints) {
+func portCandidates(constraints []dnf.AttributeConstraint) []candidateAttributeValue {
+	var out []candidateAttributeValue
+	for _, c := range collectIncludedAndExcludedValues(constraints) {
 		n, err := strconv.Atoi(c)
 		if err != nil {
 			continue
@@ -215,14 +215,14 @@ func portCandidates(constraints []dnf.AttributeConstraint) []attributeTestValue 
 
 // addressCandidates returns the first and last address of each range in the
 // given constraints, and the adjacent addresses outside the range.
-func addressCandidates(constraints []dnf.AttributeConstraint) []attributeTestValue {
-	var out []attributeTestValue
+func addressCandidates(constraints []dnf.AttributeConstraint) []candidateAttributeValue {
+	var out []candidateAttributeValue
 	add := func(a netip.Addr) {
 		if a.IsValid() {
 			out = append(out, stringCandidates(a.String())...)
 		}
 	}
-	for _, c := range collectValuesAndNotValues(constraints) {
+	for _, c := range collectIncludedAndExcludedValues(constraints) {
 		p, err := netip.ParsePrefix(c)
 		if err != nil {
 			a, err := netip.ParseAddr(c)

@@ -15,7 +15,7 @@ import (
 // this limit, the generator also creates variations of each request. The
 // remaining pairs are tried later, without variations. Each combination of
 // "from" and "to" entries counts as one rule.
-const maxAllowRulesTriedPerNonAllowRule = 8
+const maxAllowRulesToPairWithDenyRule = 8
 
 // maxRuleEvaluations limits how often the request generator evaluates a
 // candidate request against a rule, so that it finishes within seconds even for
@@ -25,48 +25,48 @@ const maxRuleEvaluations = 1_500_000
 // budgetCostOfOverlappingTwoRules is the estimated number of rule evaluations
 // needed to build a test request that matches two given rules. Each attempt is
 // charged this amount against the generator's limit, maxRuleEvaluations.
-const budgetCostOfOverlappingTwoRules = 10
+const estimatedEvaluationsPerRulePair = 10
 
 // generateQueries generates the test requests that exercise the policies and
 // adds them to s.result, starting with the most important ones.
 func (s *requestGenerator) generateQueries() {
 	s.addRequestIfNewAndValid(s.defaultQuery)
-	baseQueries := make([][]query.Query, len(s.expandedPolicyRules))
-	for i, p := range s.expandedPolicyRules {
+	baseQueries := make([][]query.Query, len(s.compiledRules))
+	for i, p := range s.compiledRules {
 		base, ok := s.requestMatchingAllRules(p)
 		if !ok || !s.queryMatches(p.wholeRuleMatcher, &base) {
 			s.result.Coverage.RulesWithoutMatchingRequest = append(s.result.Coverage.RulesWithoutMatchingRequest,
 				p.Location())
 			continue
 		}
-		baseQueries[i] = s.baseRequestsForRule(p, base)
+		baseQueries[i] = s.buildSeedRequestsForRule(p, base)
 		matched := false
 		for _, q := range baseQueries[i] {
 			matched = s.addRequestIfNewAndValid(q) || matched
 		}
 		if matched {
-			s.result.Coverage.MatchedAlternativeCount++
+			s.result.Coverage.MatchedRuleBranches++
 		}
 	}
 	// Use each constant once before trying variants of any of them.
-	for i, p := range s.expandedPolicyRules {
-		for _, x := range p.matchersPerRequestAttribute {
+	for i, p := range s.compiledRules {
+		for _, x := range p.attributeMatchers {
 			if len(baseQueries[i]) > 0 {
 				s.addRequestsVaryingOneAttribute(baseQueries[i][:1], x.attribute,
-					x.matchingTestValues[:min(len(x.matchingTestValues), x.nonNegatedValueCount)])
+					x.matchingTestValues[:min(len(x.matchingTestValues), x.numIncludedValues)])
 			}
 		}
 	}
-	for i, p := range s.expandedPolicyRules {
+	for i, p := range s.compiledRules {
 		s.addNearMissRequests(p, baseQueries[i])
 	}
-	for i, p := range s.expandedPolicyRules {
-		for _, x := range p.matchersPerRequestAttribute {
+	for i, p := range s.compiledRules {
+		for _, x := range p.attributeMatchers {
 			s.addRequestsVaryingOneAttribute(baseQueries[i], x.attribute, x.candidateValues)
 		}
 	}
-	s.addRequestsMatchingTwoRules()
-	s.mixValuesFromDifferentRules(baseQueries)
+	s.addRequestForEachRulePair()
+	s.addRequestsMixingRuleValues(baseQueries)
 }
 
 // requestMatchingAllRules returns a test request that matches all of the given
@@ -74,8 +74,8 @@ func (s *requestGenerator) generateQueries() {
 func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledPolicyRule) (query.Query, bool) {
 	q := s.defaultQuery
 	for _, p := range alternatives {
-		for _, x := range p.matchersPerRequestAttribute {
-			good := s.testValuesAcceptedByAllRules(x.attribute, alternatives)
+		for _, x := range p.attributeMatchers {
+			good := s.findValuesMatchingAllRules(x.attribute, alternatives)
 			if len(good) == 0 {
 				return q, false
 			}
@@ -88,10 +88,10 @@ func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledPoli
 // testValuesAcceptedByAllRules returns the test values of the request attribute
 // d that all of the given policy rules accept. It returns nil if there are no
 // such values or if no rule tests d.
-func (s *requestGenerator) testValuesAcceptedByAllRules(
+func (s *requestGenerator) findValuesMatchingAllRules(
 	d dnf.RequestAttribute, alternatives []*compiledPolicyRule,
-) []attributeTestValue {
-	var out []attributeTestValue
+) []candidateAttributeValue {
+	var out []candidateAttributeValue
 	for i, p := range alternatives {
 		x := p.matcherForRequestAttribute(d)
 		if x == nil {
@@ -100,7 +100,7 @@ func (s *requestGenerator) testValuesAcceptedByAllRules(
 		for _, v := range x.matchingTestValues {
 			ok := true
 			for j, other := range alternatives {
-				if y := other.matcherForRequestAttribute(d); j != i && y != nil && !s.ruleAcceptsTestValue(y, v) {
+				if y := other.matcherForRequestAttribute(d); j != i && y != nil && !s.candidateValueMatchesRule(y, v) {
 					ok = false
 				}
 			}
@@ -120,7 +120,7 @@ func (s *requestGenerator) testValuesAcceptedByAllRules(
 // found. If p is an ALLOW rule, one request matches no other rule, and one
 // matches only ALLOW rules. For other actions, one request matches no other
 // non-ALLOW rule, and the rest match both p and an ALLOW rule.
-func (s *requestGenerator) baseRequestsForRule(p *compiledPolicyRule, base query.Query) []query.Query {
+func (s *requestGenerator) buildSeedRequestsForRule(p *compiledPolicyRule, base query.Query) []query.Query {
 	var out []query.Query
 	add := func(q query.Query, ok bool) {
 		if ok {
@@ -128,20 +128,20 @@ func (s *requestGenerator) baseRequestsForRule(p *compiledPolicyRule, base query
 		}
 	}
 	if p.isAllow() {
-		add(s.mutateToAvoidRules(base, []*compiledPolicyRule{p},
+		add(s.mutateRequestToMissOtherRules(base, []*compiledPolicyRule{p},
 			func(*compiledPolicyRule) bool { return true }))
-		add(s.mutateToAvoidRules(base, []*compiledPolicyRule{p},
+		add(s.mutateRequestToMissOtherRules(base, []*compiledPolicyRule{p},
 			func(o *compiledPolicyRule) bool { return !o.isAllow() }))
 		return append(out, base)
 	}
-	add(s.mutateToAvoidRules(base, []*compiledPolicyRule{p},
+	add(s.mutateRequestToMissOtherRules(base, []*compiledPolicyRule{p},
 		func(o *compiledPolicyRule) bool { return !o.isAllow() }))
-	for _, o := range s.expandedPolicyRules {
-		if !o.isAllow() || len(out) > maxAllowRulesTriedPerNonAllowRule {
+	for _, o := range s.compiledRules {
+		if !o.isAllow() || len(out) > maxAllowRulesToPairWithDenyRule {
 			continue
 		}
 		if both, ok := s.requestMatchingAllRules(p, o); ok {
-			alone, clear := s.mutateToAvoidRules(both, []*compiledPolicyRule{p, o},
+			alone, clear := s.mutateRequestToMissOtherRules(both, []*compiledPolicyRule{p, o},
 				func(o *compiledPolicyRule) bool { return !o.isAllow() })
 			add(alone, clear)
 			add(both, !clear)
@@ -160,15 +160,15 @@ func (p *compiledPolicyRule) isAllow() bool {
 //
 // A change that avoids one rule can make another rule match, so the function
 // repeats for up to three rounds. It returns false if it does not succeed.
-func (s *requestGenerator) mutateToAvoidRules(
+func (s *requestGenerator) mutateRequestToMissOtherRules(
 	q query.Query, mustMatch []*compiledPolicyRule, shouldAvoid func(*compiledPolicyRule) bool,
 ) (query.Query, bool) {
 	for range 3 {
 		clear := true
 		r, err := q.ToAuthzRequest(s.options.PathOptions)
-		for _, o := range s.expandedPolicyRules {
-			if err != nil || containsRuleAlternative(o, mustMatch) || !shouldAvoid(o) ||
-				!s.consumeRuleEvaluationBudget() ||
+		for _, o := range s.compiledRules {
+			if err != nil || isRuleInList(o, mustMatch) || !shouldAvoid(o) ||
+				!s.tryCountRuleEvaluation() ||
 				!o.wholeRuleMatcher.Match(r) {
 				continue
 			}
@@ -186,7 +186,7 @@ func (s *requestGenerator) mutateToAvoidRules(
 // consumeRuleEvaluationBudget records that the generator is evaluating one more
 // request against a rule. It returns false if the limit maxRuleEvaluations has
 // been reached.
-func (s *requestGenerator) consumeRuleEvaluationBudget() bool {
+func (s *requestGenerator) tryCountRuleEvaluation() bool {
 	if s.ruleEvaluationCount >= maxRuleEvaluations {
 		s.result.Coverage.SearchLimitReached = true
 		return false
@@ -202,8 +202,8 @@ func (s *requestGenerator) consumeRuleEvaluationBudget() bool {
 func (s *requestGenerator) mutateToAvoidMatch(
 	q *query.Query, o *compiledPolicyRule, mustMatch []*compiledPolicyRule,
 ) {
-	for _, x := range o.matchersPerRequestAttribute {
-		values := s.testValuesAcceptedByAllRules(x.attribute, mustMatch)
+	for _, x := range o.attributeMatchers {
+		values := s.findValuesMatchingAllRules(x.attribute, mustMatch)
 		if values == nil {
 			if !isAttributeUnconstrained(x.attribute, mustMatch) {
 				continue
@@ -211,7 +211,7 @@ func (s *requestGenerator) mutateToAvoidMatch(
 			values = x.candidateValues
 		}
 		for _, v := range values {
-			if !s.ruleAcceptsTestValue(x, v) {
+			if !s.candidateValueMatchesRule(x, v) {
 				setQueryAttribute(q, x.attribute, v)
 				return
 			}
@@ -228,7 +228,7 @@ func isAttributeUnconstrained(d dnf.RequestAttribute, mustMatch []*compiledPolic
 	return true
 }
 
-func containsRuleAlternative(p *compiledPolicyRule, list []*compiledPolicyRule) bool {
+func isRuleInList(p *compiledPolicyRule, list []*compiledPolicyRule) bool {
 	for _, o := range list {
 		if o == p {
 			return true
@@ -245,12 +245,12 @@ func (s *requestGenerator) addNearMissRequests(p *compiledPolicyRule, baseQuerie
 	if len(baseQueries) == 0 {
 		return
 	}
-	for _, x := range p.matchersPerRequestAttribute {
-		for i := range x.valuesAndNotValuesMatchers {
+	for _, x := range p.attributeMatchers {
+		for i := range x.matcherPerValueList {
 			for _, v := range x.candidateValues {
-				if s.valueMatchesAllClausesExcept(x, i, v) {
-					s.addRequestsVaryingOneAttribute(baseQueries, x.attribute, []attributeTestValue{v})
-					s.result.Coverage.IndividuallyTestedClauseCount++
+				if s.valueFailsOnlyGivenClause(x, i, v) {
+					s.addRequestsVaryingOneAttribute(baseQueries, x.attribute, []candidateAttributeValue{v})
+					s.result.Coverage.ClausesTestedInIsolation++
 					break
 				}
 			}
@@ -258,10 +258,10 @@ func (s *requestGenerator) addNearMissRequests(p *compiledPolicyRule, baseQuerie
 	}
 }
 
-func (s *requestGenerator) valueMatchesAllClausesExcept(
-	x *ruleAttributeMatcher, clause int, v attributeTestValue,
+func (s *requestGenerator) valueFailsOnlyGivenClause(
+	x *singleAttributeMatcher, clause int, v candidateAttributeValue,
 ) bool {
-	for i, m := range x.valuesAndNotValuesMatchers {
+	for i, m := range x.matcherPerValueList {
 		if s.valueMatches(m, x.attribute, v) != (i != clause) {
 			return false
 		}
@@ -274,7 +274,7 @@ func (s *requestGenerator) valueMatchesAllClausesExcept(
 // path, is set to one of values. Every combination of a query and a value is
 // added.
 func (s *requestGenerator) addRequestsVaryingOneAttribute(
-	queries []query.Query, d dnf.RequestAttribute, values []attributeTestValue,
+	queries []query.Query, d dnf.RequestAttribute, values []candidateAttributeValue,
 ) {
 	for _, q := range queries {
 		for _, v := range values {
@@ -290,17 +290,17 @@ func (s *requestGenerator) addRequestsVaryingOneAttribute(
 // addRequestsMatchingTwoRules generates one test request for every two policy
 // rules that can match the same request. The generated request matches both
 // rules.
-func (s *requestGenerator) addRequestsMatchingTwoRules() {
-	for i, p := range s.expandedPolicyRules {
-		for _, o := range s.expandedPolicyRules[:i] {
-			if s.ruleEvaluationCount += budgetCostOfOverlappingTwoRules; !s.consumeRuleEvaluationBudget() {
+func (s *requestGenerator) addRequestForEachRulePair() {
+	for i, p := range s.compiledRules {
+		for _, o := range s.compiledRules[:i] {
+			if s.ruleEvaluationCount += estimatedEvaluationsPerRulePair; !s.tryCountRuleEvaluation() {
 				return
 			}
 			both, ok := s.requestMatchingAllRules(p, o)
 			if !ok {
 				continue
 			}
-			if alone, clear := s.mutateToAvoidRules(both, []*compiledPolicyRule{p, o},
+			if alone, clear := s.mutateRequestToMissOtherRules(both, []*compiledPolicyRule{p, o},
 				func(o *compiledPolicyRule) bool { return !o.isAllow() }); clear {
 				both = alone
 			}
@@ -317,7 +317,7 @@ func (s *requestGenerator) addRequestsMatchingTwoRules() {
 // baseQueries[i] holds requests that match rule i. The function copies the
 // first request of each rule, and replaces one attribute at a time with each
 // value that any rule uses for that attribute.
-func (s *requestGenerator) mixValuesFromDifferentRules(baseQueries [][]query.Query) {
+func (s *requestGenerator) addRequestsMixingRuleValues(baseQueries [][]query.Query) {
 	for _, d := range s.attributesTestedByRules {
 		if len(s.result.Queries) >= s.options.MaxRequests {
 			s.result.Coverage.SearchLimitReached = true

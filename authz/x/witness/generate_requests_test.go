@@ -53,7 +53,7 @@ func compileChain(t testing.TB, p []istio.Policy) authz.Chain {
 
 func mustGenerate(t testing.TB, p []istio.Policy, o witness.Options) *witness.GeneratedRequests {
 	t.Helper()
-	o.PolicyCompileSettings.Objects = cartTarget.Objects
+	o.MeshAndProtocolSettings.Objects = cartTarget.Objects
 	found, err := witness.Generate(p, o)
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func mustGenerate(t testing.TB, p []istio.Policy, o witness.Options) *witness.Ge
 	return found
 }
 
-const specWithAllFields = `
+const policyYAMLUsingAllFields = `
 rules:
 - from:
   - source: {principals: [cluster.local/ns/shop/sa/web, "cluster.local/ns/ops/*", "*/sa/admin"], notNamespaces: [test]}
@@ -83,12 +83,12 @@ rules:
 // every kind of AuthorizationPolicy field. Each combination of "from" and "to"
 // entries must get a request that matches it. Each field, such as paths or
 // notPaths, must get a request that violates only that field.
-func TestEveryClauseKindIsCovered(t *testing.T) {
-	p := parsePolicies(t, specWithAllFields)
+func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
+	p := parsePolicies(t, policyYAMLUsingAllFields)
 	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})
 	c := found.Coverage
-	if c.RuleAlternativeCount != 8 || c.MatchedAlternativeCount != 8 ||
-		c.IndividuallyTestedClauseCount != c.ClauseCount ||
+	if c.TotalRuleBranches != 8 || c.MatchedRuleBranches != 8 ||
+		c.ClausesTestedInIsolation != c.ClauseCount ||
 		c.SearchLimitReached || len(c.RulesWithoutMatchingRequest) > 0 {
 		t.Errorf("%+v", c)
 	}
@@ -122,7 +122,7 @@ func TestUnmatchableRulesAreListed(t *testing.T) {
 		t.Error(got)
 	}
 	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)
-	found := mustGenerate(t, p, witness.Options{PolicyCompileSettings: istio.Target{TCP: true}})
+	found := mustGenerate(t, p, witness.Options{MeshAndProtocolSettings: istio.Target{TCP: true}})
 	if got := found.Coverage.RulesWithoutMatchingRequest; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
@@ -134,7 +134,7 @@ func TestUnmatchableRulesAreListed(t *testing.T) {
 }
 
 func TestGenerateIsDeterministicAndLimited(t *testing.T) {
-	p := parsePolicies(t, specWithAllFields, "action: DENY\n"+strings.TrimPrefix(specWithAllFields, "\n"))
+	p := parsePolicies(t, policyYAMLUsingAllFields, "action: DENY\n"+strings.TrimPrefix(policyYAMLUsingAllFields, "\n"))
 	a, b := mustGenerate(t, p, witness.Options{MaxRequests: 500}), mustGenerate(t, p, witness.Options{MaxRequests: 500})
 	if len(a.Queries) != 500 || !a.Coverage.SearchLimitReached {
 		t.Errorf("%d %+v", len(a.Queries), a.Coverage)

@@ -48,14 +48,14 @@ type Options struct {
 	// PolicyCompileSettings determines how policies are compiled: it supplies
 	// the trust domains, and its TCP field selects connections instead of
 	// requests. Its objects are ignored, because all given policies are used.
-	PolicyCompileSettings istio.Target
+	MeshAndProtocolSettings istio.Target
 	// PathOptions is the mesh's path normalization. The zero value is NONE.
 	PathOptions pathnorm.Options
 	// DefaultRequestAttributes provides the request attributes that no policy
 	// constrains, such as the host and port of the service. If it lacks a
 	// method or a path, or an identity that policies need, a value is
 	// generated.
-	DefaultRequestAttributes query.Query
+	RequestTemplate query.Query
 	// JWTIssuers lists the token issuers that the target's
 	// RequestAuthentications accept. A request with any other token is rejected
 	// before policies are evaluated. If JWTIssuers is nil, any issuer is used.
@@ -79,15 +79,15 @@ type GeneratedRequests struct {
 // PolicyRuleCoverage describes how much of the policies the generated requests
 // exercise.
 type PolicyRuleCoverage struct {
-	RuleAlternativeCount int `json:"alternatives"`
+	TotalRuleBranches int `json:"alternatives"`
 	// MatchedAlternativeCount is the number of alternatives for which a
 	// matching request was generated.
-	MatchedAlternativeCount int `json:"matched"`
+	MatchedRuleBranches int `json:"matched"`
 	// ClauseCount is the number of positive and negative value lists in the
 	// alternatives. Isolated is the number of clauses for which a request was
 	// generated that fails only that clause.
-	ClauseCount                   int `json:"clauses"`
-	IndividuallyTestedClauseCount int `json:"isolated"`
+	ClauseCount              int `json:"clauses"`
+	ClausesTestedInIsolation int `json:"isolated"`
 	// RulesWithoutMatchingRequest lists the alternatives for which no matching
 	// request was found, because they are contradictory or use attributes that
 	// a TCP connection does not have.
@@ -101,8 +101,8 @@ type PolicyRuleCoverage struct {
 func (c PolicyRuleCoverage) String() string {
 	s := fmt.Sprintf("%d requests generated; %d of %d rule alternatives were matched, and %d of %d conditions were "+
 		"tested in isolation",
-		c.RequestCount, c.MatchedAlternativeCount, c.RuleAlternativeCount,
-		c.IndividuallyTestedClauseCount, c.ClauseCount)
+		c.RequestCount, c.MatchedRuleBranches, c.TotalRuleBranches,
+		c.ClausesTestedInIsolation, c.ClauseCount)
 	if c.SearchLimitReached {
 		s += "; the search stopped at the request limit"
 	}

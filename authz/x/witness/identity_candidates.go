@@ -19,20 +19,20 @@ func (i spiffeIdentity) String() string {
 // domains, namespaces and service accounts with one another. Other values still
 // get tested, because every rule is also tried with the identities that it
 // names.
-const maxTestValuesPerSPIFFEIDSegment = 6
+const maxCandidatesPerSPIFFEIDPart = 6
 
 // identityCandidates returns the client identities to try: the principals in
 // the given constraints, near misses of them, and every combination of the
 // trust domains, namespaces and service accounts that the constraints contain.
-func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain string) []attributeTestValue {
+func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain string) []candidateAttributeValue {
 	var domains, namespaces, accounts, exact []string
 	add := func(list *[]string, s string) {
-		if s != "" && !strings.Contains(s, "/") && len(*list) < maxTestValuesPerSPIFFEIDSegment &&
+		if s != "" && !strings.Contains(s, "/") && len(*list) < maxCandidatesPerSPIFFEIDPart &&
 			!slices.Contains(*list, s) {
 			*list = append(*list, s)
 		}
 	}
-	for _, c := range constraintNamesAndValues(constraints) {
+	for _, c := range flattenToFieldValuePairs(constraints) {
 		switch c.name {
 		case "principals", "source.principal":
 			for _, p := range matchingPrincipals(c.value, trustDomain) {
@@ -86,14 +86,14 @@ func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain strin
 		stringCandidates(spiffeIdentity{
 			nonMatchingValue + ".example", nonMatchingName, nonMatchingServiceAccount,
 		}.String())...)
-	return append(out, attributeTestValue{attributeAbsent: true}) // no identity
+	return append(out, candidateAttributeValue{attributeAbsent: true}) // no identity
 }
 
 // constraintNamesAndValues flattens the policy fields in constraints into pairs
 // of a field name and a value, such as ("namespaces", "shop"). The required
 // values of all fields are listed first, followed by the excluded values from
 // fields such as notNamespaces.
-func constraintNamesAndValues(constraints []dnf.AttributeConstraint) []struct{ name, value string } {
+func flattenToFieldValuePairs(constraints []dnf.AttributeConstraint) []struct{ name, value string } {
 	var out []struct{ name, value string }
 	for _, t := range constraints {
 		for _, v := range t.Values {
@@ -154,20 +154,20 @@ func parseIdentity(s string) (spiffeIdentity, bool) {
 // issuer and subject. It includes the issuers and subjects that the policy
 // fields in constraints mention, mixed with each other and with unrelated
 // values. It also includes the case of no token.
-func tokenCandidates(constraints []dnf.AttributeConstraint, known []string) []attributeTestValue {
+func tokenCandidates(constraints []dnf.AttributeConstraint, known []string) []candidateAttributeValue {
 	issuers, subjects := slices.Clone(known), []string(nil)
-	var out []attributeTestValue
+	var out []candidateAttributeValue
 	add := func(list *[]string, more ...string) {
 		for _, s := range more {
-			if len(*list) < maxTestValuesPerSPIFFEIDSegment && !slices.Contains(*list, s) {
+			if len(*list) < maxCandidatesPerSPIFFEIDPart && !slices.Contains(*list, s) {
 				*list = append(*list, s)
 			}
 		}
 	}
 	token := func(issuer, subject string) {
-		out = append(out, attributeTestValue{jwtPrincipal: jwtIssuerAndSubject{issuer, subject}})
+		out = append(out, candidateAttributeValue{jwtPrincipal: jwtIssuerAndSubject{issuer, subject}})
 	}
-	for _, c := range constraintNamesAndValues(constraints) {
+	for _, c := range flattenToFieldValuePairs(constraints) {
 		switch {
 		case strings.HasPrefix(c.name, "request.auth.claims[iss"):
 			add(&issuers, exampleStringsForPattern(c.value)...)
@@ -197,5 +197,5 @@ func tokenCandidates(constraints []dnf.AttributeConstraint, known []string) []at
 			token(iss, sub)
 		}
 	}
-	return append(out, attributeTestValue{attributeAbsent: true})
+	return append(out, candidateAttributeValue{attributeAbsent: true})
 }

@@ -52,12 +52,12 @@ func cachedEngine(b *testing.B, name string, n int) Decider {
 
 // buildLargeExactMatchRBACOnce returns ExactMatchRBAC(10_000), which it builds
 // only once.
-var buildLargeExactMatchRBACOnce = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
+var getCachedRBACWith10kPolicies = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
 
 // BenchmarkTarget measures the operations that [PerformanceTargets] sets limits
 // for.
 func BenchmarkTarget(b *testing.B) {
-	exactRules, match := buildLargeExactMatchRBACOnce()
+	exactRules, match := getCachedRBACWith10kPolicies()
 	for _, c := range []struct {
 		name  string
 		rules *rbacv3.RBAC
@@ -71,7 +71,7 @@ func BenchmarkTarget(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			state := principalFilterState(c.r.Principal)
+			state := clientIdentityState(c.r.Principal)
 			r := &authz.Request{
 				HTTP: true, Method: c.r.Method, Path: c.r.Path, Authority: "shop:8080", FilterState: &state,
 			}

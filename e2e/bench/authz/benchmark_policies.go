@@ -15,15 +15,15 @@ var PolicyCounts = []int{1, 1_000, 10_000}
 
 // An EngineNeutralAllowRule is a policy that all engines can express. It allows
 // Principal to use Method on paths that begin with PathPrefix.
-type EngineNeutralAllowRule struct{ Name, Method, PathPrefix, Principal string }
+type PortableAllowRule struct{ Name, Method, PathPrefix, Principal string }
 
 // GenerateRules returns n policies. Engines that evaluate policies sequentially
 // do so in name order, and the policy that allows
 // [RequestAllowedOnlyByLastPolicy] sorts last.
-func GenerateRules(n int) []EngineNeutralAllowRule {
-	rules := make([]EngineNeutralAllowRule, 0, n)
+func GenerateRules(n int) []PortableAllowRule {
+	rules := make([]PortableAllowRule, 0, n)
 	for i := range n {
-		rules = append(rules, EngineNeutralAllowRule{
+		rules = append(rules, PortableAllowRule{
 			Name:       fmt.Sprintf("ns[shop]-policy[p%05d]-rule[0]", n-1-i),
 			Method:     "GET",
 			PathPrefix: fmt.Sprintf("/service%d/", i),
@@ -43,7 +43,7 @@ var RequestAllowedOnlyByLastPolicy = Request{"GET", "/service0/item", "spiffe://
 
 // ExpectedAllowedByRequest returns a set of requests and, for each, whether
 // every engine must allow it under GenerateRules(n).
-func ExpectedAllowedByRequest(n int) map[Request]bool {
+func RequestsWithExpectedDecisions(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{
 		RequestAllowedOnlyByLastPolicy: true,
@@ -63,7 +63,7 @@ func ExpectedAllowedByRequest(n int) map[Request]bool {
 
 // RulesToRBAC returns rules as an Envoy RBAC configuration, in the form that
 // istiod sends.
-func RulesToRBAC(rules []EngineNeutralAllowRule) *rbacv3.RBAC {
+func RulesToRBAC(rules []PortableAllowRule) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, len(rules))}
 	for _, r := range rules {
 		out.Policies[r.Name] = rbacPolicy(

@@ -41,7 +41,7 @@ type CLIBenchmarkCase struct {
 const lintMemoryLimitBytes = 500e6
 
 // Subcommands lists the subcommands that read large directories.
-var Subcommands = []CLIBenchmarkCase{
+var CLISubcommandsToBenchmark = []CLIBenchmarkCase{
 	{
 		"check", []string{"DIR", "--for", sampleService, "--source", sampleClientPrincipal, "--path", "/cart"},
 		[2]time.Duration{time.Second, 6 * time.Second}, 0,
@@ -87,9 +87,9 @@ func MeasureSubcommands(
 	placeholders := strings.NewReplacer("DIR", filepath.Join(dir, "old"), "NEW", filepath.Join(dir, "new"), "CASES",
 		filepath.Join(dir, "cases.yaml"), "LOG", filepath.Join(dir, "access.log"))
 	if err := errors.Join(
-		meshgen.WriteManifests(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, UseVariedServicesAndPolicies: true}),
+		meshgen.WriteManifests(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, GenerateRealisticMesh: true}),
 		meshgen.WriteManifests(filepath.Join(dir, "new"),
-			meshgen.Options{PolicyCount: n, UseVariedServicesAndPolicies: true, AddMethodToOnePolicyRule: true}),
+			meshgen.Options{PolicyCount: n, GenerateRealisticMesh: true, ModifyOnePolicyRule: true}),
 		os.WriteFile(filepath.Join(dir, "old", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "new", "large.yaml"), []byte(largeManifests(n)), 0o600),
 		os.WriteFile(filepath.Join(dir, "cases.yaml"), []byte(sampleTestCasesYAML), 0o600),
@@ -99,7 +99,7 @@ func MeasureSubcommands(
 	}
 	runs = map[string][]CommandResourceUsage{}
 	for range rounds {
-		for _, v := range Subcommands {
+		for _, v := range CLISubcommandsToBenchmark {
 			args := []string{"authz", v.Name}
 			for _, a := range v.Args {
 				args = append(args, placeholders.Replace(a))
@@ -196,7 +196,7 @@ func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
 // Subcommands and with lintMemoryLimitBytes.
 func (r *Report) checkSubcommands() ([]TargetResult, error) {
 	var out []TargetResult
-	for _, v := range Subcommands {
+	for _, v := range CLISubcommandsToBenchmark {
 		for i, n := range CLIBenchmarkPolicyCounts {
 			got, err := r.subcommandSeconds(n, v.Name)
 			if err != nil {
@@ -227,7 +227,7 @@ func (r *Report) subcommandTable() (string, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n",
 		formatPolicyCount(CLIBenchmarkPolicyCounts[0]), formatPolicyCount(CLIBenchmarkPolicyCounts[1]))
-	for _, v := range Subcommands {
+	for _, v := range CLISubcommandsToBenchmark {
 		var took [2]float64
 		for i, n := range CLIBenchmarkPolicyCounts {
 			var err error

@@ -24,7 +24,7 @@ func TestEnvoyReturnsExpectedDecisions(t *testing.T) {
 		}
 	}()
 	for _, n := range sizes {
-		for r, want := range ExpectedAllowedByRequest(n) {
+		for r, want := range RequestsWithExpectedDecisions(n) {
 			if got, err := e.Decide(n, r); err != nil || got != want {
 				t.Errorf("%d policies, %+v: allowed %v, %v; want %v", n, r, got, err, want)
 			}

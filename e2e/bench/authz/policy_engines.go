@@ -23,38 +23,38 @@ type Decider interface {
 
 // EngineConstructors maps the name of each engine to a function that builds its
 // Decider from a set of rules.
-var EngineConstructors = map[string]func([]EngineNeutralAllowRule) (Decider, error){
+var EngineConstructors = map[string]func([]PortableAllowRule) (Decider, error){
 	"gowaypoint": newAuthzEngine,
-	"cedar-go":   newCedar,
+	"cedar-go":   newCedarPolicyEngine,
 	"OPA":        newOPA,
 }
 
 // authzEngine is the Decider for package authz. It reuses one authz.Request, as
 // a waypoint does, which already has the request in that form.
 type authzEngine struct {
-	policySet   *authz.PolicySet
-	request     authz.Request
-	filterState principalFilterState
+	policySet      *authz.PolicySet
+	request        authz.Request
+	clientIdentity clientIdentityState
 }
 
-type principalFilterState string
+type clientIdentityState string
 
-func (p *principalFilterState) FilterState(key string) (string, bool) {
+func (p *clientIdentityState) FilterState(key string) (string, bool) {
 	return string(*p), key == authz.PeerPrincipal
 }
 
-func newAuthzEngine(rules []EngineNeutralAllowRule) (Decider, error) {
+func newAuthzEngine(rules []PortableAllowRule) (Decider, error) {
 	set, err := rbac.Compile(RulesToRBAC(rules))
 	if err != nil {
 		return nil, err
 	}
 	o := &authzEngine{policySet: set, request: authz.Request{HTTP: true, PathNormalized: true, Authority: "shop:8080"}}
-	o.request.FilterState = &o.filterState
+	o.request.FilterState = &o.clientIdentity
 	return o, nil
 }
 
 func (o *authzEngine) Decide(r Request) (bool, error) {
-	o.request.Method, o.request.Path, o.filterState = r.Method, r.Path, principalFilterState(r.Principal)
+	o.request.Method, o.request.Path, o.clientIdentity = r.Method, r.Path, clientIdentityState(r.Principal)
 	return o.policySet.Decide(&o.request).Allowed, nil
 }
 
@@ -62,7 +62,7 @@ func (o *authzEngine) Decide(r Request) (bool, error) {
 // for each rule.
 type cedarEngine struct{ policySet *cedar.PolicySet }
 
-func newCedar(rules []EngineNeutralAllowRule) (Decider, error) {
+func newCedarPolicyEngine(rules []PortableAllowRule) (Decider, error) {
 	set := cedar.NewPolicySet()
 	for _, r := range rules {
 		var p cedar.Policy
@@ -95,7 +95,7 @@ func (c cedarEngine) Decide(r Request) (bool, error) {
 // compare.
 type opaEngine struct{ query rego.PreparedEvalQuery }
 
-func newOPA(rules []EngineNeutralAllowRule) (Decider, error) {
+func newOPA(rules []PortableAllowRule) (Decider, error) {
 	var module strings.Builder
 	module.WriteString("package mesh\n\ndefault allow := false\n")
 	for _, r := range rules {

@@ -13,7 +13,7 @@ func TestPolicyEnginesReturnSameDecisions(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				for r, want := range ExpectedAllowedByRequest(n) {
+				for r, want := range RequestsWithExpectedDecisions(n) {
 					if got, err := engine.Decide(r); err != nil || got != want {
 						t.Errorf("%d policies, %+v: allowed %v, %v; want %v", n, r, got, err, want)
 					}

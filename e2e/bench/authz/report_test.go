@@ -34,7 +34,7 @@ func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandResource
 	out := map[int]map[string][]CommandResourceUsage{}
 	for i, n := range CLIBenchmarkPolicyCounts {
 		out[n] = map[string][]CommandResourceUsage{}
-		for _, v := range Subcommands {
+		for _, v := range CLISubcommandsToBenchmark {
 			took := v.TimeLimitsForSmallAndLargeInput[i] / 2
 			out[n][v.Name] = []CommandResourceUsage{{took, 2 * took, 300e6}}
 		}

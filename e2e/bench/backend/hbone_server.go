@@ -44,7 +44,7 @@ const DefaultBodyLength = 500
 // concurrency limit gets REFUSED_STREAM and counts as a reset, ztunnel
 // tolerates any number of those, and Envoy sends many in a burst before it has
 // received the SETTINGS frame.
-func H2Options() h2.Options {
+func ZtunnelHTTP2Options() h2.Options {
 	return h2.Options{
 		MaxConcurrentStreams: 200, InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20,
 		MaxHeaderListSize: 64 << 10,
@@ -56,11 +56,11 @@ func H2Options() h2.Options {
 // destination ztunnel, which accepts HBONE tunnels, and the application that
 // responds inside them.
 type Server struct {
-	listener                net.Listener
-	acceptor                *hbone.Acceptor
-	allowedConnectAuthority string
-	cancel                  context.CancelFunc
-	done                    chan struct{}
+	listener              net.Listener
+	acceptor              *hbone.Acceptor
+	expectedCONNECTTarget string
+	cancel                context.CancelFunc
+	done                  chan struct{}
 
 	requestCount, tunnelCount, connCount atomic.Int64
 	firstUnexpectedRequestErr            atomic.Pointer[error]
@@ -75,9 +75,9 @@ func Start(addr, authority string, config *tls.Config) (*Server, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Server{listener: l, allowedConnectAuthority: authority, cancel: cancel, done: make(chan struct{})}
+	s := &Server{listener: l, expectedCONNECTTarget: authority, cancel: cancel, done: make(chan struct{})}
 	s.acceptor = &hbone.Acceptor{
-		TLSConfig: func() (*tls.Config, error) { return config, nil }, H2Options: H2Options,
+		TLSConfig: func() (*tls.Config, error) { return config, nil }, H2Options: ZtunnelHTTP2Options,
 		Handler: func(st *h2.Stream, _ *hbone.Conn) { s.serveConnect(st) },
 		OnOpen:  func(*hbone.Conn) { s.connCount.Add(1) },
 		Logger:  slog.Default(),
@@ -134,8 +134,8 @@ func (s *Server) serveConnect(st *h2.Stream) {
 	if _, err := st.ReadHead(&h); err != nil {
 		return // the client disconnected
 	}
-	if h.Method != http.MethodConnect || h.Authority != s.allowedConnectAuthority {
-		s.failStream(st, fmt.Errorf("%s %s: want CONNECT %s", h.Method, h.Authority, s.allowedConnectAuthority))
+	if h.Method != http.MethodConnect || h.Authority != s.expectedCONNECTTarget {
+		s.failStream(st, fmt.Errorf("%s %s: want CONNECT %s", h.Method, h.Authority, s.expectedCONNECTTarget))
 		return
 	}
 	if st.WriteHead(&message.Head{Status: 200}, false) != nil {

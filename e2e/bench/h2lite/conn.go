@@ -66,10 +66,10 @@ type Conn struct {
 	sendWindow               int64  // the peer's connection window
 	bytesSinceWindowUpdate   uint32 // DATA bytes since the last WINDOW_UPDATE
 
-	hpackDecoder             *hpack.Decoder
-	decodedHeaders           []hpack.HeaderField
-	hpackIndexedHeaderBlocks *HeaderBlocks
-	hpackIndexedBlockCount   int // number of hpackIndexedHeaderBlocks already sent
+	hpackDecoder                *hpack.Decoder
+	decodedHeaders              []hpack.HeaderField
+	headersUsingHPACKTable      *PreencodedHeaders
+	numHeaderBlocksInHPACKTable int // number of hpackIndexedHeaderBlocks already sent
 }
 
 // NewClient returns the client side of a connection over rw. Nothing is written
@@ -120,7 +120,7 @@ func appendFrame(b []byte, typ, flags byte, stream uint32, p []byte) []byte {
 
 // QueueHeaders queues a HEADERS frame with block i of h. If end is true, the
 // frame ends the stream.
-func (c *Conn) QueueHeaders(stream uint32, h *HeaderBlocks, i int, end bool) {
+func (c *Conn) QueueHeaders(stream uint32, h *PreencodedHeaders, i int, end bool) {
 	flags := byte(flagEndHeaders)
 	if end {
 		flags |= flagEndStream
@@ -153,7 +153,7 @@ func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
 
 // releaseBlockedFrames moves blocked frames to the write buffer, as far as the
 // peer's window allows.
-func (c *Conn) releaseBlockedFrames() {
+func (c *Conn) queueFramesThatFitSendWindow() {
 	at := 0
 	for at < len(c.flowControlBlockedFrames) {
 		n, typ := frameLen(c.flowControlBlockedFrames[at:]), c.flowControlBlockedFrames[at+3]
@@ -263,7 +263,7 @@ func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) 
 	case frameWindowUpdate:
 		if len(p) == 4 && stream == 0 {
 			c.sendWindow += int64(binary.BigEndian.Uint32(p))
-			c.releaseBlockedFrames()
+			c.queueFramesThatFitSendWindow()
 		}
 		return nil
 	case framePriority:

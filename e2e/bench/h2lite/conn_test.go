@@ -21,7 +21,7 @@ import (
 type collectingClient struct {
 	t                 *testing.T
 	conn              *h2lite.Conn
-	headers           *h2lite.HeaderBlocks
+	headers           *h2lite.PreencodedHeaders
 	remainingRequests int
 	streamID          uint32
 	responseStatuses  []string
@@ -115,10 +115,10 @@ func TestClientAgainstXNet(t *testing.T) {
 // A grpcStyleServer responds to each request with headers, data and trailers,
 // as a gRPC server does.
 type grpcStyleServer struct {
-	conn          *h2lite.Conn
-	headers       *h2lite.HeaderBlocks
-	body          []byte
-	receivedBytes int
+	conn                   *h2lite.Conn
+	encodedResponseHeaders *h2lite.PreencodedHeaders
+	body                   []byte
+	receivedBytes          int
 }
 
 func (a *grpcStyleServer) OnHeaders(stream uint32, _ []hpack.HeaderField, end bool) error {
@@ -137,17 +137,17 @@ func (a *grpcStyleServer) OnData(stream uint32, p []byte, end bool) error {
 }
 
 func (a *grpcStyleServer) reply(stream uint32) {
-	a.conn.QueueHeaders(stream, a.headers, 0, false)
+	a.conn.QueueHeaders(stream, a.encodedResponseHeaders, 0, false)
 	a.conn.QueueData(stream, a.body, false)
-	a.conn.QueueHeaders(stream, a.headers, 1, true)
+	a.conn.QueueHeaders(stream, a.encodedResponseHeaders, 1, true)
 }
 
 // TestServerAgainstXNet runs the server against the x/net/http2 client, with
 // many concurrent responses that together exceed a 64 KiB connection window.
-func TestServerAgainstXNet(t *testing.T) {
+func TestServerWorksWithGoHTTP2Client(t *testing.T) {
 	client, server := tcpPair(t)
 	a := &grpcStyleServer{conn: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),
-		headers: h2lite.EncodeHeaders(
+		encodedResponseHeaders: h2lite.EncodeHeaders(
 			[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
 			[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}})}
 	go func() {

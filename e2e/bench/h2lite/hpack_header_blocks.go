@@ -8,14 +8,14 @@ import (
 
 // HeaderBlocks holds HPACK-encoded header blocks, in the order in which a
 // connection first sends them. It is immutable, so connections can share it.
-type HeaderBlocks struct {
+type PreencodedHeaders struct {
 	firstUseEncodings, repeatUseEncodings, unindexedEncodings [][]byte
 }
 
 // EncodeHeaders encodes each header list as one block. Names must be in lower
 // case, and pseudo-headers must precede the other headers.
-func EncodeHeaders(lists ...[]hpack.HeaderField) *HeaderBlocks {
-	var h HeaderBlocks
+func EncodeHeaders(lists ...[]hpack.HeaderField) *PreencodedHeaders {
+	var h PreencodedHeaders
 	var b bytes.Buffer
 	enc := hpack.NewEncoder(&b)
 	for _, blocks := range []*[][]byte{&h.firstUseEncodings, &h.repeatUseEncodings} {
@@ -43,15 +43,15 @@ func encodeBlock(b *bytes.Buffer, enc *hpack.Encoder, list []hpack.HeaderField, 
 // encodedBlock returns the encoding of block i of h that matches the state of
 // c's dynamic table. Only the first HeaderBlocks sent on c uses the dynamic
 // table.
-func (c *Conn) encodedBlock(h *HeaderBlocks, i int) []byte {
-	if c.hpackIndexedHeaderBlocks == nil {
-		c.hpackIndexedHeaderBlocks = h
+func (c *Conn) encodedBlock(h *PreencodedHeaders, i int) []byte {
+	if c.headersUsingHPACKTable == nil {
+		c.headersUsingHPACKTable = h
 	}
 	switch {
-	case c.hpackIndexedHeaderBlocks != h || i > c.hpackIndexedBlockCount:
+	case c.headersUsingHPACKTable != h || i > c.numHeaderBlocksInHPACKTable:
 		return h.unindexedEncodings[i]
-	case i == c.hpackIndexedBlockCount:
-		c.hpackIndexedBlockCount++
+	case i == c.numHeaderBlocksInHPACKTable:
+		c.numHeaderBlocksInHPACKTable++
 		return h.firstUseEncodings[i]
 	default:
 		return h.repeatUseEncodings[i]

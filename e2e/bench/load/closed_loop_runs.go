@@ -50,11 +50,11 @@ const (
 
 // loadRun is the state that the goroutines of one run share.
 type loadRun struct {
-	phase         atomic.Int32
-	latency       Histogram
-	scheduleDelay Histogram
-	firstErr      chan error // buffers only the first error
-	workers       sync.WaitGroup
+	phase                  atomic.Int32
+	latency                Histogram
+	delayPastScheduledSend Histogram
+	firstErr               chan error // buffers only the first error
+	workers                sync.WaitGroup
 }
 
 func newLoadRun() *loadRun { return &loadRun{firstErr: make(chan error, 1)} }
@@ -109,7 +109,7 @@ func (r *loadRun) runWarmupAndMeasurement(ctx context.Context, w MeasurementWind
 		w.OnEnd()
 	}
 	return &Result{
-			RequestCount: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency, ScheduleDelay: &r.scheduleDelay,
+			RequestCount: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency, ScheduleDelay: &r.delayPastScheduledSend,
 		},
 		errors.Join(err, r.waitForWorkers())
 }
@@ -179,7 +179,7 @@ func closedLoop[C any](ctx context.Context, clients []C, w MeasurementWindow, do
 // it sends CONNECT, sends r, and closes both directions. It keeps
 // tunnelsPerConn tunnels open on each connection.
 func RunTunnelChurn(
-	ctx context.Context, conns []*Conn, tunnelsPerConn int, r *Request, w MeasurementWindow,
+	ctx context.Context, conns []*HBONEConn, tunnelsPerConn int, r *Request, w MeasurementWindow,
 ) (*Result, error) {
 	run := newLoadRun()
 	for _, c := range conns {
@@ -253,8 +253,8 @@ func RunOncePerTunnel(ctx context.Context, tunnels []*Tunnel, r *Request, w Meas
 }
 
 // DialAll opens n connections to t sequentially.
-func DialAll(ctx context.Context, t Target, n int) ([]*Conn, error) {
-	conns := make([]*Conn, 0, n)
+func DialAll(ctx context.Context, t Target, n int) ([]*HBONEConn, error) {
+	conns := make([]*HBONEConn, 0, n)
 	for range n {
 		c, err := Dial(ctx, t)
 		if err != nil {
@@ -267,7 +267,7 @@ func DialAll(ctx context.Context, t Target, n int) ([]*Conn, error) {
 }
 
 // CloseAll closes all of conns.
-func CloseAll(conns []*Conn) {
+func CloseAll(conns []*HBONEConn) {
 	for _, c := range conns {
 		c.Close()
 	}
@@ -281,13 +281,13 @@ const tunnelSetupConcurrency = 4
 
 // OpenTunnels opens tunnelsPerConn tunnels on each connection in conns, a few
 // at a time, and sends r once on every tunnel.
-func OpenTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, r *Request) ([]*Tunnel, error) {
+func OpenTunnels(ctx context.Context, conns []*HBONEConn, tunnelsPerConn int, r *Request) ([]*Tunnel, error) {
 	return openClients(ctx, conns, tunnelsPerConn, func(t *Tunnel) (*Tunnel, error) { return t, t.Do(r) })
 }
 
 // OpenEchoTunnels is like [OpenTunnels], but sends message to the TCP echo
 // service.
-func OpenEchoTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, message []byte) ([]*Tunnel, error) {
+func OpenEchoTunnels(ctx context.Context, conns []*HBONEConn, tunnelsPerConn int, message []byte) ([]*Tunnel, error) {
 	return openClients(ctx, conns, tunnelsPerConn, func(t *Tunnel) (*Tunnel, error) { return t, t.Echo(message) })
 }
 
@@ -295,11 +295,11 @@ func OpenEchoTunnels(ctx context.Context, conns []*Conn, tunnelsPerConn int, mes
 // at a time. It calls newClient for every tunnel and returns the resulting
 // clients.
 func openClients[C any](
-	ctx context.Context, conns []*Conn, tunnelsPerConn int, newClient func(*Tunnel) (C, error),
+	ctx context.Context, conns []*HBONEConn, tunnelsPerConn int, newClient func(*Tunnel) (C, error),
 ) ([]C, error) {
 	var mu sync.Mutex
 	all := make([]C, 0, len(conns)*tunnelsPerConn)
-	err := forEachConcurrently(ctx, conns, func(ctx context.Context, conn *Conn) error {
+	err := forEachConcurrently(ctx, conns, func(ctx context.Context, conn *HBONEConn) error {
 		for range tunnelsPerConn {
 			t, err := conn.OpenTunnel()
 			if err != nil {

@@ -50,14 +50,14 @@ func h2Options() h2.Options {
 }
 
 // Conn is an HBONE connection.
-type Conn struct {
+type HBONEConn struct {
 	target          Target
 	h2Conn          *h2.Conn
-	grantOnReadConn *hbonepeer.Conn // replaces h2Conn if GrantWindowOnRead is set
+	ztunnelLikeConn *hbonepeer.Conn // replaces h2Conn if GrantWindowOnRead is set
 }
 
 // Dial opens an HBONE connection to the proxy.
-func Dial(ctx context.Context, t Target) (*Conn, error) {
+func Dial(ctx context.Context, t Target) (*HBONEConn, error) {
 	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: t.LocalAddr, Control: deferLocalPortSelection}, Config: t.TLS}
 	raw, err := d.DialContext(ctx, "tcp", t.Addr)
 	if err != nil {
@@ -65,9 +65,9 @@ func Dial(ctx context.Context, t Target) (*Conn, error) {
 	}
 	if t.GrantWindowOnRead {
 		c, err := hbonepeer.NewClientConn(raw)
-		return &Conn{target: t, grantOnReadConn: c}, err
+		return &HBONEConn{target: t, ztunnelLikeConn: c}, err
 	}
-	c := &Conn{target: t, h2Conn: h2.NewClient(raw, h2Options())}
+	c := &HBONEConn{target: t, h2Conn: h2.NewClient(raw, h2Options())}
 	go func() { _ = c.h2Conn.Serve() }() // errors surface on the streams
 	return c, nil
 }
@@ -84,9 +84,9 @@ func deferLocalPortSelection(_, _ string, c syscall.RawConn) error {
 }
 
 // Close closes the connection and its tunnels.
-func (c *Conn) Close() {
-	if c.grantOnReadConn != nil {
-		c.grantOnReadConn.Close()
+func (c *HBONEConn) Close() {
+	if c.ztunnelLikeConn != nil {
+		c.ztunnelLikeConn.Close()
 		return
 	}
 	c.h2Conn.Close(nil)
@@ -95,7 +95,7 @@ func (c *Conn) Close() {
 
 // OpenTunnel opens a tunnel to the target's authority. The CONNECT request has
 // the same headers that ztunnel sends.
-func (c *Conn) OpenTunnel() (*Tunnel, error) {
+func (c *HBONEConn) OpenTunnel() (*Tunnel, error) {
 	fields := [][2]string{
 		{
 			"baggage", "k8s.cluster.name=Kubernetes,k8s.namespace.name=default,k8s.deployment.name=client,service.name=client,service.version=v1",
@@ -103,12 +103,12 @@ func (c *Conn) OpenTunnel() (*Tunnel, error) {
 		{"forwarded", `for="10.244.0.9:41234";host=` + c.target.Host},
 		{"traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00"},
 	}
-	if c.grantOnReadConn != nil {
-		s, err := c.grantOnReadConn.Connect(c.target.ConnectAuthority, fields...)
+	if c.ztunnelLikeConn != nil {
+		s, err := c.ztunnelLikeConn.Connect(c.target.ConnectAuthority, fields...)
 		if err != nil {
 			return nil, err
 		}
-		return &Tunnel{stream: grantWindowOnReadStream{s}}, nil
+		return &Tunnel{connectStream: ztunnelLikeStream{s}}, nil
 	}
 	s, err := c.h2Conn.Open()
 	if err != nil {
@@ -133,7 +133,7 @@ func (c *Conn) OpenTunnel() (*Tunnel, error) {
 			s.Reset(message.Cancel)
 			return nil, fmt.Errorf("CONNECT %s: status %d", c.target.ConnectAuthority, h.Status)
 		}
-		return &Tunnel{stream: s}, nil
+		return &Tunnel{connectStream: s}, nil
 	}
 }
 
@@ -205,8 +205,8 @@ func (t Target) newRequest(method, path string, status int, length int64, body [
 // A Tunnel is an HBONE tunnel that carries an HTTP/1.1 connection. It is not
 // safe for concurrent use.
 type Tunnel struct {
-	stream tunnelStream
-	buf    []byte
+	connectStream tunnelStream
+	buf           []byte
 }
 
 // maxResponseHeaderBytes is larger than the response headers of any proxy under
@@ -232,7 +232,7 @@ func (t *Tunnel) DoWithoutReadingBody(r *Request) error {
 // sendAndReadHeaders sends r, then reads and checks the response headers. It
 // returns the part of the body that was read along with them.
 func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
-	if _, err := t.stream.Write(r.WireBytes); err != nil {
+	if _, err := t.connectStream.Write(r.WireBytes); err != nil {
 		return nil, err
 	}
 	if t.buf == nil {
@@ -243,7 +243,7 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
 		if have == len(t.buf) {
 			return nil, fmt.Errorf("response headers exceed %d bytes", maxResponseHeaderBytes)
 		}
-		n, err := t.stream.Read(t.buf[have:])
+		n, err := t.connectStream.Read(t.buf[have:])
 		have += n
 		if err != nil {
 			return nil, fmt.Errorf("reading the response headers after %q: %w", t.buf[:have], eofAsUnexpected(err))
@@ -271,7 +271,7 @@ func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
 	if r.WantBody != nil {
 		got := bytes.Clone(bodyStart)
 		rest := make([]byte, r.WantBodyLength-int64(len(bodyStart)))
-		if _, err := io.ReadFull(t.stream, rest); err != nil {
+		if _, err := io.ReadFull(t.connectStream, rest); err != nil {
 			return fmt.Errorf("reading the response body: %w", eofAsUnexpected(err))
 		}
 		if got = append(got, rest...); !bytes.Equal(got, r.WantBody) {
@@ -286,7 +286,7 @@ func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
 	}
 	began := time.Now()
 	for left > 0 {
-		n, err := t.stream.Read(buf[:min(left, int64(len(buf)))])
+		n, err := t.connectStream.Read(buf[:min(left, int64(len(buf)))])
 		left -= int64(n)
 		if err != nil {
 			return fmt.Errorf("response body is missing %d bytes: %w", left, eofAsUnexpected(err))
@@ -301,14 +301,14 @@ func (t *Tunnel) readBody(r *Request, bodyStart []byte) error {
 
 // Echo sends message and verifies that the same bytes are returned.
 func (t *Tunnel) Echo(message []byte) error {
-	if _, err := t.stream.Write(message); err != nil {
+	if _, err := t.connectStream.Write(message); err != nil {
 		return err
 	}
 	if len(t.buf) < len(message) {
 		t.buf = make([]byte, len(message))
 	}
 	got := t.buf[:len(message)]
-	if _, err := io.ReadFull(t.stream, got); err != nil {
+	if _, err := io.ReadFull(t.connectStream, got); err != nil {
 		return eofAsUnexpected(err)
 	}
 	if !bytes.Equal(got, message) {
@@ -320,11 +320,11 @@ func (t *Tunnel) Echo(message []byte) error {
 // Close half-closes the tunnel, as a client does after its last response, and
 // waits for the proxy to close its side.
 func (t *Tunnel) Close() error {
-	if err := t.stream.CloseWrite(nil); err != nil {
+	if err := t.connectStream.CloseWrite(nil); err != nil {
 		return err
 	}
 	var b [1]byte
-	switch n, err := t.stream.Read(b[:]); {
+	switch n, err := t.connectStream.Read(b[:]); {
 	case n > 0:
 		return errors.New("received extra bytes after the last response")
 	case errors.Is(err, io.EOF):
@@ -350,7 +350,7 @@ func ignoreBenignReset(err error) error {
 }
 
 // Reset aborts the tunnel with the error code CANCEL.
-func (t *Tunnel) Reset() { t.stream.Reset(message.Cancel) }
+func (t *Tunnel) Reset() { t.connectStream.Reset(message.Cancel) }
 
 func eofAsUnexpected(err error) error {
 	if errors.Is(err, io.EOF) {

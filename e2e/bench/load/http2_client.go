@@ -15,7 +15,7 @@ import (
 // An HTTP2Request is an HTTP/2 request together with its expected response.
 type HTTP2Request struct {
 	Name           string // used in error messages
-	Headers        *h2lite.HeaderBlocks
+	Headers        *h2lite.PreencodedHeaders
 	Body           []byte // if nil, the headers end the stream
 	WantStatus     string
 	WantBodyLength int // length of the response body
@@ -56,7 +56,7 @@ var grpcHeaders = []hpack.HeaderField{
 	{Name: "content-type", Value: "application/grpc"}, {Name: "te", Value: "trailers"},
 }
 
-func (t Target) encodeHeaders(method, path string, more ...hpack.HeaderField) *h2lite.HeaderBlocks {
+func (t Target) encodeHeaders(method, path string, more ...hpack.HeaderField) *h2lite.PreencodedHeaders {
 	return h2lite.EncodeHeaders(append([]hpack.HeaderField{
 		{Name: ":method", Value: method}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: path},
 		{Name: ":authority", Value: t.Host},
@@ -87,17 +87,17 @@ type streamState struct {
 // be a new tunnel.
 func (t *Tunnel) StartHTTP2() *HTTP2Conn {
 	return &HTTP2Conn{
-		Conn: h2lite.NewClient(t.stream), tunnel: t, nextStreamID: 1, openStreams: map[uint32]*streamState{},
+		Conn: h2lite.NewClient(t.connectStream), tunnel: t, nextStreamID: 1, openStreams: map[uint32]*streamState{},
 	}
 }
 
 // Close half-closes the tunnel after the last response and waits for the proxy
 // to close its side. It discards any final frames from the proxy.
 func (c *HTTP2Conn) Close() error {
-	if err := c.tunnel.stream.CloseWrite(nil); err != nil {
+	if err := c.tunnel.connectStream.CloseWrite(nil); err != nil {
 		return err
 	}
-	_, err := io.Copy(io.Discard, c.tunnel.stream)
+	_, err := io.Copy(io.Discard, c.tunnel.connectStream)
 	return ignoreBenignReset(err)
 }
 
@@ -177,7 +177,7 @@ func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
 // OpenHTTP2Conns opens countPerConn tunnels on every HBONE connection in conns.
 // It starts an HTTP/2 connection in every tunnel and sends the request m on it
 // once. It sets up a few tunnels at a time.
-func OpenHTTP2Conns(ctx context.Context, conns []*Conn, countPerConn int, m *HTTP2Request) ([]*HTTP2Conn, error) {
+func OpenHTTP2Conns(ctx context.Context, conns []*HBONEConn, countPerConn int, m *HTTP2Request) ([]*HTTP2Conn, error) {
 	return openClients(ctx, conns, countPerConn, func(t *Tunnel) (*HTTP2Conn, error) {
 		c := t.StartHTTP2()
 		return c, c.Do(m)

@@ -39,7 +39,7 @@ func startBackend(t *testing.T) (load.Target, *backend.Server) {
 	}, b
 }
 
-func dialTunnels(t *testing.T, target load.Target, conns, each int) ([]*load.Conn, []*load.Tunnel) {
+func dialTunnels(t *testing.T, target load.Target, conns, each int) ([]*load.HBONEConn, []*load.Tunnel) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)

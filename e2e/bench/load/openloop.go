@@ -14,7 +14,7 @@ import (
 // busy sends its next request late, and the latency is measured from the time
 // the request was due.
 func RunOpenLoop(ctx context.Context, tunnels []*Tunnel, r *Request, rate int, w MeasurementWindow) (*Result, error) {
-	return openLoop(ctx, tunnels, rate, w, sleepInKernel, func(t *Tunnel) error { return t.Do(r) })
+	return openLoop(ctx, tunnels, rate, w, sleepWithHighResolution, func(t *Tunnel) error { return t.Do(r) })
 }
 
 // RunOpenEchoLoop is like [RunOpenLoop], but sends message to the TCP echo
@@ -22,7 +22,7 @@ func RunOpenLoop(ctx context.Context, tunnels []*Tunnel, r *Request, rate int, w
 func RunOpenEchoLoop(
 	ctx context.Context, tunnels []*Tunnel, message []byte, rate int, w MeasurementWindow,
 ) (*Result, error) {
-	return openLoop(ctx, tunnels, rate, w, sleepInKernel, func(t *Tunnel) error { return t.Echo(message) })
+	return openLoop(ctx, tunnels, rate, w, sleepWithHighResolution, func(t *Tunnel) error { return t.Echo(message) })
 }
 
 // openLoop calls do at the given rate per second, with each tunnel in turn. It
@@ -65,7 +65,7 @@ func openLoop(
 
 // sleepInKernel blocks the calling thread for d. The Go runtime's timers have
 // only epoll's millisecond resolution when the process is otherwise idle.
-func sleepInKernel(d time.Duration) {
+func sleepWithHighResolution(d time.Duration) {
 	ts := unix.NsecToTimespec(int64(d))
 	_ = unix.Nanosleep(&ts, nil) // a signal only shortens the sleep
 }
@@ -85,7 +85,7 @@ func scheduleRequests(run *loadRun, queues []chan time.Time, rate int, sleep fun
 		for {
 			left := time.Until(due)
 			if left <= 0 {
-				run.recordIfMeasuring(&run.scheduleDelay, -left)
+				run.recordIfMeasuring(&run.delayPastScheduledSend, -left)
 				break
 			}
 			sleep(left)

@@ -18,7 +18,7 @@ type Forwarder struct {
 	goroutines sync.WaitGroup
 
 	mu            sync.Mutex
-	conns         []*Conn
+	conns         []*HBONEConn
 	tunnelOpenErr error
 }
 
@@ -74,12 +74,12 @@ func (e *Forwarder) forward(c net.Conn) {
 	}
 	var up sync.WaitGroup
 	up.Go(func() {
-		_, _ = io.Copy(t.stream, c) // the client may close at any time
-		_ = t.stream.CloseWrite(nil)
+		_, _ = io.Copy(t.connectStream, c) // the client may close at any time
+		_ = t.connectStream.CloseWrite(nil)
 	})
 	// The client may close at any time. The wrapper hides c's ReadFrom method,
 	// which would use separate buffers.
-	_, _ = io.Copy(struct{ io.Writer }{c}, t.stream)
+	_, _ = io.Copy(struct{ io.Writer }{c}, t.connectStream)
 	_ = c.Close()
 	up.Wait()
 	t.Reset() // abort the stream if it is still open
@@ -91,7 +91,7 @@ func (e *Forwarder) openTunnel() (*Tunnel, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock() // held while dialing, to share the result
 	for _, c := range e.conns {
-		if c.h2Conn.CanOpen() {
+		if c.h2Conn.CanOpenStream() {
 			return c.OpenTunnel()
 		}
 	}

@@ -20,7 +20,7 @@ type tunnelStream interface {
 // grantWindowOnReadStream is a tunnelStream that grants HTTP/2 flow-control
 // credit only after the application has read the data, as ztunnel does. It is
 // used if [Target.GrantWindowOnRead] is set.
-type grantWindowOnReadStream struct{ *hbonepeer.Stream }
+type ztunnelLikeStream struct{ *hbonepeer.Stream }
 
-func (s grantWindowOnReadStream) CloseWrite(*header.Fields) error { return s.Stream.CloseWrite() }
-func (s grantWindowOnReadStream) Reset(code message.ResetCode)    { s.Stream.Reset(http2.ErrCode(code)) }
+func (s ztunnelLikeStream) CloseWrite(*header.Fields) error { return s.Stream.CloseWrite() }
+func (s ztunnelLikeStream) Reset(code message.ResetCode)    { s.Stream.Reset(http2.ErrCode(code)) }

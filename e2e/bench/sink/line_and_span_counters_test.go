@@ -21,8 +21,8 @@ func TestLinesCountsProcessOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 	testutil.WaitFor(t, "all lines", func() bool { return l.Count() >= 100_000 })
-	if l.Count() != 100_000 || !strings.HasPrefix(l.InitialOutput(), "1\n2\n3\n") {
-		t.Errorf("%d lines, which begin with %.20q", l.Count(), l.InitialOutput())
+	if l.Count() != 100_000 || !strings.HasPrefix(l.FirstBytesReceived(), "1\n2\n3\n") {
+		t.Errorf("%d lines, which begin with %.20q", l.Count(), l.FirstBytesReceived())
 	}
 	l.Close()
 }

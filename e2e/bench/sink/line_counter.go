@@ -57,7 +57,7 @@ func (l *LineCounter) PipeWriter() *os.File { return l.pipeWriter }
 func (l *LineCounter) Count() int64 { return l.count.Load() }
 
 // InitialOutput returns the first 8 KiB of the output.
-func (l *LineCounter) InitialOutput() string {
+func (l *LineCounter) FirstBytesReceived() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return string(l.initialOutput)

@@ -20,7 +20,7 @@ type SpanCounter struct {
 	bodyBufferPool sync.Pool
 }
 
-var traceIDKey = []byte(`"traceId"`)
+var quotedTraceIDJSONKey = []byte(`"traceId"`)
 
 // NewSpanCounter starts a collector that listens on addr until it is closed.
 func NewSpanCounter(addr string) (*SpanCounter, error) {
@@ -47,7 +47,7 @@ func (s *SpanCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	s.count.Add(int64(bytes.Count(b.Bytes(), traceIDKey)))
+	s.count.Add(int64(bytes.Count(b.Bytes(), quotedTraceIDJSONKey)))
 	w.WriteHeader(http.StatusAccepted)
 }
 

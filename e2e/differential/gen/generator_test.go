@@ -110,7 +110,7 @@ func TestRequestsOftenMatchPolicies(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, f := range a.Filters {
+			for _, f := range a.OutcomePerFilter {
 				if f.MatchedPolicy != "" || f.ShadowPolicy != "" {
 					matched++
 					break

@@ -163,11 +163,11 @@ func (w Generator) randomSource() *securityv1beta1.Source {
 
 func (w Generator) randomOperation() *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{
-		Hosts:    w.randomValuesOrNil(w.randomIstioPatternGenerator(kindHost)),
-		NotHosts: w.randomValuesOrNil(w.randomIstioPatternGenerator(kindHost)),
+		Hosts:    w.randomValuesOrNil(w.newRandomPolicyValueFunc(kindHost)),
+		NotHosts: w.randomValuesOrNil(w.newRandomPolicyValueFunc(kindHost)),
 		Ports:    w.randomValuesOrNil(w.randomPortString), NotPorts: w.randomValuesOrNil(w.randomPortString),
-		Methods:    w.randomValuesOrNil(w.randomIstioPatternGenerator(kindMethod)),
-		NotMethods: w.randomValuesOrNil(w.randomIstioPatternGenerator(kindMethod)),
+		Methods:    w.randomValuesOrNil(w.newRandomPolicyValueFunc(kindMethod)),
+		NotMethods: w.randomValuesOrNil(w.newRandomPolicyValueFunc(kindMethod)),
 		Paths:      w.randomValuesOrNil(w.randomPathPattern), NotPaths: w.randomValuesOrNil(w.randomPathPattern),
 	}
 }
@@ -178,23 +178,23 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 		value func() string
 	}
 	k := pickRandom(w, []key{
-		{"request.headers[x-a]", w.randomIstioPatternGenerator(kindHeaderValue)},
-		{"request.headers[User-Agent]", w.randomIstioPatternGenerator(kindHeaderValue)},
-		{"request.headers[:method]", w.randomIstioPatternGenerator(kindMethod)},
-		{"request.headers[host]", w.randomIstioPatternGenerator(kindHost)},
+		{"request.headers[x-a]", w.newRandomPolicyValueFunc(kindHeaderValue)},
+		{"request.headers[User-Agent]", w.newRandomPolicyValueFunc(kindHeaderValue)},
+		{"request.headers[:method]", w.newRandomPolicyValueFunc(kindMethod)},
+		{"request.headers[host]", w.newRandomPolicyValueFunc(kindHost)},
 		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.randomNamespacePattern},
 		{"source.principal", w.randomPrincipalPattern},
 		{"source.serviceAccount", w.randomServiceAccount}, {"source.trustDomain", w.randomTrustDomainPattern},
 		{"request.auth.principal", w.randomRequestPrincipalPattern},
-		{"request.auth.audiences", w.randomIstioPatternGenerator(kindClaim)},
-		{"request.auth.presenter", w.randomIstioPatternGenerator(kindClaim)},
-		{"request.auth.claims[groups]", w.randomIstioPatternGenerator(kindClaim)},
-		{"request.auth.claims[nested][sub]", w.randomIstioPatternGenerator(kindClaim)},
+		{"request.auth.audiences", w.newRandomPolicyValueFunc(kindClaim)},
+		{"request.auth.presenter", w.newRandomPolicyValueFunc(kindClaim)},
+		{"request.auth.claims[groups]", w.newRandomPolicyValueFunc(kindClaim)},
+		{"request.auth.claims[nested][sub]", w.newRandomPolicyValueFunc(kindClaim)},
 		{"destination.ip", w.randomIPBlock}, {"destination.port", w.randomPortString},
-		{"connection.sni", w.randomIstioPatternGenerator(kindServerName)},
+		{"connection.sni", w.newRandomPolicyValueFunc(kindServerName)},
 		{
 			"experimental.envoy.filters." + pair.NonJWTMetadataNamespace + "[" + pair.NonJWTMetadataKey + "]",
-			w.randomIstioPatternGenerator(kindClaim),
+			w.newRandomPolicyValueFunc(kindClaim),
 		},
 	})
 	c := &securityv1beta1.Condition{Key: k.name}
@@ -209,7 +209,7 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 
 // randomIstioPatternGenerator returns a function that generates values of kind
 // k in the forms that Istio's API allows: x, x*, *x or *.
-func (w Generator) randomIstioPatternGenerator(k requestAttributeKind) func() string {
+func (w Generator) newRandomPolicyValueFunc(k requestAttributeKind) func() string {
 	return func() string {
 		s := strings.Trim(w.randomNonEmptyWord(k), "*")
 		if s == "" {
@@ -228,7 +228,7 @@ func (w Generator) randomIstioPatternGenerator(k requestAttributeKind) func() st
 }
 
 func (w Generator) randomPrincipalPattern() string {
-	if s := strings.TrimPrefix(w.randomIstioPatternGenerator(kindPrincipal)(), "spiffe://"); s != "" {
+	if s := strings.TrimPrefix(w.newRandomPolicyValueFunc(kindPrincipal)(), "spiffe://"); s != "" {
 		return s
 	}
 	return "*"
@@ -269,5 +269,5 @@ func (w Generator) randomPathPattern() string {
 			"/admin/{*}", "/admin/{**}", "/{*}/b/{*}", "/api/{**}", "/{**}/c", "/api/{*}/items/{**}",
 		})
 	}
-	return w.randomIstioPatternGenerator(kindPath)()
+	return w.newRandomPolicyValueFunc(kindPath)()
 }

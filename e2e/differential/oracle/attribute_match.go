@@ -65,7 +65,7 @@ func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 	expr, fold := strings.CutPrefix(m.GetRegex(), "(?i)")
 	if fold {
 		runeOffset = privateUseRuneBase
-		expr = "(?i)" + privateUseEscapeReplacer.Replace(expr)
+		expr = "(?i)" + nonASCIIToCaselessReplacer.Replace(expr)
 	}
 	re, ok := regexCache.Load(m.GetRegex())
 	if !ok {
@@ -79,7 +79,7 @@ const privateUseRuneBase = 0xe000
 // privateUseEscapeReplacer rewrites the non-ASCII escapes in generated regular
 // expressions, such as \x{e9}, to Unicode private-use characters. Those have no
 // upper or lower case, so Go's (?i) then folds only ASCII, as Envoy's RE2 does.
-var privateUseEscapeReplacer = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
+var nonASCIIToCaselessReplacer = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
 	`[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 
 // decodeLatin1 returns a UTF-8 string with one rune for each byte of s. An

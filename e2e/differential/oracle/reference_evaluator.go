@@ -73,7 +73,7 @@ func Decide(s *pair.FilterChainPolicies, r *authz.Request, deviations EnvoyDevia
 	last := 0
 	for i, f := range s.Filters {
 		last = i
-		out := &a.Filters[i]
+		out := &a.OutcomePerFilter[i]
 		if f.ShadowRules != nil {
 			out.ShadowPolicy, out.ShadowResult = evaluateRules(f.ShadowRules, r, deviations)
 		}
@@ -91,7 +91,7 @@ func Decide(s *pair.FilterChainPolicies, r *authz.Request, deviations EnvoyDevia
 		}
 		out.MatchedPolicy, out.Result = policy, result
 	}
-	a.ClearFieldsEnvoyOmits(last, s.IsNetworkFilter)
+	a.ClearFieldsNotObservableInEnvoy(last, s.IsNetworkFilter)
 	return a
 }
 
@@ -141,7 +141,7 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, deviations EnvoyDeviati
 type evaluator struct {
 	*authz.Request
 	enabledDeviations EnvoyDeviation
-	actionIsDenyOrLog bool // the action is DENY or LOG
+	isDenyOrLogPolicy bool // the action is DENY or LOG
 }
 
 func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {
@@ -209,7 +209,7 @@ func (w *evaluator) matchPrincipal(m *rbacv3.Principal, certain bool) bool {
 	case *rbacv3.Principal_DirectRemoteIp:
 		return w.matchCIDR(w.DirectRemoteIP, m.DirectRemoteIp, certain)
 	case *rbacv3.Principal_RemoteIp:
-		also := w.actionIsDenyOrLog && !certain && w.enabledDeviations&DeviationForwardedAddress != 0 &&
+		also := w.isDenyOrLogPolicy && !certain && w.enabledDeviations&DeviationForwardedAddress != 0 &&
 			w.AlsoRemoteIP.IsValid()
 		return w.matchCIDR(w.RemoteIP, m.RemoteIp, certain) || also && w.matchCIDR(w.AlsoRemoteIP, m.RemoteIp, certain)
 	case *rbacv3.Principal_Authenticated_:

@@ -24,7 +24,7 @@ type FilterChainPolicies struct {
 	IsNetworkFilter bool
 	// GeneratorNameAndRandomSeed describes the generator and the seed that
 	// produced the set.
-	GeneratorNameAndRandomSeed string
+	GeneratedBy string
 }
 
 // An RBACFilter holds the rules of one Envoy RBAC filter. If Rules is nil, the
@@ -89,7 +89,7 @@ func (s *FilterChainPolicies) Compile() (*CompiledPolicySet, error) {
 type RBACFilterChainResult struct {
 	Allowed             bool
 	ResponseCodeDetails string // response code details of a denial
-	Filters             [MaxRBACFilters]FilterOutcome
+	OutcomePerFilter    [MaxRBACFilters]FilterOutcome
 }
 
 // A FilterOutcome records how one RBAC filter evaluated a request, for its
@@ -112,13 +112,13 @@ type FilterOutcome struct {
 // Envoy does not record them. For a denied HTTP request, it clears all results
 // of the denying filter, because Envoy records them only after sending the
 // response. ResponseCodeDetails is kept and still describes the denial.
-func (a *RBACFilterChainResult) ClearFieldsEnvoyOmits(lastFilterIndex int, network bool) {
+func (a *RBACFilterChainResult) ClearFieldsNotObservableInEnvoy(lastFilterIndex int, network bool) {
 	if network {
-		for i := range a.Filters {
-			a.Filters[i].MatchedPolicy, a.Filters[i].Result = "", ""
+		for i := range a.OutcomePerFilter {
+			a.OutcomePerFilter[i].MatchedPolicy, a.OutcomePerFilter[i].Result = "", ""
 		}
 	} else if !a.Allowed {
-		a.Filters[lastFilterIndex] = FilterOutcome{}
+		a.OutcomePerFilter[lastFilterIndex] = FilterOutcome{}
 	}
 }
 
@@ -131,7 +131,7 @@ func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (RBACFilterCh
 	lastFilterIndex := 0
 	for i, stage := range c.chain {
 		lastFilterIndex = i
-		f := &a.Filters[i]
+		f := &a.OutcomePerFilter[i]
 		if stage.Shadow != nil {
 			d := stage.Shadow.Decide(r)
 			f.ShadowPolicy, f.ShadowResult = d.Policy, rbac.Result(d)
@@ -146,7 +146,7 @@ func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (RBACFilterCh
 		}
 		f.MatchedPolicy, f.Result = d.Policy, rbac.Result(d)
 	}
-	a.ClearFieldsEnvoyOmits(lastFilterIndex, c.isNetworkFilter)
+	a.ClearFieldsNotObservableInEnvoy(lastFilterIndex, c.isNetworkFilter)
 	v := c.chain.Decide(r)
 	if v.Allowed != a.Allowed || v.Details != a.ResponseCodeDetails {
 		return a, fmt.Errorf("the chain says %+v, its stages %+v", v.Decision, a)

@@ -144,7 +144,7 @@ func connectionManager(l *pair.EnvoyListener, routes string) jsonObject {
 			jsonObject{"on_request_headers": jsonList{
 				setFilterStateFromHeaderConfig(pair.PrincipalHeader, authz.PeerPrincipal, "envoy.string"),
 				setFilterStateFromHeaderConfig(pair.FilterStateAddressHeader, pair.AddressFilterStateKey, "envoy.network.ip"),
-				setPeerAddressFilterStateConfig(),
+				newRuleToStoreClientAddress(),
 			}}),
 	}
 	for i := range pair.MaxRBACFilters {
@@ -198,7 +198,7 @@ func headerToMetadataRule(header, namespace, key string) jsonObject {
 
 // setPeerAddressFilterStateConfig returns a rule that stores the client's
 // address in filter state, as istiod configures for the HBONE listener.
-func setPeerAddressFilterStateConfig() jsonObject {
+func newRuleToStoreClientAddress() jsonObject {
 	return jsonObject{
 		"object_key": authz.PeerDirectRemoteIP, "factory_key": "envoy.network.ip",
 		"format_string": jsonObject{

@@ -116,8 +116,8 @@ func proxyProtocolV2Header(source, destination netip.AddrPort, fields []proxyTLV
 
 // A Query is a request to be evaluated by one of the loaded policy sets.
 type Query struct {
-	LoadedPolicySetIndex int // index into the loaded policy sets
-	Request              *pair.Request
+	IndexOfPolicySetToUse int // index into the loaded policy sets
+	Request               *pair.Request
 }
 
 // RunQueries sends queries on a connection described by c and calls onReply
@@ -141,7 +141,7 @@ func (e *Envoy) RunQueries(
 				return err
 			}
 		}
-		buf = q.Request.AppendHTTP1(buf[:0], strconv.Itoa(q.LoadedPolicySetIndex))
+		buf = q.Request.AppendHTTP1(buf[:0], strconv.Itoa(q.IndexOfPolicySetToUse))
 		reply, err := conn.sendRawRequestAndReadReply(buf, q.Request.Method == http.MethodHead)
 		if err != nil {
 			return fmt.Errorf("asking envoy %q on %v: %w", buf, c, errors.Join(err, ctx.Err()))

@@ -97,7 +97,7 @@ func fillOutcomeFromMetadata(a *pair.RBACFilterChainResult, fields map[string]st
 		if len(key) < 3 || key[0] != 'f' || key[1]-'0' >= pair.MaxRBACFilters {
 			return fmt.Errorf("metadata has an unexpected key %q", key)
 		}
-		f := &a.Filters[key[1]-'0']
+		f := &a.OutcomePerFilter[key[1]-'0']
 		switch key[3:] {
 		case "enforced_effective_policy_id":
 			f.MatchedPolicy = value

@@ -35,7 +35,7 @@ type TCPSession struct {
 // a TCP test session selects its policy set. Envoy chooses the filter chain by
 // the source port in the PROXY protocol header. That port is available for this
 // purpose because no policy can match on it.
-const firstSourcePortSelectingPolicySet = 1000
+const sourcePortOfFirstPolicySet = 1000
 
 // TLV types of the PROXY header, and the metadata that the listener filter
 // stores their values in.
@@ -114,7 +114,7 @@ func (s *TCPSession) probeEcho(port uint16, id int) (bool, error) {
 	}
 	source := netip.AddrPortFrom(s.Conn.ProxyProtocolSource.Addr(),
 		// There are only a few hundred sets.
-		firstSourcePortSelectingPolicySet+uint16(s.PolicySetIndex))
+		sourcePortOfFirstPolicySet+uint16(s.PolicySetIndex))
 	if _, err := c.Write(append(proxyProtocolV2Header(source, s.Conn.ProxyProtocolDestination, fields),
 		'x')); err != nil {
 		return false, err
@@ -136,7 +136,7 @@ func tcpBootstrap(sets []*pair.FilterChainPolicies, log string) ([]byte, error) 
 					"format_string": jsonObject{"omit_empty_values": true, "text_format_source": jsonObject{
 						"inline_string": "%DYNAMIC_METADATA(" + tlvMetadataNamespace + ":" + authz.PeerPrincipal + ")%",
 					}},
-				}, setPeerAddressFilterStateConfig()}}),
+				}, newRuleToStoreClientAddress()}}),
 		}
 		for k := range s.Filters {
 			b, err := protojson.Marshal(s.NetworkFilterConfig(k))
@@ -153,7 +153,7 @@ func tcpBootstrap(sets []*pair.FilterChainPolicies, log string) ([]byte, error) 
 		filters = append(filters, typedExtension("echo", "envoy.extensions.filters.network.echo.v3.Echo", nil))
 		chains = append(chains, jsonObject{
 			"name": strconv.Itoa(i), "filters": filters,
-			"filter_chain_match": jsonObject{"source_ports": jsonList{firstSourcePortSelectingPolicySet + i}},
+			"filter_chain_match": jsonObject{"source_ports": jsonList{sourcePortOfFirstPolicySet + i}},
 		})
 	}
 	field := func(kind int, key string) jsonObject {

@@ -125,7 +125,7 @@ func (p *podProcess) blackholeRule() *netlink.Rule {
 // priorities put the drop rule first.
 const blackholeRulePriority, localRulePriority = 5, 10
 
-func lowerLocalRouteRulePriority() error {
+func deprioritizeLocalRoutingTable() error {
 	local := netlink.NewRule()
 	local.Priority, local.Table, local.Family = localRulePriority, unix.RT_TABLE_LOCAL, unix.AF_INET
 	if err := netlink.RuleAdd(local); err != nil {

@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 	case os.Getenv(runAsPodEnvVar) != "":
 		err = runPodProcess()
 	case os.Getenv(insideNetnsEnvVar) != "":
-		if err = errors.Join(netns.SetLinkUp("lo"), lowerLocalRouteRulePriority()); err == nil {
+		if err = errors.Join(netns.SetLinkUp("lo"), deprioritizeLocalRoutingTable()); err == nil {
 			sidebyside.Main(m)
 		}
 	default:

@@ -71,7 +71,7 @@ func IstioEchoServer(ctx context.Context) (runner.Image, error) {
 	if err != nil {
 		return runner.Image{}, err
 	}
-	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/server"},
+	return addSharedLibrariesToImage(runner.Image{Entrypoint: []string{"/usr/local/bin/server"},
 		HostFileByImagePath: map[string]string{
 			"/usr/local/bin/server": echoServerProgram.Path(), "/usr/local/bin/client": echoClientProgram.Path(),
 			"/cert.crt":      filepath.Join(certificates, "cert-chain.pem"),
@@ -84,7 +84,7 @@ func IstioEchoServer(ctx context.Context) (runner.Image, error) {
 // server, which responds to every request with 200. The environment variables
 // in env set its ports.
 func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
-	return withSharedLibraries(runner.Image{
+	return addSharedLibrariesToImage(runner.Image{
 		Entrypoint:          []string{"/echo-basic"},
 		HostFileByImagePath: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
 	})
@@ -102,7 +102,7 @@ func EnvoyProxyImage(ctx context.Context) (runner.Image, error) {
 	if err != nil {
 		return runner.Image{}, err
 	}
-	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"},
+	return addSharedLibrariesToImage(runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"},
 		HostFileByImagePath: map[string]string{
 			"/usr/local/bin/pilot-agent": pilotAgentProgram.Path(), "/usr/local/bin/envoy": plainEnvoyWrapperProgram.Path(),
 			"/usr/local/bin/stock-envoy":                     binary,
@@ -113,7 +113,7 @@ func EnvoyProxyImage(ctx context.Context) (runner.Image, error) {
 // PrometheusServerImage returns the image of a minimal Prometheus server that
 // scrapes metrics and serves queries.
 func PrometheusServerImage() (runner.Image, error) {
-	return withSharedLibraries(runner.Image{
+	return addSharedLibrariesToImage(runner.Image{
 		Entrypoint:          []string{"/bin/prometheus"},
 		HostFileByImagePath: map[string]string{"/bin/prometheus": PrometheusProgram.Path()},
 	})
@@ -121,7 +121,7 @@ func PrometheusServerImage() (runner.Image, error) {
 
 // withSharedLibraries returns the container image i with the shared libraries
 // that its executables need added to it.
-func withSharedLibraries(i runner.Image) (runner.Image, error) {
+func addSharedLibrariesToImage(i runner.Image) (runner.Image, error) {
 	files := maps.Clone(i.HostFileByImagePath)
 	for path, file := range i.HostFileByImagePath {
 		if filepath.Dir(path) != "/usr/local/bin" && path != i.Entrypoint[0] {

@@ -152,7 +152,7 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 	var results TestOutputParser
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(os.Stdout, &results), os.Stderr
 	failed := cmd.Run()
-	outcomes := results.Outcomes()
+	outcomes := results.OutcomesByTestName()
 	if failed != nil && (*reportDir == "" || len(outcomes) == 0) {
 		pods, _ := l.RunShellCommand(ctx, "kubectl get pods -A -o wide") // best-effort diagnostics
 		t.Errorf("%v\n%s", failed, pods)

@@ -48,7 +48,7 @@ func stripExtensionsInField(m protoreflect.Message, f protoreflect.FieldDescript
 		list, kept := m.Mutable(f).List(), 0
 		for i := range list.Len() {
 			v := list.Get(i)
-			if filterRequiresIstioEnvoyBuild(v.Message()) {
+			if isIstioOnlyEnvoyFilter(v.Message()) {
 				continue
 			}
 			if err := stripIstioExtensions(v.Message()); err != nil {
@@ -80,7 +80,7 @@ func stripExtensionsInAny(packed *anypb.Any) error {
 
 // filterRequiresIstioEnvoyBuild reports whether the protobuf message m
 // configures a filter that exists only in Istio's build of Envoy.
-func filterRequiresIstioEnvoyBuild(m protoreflect.Message) bool {
+func isIstioOnlyEnvoyFilter(m protoreflect.Message) bool {
 	f := m.Descriptor().Fields().ByName("typed_config")
 	if f == nil || !m.Has(f) {
 		return false

@@ -69,37 +69,37 @@ type Conn struct {
 	headerBlock   bytes.Buffer
 	done          chan struct{}
 
-	mu                   sync.Mutex
-	sendStateChanged     sync.Cond // signals changes to outBuf or send windows
-	outBuf               []byte
-	delayedHeadersFrames []byte // see HeadersFrameDelay
-	streams              map[uint32]*Stream
-	nextStreamID         uint32
-	goAwayReceived       bool
-	err                  error
-	recvWindow           receiveWindow
-	sendWindow           int64 // connection-level flow control
-	initialSendWindow    int64 // send window of a new stream
-	peerMaxFrameSize     int
-	pingSentAt           time.Time
+	mu                       sync.Mutex
+	sendStateChanged         sync.Cond // signals changes to outBuf or send windows
+	outBuf                   []byte
+	headersFramesToSendLater []byte // see HeadersFrameDelay
+	streams                  map[uint32]*Stream
+	nextStreamID             uint32
+	goAwayReceived           bool
+	err                      error
+	recvWindow               receiveWindow
+	sendWindow               int64 // connection-level flow control
+	initialSendWindow        int64 // send window of a new stream
+	peerMaxFrameSize         int
+	pingSentAt               time.Time
 }
 
 // A receiveWindow tracks the flow control window for incoming data.
 type receiveWindow struct {
-	availableBytes          int64 // bytes that the peer may still send
-	unacknowledgedReadBytes int64 // bytes read but not yet credited
+	availableBytes            int64 // bytes that the peer may still send
+	bytesAwaitingWindowUpdate int64 // bytes read but not yet credited
 }
 
 // recordBytesRead records that n more bytes have been read. It returns the
 // increment to send in a WINDOW_UPDATE, or 0 if none is due yet.
 func (c *receiveWindow) recordBytesRead(n int64) uint32 {
-	if c.unacknowledgedReadBytes += n; c.unacknowledgedReadBytes == 0 ||
-		c.unacknowledgedReadBytes < c.availableBytes/2 {
+	if c.bytesAwaitingWindowUpdate += n; c.bytesAwaitingWindowUpdate == 0 ||
+		c.bytesAwaitingWindowUpdate < c.availableBytes/2 {
 		return 0
 	}
-	n = c.unacknowledgedReadBytes
+	n = c.bytesAwaitingWindowUpdate
 	c.availableBytes += n
-	c.unacknowledgedReadBytes = 0
+	c.bytesAwaitingWindowUpdate = 0
 	return uint32(n) // at most the window size
 }
 

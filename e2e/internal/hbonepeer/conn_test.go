@@ -139,7 +139,7 @@ func TestResetReleasesUnreadData(t *testing.T) {
 	window(ConnWindowBytes - StreamWindowBytes)
 	s.Reset(http2.ErrCodeCancel)
 	c.mu.Lock()
-	left := c.recvWindow.availableBytes + c.recvWindow.unacknowledgedReadBytes
+	left := c.recvWindow.availableBytes + c.recvWindow.bytesAwaitingWindowUpdate
 	c.mu.Unlock()
 	if left != ConnWindowBytes {
 		t.Errorf("%d bytes have not been given back", ConnWindowBytes-left)

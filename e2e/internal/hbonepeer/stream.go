@@ -91,10 +91,10 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 		return nil, err
 	}
 	if c.HeadersFrameDelay > 0 {
-		if len(c.delayedHeadersFrames) == 0 {
+		if len(c.headersFramesToSendLater) == 0 {
 			time.AfterFunc(c.HeadersFrameDelay, c.flushDelayedHeaders)
 		}
-		c.delayedHeadersFrames = append(c.delayedHeadersFrames, c.outBuf[from:]...)
+		c.headersFramesToSendLater = append(c.headersFramesToSendLater, c.outBuf[from:]...)
 		c.outBuf = c.outBuf[:from]
 	}
 	return s, nil
@@ -105,8 +105,8 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 func (c *Conn) flushDelayedHeaders() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.outBuf = append(c.outBuf, c.delayedHeadersFrames...)
-	c.delayedHeadersFrames = nil
+	c.outBuf = append(c.outBuf, c.headersFramesToSendLater...)
+	c.headersFramesToSendLater = nil
 	c.sendStateChanged.Broadcast()
 }
 

@@ -30,7 +30,7 @@ type delaySample struct {
 
 // schedulingDelaysPerRequest is the number of scheduling delays in one request:
 // the client, the proxy and the pod, in both directions.
-const schedulingDelaysPerRequest = 6
+const schedulerWakeupsPerRequest = 6
 
 // probeInterval is how long the monitor sleeps between probes.
 const probeInterval = 20 * time.Millisecond
@@ -61,7 +61,7 @@ func (m *Monitor) Start(t testing.TB) {
 	})
 	wg.Go(func() {
 		for m.probe(client) == nil {
-			m.sleep()
+			m.sleepAndRecordWakeupDelay()
 		}
 	})
 	t.Cleanup(func() { _ = client.Close(); wg.Wait() })
@@ -79,7 +79,7 @@ func (m *Monitor) probe(c net.Conn) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.delays = append(m.delays, delaySample{time.Now(), schedulingDelaysPerRequest * time.Since(m.probeStart)})
+	m.delays = append(m.delays, delaySample{time.Now(), schedulerWakeupsPerRequest * time.Since(m.probeStart)})
 	m.probeStart = time.Time{}
 	return err
 }
@@ -87,7 +87,7 @@ func (m *Monitor) probe(c net.Conn) error {
 // sleep sleeps for probeInterval and records how much longer than that the
 // sleep took. The monitor is asleep nearly all the time, so a stall of the
 // whole process usually appears as a late wake-up.
-func (m *Monitor) sleep() {
+func (m *Monitor) sleepAndRecordWakeupDelay() {
 	m.mu.Lock()
 	m.sleepStart = time.Now()
 	m.mu.Unlock()

@@ -78,5 +78,5 @@ func HAProxyRelay(binary string) ProxyKind {
 		cmd := exec.Command(binary, "-db", "-f", "haproxy.cfg") // -db stays in the foreground
 		return p, p.start(ctx, s, cmd, func(ctx context.Context) error { return probeTCP(ctx, listen) })
 	}
-	return ProxyKind{Name: "haproxy", IsRelay: true, Start: start}
+	return ProxyKind{Name: "haproxy", OnlyCopiesBytes: true, Start: start}
 }

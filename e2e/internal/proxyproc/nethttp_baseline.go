@@ -39,7 +39,7 @@ func NetHTTPBaseline(binary string) ProxyKind {
 				return probeTCP(ctx, c.HBONEAddress())
 			})
 	}
-	return ProxyKind{Name: "nethttp", Start: start, UnsupportedSetupReason: func(s ProxySetup) string {
+	return ProxyKind{Name: "nethttp", Start: start, ExplainIfSetupUnsupported: func(s ProxySetup) string {
 		switch {
 		case s.Config.Policy.PolicyCount > 1:
 			return "the baseline supports only one policy"

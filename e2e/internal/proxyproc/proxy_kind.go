@@ -61,7 +61,7 @@ type Proxy interface {
 }
 
 // A GracefulTerminator is a [Proxy] that supports graceful shutdown.
-type GracefulTerminator interface {
+type ProxyWithGracefulShutdown interface {
 	// Terminate sends SIGTERM, as Kubernetes does, and waits for the process to
 	// exit. It returns an error unless the process exits cleanly. The caller
 	// must still call Stop.
@@ -101,20 +101,20 @@ type ProxyKind struct {
 	// IsRelay reports whether the proxy copies bytes without parsing them. A
 	// relay enforces no policy and does not resolve service addresses, so a
 	// client must send CONNECT for the pod's address.
-	IsRelay bool
+	OnlyCopiesBytes bool
 	// UnsupportedSetupReason returns the reason why the proxy does not support
 	// a setup, or "" if it does. If UnsupportedSetupReason is nil, all setups
 	// are supported.
-	UnsupportedSetupReason func(ProxySetup) string
+	ExplainIfSetupUnsupported func(ProxySetup) string
 }
 
 // UnsupportedReason returns the reason why this kind of proxy cannot run with
 // the given setup, or "" if it can.
 func (s ProxyKind) UnsupportedReason(setup ProxySetup) string {
-	if s.UnsupportedSetupReason == nil {
+	if s.ExplainIfSetupUnsupported == nil {
 		return ""
 	}
-	return s.UnsupportedSetupReason(setup)
+	return s.ExplainIfSetupUnsupported(setup)
 }
 
 // Envoy returns the [ProxyKind] for an Envoy without Istio's extensions. If

@@ -24,7 +24,9 @@ import (
 // requests get status 200, denied requests get Envoy's 403 response, and large
 // bodies arrive complete. The authorization policy must also work for HTTP/2
 // and plain TCP.
-func TestEnvoyAllowsAndDeniesRequests(t *testing.T) { checkAllProtocols(t, proxyproc.Envoy("")) }
+func TestEnvoyProxiesAllowedRequestsAndReturns403ForDenied(t *testing.T) {
+	checkAllProtocols(t, proxyproc.Envoy(""))
+}
 
 func TestBaselineProxyAllowsAndDeniesRequests(t *testing.T) {
 	root, err := proxyproc.ModuleRoot(t.Context())

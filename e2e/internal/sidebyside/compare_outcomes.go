@@ -108,7 +108,7 @@ func (l *Lab) CompareOutcomes(
 		for _, key := range slices.Sorted(maps.Keys(envoyResult.ObservedValues)) {
 			a, b := l.Envoy.NormalizeLoopbackIPsInText(envoyResult.ObservedValues[key]),
 				l.Waypoint.NormalizeLoopbackIPsInText(waypointResult.ObservedValues[key])
-			if a != b && !known.MatchAndMarkSeen(envoyResult.CaseName, key, a, b) {
+			if a != b && !known.MarkSeenIfExpected(envoyResult.CaseName, key, a, b) {
 				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.CaseName,
 					envoyResult.Request, key, a, b)
 			}
@@ -119,7 +119,7 @@ func (l *Lab) CompareOutcomes(
 	maps.Copy(all, waypointResult)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if a, b := fmt.Sprint(envoyResult[name]),
-			fmt.Sprint(waypointResult[name]); a != b && !known.MatchAndMarkSeen("counters", name, a, b) {
+			fmt.Sprint(waypointResult[name]); a != b && !known.MarkSeenIfExpected("counters", name, a, b) {
 			t.Errorf("counter %s: Envoy %s, we %s", name, a, b)
 		}
 	}

@@ -55,7 +55,7 @@ func ReadExpectedDifferences(t testing.TB, file string) *ExpectedDifferences {
 // MatchAndMarkSeen reports whether the given difference between Envoy and
 // gowaypoint is an expected one. It marks the matching entries as seen, for
 // [ExpectedDifferences.CheckAllSeen].
-func (d *ExpectedDifferences) MatchAndMarkSeen(caseName, key, envoyValue, waypointValue string) bool {
+func (d *ExpectedDifferences) MarkSeenIfExpected(caseName, key, envoyValue, waypointValue string) bool {
 	found := false
 	for _, l := range d.entries {
 		w, err1 := path.Match(l.casePattern, caseName)

@@ -67,7 +67,7 @@ func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
 // A Conn is a tunnel from the proxy, as seen by the pod's application.
 type Conn struct {
 	*bufio.Reader
-	resetAfterHandler bool
+	shouldResetTunnelOnClose bool
 
 	mu             sync.Mutex          // held during writes
 	responseWriter http.ResponseWriter // nil after the tunnel has closed
@@ -83,7 +83,7 @@ func AcceptTunnel(w http.ResponseWriter, r *http.Request, serve func(*Conn)) {
 	c.mu.Lock()
 	c.responseWriter = nil
 	c.mu.Unlock()
-	if c.resetAfterHandler {
+	if c.shouldResetTunnelOnClose {
 		panic(http.ErrAbortHandler) // makes net/http reset the stream
 	}
 }
@@ -105,7 +105,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 
 // ResetTunnelWhenHandlerReturns makes the pod reset the tunnel, instead of
 // closing it normally, when the application returns.
-func (c *Conn) ResetTunnelWhenHandlerReturns() { c.resetAfterHandler = true }
+func (c *Conn) ResetTunnelInsteadOfClosing() { c.shouldResetTunnelOnClose = true }
 
 // AsNetConn returns the tunnel as a net.Conn for use by net/http and http2
 // servers. Closing that connection has no effect. The tunnel is closed when the

@@ -68,7 +68,7 @@ type ControlPlane struct {
 	addr   string
 
 	mu              sync.Mutex
-	resourcesByType map[string]*xdsResourcesOfOneType
+	resourcesByType map[string]*orderedXDSResources
 	streams         map[*adsStream]bool
 
 	// NACKs receives the type URL and the error message of each NACK from a
@@ -80,12 +80,12 @@ type ControlPlane struct {
 }
 
 // A xdsResourcesOfOneType holds the resources of one type in insertion order.
-type xdsResourcesOfOneType struct {
+type orderedXDSResources struct {
 	resources   []*discoveryv3.Resource
 	indexByName map[string]int
 }
 
-func (s *xdsResourcesOfOneType) put(r *discoveryv3.Resource) {
+func (s *orderedXDSResources) put(r *discoveryv3.Resource) {
 	if i, ok := s.indexByName[r.GetName()]; ok {
 		s.resources[i] = r
 		return
@@ -137,7 +137,7 @@ func (r *XDSResources) ToXDS() (all []*discoveryv3.Resource, err error) {
 // startControlPlane starts a control plane that serves the given xDS resources.
 func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 	p := &ControlPlane{
-		resourcesByType: map[string]*xdsResourcesOfOneType{}, streams: map[*adsStream]bool{},
+		resourcesByType: map[string]*orderedXDSResources{}, streams: map[*adsStream]bool{},
 		NACKs: make(chan string, 16),
 	}
 	for _, r := range all {
@@ -157,7 +157,7 @@ func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 func (p *ControlPlane) storeResource(r *discoveryv3.Resource) {
 	url := r.GetResource().GetTypeUrl()
 	if p.resourcesByType[url] == nil {
-		p.resourcesByType[url] = &xdsResourcesOfOneType{indexByName: map[string]int{}}
+		p.resourcesByType[url] = &orderedXDSResources{indexByName: map[string]int{}}
 	}
 	p.resourcesByType[url].put(r)
 }
@@ -276,7 +276,7 @@ func (p *ControlPlane) ReplaceResources(all []*discoveryv3.Resource) error {
 		changed = append(changed, r)
 	}
 	for url, set := range p.resourcesByType {
-		left := &xdsResourcesOfOneType{indexByName: map[string]int{}}
+		left := &orderedXDSResources{indexByName: map[string]int{}}
 		for _, r := range set.resources {
 			if kept[url+" "+r.GetName()] {
 				left.put(r)

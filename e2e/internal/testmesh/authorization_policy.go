@@ -87,7 +87,7 @@ func (p AllowPolicyOptions) encodeRBACRules(permissions func(i int, last bool) [
 // PathAlmostMatchingAllTemplates is a request path that partially matches each
 // path template that [AllowPolicyOptions.UsePathTemplates] generates, but fully
 // matches none.
-const PathAlmostMatchingAllTemplates = "/shop/cart-items/7"
+const NearMissPathForURITemplates = "/shop/cart-items/7"
 
 // nonMatchingPathPermission returns an RBAC permission for a URL path that no
 // test request has. The index i makes the path different for each generated

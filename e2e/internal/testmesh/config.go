@@ -53,12 +53,12 @@ func (c Config) GenerateXDSResources() (*XDSResources, error) {
 		return nil, err
 	}
 	text := strings.NewReplacer("@HBONE@", c.ListenIP.String(), "@VIP@", c.VIP.String(), "@POD@", c.PodIP.String(),
-		`"@RULES@"`, string(rules)).Replace(c.PortProtocol.withProtocolInNames(waypointConfigTemplate))
+		`"@RULES@"`, string(rules)).Replace(c.PortProtocol.renameXDSResourcesForProtocol(waypointConfigTemplate))
 	var r XDSResources
 	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		return nil, fmt.Errorf("testdata/waypoint.json: %w", err)
 	}
-	if err := c.PortProtocol.applyToResources(&r, c.Policy); err != nil {
+	if err := c.PortProtocol.convertXDSResourcesFromHTTP(&r, c.Policy); err != nil {
 		return nil, err
 	}
 	if err := c.Telemetry.applyToResources(&r); err != nil {

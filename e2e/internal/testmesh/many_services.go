@@ -30,7 +30,7 @@ type MultiServiceWaypointConfig struct {
 	PodAddr func(service int) netip.Addr
 	// ForStockEnvoy omits the extensions that a stock Envoy does not support;
 	// see [EnvoyBootstrap].
-	ForStockEnvoy bool
+	OmitIstioExtensions bool
 }
 
 // MaxServices is the maximum number of services. All service names must have
@@ -62,7 +62,7 @@ func substituteNthServiceName(b []byte, i int) []byte {
 // A serviceTemplate holds the resources of a single service named
 // templateServiceName, from which the resources of all services are derived.
 type serviceTemplate struct {
-	servicesConfig        MultiServiceWaypointConfig
+	waypointConfig        MultiServiceWaypointConfig
 	sharedResources       []*discoveryv3.Resource
 	mainListener          *listenerv3.Listener // main_internal without filter chains
 	ipMatcher             *matcherv3.IPMatcher // has a single range
@@ -82,11 +82,11 @@ func (s MultiServiceWaypointConfig) Resources() (*ServiceXDSGenerator, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.ForStockEnvoy {
+	if s.OmitIstioExtensions {
 		removeIstioExtensions(r, nil)
 	}
 	m := &ServiceXDSGenerator{
-		serviceTemplate{servicesConfig: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}},
+		serviceTemplate{waypointConfig: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}},
 	}
 	for _, o := range r.Clusters {
 		one, err := resourceFromJSON(o, "name")
@@ -190,7 +190,7 @@ func (m *ServiceXDSGenerator) Endpoints(i int, pod netip.Addr) (*discoveryv3.Res
 	if err != nil {
 		return nil, err
 	}
-	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.servicesConfig.Config.PodIP.String(),
+	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.waypointConfig.Config.PodIP.String(),
 		pod.String()).Replace(string(text))
 	var a anypb.Any
 	if err := protojson.Unmarshal([]byte(s), &a); err != nil {
@@ -204,7 +204,7 @@ func (m *ServiceXDSGenerator) Endpoints(i int, pod netip.Addr) (*discoveryv3.Res
 func (m *ServiceXDSGenerator) Workload(i int) Workload {
 	name := ServiceName(i)
 	return Workload{
-		Name: name + "-1", Address: m.servicesConfig.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
+		Name: name + "-1", Address: m.waypointConfig.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
 	}
 }
 
@@ -212,7 +212,7 @@ func (m *ServiceXDSGenerator) Workload(i int) Workload {
 // all services and the workloads of their pods. The argument others lists
 // additional workloads to serve.
 func (m *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPlane, error) {
-	n := m.servicesConfig.ServiceCount
+	n := m.waypointConfig.ServiceCount
 	if n > MaxServices {
 		return nil, fmt.Errorf("%d services; at most %d can be named", n, MaxServices)
 	}
@@ -223,7 +223,7 @@ func (m *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPla
 	all := append(m.sharedResources, l) //nolint:gocritic // m.sharedResources is not used again
 	all = append(all, m.Clusters(n)...)
 	for i := range n {
-		e, err := m.Endpoints(i, m.servicesConfig.PodAddr(i))
+		e, err := m.Endpoints(i, m.waypointConfig.PodAddr(i))
 		if err != nil {
 			return nil, err
 		}
@@ -241,7 +241,7 @@ func (m *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPla
 // The new service's endpoints are not part of the update. The function stores
 // them in the fake control plane p, which sends them when the proxy subscribes.
 func (m *ServiceXDSGenerator) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
-	e, err := m.Endpoints(i, m.servicesConfig.PodAddr(i))
+	e, err := m.Endpoints(i, m.waypointConfig.PodAddr(i))
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ const (
 
 // withProtocolInNames rewrites the filter chain and cluster names in the given
 // JSON-encoded xDS resources, so that the names contain the protocol p.
-func (p PortProtocol) withProtocolInNames(resources string) string {
+func (p PortProtocol) renameXDSResourcesForProtocol(resources string) string {
 	if p == TCP {
 		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`,
 			`"subset": "tcp"`).Replace(resources)
@@ -39,7 +39,7 @@ func (p PortProtocol) withProtocolInNames(resources string) string {
 
 // applyToResources converts r from the resources that istiod sends for an HTTP
 // port to those that it sends for protocol p.
-func (p PortProtocol) applyToResources(r *XDSResources, policy AllowPolicyOptions) error {
+func (p PortProtocol) convertXDSResourcesFromHTTP(r *XDSResources, policy AllowPolicyOptions) error {
 	switch p {
 	case HTTP2:
 		r.ForEachJSONObject(enableHTTP2)

@@ -78,13 +78,13 @@ func NewClient(
 		return c, err
 	}
 	istiod := netip.AddrPortFrom(istiodIP, 15012)
-	certificates, err := c.listen(istiod)
+	certificates, err := c.openAndTrackListener(istiod)
 	if err != nil {
 		return c, err
 	}
 	// Runs until Close; ztunnel logs any failure.
 	c.servingGoroutines.Go(func() { _ = ca.Serve(certificates) })
-	out, err := c.listen(netip.AddrPortFrom(waypointIP, waypointPort))
+	out, err := c.openAndTrackListener(netip.AddrPortFrom(waypointIP, waypointPort))
 	if err != nil {
 		return c, err
 	}
@@ -100,7 +100,7 @@ func NewClient(
 	return c, err
 }
 
-func (c *Client) listen(a netip.AddrPort) (net.Listener, error) {
+func (c *Client) openAndTrackListener(a netip.AddrPort) (net.Listener, error) {
 	l, err := c.Listen(a.String())
 	if err == nil {
 		c.listeners = append(c.listeners, l)

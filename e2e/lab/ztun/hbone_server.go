@@ -116,7 +116,7 @@ func (s *Server) authorizeTunnel(
 	if err != nil {
 		return nil, err
 	}
-	return s.MeshConfig.AuthorizeAndWatchConn(ConnAttributes{strings.TrimPrefix(client, "spiffe://"), from, to}, func() {
+	return s.MeshConfig.AuthorizeAndWatchConn(ConnInfoForAuthz{strings.TrimPrefix(client, "spiffe://"), from, to}, func() {
 		st.Reset(http2.ErrCodeCancel)
 	})
 }

@@ -37,7 +37,7 @@ func (i *Inbound) serve(ctx context.Context, conn net.Conn) error {
 	if err != nil {
 		return errors.Join(err, resetConn(conn))
 	}
-	release, err := i.MeshConfig.AuthorizeAndWatchConn(ConnAttributes{SourceIP: remoteIP(conn), Destination: to},
+	release, err := i.MeshConfig.AuthorizeAndWatchConn(ConnInfoForAuthz{SourceIP: remoteIP(conn), Destination: to},
 		func() { _ = resetConn(conn) })
 	if err != nil {
 		return errors.Join(err, resetConn(conn))

@@ -16,7 +16,7 @@ const PolicyTypeURL = "type.googleapis.com/istio.security.Authorization"
 
 // A ConnAttributes holds the attributes of a connection that L4 policies are
 // evaluated against.
-type ConnAttributes struct {
+type ConnInfoForAuthz struct {
 	// Principal is the client's identity in the form
 	// TRUSTDOMAIN/ns/NAMESPACE/sa/ACCOUNT. It is empty without mTLS.
 	Principal   string
@@ -26,8 +26,8 @@ type ConnAttributes struct {
 
 // An authorizedConn is an open connection that the policies allowed. It is
 // rechecked after every configuration change.
-type authorizedConn struct {
-	ConnAttributes
+type connAllowedByPolicy struct {
+	ConnInfoForAuthz
 	terminate func()
 }
 
@@ -35,15 +35,15 @@ type authorizedConn struct {
 // connection c and returns an error if they deny it. If a later configuration
 // change denies an admitted connection, the store calls the terminate callback.
 // Calling the returned function stops these checks.
-func (d *MeshConfigStore) AuthorizeAndWatchConn(c ConnAttributes, terminate func()) (release func(), err error) {
+func (d *MeshConfigStore) AuthorizeAndWatchConn(c ConnInfoForAuthz, terminate func()) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err := d.authorize(c); err != nil {
 		return nil, err
 	}
-	a := &authorizedConn{c, terminate}
+	a := &connAllowedByPolicy{c, terminate}
 	if d.authorizedConns == nil {
-		d.authorizedConns = map[*authorizedConn]bool{}
+		d.authorizedConns = map[*connAllowedByPolicy]bool{}
 	}
 	d.authorizedConns[a] = true
 	return func() {
@@ -57,7 +57,7 @@ func (d *MeshConfigStore) AuthorizeAndWatchConn(c ConnAttributes, terminate func
 // no longer allow. The caller must hold d.mu.
 func (d *MeshConfigStore) closeNewlyDeniedConns() {
 	for a := range d.authorizedConns {
-		if d.authorize(a.ConnAttributes) != nil {
+		if d.authorize(a.ConnInfoForAuthz) != nil {
 			delete(d.authorizedConns, a)
 			go a.terminate() // terminate may acquire a lock
 		}
@@ -68,7 +68,7 @@ func (d *MeshConfigStore) closeNewlyDeniedConns() {
 // matches, or when there are ALLOW policies and none matches. The applicable
 // policies are the mesh-wide ones, those of the destination workload's
 // namespace, and those that select the workload.
-func (d *MeshConfigStore) authorize(c ConnAttributes) error {
+func (d *MeshConfigStore) authorize(c ConnInfoForAuthz) error {
 	to := d.workloadByIP(c.Destination.Addr())
 	if to == nil {
 		return fmt.Errorf("no workload has the address %v", c.Destination.Addr())
@@ -98,7 +98,7 @@ func (d *MeshConfigStore) authorize(c ConnAttributes) error {
 // authorization policy p. The policy has three levels. At least one of its
 // Groups must match. A group matches if all of its Rules do. A rule matches if
 // it has no Matches or if c satisfies one of them.
-func (c ConnAttributes) MatchesPolicy(p *security.Authorization) bool {
+func (c ConnInfoForAuthz) MatchesPolicy(p *security.Authorization) bool {
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
 			return len(clause.Matches) > 0 && !slices.ContainsFunc(clause.Matches, c.matchesAllConditions)
@@ -109,7 +109,7 @@ func (c ConnAttributes) MatchesPolicy(p *security.Authorization) bool {
 // matchesAllConditions reports whether the connection c matches every condition
 // that is set in m. It returns false if m has no condition that ztunnel
 // supports.
-func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
+func (c ConnInfoForAuthz) matchesAllConditions(m *security.Match) bool {
 	var namespace, account string
 	if parts := strings.Split(c.Principal, "/"); len(parts) == 5 {
 		namespace, account = parts[2], parts[4]
@@ -119,7 +119,7 @@ func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 	is := func(s *security.ServiceAccountMatch) bool {
 		return c.Principal != "" && s.Namespace == namespace && s.ServiceAccount == account
 	}
-	lists := []policyFieldMatchResult{
+	lists := []attributeMatchResult{
 		matchIncludedAndExcluded(m.Principals, m.NotPrincipals, client),
 		matchIncludedAndExcluded(m.Namespaces, m.NotNamespaces, within),
 		matchIncludedAndExcluded(m.ServiceAccounts, m.NotServiceAccounts, is),
@@ -135,15 +135,15 @@ func (c ConnAttributes) matchesAllConditions(m *security.Match) bool {
 // A policyFieldMatchResult is the outcome of comparing one attribute of a
 // connection, such as the client identity, with a pair of policy fields, such
 // as principals and notPrincipals.
-type policyFieldMatchResult int
+type attributeMatchResult int
 
 const (
-	matchNotConfigured policyFieldMatchResult = iota // both lists are empty
+	matchNotConfigured attributeMatchResult = iota // both lists are empty
 	matchSuccess
 	matchFailure
 )
 
-func matchIncludedAndExcluded[T any](wanted, unwanted []T, matches func(T) bool) policyFieldMatchResult {
+func matchIncludedAndExcluded[T any](wanted, unwanted []T, matches func(T) bool) attributeMatchResult {
 	switch {
 	case len(wanted)+len(unwanted) == 0:
 		return matchNotConfigured

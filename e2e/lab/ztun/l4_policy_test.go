@@ -97,13 +97,13 @@ func TestL4PoliciesAllowAndDenyClients(t *testing.T) {
 			},
 		}}
 		for client, want := range map[string]bool{front: c.front, other: c.other, "": c.plain} {
-			err := d.authorize(ConnAttributes{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
+			err := d.authorize(ConnInfoForAuthz{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
 			if (err == nil) != want {
 				t.Errorf("%s: %q: %v, want allowed: %v", name, client, err, want)
 			}
 		}
 	}
-	if (&MeshConfigStore{}).authorize(ConnAttributes{Destination: netip.AddrPortFrom(podIP, 80)}) == nil {
+	if (&MeshConfigStore{}).authorize(ConnInfoForAuthz{Destination: netip.AddrPortFrom(podIP, 80)}) == nil {
 		t.Error("a workload that istiod has not told of takes connections")
 	}
 }

@@ -48,7 +48,7 @@ func CaptureTraffic(node netip.Addr) error {
 // capturePrefixIptablesRules is the iptables template that redirects outbound
 // TCP connections for one address prefix to OutboundPort, unless they have
 // RedirectBypassMark.
-const capturePrefixIptablesRules = `*nat
+const iptablesTemplateToRedirectCIDR = `*nat
 -A OUTPUT -p tcp -d %[3]v -m mark ! --mark %[1]d -j REDIRECT --to-ports %[2]d
 COMMIT
 `
@@ -56,7 +56,7 @@ COMMIT
 // CaptureOutboundTrafficForCIDR is like [CaptureTraffic] but redirects only
 // outbound connections to addresses in block.
 func CaptureOutboundTrafficForCIDR(block netip.Prefix) error {
-	return restoreIptables(fmt.Sprintf(capturePrefixIptablesRules, RedirectBypassMark, OutboundPort, block))
+	return restoreIptables(fmt.Sprintf(iptablesTemplateToRedirectCIDR, RedirectBypassMark, OutboundPort, block))
 }
 
 // restoreIptables replaces the current iptables rules with rules.
@@ -71,7 +71,7 @@ func restoreIptables(rules string) error {
 
 // RedirectBypassingDialer returns a dialer whose connections carry
 // [RedirectBypassMark] and are therefore not redirected.
-func RedirectBypassingDialer() *net.Dialer {
+func NewDialerThatBypassesIptables() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
 		var sockErr error
 		err := raw.Control(func(fd uintptr) {

@@ -147,7 +147,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	outbound := &Outbound{
 		Identity: m.issue(clientSPIFFEID), MeshConfig: newTestMeshConfig(), Logf: t.Logf,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
-			return pod.DialWith(ctx, RedirectBypassingDialer(), address)
+			return pod.DialWith(ctx, NewDialerThatBypassesIptables(), address)
 		},
 	}
 	for address, serve := range map[string]func(net.Listener) error{

@@ -62,7 +62,7 @@ var tcpExtAuthzFilter = jsonObject{"name": "envoy.filters.network.ext_authz", "t
 // request's path.
 type authzServer struct {
 	servicev3.UnimplementedAuthorizationServer
-	side *sidebyside.ProxyUnderTest
+	proxyUnderTest *sidebyside.ProxyUnderTest
 }
 
 func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
@@ -88,7 +88,7 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 				Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x", Value: "a\nb"}}}}},
 		}, nil
 	case "/authz/hangs":
-		close(requestSignalChannel(s.side, query))
+		close(getSyncChannelForRequest(s.proxyUnderTest, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -98,7 +98,7 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 func startAuthzServer(s *sidebyside.ProxyUnderTest) string {
 	l := s.Listen()
 	server := grpc.NewServer()
-	servicev3.RegisterAuthorizationServer(server, &authzServer{side: s})
+	servicev3.RegisterAuthorizationServer(server, &authzServer{proxyUnderTest: s})
 	go func() { _ = server.Serve(l) }() // returns when the listener closes
 	return l.Addr().String()
 }

@@ -37,7 +37,7 @@ var printDifferences = flag.Bool("differences", false,
 
 // failureLogOperators lists the format operators that describe how a request
 // failed. Log lines are matched to requests by the client's port.
-var failureLogOperators = []string{
+var logOperatorsDescribingFailures = []string{
 	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS",
 	"UPSTREAM_TRANSPORT_FAILURE_REASON",
 	"CONNECTION_TERMINATION_DETAILS", "REQ(:METHOD)", "REQ(:PATH)", "PROTOCOL", "UPSTREAM_PROTOCOL",
@@ -246,7 +246,7 @@ const tcpResetServiceName = "tcp-reset"
 // configuration should arrive through ECDS but never does.
 const missingECDSServiceName = "unconfigured"
 
-func hcmWithMissingECDSFilterConfig(s *sidebyside.ProxyUnderTest) jsonObject {
+func newHCMWithUnresolvedECDSFilter(s *sidebyside.ProxyUnderTest) jsonObject {
 	source := jsonObject{"ads": jsonObject{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
 	if s.Name == "Envoy" { // Envoy has no control plane here
 		file := filepath.Join(s.TempDir, "extensions.yaml")
@@ -304,7 +304,7 @@ func addTCPServices(listener jsonObject, s *sidebyside.ProxyUnderTest) {
 			filters = slices.Insert(filters, 0, any(tcpExtAuthzFilter))
 		}
 		if t.name == missingECDSServiceName {
-			filters = []any{hcmWithMissingECDSFilterConfig(s)}
+			filters = []any{newHCMWithUnresolvedECDSFilter(s)}
 		}
 		chains = append(chains, jsonObject{"name": t.name, "filters": filters})
 		b, err := json.Marshal(match[0])
@@ -326,10 +326,10 @@ func logFile(s *sidebyside.ProxyUnderTest) string { return filepath.Join(s.TempD
 
 func accessLoggers(s *sidebyside.ProxyUnderTest) []any {
 	format := jsonObject{"port": "%DOWNSTREAM_REMOTE_PORT%"}
-	for _, op := range failureLogOperators {
+	for _, op := range logOperatorsDescribingFailures {
 		format[op] = "%" + op + "%"
 	}
-	return append(slices.Concat(formatOperatorLoggers(s), loggersWithFilters(s), logFormatLoggers(s),
+	return append(slices.Concat(formatOperatorLoggers(s), newAccessLoggerPerLogFilter(s), newAccessLoggersForEachFormat(s),
 		grpcServiceLoggers()),
 		fileLogger(logFile(s), jsonObject{"json_format": format}))
 }
@@ -383,7 +383,7 @@ func sendFaultRequest(s *sidebyside.ProxyUnderTest, f faultCase) (port int, err 
 		if strings.HasPrefix(f.kind, "leaves") {
 			_, query, _ := strings.Cut(f.request, "?")
 			go func() {
-				<-requestSignalChannel(s, query)
+				<-getSyncChannelForRequest(s, query)
 				cancel()
 			}()
 		}
@@ -462,7 +462,7 @@ func sendFaultRequest(s *sidebyside.ProxyUnderTest, f faultCase) (port int, err 
 // and verifies that both log the same value for every operator.
 func TestAccessLogsMatchEnvoy(t *testing.T) {
 	all := readFaultCases(t)
-	requestSignalChannels.Clear()
+	clientBackendSyncChannels.Clear()
 	operatorFixtures = readFixtures(t)
 	logFilters = readLogFilters(t)
 	logLineFormats = readLogFormats(t)
@@ -515,13 +515,13 @@ func compareFaultLogs(
 		if b == nil {
 			b = jsonObject{}
 		}
-		for _, op := range append([]string{"lines"}, failureLogOperators...) {
+		for _, op := range append([]string{"lines"}, logOperatorsDescribingFailures...) {
 			x, y := lab.Envoy.NormalizeLoopbackIPsInText(formatLoggedValue(a[op])),
 				lab.Waypoint.NormalizeLoopbackIPsInText(formatLoggedValue(b[op]))
 			if op == "RESPONSE_FLAGS" && x != f.envoyResponseFlags {
 				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyResponseFlags)
 			}
-			if x == y || known.MatchAndMarkSeen(f.name, op, x, y) {
+			if x == y || known.MarkSeenIfExpected(f.name, op, x, y) {
 				continue
 			}
 			if *printDifferences {

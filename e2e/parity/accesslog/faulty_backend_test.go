@@ -17,18 +17,18 @@ import (
 //   - The key is a request's query string: the backend has started to hang.
 //   - The key is a request's path: the client has received the start of the
 //     response.
-var requestSignalChannels sync.Map
+var clientBackendSyncChannels sync.Map
 
-func requestSignalChannel(s *sidebyside.ProxyUnderTest, query string) chan struct{} {
-	c, _ := requestSignalChannels.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
+func getSyncChannelForRequest(s *sidebyside.ProxyUnderTest, query string) chan struct{} {
+	c, _ := clientBackendSyncChannels.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
 	return c.(chan struct{})
 }
 
 // signalResponseStarted notifies the pod that the client has received the start
 // of the response for path. It may be called several times for the same path.
 func signalResponseStarted(s *sidebyside.ProxyUnderTest, path string) {
-	if _, loaded := requestSignalChannels.LoadOrStore(s.Name+" has "+path, nil); !loaded {
-		close(requestSignalChannel(s, path))
+	if _, loaded := clientBackendSyncChannels.LoadOrStore(s.Name+" has "+path, nil); !loaded {
+		close(getSyncChannelForRequest(s, path))
 	}
 }
 
@@ -36,7 +36,7 @@ func signalResponseStarted(s *sidebyside.ProxyUnderTest, path string) {
 // the start of the response, which shows that the proxy has forwarded it.
 func awaitResponseStarted(s *sidebyside.ProxyUnderTest, path string) {
 	select {
-	case <-requestSignalChannel(s, path):
+	case <-getSyncChannelForRequest(s, path):
 	case <-time.After(responseTimeout): // the log comparison will fail
 	}
 }
@@ -52,7 +52,7 @@ func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 			_, _ = io.WriteString(c, "x") // the client may have disconnected
 			_, _ = c.Discard(c.Buffered())
 			_, _ = c.Peek(1) // wait until the client has received it
-			c.ResetTunnelWhenHandlerReturns()
+			c.ResetTunnelInsteadOfClosing()
 			return
 		}
 		_, _ = io.Copy(c, c.Reader) // the client may have disconnected
@@ -66,14 +66,14 @@ func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 		switch behavior := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; behavior {
 		case "hang": // until the proxy closes the connection
 			if r.URL.RawQuery != "" {
-				close(requestSignalChannel(s, r.URL.RawQuery))
+				close(getSyncChannelForRequest(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
 		case "close":
 			return false
 		case "reset":
-			c.ResetTunnelWhenHandlerReturns()
+			c.ResetTunnelInsteadOfClosing()
 			return false
 		case "cut":
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
@@ -81,7 +81,7 @@ func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 		case "cut-reset":
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			awaitResponseStarted(s, r.URL.Path)
-			c.ResetTunnelWhenHandlerReturns()
+			c.ResetTunnelInsteadOfClosing()
 			return false
 		case "garbage":
 			return write("HELLO\r\n\r\n")
@@ -89,7 +89,7 @@ func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			if r.URL.RawQuery != "" {
 				awaitResponseStarted(s, r.URL.RequestURI())
-				close(requestSignalChannel(s, r.URL.RawQuery))
+				close(getSyncChannelForRequest(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false

@@ -177,7 +177,7 @@ func (s *logService) storeLogEntry(name string, port any, m proto.Message) {
 
 // allFaultsLogged reports whether each gRPC access logger of the proxy s has
 // delivered an entry for each of the given failed requests.
-func allFaultsLogged(s *sidebyside.ProxyUnderTest, all []faultCase, ports map[string]int) bool {
+func areAllFailedRequestsLogged(s *sidebyside.ProxyUnderTest, all []faultCase, ports map[string]int) bool {
 	v, _ := logServiceByProxy.Load(s.Name)
 	service := v.(*logService)
 	service.mu.Lock()
@@ -260,7 +260,7 @@ func compareLogServiceEntries(
 			}
 			for _, path := range slices.Sorted(maps.Keys(paths)) {
 				a, b := valueOrDash(envoyFields, path), valueOrDash(waypointFields, path)
-				if a == b || known.MatchAndMarkSeen(f.name, logger+"."+path, a, b) {
+				if a == b || known.MarkSeenIfExpected(f.name, logger+"."+path, a, b) {
 					continue
 				}
 				if *printDifferences {

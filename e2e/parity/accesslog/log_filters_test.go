@@ -55,7 +55,7 @@ func filterLogPath(s *sidebyside.ProxyUnderTest, i int) string {
 
 // loggersWithFilters returns a logger for each of the [logFilters]. Each logs
 // only the client's port.
-func loggersWithFilters(s *sidebyside.ProxyUnderTest) (all []any) {
+func newAccessLoggerPerLogFilter(s *sidebyside.ProxyUnderTest) (all []any) {
 	for i, f := range logFilters {
 		l := fileLogger(filterLogPath(s, i), jsonObject{
 			"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"},

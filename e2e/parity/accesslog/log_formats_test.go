@@ -39,7 +39,7 @@ func logPathForFormat(s *sidebyside.ProxyUnderTest, i int, omit bool) string {
 // formats in [logLineFormats]. Each format gets two loggers, one with
 // omit_empty_values and one without. The client's port is prepended to every
 // format.
-func logFormatLoggers(s *sidebyside.ProxyUnderTest) (all []any) {
+func newAccessLoggersForEachFormat(s *sidebyside.ProxyUnderTest) (all []any) {
 	for i, shape := range logLineFormats {
 		for _, omit := range []bool{false, true} {
 			format := jsonObject{"omit_empty_values": omit}

@@ -20,7 +20,7 @@ const operatorFixtureFile = "testdata/operators.txt"
 // values that it logs for selected requests.
 type formatOperatorFixture struct {
 	format                 string            // such as "%REQ(:METHOD)%"
-	valueNormalizerName    string            // key of the normalizer for its values
+	nameOfOutputNormalizer string            // key of the normalizer for its values
 	precedingCommentLines  []string          // preceding comments and blank lines
 	envoyValueByRequest    map[string]string // Envoy's JSON value, by request name
 	waypointValueByRequest map[string]string // only where gowaypoint differs
@@ -65,7 +65,7 @@ func regexpReplacer(pairs ...string) func(string) string {
 // [operatorFixtureFile]. For each access log operator, that file lists request
 // names and their expected output. The entry with this name applies to all
 // requests that are not listed.
-const fixtureKeyForUnlistedRequests = "others"
+const goldenFileDefaultEntryKey = "others"
 
 func readFixtures(t *testing.T) []*formatOperatorFixture {
 	t.Helper()
@@ -105,7 +105,7 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 				t.Fatalf("%s:%d: there is no class %q", operatorFixtureFile, i+1, class)
 			}
 			all = append(all, &formatOperatorFixture{
-				format: operator, valueNormalizerName: class, precedingCommentLines: above,
+				format: operator, nameOfOutputNormalizer: class, precedingCommentLines: above,
 				envoyValueByRequest:    map[string]string{},
 				waypointValueByRequest: map[string]string{},
 			})
@@ -124,10 +124,10 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 func (f *formatOperatorFixture) expectedLogValues(request string) (envoyValue, waypointValue string) {
 	envoyValue, ok := f.envoyValueByRequest[request]
 	if !ok {
-		envoyValue = f.envoyValueByRequest[fixtureKeyForUnlistedRequests]
+		envoyValue = f.envoyValueByRequest[goldenFileDefaultEntryKey]
 	}
 	if waypointValue, ok = f.waypointValueByRequest[request]; !ok {
-		if waypointValue, ok = f.waypointValueByRequest[fixtureKeyForUnlistedRequests]; !ok {
+		if waypointValue, ok = f.waypointValueByRequest[goldenFileDefaultEntryKey]; !ok {
 			waypointValue = envoyValue
 		}
 	}
@@ -144,8 +144,8 @@ func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string
 			b.WriteString(line + "\n")
 		}
 		b.WriteString(f.format)
-		if f.valueNormalizerName != "" {
-			b.WriteString("  " + f.valueNormalizerName)
+		if f.nameOfOutputNormalizer != "" {
+			b.WriteString("  " + f.nameOfOutputNormalizer)
 		}
 		b.WriteByte('\n')
 		writeRequestsGroupedByValue(&b, "", f.envoyValueByRequest, requests)
@@ -182,7 +182,7 @@ func writeRequestsGroupedByValue(b *bytes.Buffer, prefix string, values map[stri
 	for i, v := range order {
 		names := strings.Join(requestsByValue[v], " ")
 		if i == len(order)-1 && prefix == "" && len(requestsByValue[v]) > 1 {
-			names = fixtureKeyForUnlistedRequests
+			names = goldenFileDefaultEntryKey
 		}
 		fmt.Fprintf(b, "\t%s%s: %s\n", prefix, names, v)
 	}

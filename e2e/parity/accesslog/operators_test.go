@@ -264,12 +264,12 @@ func (f *formatOperatorFixture) normalizedValue(
 	if !ok {
 		return "left out"
 	}
-	if f.valueNormalizerName == "packed" && http2Requests[request] ||
-		(f.valueNormalizerName == "size" || f.valueNormalizerName == "tunnel") && request == "connect" {
+	if f.nameOfOutputNormalizer == "packed" && http2Requests[request] ||
+		(f.nameOfOutputNormalizer == "size" || f.nameOfOutputNormalizer == "tunnel") && request == "connect" {
 		return logValueNormalizers["number"](v)
 	}
-	if f.valueNormalizerName == "size" ||
-		f.valueNormalizerName == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") &&
+	if f.nameOfOutputNormalizer == "size" ||
+		f.nameOfOutputNormalizer == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") &&
 			strings.HasSuffix(f.format, "_SENT%") {
 		// The length of x-envoy-upstream-service-time varies, because one
 		// response takes 0 ms and another 12 ms.
@@ -279,7 +279,7 @@ func (f *formatOperatorFixture) normalizedValue(
 			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}
-	return logValueNormalizers[f.valueNormalizerName](s.NormalizeLoopbackIPsInText(v))
+	return logValueNormalizers[f.nameOfOutputNormalizer](s.NormalizeLoopbackIPsInText(v))
 }
 
 // flushLogsAndStop stops both proxies once their access logs are complete.
@@ -290,7 +290,7 @@ func (f *formatOperatorFixture) normalizedValue(
 func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.ProxyUnderTest]map[string]int) {
 	end := time.Now().Add(responseTimeout) // the comparisons report anything still missing
 	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
-		for !allFaultsLogged(s, all, ports[s]) && time.Now().Before(end) {
+		for !areAllFailedRequestsLogged(s, all, ports[s]) && time.Now().Before(end) {
 			time.Sleep(20 * time.Millisecond)
 		}
 	})

@@ -63,7 +63,7 @@ func addRateLimitFilters(hcm jsonObject, pod any) []any {
 // and returns an error for other paths.
 type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
-	side *sidebyside.ProxyUnderTest
+	proxyUnderTest *sidebyside.ProxyUnderTest
 }
 
 func (s *rateLimitServer) ShouldRateLimit(
@@ -75,7 +75,7 @@ func (s *rateLimitServer) ShouldRateLimit(
 			OverallCode: servicev3.RateLimitResponse_OVER_LIMIT, RawBody: []byte("slower"),
 		}, nil
 	case "/limit-hangs":
-		close(requestSignalChannel(s.side, query))
+		close(getSyncChannelForRequest(s.proxyUnderTest, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -85,7 +85,7 @@ func (s *rateLimitServer) ShouldRateLimit(
 func startRateLimitServer(s *sidebyside.ProxyUnderTest) string {
 	l := s.Listen()
 	server := grpc.NewServer()
-	servicev3.RegisterRateLimitServiceServer(server, &rateLimitServer{side: s})
+	servicev3.RegisterRateLimitServiceServer(server, &rateLimitServer{proxyUnderTest: s})
 	go func() { _ = server.Serve(l) }() // returns when the listener closes
 	return l.Addr().String()
 }

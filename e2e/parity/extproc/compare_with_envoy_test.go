@@ -39,7 +39,7 @@ type filterCase struct {
 	UseGoogleGRPC bool `json:"direct"`
 	// ResponsesByPhase holds the ext_proc server's response for each processing
 	// phase. See [extProcServer.Process].
-	ResponsesByPhase jsonObject `json:"says"`
+	ExtProcResponsesByPhase jsonObject `json:"says"`
 	// Requests have the form "header=value ... METHOD /path body". Each is sent
 	// over HTTP/1.1 and HTTP/2, and the backend echoes it.
 	Requests []string `json:"requests"`
@@ -138,7 +138,7 @@ func TestExtProcMatchesEnvoy(t *testing.T) {
 		for i, c := range cases {
 			for _, request := range c.Requests {
 				for v, client := range clients {
-					p.setScriptedResponses(c.ResponsesByPhase)
+					p.setScriptedResponses(c.ExtProcResponsesByPhase)
 					o := sidebyside.SendRequest(client, hostForCase(i), request)
 					if c.FilterConfig["observability_mode"] == true {
 						p.awaitStream()

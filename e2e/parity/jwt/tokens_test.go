@@ -31,7 +31,7 @@ type tokenSpec struct {
 	Header map[string]string `json:"header"`
 	// SignWithJWKSAsHMACSecret signs the token with HS256, using the public
 	// JWKS as the secret.
-	SignWithJWKSAsHMACSecret bool `json:"secret"`
+	UsePublicKeyAsHMACSecret bool `json:"secret"`
 	// HeaderAlgOverride, if set, is the algorithm to put in the header of a
 	// token that is actually signed with ES256.
 	HeaderAlgOverride string `json:"says"`
@@ -102,7 +102,7 @@ func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 		o.WithHeader(jose.HeaderKey(name), value)
 	}
 	signingKey := jose.SigningKey{Algorithm: jose.SignatureAlgorithm(k.Alg), Key: i[k.Alg]}
-	if k.SignWithJWKSAsHMACSecret {
+	if k.UsePublicKeyAsHMACSecret {
 		signingKey, o = jose.SigningKey{Algorithm: jose.HS256, Key: []byte(i.jwks(t, "RS256-"))}, nil
 	}
 	s, err := jose.NewSigner(signingKey, o)

@@ -89,7 +89,7 @@ func serveScriptHTTPCall(w http.ResponseWriter, r *http.Request) {
 
 // luaExpressionCases returns a case for each expression in the Lua filter's
 // testdata/language.txt.
-func luaExpressionCases(t *testing.T) (cases []scriptCase) {
+func loadLuaExpressionTestCases(t *testing.T) (cases []scriptCase) {
 	t.Helper()
 	read := func(name string) string {
 		text, err := os.ReadFile("../../../waypoint/filters/lua/testdata/" + name)
@@ -112,7 +112,7 @@ func luaExpressionCases(t *testing.T) (cases []scriptCase) {
 func TestLuaFilterMatchesEnvoy(t *testing.T) {
 	var cases []scriptCase
 	sidebyside.ReadYAML(t, "testdata/scripts.yaml", &cases)
-	cases = append(cases, luaExpressionCases(t)...)
+	cases = append(cases, loadLuaExpressionTestCases(t)...)
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: sidebyside.ServeEcho,
 		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {

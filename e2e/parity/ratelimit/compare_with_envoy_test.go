@@ -162,7 +162,7 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // echoAddedHeaders is a pod application that responds with the request headers
 // that the rate limit filters added.
-func echoAddedHeaders(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
+func echoRateLimitRequestHeaders(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body := ""
 		for _, name := range []string{"X-Limited", "X-Plan"} {
@@ -212,7 +212,7 @@ func TestRateLimitingMatchesEnvoy(t *testing.T) {
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	services := map[string]*rateLimitServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: echoAddedHeaders, AllowedMethod: "GET",
+		ServeTunnel: echoRateLimitRequestHeaders, AllowedMethod: "GET",
 		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			if services[s.Name] == nil {
 				services[s.Name] = &rateLimitServer{responses: f.ResponsesByDomain, requestsByID: map[string]string{}}

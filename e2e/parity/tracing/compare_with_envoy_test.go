@@ -119,7 +119,7 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.ProxyUnderTe
 					continue
 				}
 				a, b := cmp.Or(envoyValues[key], "-"), cmp.Or(waypointValues[key], "-")
-				if a != b && !known.MatchAndMarkSeen(name, key, a, b) {
+				if a != b && !known.MarkSeenIfExpected(name, key, a, b) {
 					found = append(found, [4]string{name, key, a, b})
 				}
 			}
@@ -130,14 +130,14 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.ProxyUnderTe
 
 // hasLowRandomSampling reports whether c randomly samples less than 1% of
 // requests.
-func hasLowRandomSampling(c tracingConfig) bool { return strings.Contains(c.name, "-random-0.") }
+func samplesUnderOnePercent(c tracingConfig) bool { return strings.Contains(c.name, "-random-0.") }
 
 // isSampledRandomly reports whether chance decides if the request r is traced
 // under the configuration c, so that Envoy and gowaypoint may differ. That
 // happens if c has a low random sampling rate and r has no x-request-id. Each
 // proxy then bases the decision on an ID that it generates itself.
 func isSampledRandomly(c tracingConfig, r requestCase) bool {
-	return hasLowRandomSampling(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
+	return samplesUnderOnePercent(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
 }
 
 // sendAllRequests sends every request through the proxy s once for each tracing
@@ -162,7 +162,7 @@ func sendAllRequests(
 			name := cfg.name + "/" + r.name
 			req.Header.Set(testCaseNameHeader, name)
 			req.Header.Set("User-Agent", "") // omits the header
-			if hasLowRandomSampling(cfg) {
+			if samplesUnderOnePercent(cfg) {
 				// Fixes the sampling value at 5535 of 10,000.
 				req.Header.Set("X-Request-Id", "0000ffff-1111-4222-8333-444455556666")
 			}

@@ -101,28 +101,28 @@ func addServicePerTracingConfig(r *testmesh.XDSResources, list []tracingConfig, 
 			continue
 		}
 		chains := l["filter_chains"].([]any)
-		ranges := nestedObject(l, "filter_chain_matcher", "matcher_tree", "custom_match", "typed_config")
+		ranges := getJSONObjectAtPath(l, "filter_chain_matcher", "matcher_tree", "custom_match", "typed_config")
 		match := ranges["range_matchers"].([]any)
 		for i, c := range list {
 			chain := deepCopy(chains[0].(jsonObject))
 			chain["name"] = c.name
-			hcm := nestedObject(chain["filters"].([]any)[0].(jsonObject), "typed_config")
+			hcm := getJSONObjectAtPath(chain["filters"].([]any)[0].(jsonObject), "typed_config")
 			hcm["tracing"] = c.tracingSettings
 			if c.requestIDExtension != nil {
-				nestedObject(hcm, "request_id_extension")["typed_config"] = c.requestIDExtension
+				getJSONObjectAtPath(hcm, "request_id_extension")["typed_config"] = c.requestIDExtension
 			}
 			maps.Copy(hcm, c.hcmOverrides)
 			if c.useHTTP2 {
-				host := nestedObject(hcm, "route_config")["virtual_hosts"].([]any)[0].(jsonObject)
-				nestedObject(host["routes"].([]any)[0].(jsonObject), "route")["cluster"] = http2Cluster
+				host := getJSONObjectAtPath(hcm, "route_config")["virtual_hosts"].([]any)[0].(jsonObject)
+				getJSONObjectAtPath(host["routes"].([]any)[0].(jsonObject), "route")["cluster"] = http2Cluster
 			}
 			hcm["http_filters"] = append(slices.Clone(c.extraHTTPFilters), hcm["http_filters"].([]any)...)
 			chains = append(chains, chain)
 			m := deepCopy(match[0].(jsonObject))
-			address := nestedObject(m["ranges"].([]any)[0].(jsonObject))
+			address := getJSONObjectAtPath(m["ranges"].([]any)[0].(jsonObject))
 			address["address_prefix"], _, _ = strings.Cut(serviceAuthority(i), ":")
-			action := nestedObject(m, "on_match", "matcher", "matcher_tree", "exact_match_map", "map", "8080", "action")
-			action["name"], nestedObject(action, "typed_config")["value"] = c.name, c.name
+			action := getJSONObjectAtPath(m, "on_match", "matcher", "matcher_tree", "exact_match_map", "map", "8080", "action")
+			action["name"], getJSONObjectAtPath(action, "typed_config")["value"] = c.name, c.name
 			match = append(match, m)
 		}
 		l["filter_chains"], ranges["range_matchers"] = chains, match
@@ -160,7 +160,7 @@ func addServicePerTracingConfig(r *testmesh.XDSResources, list []tracingConfig, 
 	}
 }
 
-func nestedObject(o jsonObject, path ...string) jsonObject {
+func getJSONObjectAtPath(o jsonObject, path ...string) jsonObject {
 	for _, p := range path {
 		o = o[p].(jsonObject)
 	}

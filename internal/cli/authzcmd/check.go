@@ -141,7 +141,7 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 		}
 	} else {
 		writeText(cmd.OutOrStdout(), r)
-		r.SkippedInput.writeIncompleteNotice(cmd.OutOrStdout(), "")
+		r.SkippedManifestFiles.writeIncompleteNotice(cmd.OutOrStdout(), "")
 		for _, w := range r.Warnings {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
 		}
@@ -152,7 +152,7 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 	switch r.Decision {
 	case "DENY":
 		return exitStatus(exitDenied)
-	case decisionWhenManifestsInsufficient:
+	case undeterminedDecisionLabel:
 		return exitStatus(exitError)
 	}
 	return nil
@@ -162,9 +162,9 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 // decision and its reason.
 func writeCheckResult(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
-	printCustomAuditAndDryRunMatches(w, r)
+	printResultsOfOtherPolicyActions(w, r)
 	writeClosestRule(w, "  ", r.ClosestAllowRule)
-	if r.Decision == decisionWhenManifestsInsufficient {
+	if r.Decision == undeterminedDecisionLabel {
 		writePossibleDecisions(w, r)
 	}
 }
@@ -175,8 +175,8 @@ func writeCheckResult(w io.Writer, r *checkResult) {
 func writePossibleDecisions(w io.Writer, r *checkResult) {
 	for i := range r.PossibleDecisions {
 		p := &r.PossibleDecisions[i]
-		fmt.Fprintf(w, "  if %s: %s: %s\n", p.Condition, p.Decision, p.Reason)
-		writeClosestRule(w, "    ", p.ClosestAllowRule)
+		fmt.Fprintf(w, "  if %s: %s: %s\n", p.AppliesWhen, p.Decision, p.Reason)
+		writeClosestRule(w, "    ", p.AllowRuleClosestToMatching)
 	}
 }
 
@@ -197,7 +197,7 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 
 // printCustomAuditAndDryRunMatches writes the outcomes of the CUSTOM, AUDIT and
 // dry-run policies in r.
-func printCustomAuditAndDryRunMatches(w io.Writer, r *checkResult) {
+func printResultsOfOtherPolicyActions(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {
 		if r.Decision == "ALLOW" {
 			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n",
@@ -224,7 +224,7 @@ func printCustomAuditAndDryRunMatches(w io.Writer, r *checkResult) {
 
 // String returns a one-line explanation of why the condition does not match.
 func (r *ruleConditionExplanation) String() string {
-	if r.Attribute == attributeTextForRulelessPolicy {
+	if r.Attribute == placeholderForPolicyWithoutRules {
 		return noRulesMessage
 	}
 	if r.AnyOf == nil {

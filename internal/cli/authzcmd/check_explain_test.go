@@ -30,8 +30,8 @@ func TestCheckAndExplainAgree(t *testing.T) {
 			t.Fatal(err)
 		}
 		args := checkArgsForQuery(file, q)
-		check, checked := runForCheckResult(t, append([]string{"authz", "check", "-o", "json"}, args...))
-		explain, explained := runForCheckResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))
+		check, checked := runCommandAndDecodeCheckResult(t, append([]string{"authz", "check", "-o", "json"}, args...))
+		explain, explained := runCommandAndDecodeCheckResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))
 		if checked != explained || check.Decision != explain.Decision || check.Reason != explain.Reason ||
 			fmt.Sprint(check.DecidingPolicy) != fmt.Sprint(explain.DecidingPolicy) {
 			t.Fatalf("seed %d: check says %d, %s: %s; explain %d, %s: %s\nwaypoint authz check %q\n%s", seed, checked,
@@ -69,10 +69,10 @@ func decisionFromProxies(r *checkResult) string {
 	if r.PossibleDecisions == nil {
 		return pathOutcome(r.ResultsPerProxy)
 	}
-	out := pathOutcome(r.PossibleDecisions[0].ResultsPerProxy)
+	out := pathOutcome(r.PossibleDecisions[0].ResultAtEachProxy)
 	for i := range r.PossibleDecisions {
-		if pathOutcome(r.PossibleDecisions[i].ResultsPerProxy) != out {
-			return decisionWhenManifestsInsufficient
+		if pathOutcome(r.PossibleDecisions[i].ResultAtEachProxy) != out {
+			return undeterminedDecisionLabel
 		}
 	}
 	return out
@@ -81,7 +81,7 @@ func decisionFromProxies(r *checkResult) string {
 // runForCheckResult runs a command and returns its decoded JSON output and its
 // exit code. If the command fails with an input error, the result is the zero
 // value.
-func runForCheckResult(t *testing.T, args []string) (*checkResult, int) {
+func runCommandAndDecodeCheckResult(t *testing.T, args []string) (*checkResult, int) {
 	t.Helper()
 	var out bytes.Buffer
 	root := &cobra.Command{Use: "waypoint", SilenceUsage: true, SilenceErrors: true}

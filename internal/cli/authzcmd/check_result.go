@@ -45,30 +45,30 @@ type checkResult struct {
 	Warnings          []string      `json:"warnings,omitempty"`
 	Notes             []string      `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
-	SkippedInput unevaluatedManifestFiles `json:"skippedInput,omitempty"`
+	SkippedManifestFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
 	// DecidingProxy is the proxy that makes the decision. It is nil if that is
 	// the waypoint named in Target.
-	DecidingProxy *evaluatingProxyID `json:"by,omitempty"`
+	DecidingProxy *proxySummary `json:"by,omitempty"`
 	// PossibleDecisions lists the decision for each case that the input leaves
 	// open.
-	PossibleDecisions []authzDecisionWithCondition `json:"possibilities,omitempty"`
+	PossibleDecisions []conditionalDecision `json:"possibilities,omitempty"`
 
 	// Only "waypoint authz explain" sets the remaining fields. Proxies has the
 	// result at each proxy on the path, if there are several.
-	ResultsPerProxy  []proxyResult                `json:"way,omitempty"`
-	ResultsPerAction []resultOfPoliciesWithAction `json:"stages,omitempty"`
+	ResultsPerProxy       []proxyResult        `json:"way,omitempty"`
+	ResultsByPolicyAction []policyActionResult `json:"stages,omitempty"`
 	// UnappliedPolicies lists the policies, or single rules of policies, that
 	// do not apply to the request.
-	UnappliedPolicies  []unappliedPolicy         `json:"notEnforcedHere,omitempty"`
-	PolicyEnforcements []policyEnforcementReport `json:"enforcement,omitempty"`
+	UnappliedPolicies        []inapplicablePolicy      `json:"notEnforcedHere,omitempty"`
+	WherePoliciesAreEnforced []policyEnforcementReport `json:"enforcement,omitempty"`
 }
 
 // decisionWhenManifestsInsufficient is the authorization decision that is
 // reported when the manifests are not enough to choose between ALLOW and DENY.
-const decisionWhenManifestsInsufficient = "DEPENDS"
+const undeterminedDecisionLabel = "DEPENDS"
 
 // An evaluatingProxyID identifies a proxy that evaluates the request.
-type evaluatingProxyID struct {
+type proxySummary struct {
 	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
 	// Name is the name of the gateway, or of the workload that the ztunnel or
 	// sidecar serves.
@@ -79,24 +79,24 @@ type evaluatingProxyID struct {
 // An authzDecisionWithCondition is an authorization decision that applies only
 // under a stated condition. It is used when the manifests are not enough to
 // determine whether that condition is true.
-type authzDecisionWithCondition struct {
-	Condition        string             `json:"when"` // the case in which Decision applies
-	Decision         string             `json:"verdict"`
-	Reason           string             `json:"because"`
-	DecidingPolicy   *policyRef         `json:"policy,omitempty"`
-	ClosestAllowRule *ruleResult        `json:"nearest,omitempty"`
-	DecidingProxy    *evaluatingProxyID `json:"by,omitempty"`
-	ResultsPerProxy  []proxyResult      `json:"way,omitempty"`
+type conditionalDecision struct {
+	AppliesWhen                string        `json:"when"` // the case in which Decision applies
+	Decision                   string        `json:"verdict"`
+	Reason                     string        `json:"because"`
+	DecidingPolicy             *policyRef    `json:"policy,omitempty"`
+	AllowRuleClosestToMatching *ruleResult   `json:"nearest,omitempty"`
+	ProxyThatDecided           *proxySummary `json:"by,omitempty"`
+	ResultAtEachProxy          []proxyResult `json:"way,omitempty"`
 }
 
 // A proxyResult is the decision of one proxy on the request path. For a proxy
 // after a denial, it is the decision that the proxy would have made.
 type proxyResult struct {
-	Proxy            evaluatingProxyID            `json:"by"`
-	Decision         string                       `json:"verdict"`
-	Reason           string                       `json:"because"`
-	Request          requestInfo                  `json:"request"` // as this proxy sees it
-	ResultsPerAction []resultOfPoliciesWithAction `json:"stages,omitempty"`
+	Proxy            proxySummary         `json:"by"`
+	Decision         string               `json:"verdict"`
+	Reason           string               `json:"because"`
+	Request          requestInfo          `json:"request"` // as this proxy sees it
+	ResultsPerAction []policyActionResult `json:"stages,omitempty"`
 }
 
 // A policyRef identifies a rule of a policy and its location in the input.
@@ -166,16 +166,16 @@ type requestInfo struct {
 // A resultOfPoliciesWithAction is the result of evaluating all policies that
 // have one action, such as DENY or ALLOW. Results are listed in the order in
 // which a waypoint evaluates the actions.
-type resultOfPoliciesWithAction struct {
-	Action                      string       `json:"action"`
-	ExtensionProvider           string       `json:"provider,omitempty"`
-	DryRun                      bool         `json:"dryRun,omitempty"`
-	Outcome                     string       `json:"outcome"`
-	RequestReachesThesePolicies bool         `json:"reached"`
-	RuleResults                 []ruleResult `json:"policies"`
+type policyActionResult struct {
+	Action            string       `json:"action"`
+	ExtensionProvider string       `json:"provider,omitempty"`
+	IsDryRun          bool         `json:"dryRun,omitempty"`
+	Outcome           string       `json:"outcome"`
+	ReachedByRequest  bool         `json:"reached"`
+	RuleResults       []ruleResult `json:"policies"`
 	// OmittedRuleCount is the number of rules that --nearest leaves out of
 	// Policies.
-	OmittedRuleCount int `json:"omitted,omitempty"`
+	NumRulesNotShown int `json:"omitted,omitempty"`
 }
 
 type ruleResult struct {
@@ -203,7 +203,7 @@ type ruleConditionExplanation struct {
 	AnyOf          [][]ruleConditionExplanation `json:"anyOf,omitempty"`
 }
 
-type unappliedPolicy struct {
+type inapplicablePolicy struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
 	Reason    string `json:"why"`
@@ -247,7 +247,7 @@ func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action
 // has no rules and therefore matches nothing. An explanation normally names the
 // request attribute that did not match, such as the path. This text is stored
 // in ruleConditionExplanation.Attribute instead.
-const attributeTextForRulelessPolicy = "the number of rules"
+const placeholderForPolicyWithoutRules = "the number of rules"
 
 // noRulesMessage is printed as the reason why a request does not match a policy
 // that has no rules.
@@ -255,8 +255,8 @@ const noRulesMessage = "the policy has no rules"
 
 // allowsNothing reports whether p is the result for a policy without rules. It
 // returns false if p is nil.
-func (p *ruleResult) allowsNothing() bool {
-	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == attributeTextForRulelessPolicy
+func (p *ruleResult) isForPolicyWithoutRules() bool {
+	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == placeholderForPolicyWithoutRules
 }
 
 // convertMatchReasons converts the explanations in list from Envoy RBAC terms
@@ -269,7 +269,7 @@ func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz
 		// istiod translates a policy without rules to one RBAC rule that never
 		// matches.
 		if r.Attribute == "any" && r.AnyOf == nil {
-			return []ruleConditionExplanation{{Attribute: attributeTextForRulelessPolicy, ExpectedValue: "at least 1", ActualValue: "0"}}
+			return []ruleConditionExplanation{{Attribute: placeholderForPolicyWithoutRules, ExpectedValue: "at least 1", ActualValue: "0"}}
 		}
 		if r.AnyOf != nil {
 			var any [][]ruleConditionExplanation

@@ -73,7 +73,7 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	if err := v.parseIstioVersion(); err != nil {
 		return err
 	}
-	set, err := v.loadManifestsRejectUnusedExcludes(cmd)
+	set, err := v.loadManifestsAndCheckExcludes(cmd)
 	if err != nil {
 		return err
 	}
@@ -90,9 +90,9 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	skipped := skippedInputFor(set, parseTargetFlag(v.TargetName, v.namespace)...)
+	skipped := listSkippedManifestFiles(set, parseTargetFlag(v.TargetName, v.namespace)...)
 	for i := range out {
-		out[i].UnconvertedInputFiles = skipped
+		out[i].SkippedManifestFiles = skipped
 	}
 	text, err := marshalIndented(out)
 	if err == nil && v.outputFormat == "yaml" {
@@ -104,7 +104,7 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	if _, err = cmd.OutOrStdout().Write(text); err != nil {
 		return err
 	}
-	return skipped.errIfResultMayBeWrong()
+	return skipped.errorIfAnyMayAffectResult()
 }
 
 // A convertedChain holds the Envoy filters that "waypoint authz convert"
@@ -122,7 +122,7 @@ type convertedChain struct {
 	InapplicablePolicies []string `json:"skipped,omitempty"`
 	Notes                []string `json:"notes,omitempty"`
 	// UnconvertedInputFiles is the relevant input that could not be converted.
-	UnconvertedInputFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
+	SkippedManifestFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
 }
 
 // convertToFilters translates the policies in set to the Envoy filters that
@@ -212,7 +212,7 @@ func (v *convertCmdState) filtersForTarget(set *manifest.Set, target *manifest.T
 	}
 	tokens := target.Target
 	tokens.JWKSFetch = istio.FetchByEnvoy // this command does not fetch keys
-	jwt, err := istio.Authenticate(set.IstioAuthentications(), tokens)
+	jwt, err := istio.Authenticate(set.ToIstioRequestAuthentications(), tokens)
 	if err != nil {
 		return nil, set.AddSourceLocationsToErrors(err)
 	}

@@ -29,7 +29,7 @@ import (
 // A diffCmdState holds the flags and state of one run of "waypoint authz diff".
 // In its two-element arrays, index 0 is the old input and index 1 is the new
 // input.
-type diffCmdState struct {
+type diffCommandRunner struct {
 	inputFlags
 	targetFlags
 	pathNormalization    string
@@ -57,7 +57,7 @@ type diffCmdState struct {
 }
 
 func diffCommand() *cobra.Command {
-	var r diffCmdState
+	var r diffCommandRunner
 	c := &cobra.Command{
 		Use:   "diff <old> <new>",
 		Short: "Find requests whose decision changes between two sets of policies",
@@ -100,7 +100,7 @@ invalid or a change could not be compared.`,
 // A targetDiff holds the authorization decisions that differ between the old
 // and the new policies, for a group of Services or workloads to which the same
 // policies apply.
-type targetDiff struct {
+type changedDecisionsForServices struct {
 	Targets  []string `json:"targets"`
 	Protocol string   `json:"protocol"`
 	*policydiff.Report
@@ -108,7 +108,7 @@ type targetDiff struct {
 	CheckCommandLines []string `json:"commands"`
 }
 
-func (r *diffCmdState) run(cmd *cobra.Command, args []string) error {
+func (r *diffCommandRunner) run(cmd *cobra.Command, args []string) error {
 	switch {
 	case r.outputFormat != "text" && r.outputFormat != "json" && r.outputFormat != "markdown":
 		return fmt.Errorf("invalid --output %q: must be text, json or markdown", r.outputFormat)
@@ -121,7 +121,7 @@ func (r *diffCmdState) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	var err error
-	if r.podDataplaneMode, err = (&proxyConfigSelectionFlags{
+	if r.podDataplaneMode, err = (&flagsForSelectingProxy{
 		podDataplaneModeFlag: r.podDataplaneModeFlag,
 	}).podDataplaneMode(); err != nil {
 		return err
@@ -151,7 +151,7 @@ func (r *diffCmdState) run(cmd *cobra.Command, args []string) error {
 // patches policies. If that is true in just one of the two versions, this
 // function builds the overlay in the other version too. An added or removed
 // patch then appears in the diff.
-func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]manifest.OverlayManifests) error {
+func (r *diffCommandRunner) buildMissingOverlays(cmd *cobra.Command, sides *[2][]manifest.OverlayManifests) error {
 	for i, side := range *sides {
 		for _, v := range side {
 			relativeDir, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath)
@@ -185,15 +185,15 @@ func (r *diffCmdState) buildMissingOverlays(cmd *cobra.Command, sides *[2][]mani
 // A kustomizeOverlayBeforeAndAfter holds the old and the new Kubernetes
 // resources of one kustomize overlay or environment.
 type kustomizeOverlayBeforeAndAfter struct {
-	relativeDir        string
-	oldAndNewManifests [2]*manifest.Set
+	dirRelativeToInputRoot string
+	oldAndNewManifests     [2]*manifest.Set
 }
 
 // matchOldAndNewOverlays matches each kustomize overlay or environment of the
 // old input with the one of the new input that has the same relative directory.
 // If one input has only a single set of manifests, that set is matched with
 // every overlay of the other input.
-func (r *diffCmdState) matchOldAndNewOverlays(
+func (r *diffCommandRunner) matchOldAndNewOverlays(
 	cmd *cobra.Command, sides [2][]manifest.OverlayManifests,
 ) []kustomizeOverlayBeforeAndAfter {
 	relativeDir := func(i int, v manifest.OverlayManifests) string {
@@ -218,7 +218,7 @@ func (r *diffCmdState) matchOldAndNewOverlays(
 				// side, or has no counterpart.
 				continue
 			}
-			pair := kustomizeOverlayBeforeAndAfter{relativeDir: relativeDir(i, v)}
+			pair := kustomizeOverlayBeforeAndAfter{dirRelativeToInputRoot: relativeDir(i, v)}
 			pair.oldAndNewManifests[i], pair.oldAndNewManifests[1-i] = v.Set, other[max(at, 0)].Set
 			out = append(out, pair)
 		}
@@ -239,12 +239,12 @@ type overlayDiffReport struct {
 // overlay or environment, and prints the authorization decisions that change.
 // Overlays with identical changes are reported together. Overlays without
 // changes are omitted, unless no overlay has changes.
-func (r *diffCmdState) compareOverlays(cmd *cobra.Command, pairs []kustomizeOverlayBeforeAndAfter) error {
+func (r *diffCommandRunner) compareOverlays(cmd *cobra.Command, pairs []kustomizeOverlayBeforeAndAfter) error {
 	var all []*overlayDiffReport
 	for _, pair := range pairs {
 		variantRun := *r
 		if variantRun.oldAndNewManifests = pair.oldAndNewManifests; len(pairs) > 1 {
-			variantRun.overlayName = pair.relativeDir
+			variantRun.overlayName = pair.dirRelativeToInputRoot
 		}
 		one, err := variantRun.buildReport()
 		if err != nil {
@@ -257,7 +257,7 @@ func (r *diffCmdState) compareOverlays(cmd *cobra.Command, pairs []kustomizeOver
 		} else {
 			all = append(all, one)
 		}
-		one.overlayDirs = append(one.overlayDirs, cmp.Or(pair.relativeDir, "the base files"))
+		one.overlayDirs = append(one.overlayDirs, cmp.Or(pair.dirRelativeToInputRoot, "the base files"))
 	}
 	if some := slices.DeleteFunc(slices.Clone(all),
 		func(o *overlayDiffReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
@@ -287,7 +287,7 @@ func (r *diffCmdState) compareOverlays(cmd *cobra.Command, pairs []kustomizeOver
 
 // buildReport compares the old and the new policies in r.oldAndNewManifests,
 // and returns the formatted output and the exit code.
-func (r *diffCmdState) buildReport() (*overlayDiffReport, error) {
+func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
 	var err error
 	for i, set := range r.oldAndNewManifests {
 		if r.oldAndNewPathNormalization[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
@@ -299,7 +299,7 @@ func (r *diffCmdState) buildReport() (*overlayDiffReport, error) {
 		return nil, err
 	}
 	r.unevaluatedInputFiles = r.relevantSkippedFiles(found)
-	out := &overlayDiffReport{changeKey: r.unevaluatedInputFiles.fileList()}
+	out := &overlayDiffReport{changeKey: r.unevaluatedInputFiles.joinRelevantFileNames()}
 	for _, d := range found {
 		for i := range d.Changes {
 			out.changeKey += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
@@ -309,17 +309,17 @@ func (r *diffCmdState) buildReport() (*overlayDiffReport, error) {
 	switch r.outputFormat {
 	case "json":
 		err = encodeJSON(&b, struct {
-			Differences  []*targetDiff            `json:"differences"`
-			NotCompared  []string                 `json:"notCompared"`
-			SkippedInput unevaluatedManifestFiles `json:"skippedInput,omitempty"`
-		}{found, r.notComparedNotes(found), r.unevaluatedInputFiles})
+			Differences  []*changedDecisionsForServices `json:"differences"`
+			NotCompared  []string                       `json:"notCompared"`
+			SkippedInput unevaluatedManifestFiles       `json:"skippedInput,omitempty"`
+		}{found, r.describeInputMissingFromDiff(found), r.unevaluatedInputFiles})
 	case "markdown":
 		r.writeMarkdown(&b, found)
 	default:
 		r.writeText(&b, found)
 	}
 	switch {
-	case r.unevaluatedInputFiles.couldChangeCommandResult():
+	case r.unevaluatedInputFiles.anyMayAffectResult():
 		out.exitCode = exitError
 	case hasDecisionChanges(found):
 		out.exitCode = exitDenied
@@ -330,8 +330,8 @@ func (r *diffCmdState) buildReport() (*overlayDiffReport, error) {
 	return out, err
 }
 
-func hasDecisionChanges(found []*targetDiff) bool {
-	return slices.ContainsFunc(found, func(d *targetDiff) bool { return len(d.Changes) > 0 })
+func hasDecisionChanges(found []*changedDecisionsForServices) bool {
+	return slices.ContainsFunc(found, func(d *changedDecisionsForServices) bool { return len(d.Changes) > 0 })
 }
 
 // relevantSkippedFiles returns the manifest files that could not be loaded and
@@ -339,7 +339,7 @@ func hasDecisionChanges(found []*targetDiff) bool {
 // the old and the new manifests. An unchanged file is included if it applies to
 // the same destination as an edited policy, because it could hide the edit's
 // effect.
-func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) unevaluatedManifestFiles {
+func (r *diffCommandRunner) relevantSkippedFiles(found []*changedDecisionsForServices) unevaluatedManifestFiles {
 	var edited []istio.Object
 	for _, d := range found {
 		for _, name := range d.Targets {
@@ -355,17 +355,17 @@ func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) unevaluatedMani
 		for _, k := range r.oldAndNewManifests[1-i].SkippedInputs {
 			other[k.Digest]++
 		}
-		for _, k := range skippedInputFor(set, parseTargetFlag(r.TargetName, r.namespace)...) {
+		for _, k := range listSkippedManifestFiles(set, parseTargetFlag(r.TargetName, r.namespace)...) {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
-				k.DiffersBetweenOldAndNew, k.CouldChangeCommandResult = true,
-					k.CouldChangeCommandResult || k.Impact == manifest.ImpactEnforcingProxies
+				k.DiffersBetweenOldAndNew, k.MayAffectResult = true,
+					k.MayAffectResult || k.ImpactOnAuthorization == manifest.ImpactEnforcingProxies
 			case i == 1 &&
 				slices.ContainsFunc(edited, func(o istio.Object) bool {
 					return set.SkippedManifestMayAffectTarget(&k.SkippedManifest, o)
 				}):
-				k.CouldChangeCommandResult = !hasDecisionChanges(found)
+				k.MayAffectResult = !hasDecisionChanges(found)
 			default:
 				continue
 			}
@@ -386,7 +386,7 @@ func (r *diffCmdState) relevantSkippedFiles(found []*targetDiff) unevaluatedMani
 // diff compares authorization decisions. If the --for flag is set, the result
 // is only that name. Otherwise it lists every destination in the old or the new
 // manifests.
-func (r *diffCmdState) targetNames() ([]string, error) {
+func (r *diffCommandRunner) targetNames() ([]string, error) {
 	if r.TargetName != "" {
 		var errs []error
 		for i := range r.oldAndNewManifests { // the target may exist in only one input
@@ -404,8 +404,8 @@ func (r *diffCmdState) targetNames() ([]string, error) {
 	for _, o := range slices.Concat(parallelMap(r.oldAndNewManifests[:], proxypath.DestinationsAffectedByPolicies)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && !skippedInputFor(r.oldAndNewManifests[0]).couldChangeCommandResult() &&
-		!skippedInputFor(r.oldAndNewManifests[1]).couldChangeCommandResult() {
+	if len(out) == 0 && !listSkippedManifestFiles(r.oldAndNewManifests[0]).anyMayAffectResult() &&
+		!listSkippedManifestFiles(r.oldAndNewManifests[1]).anyMayAffectResult() {
 		for _, set := range r.oldAndNewManifests {
 			if len(set.Policies) == 0 &&
 				(len(set.FilterChains) > 0 ||
@@ -422,7 +422,7 @@ func (r *diffCmdState) targetNames() ([]string, error) {
 
 // proxyPathOptions returns the options for finding the proxies on the path to
 // the named target.
-func (r *diffCmdState) proxyPathOptions(name string, tcp bool) proxypath.ClientAndDestinationOptions {
+func (r *diffCommandRunner) proxyPathOptions(name string, tcp bool) proxypath.ClientAndDestinationOptions {
 	o := proxypath.ClientAndDestinationOptions{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
 	o.TargetName, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
@@ -430,7 +430,7 @@ func (r *diffCmdState) proxyPathOptions(name string, tcp bool) proxypath.ClientA
 
 // compareTargets returns the decision changes for all targets. Targets that
 // have the same policies are compared once and share a result.
-func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
+func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, error) {
 	targets, err := r.targetNames()
 	if err != nil {
 		return nil, err
@@ -442,9 +442,9 @@ func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
 		proxypath.RepresentativeClientIdentities(r.oldAndNewManifests[1]))
 	slices.Sort(r.extraClientIdentities)
 	r.extraClientIdentities = slices.Compact(r.extraClientIdentities)
-	var out []*targetDiff
-	known := map[string]*targetDiff{}
-	for _, keyed := range parallelMap(targets, r.fingerprintPoliciesPerProtocol) {
+	var out []*changedDecisionsForServices
+	known := map[string]*changedDecisionsForServices{}
+	for _, keyed := range parallelMap(targets, r.buildComparisonKeyPerProtocol) {
 		for _, k := range keyed {
 			name, tcp, key, same, err := k.targetName, k.isTCP, k.fingerprint, k.unchanged, k.err
 			sides, o := r.oldAndNewTargetConfigs(name, tcp)
@@ -467,7 +467,7 @@ func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
 					return nil, fmt.Errorf("%s: %w", name, err)
 				}
 			}
-			d := &targetDiff{Targets: []string{name}, Protocol: "HTTP", Report: report, CheckCommandLines: []string{}}
+			d := &changedDecisionsForServices{Targets: []string{name}, Protocol: "HTTP", Report: report, CheckCommandLines: []string{}}
 			if tcp {
 				d.Protocol = "TCP"
 			}
@@ -485,19 +485,19 @@ func (r *diffCmdState) compareTargets() ([]*targetDiff, error) {
 // Service or workload for one protocol. Targets with the same fingerprint have
 // the same decision changes, so they are compared only once. See
 // [policydiff.DestinationPolicyFingerprint].
-type destinationPolicyFingerprint struct {
+type policyComparisonKey struct {
 	targetName, fingerprint string
 	isTCP, unchanged        bool
 	err                     error
 }
 
-func (r *diffCmdState) fingerprintPoliciesPerProtocol(target string) (out []destinationPolicyFingerprint) {
-	for _, tcp := range r.protocolsToCompare(target) {
+func (r *diffCommandRunner) buildComparisonKeyPerProtocol(target string) (out []policyComparisonKey) {
+	for _, tcp := range r.tcpOptionValuesForTarget(target) {
 		sides, _ := r.oldAndNewTargetConfigs(target, tcp)
 		key, same, err := policydiff.DestinationPolicyFingerprint(sides[0], sides[1], func(policy string) bool {
 			return r.changedPolicies[policy]
 		})
-		out = append(out, destinationPolicyFingerprint{target, key, tcp, same, err})
+		out = append(out, policyComparisonKey{target, key, tcp, same, err})
 	}
 	return out
 }
@@ -522,7 +522,7 @@ func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 // servicePorts returns the ports that the named Service has in either input:
 // its non-HTTP ports if tcp is true, and its HTTP ports otherwise. It returns
 // nil if there are none or if neither input has the Service.
-func (r *diffCmdState) servicePorts(name string, tcp bool) []uint16 {
+func (r *diffCommandRunner) servicePorts(name string, tcp bool) []uint16 {
 	o, err := manifest.ParseObjectInNamespace(name, r.namespace)
 	if err != nil {
 		return nil
@@ -546,7 +546,7 @@ func (r *diffCmdState) servicePorts(name string, tcp bool) []uint16 {
 // must evaluate the named destination. The result is {false} for HTTP only and
 // {true} for TCP only. It is {false, true} for a Service that has both HTTP and
 // TCP ports.
-func (r *diffCmdState) protocolsToCompare(name string) []bool {
+func (r *diffCommandRunner) tcpOptionValuesForTarget(name string) []bool {
 	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
 	case r.TCP:
 		return []bool{true}
@@ -561,7 +561,7 @@ func (r *diffCmdState) protocolsToCompare(name string) []bool {
 // oldAndNewTargetConfigs returns the old and the new configuration of the named
 // Service or workload, and the options for comparing them with
 // [policydiff.Compare].
-func (r *diffCmdState) oldAndNewTargetConfigs(
+func (r *diffCommandRunner) oldAndNewTargetConfigs(
 	name string, tcp bool,
 ) (sides [2]policydiff.PolicyRevision, o policydiff.Options) {
 	o.MaxRequests, o.ExtraClientIdentities = r.maxRequestsPerTarget, r.extraClientIdentities
@@ -579,7 +579,7 @@ func (r *diffCmdState) oldAndNewTargetConfigs(
 
 // findChangedPolicies sets r.changedPolicies to the policies that differ
 // between the two inputs. It returns an error if any policy is invalid.
-func (r *diffCmdState) findChangedPolicies() error {
+func (r *diffCommandRunner) findChangedPolicies() error {
 	r.changedPolicies = map[string]bool{}
 	for i, set := range r.oldAndNewManifests {
 		var errs []error
@@ -605,7 +605,7 @@ func (r *diffCmdState) findChangedPolicies() error {
 
 // checkCommandLine returns the "waypoint authz check" command that evaluates q
 // for target against the new input.
-func (r *diffCmdState) checkCommandLine(target string, q *query.Query) string {
+func (r *diffCommandRunner) checkCommandLine(target string, q *query.Query) string {
 	s := "waypoint authz check -f " + query.ShellQuote(r.oldAndNewInputNames[1]) + " --for " + query.ShellQuote(target)
 	if r.Waypoint != "" {
 		s += " --waypoint " + query.ShellQuote(r.Waypoint)

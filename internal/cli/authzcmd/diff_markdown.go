@@ -16,7 +16,7 @@ const maxTableRows = 50
 // A decisionChangeRow is one row of a Markdown table: a decision change and the
 // targets that it applies to.
 type decisionChangeRow struct {
-	*targetDiff
+	*changedDecisionsForServices
 	*policydiff.DecisionChange
 	checkCommandLine string
 }
@@ -24,7 +24,7 @@ type decisionChangeRow struct {
 // writeMarkdown writes the diff as a pull request comment. It lists the
 // requests that gain access first, then those that lose access, and then the
 // remaining changes and notes.
-func (r *diffCmdState) writeMarkdown(w io.Writer, found []*targetDiff) {
+func (r *diffCommandRunner) writeMarkdown(w io.Writer, found []*changedDecisionsForServices) {
 	var gains, losses, others []decisionChangeRow
 	for _, d := range found {
 		for i := range d.Changes {
@@ -40,7 +40,7 @@ func (r *diffCmdState) writeMarkdown(w io.Writer, found []*targetDiff) {
 		}
 	}
 	fmt.Fprintln(w, "## Authorization changes")
-	if r.unevaluatedInputFiles.couldChangeCommandResult() {
+	if r.unevaluatedInputFiles.anyMayAffectResult() {
 		fmt.Fprintln(w, "\n**This comparison is incomplete.** Decisions may have changed in files that could not be "+
 			"read. They are listed below.")
 	} else if len(gains)+len(losses)+len(others) == 0 {
@@ -60,10 +60,10 @@ func (r *diffCmdState) writeMarkdown(w io.Writer, found []*targetDiff) {
 			if _, known := effect[line]; !known {
 				order = append(order, line)
 			}
-			effect[line] = effect[line] || e.ChangesDecisions
+			effect[line] = effect[line] || e.AffectsAuthzDecisions
 		}
 	}
-	notCompared := r.notComparedNotes(found)
+	notCompared := r.describeInputMissingFromDiff(found)
 	if len(order)+len(notCompared) > 0 {
 		fmt.Fprint(w, "\n### Policies\n\n")
 	}
@@ -99,7 +99,7 @@ func writeChangeTable(w io.Writer, title string, rows []decisionChangeRow) {
 			more = fmt.Sprintf(" and %d more", n)
 		}
 		fmt.Fprintf(w, "| %s | %s | %s%s | %s → **%s** | %s |\n", client, markdownCode(request),
-			markdownCode(row.Targets[0]), more, row.Before.Result, row.After.Result,
+			markdownCode(row.Targets[0]), more, row.Before.Decision, row.After.Decision,
 			escapeMarkdown(row.After.DecidedBy))
 	}
 	if more := len(rows) - maxTableRows; more > 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
-func (r *diffCmdState) writeText(w io.Writer, found []*targetDiff) {
+func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForServices) {
 	changes, requests, truncated := 0, 0, false
 	edits := map[string]bool{} // true if the edit affects any target
 	var order []string
@@ -21,7 +21,7 @@ func (r *diffCmdState) writeText(w io.Writer, found []*targetDiff) {
 			fmt.Fprintf(w, "%s, %s\n", strings.Join(d.Targets, " and "), d.Protocol)
 		}
 		for i, c := range d.Changes {
-			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Result, c.After.Result,
+			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Decision, c.After.Decision,
 				lint.EscapeControlChars(c.ExampleRequest.String()))
 			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.DecidedBy, c.After.DecidedBy)
 			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.CheckCommandLines[i]))
@@ -31,7 +31,7 @@ func (r *diffCmdState) writeText(w io.Writer, found []*targetDiff) {
 			if _, known := edits[description]; !known {
 				order = append(order, description)
 			}
-			edits[description] = edits[description] || e.ChangesDecisions
+			edits[description] = edits[description] || e.AffectsAuthzDecisions
 		}
 		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.RequestCount,
 			truncated || d.Coverage.SearchLimitReached
@@ -43,12 +43,12 @@ func (r *diffCmdState) writeText(w io.Writer, found []*targetDiff) {
 			fmt.Fprintf(w, "%s, but the search found no request whose decision changes as a result\n", description)
 		}
 	}
-	notCompared := r.notComparedNotes(found)
+	notCompared := r.describeInputMissingFromDiff(found)
 	for _, description := range notCompared {
 		fmt.Fprintln(w, description)
 	}
 	switch {
-	case changes == 0 && r.unevaluatedInputFiles.couldChangeCommandResult():
+	case changes == 0 && r.unevaluatedInputFiles.anyMayAffectResult():
 		fmt.Fprintln(w, "incomplete: decisions may have changed, because some input could not be compared")
 		return
 	case requests == 0 && len(notCompared) > 0:
@@ -73,7 +73,7 @@ func (r *diffCmdState) writeText(w io.Writer, found []*targetDiff) {
 // notComparedNotes returns a message for each part of the input whose effect
 // the diff does not show. These are targets and files that were not evaluated,
 // policies that apply to no compared target, and RequestAuthentications.
-func (r *diffCmdState) notComparedNotes(found []*targetDiff) []string {
+func (r *diffCommandRunner) describeInputMissingFromDiff(found []*changedDecisionsForServices) []string {
 	compared := map[string]bool{}
 	for _, d := range found {
 		for _, e := range d.PolicyEdits {

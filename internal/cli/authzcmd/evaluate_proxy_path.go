@@ -18,7 +18,7 @@ import (
 // A proxyDecision is the result of evaluating a request at one proxy.
 type proxyDecision struct {
 	*checkResult
-	checkStateAtThisProxy checkCmdState // the request as this proxy sees it
+	requestAsSeenByProxy checkCmdState // the request as this proxy sees it
 	// proxy is nil for a filter chain from a config_dump, and when no proxy
 	// enforces any policy.
 	proxy *proxypath.Proxy
@@ -27,25 +27,25 @@ type proxyDecision struct {
 // A decisionAlongProxyPath is the result of evaluating a request along one
 // sequence of proxies. It includes every proxy on the path, even those after a
 // denial, which the request would not reach.
-type decisionAlongProxyPath struct {
-	whenThisPathApplies string
+type proxyChainResult struct {
+	appliesWhenText string
 	// appliesToOnlySomePods is true if this is one of several paths that all
 	// exist, each for different pods.
-	appliesToOnlySomePods bool
-	proxyDecisions        []*proxyDecision
+	isForSubsetOfPods bool
+	proxyDecisions    []*proxyDecision
 	// decidingProxyIndex is the index in proxies of the proxy that makes the
 	// decision.
-	decidingProxyIndex int
+	indexOfFinalDecision int
 }
 
-func (o *decisionAlongProxyPath) decidingProxy() *proxyDecision {
-	return o.proxyDecisions[o.decidingProxyIndex]
+func (o *proxyChainResult) finalDecision() *proxyDecision {
+	return o.proxyDecisions[o.indexOfFinalDecision]
 }
 
 // evaluateProxyPaths evaluates the request on each sequence of proxies that it
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
-func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []decisionAlongProxyPath, error) {
+func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
 	pods, err := q.podDataplaneMode()
 	if err != nil {
 		return nil, nil, err
@@ -77,18 +77,18 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []de
 	if err != nil {
 		return nil, nil, err
 	}
-	var all []decisionAlongProxyPath
-	for i, evaluated := range evaluation.ResultsByPathAndProxy {
-		o := decisionAlongProxyPath{
-			whenThisPathApplies:   plan.Paths[i].ConditionDescription,
-			appliesToOnlySomePods: plan.DependsOnlyOnReceivingPod,
+	var all []proxyChainResult
+	for i, evaluated := range evaluation.ProxyResultsForEachPath {
+		o := proxyChainResult{
+			appliesWhenText:   plan.Paths[i].AppliesWhenText,
+			isForSubsetOfPods: plan.VariesOnlyByDestinationPod,
 		}
 		decider := proxypath.ResultOfDecidingProxy(evaluated)
 		for j := range evaluated {
 			a := proxies[evaluated[j].Proxy]
-			a.fillFromEvaluationResult(c, &evaluated[j])
+			a.populateFromProxyResult(c, &evaluated[j])
 			if o.proxyDecisions = append(o.proxyDecisions, a); &evaluated[j] == decider {
-				o.decidingProxyIndex = j
+				o.indexOfFinalDecision = j
 			}
 		}
 		if len(evaluated) == 0 {
@@ -100,7 +100,7 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []de
 		}
 		all = append(all, o)
 	}
-	decision, _ := evaluation.Decision()
+	decision, _ := evaluation.OverallDecision()
 	return mergeDecisions(all, decision == proxypath.DependsOnProxyPath), all, nil
 }
 
@@ -111,7 +111,7 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []de
 // There are no notes if the user specified a client. If that client is such a
 // gateway, the rewrite has already been applied to the request. For any other
 // client, the rewrite is irrelevant.
-func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.Object) ([]string, error) {
+func (q *checkCmdState) describeURLRewritesAtGateways(c *cobra.Command, destination istio.Object) ([]string, error) {
 	if q.ClientIdentity != "" || q.Query.IsTCPConnection {
 		return nil, nil
 	}
@@ -142,9 +142,9 @@ func (q *checkCmdState) gatewayRewriteNotes(c *cobra.Command, destination istio.
 // every policy in the manifests, not just those for p, so that all invalid
 // policies are reported.
 func (q *checkCmdState) newProxyDecision(
-	plan *proxypath.PossiblePaths, p *proxypath.Proxy, first bool,
+	plan *proxypath.PossibleProxyChains, p *proxypath.Proxy, first bool,
 ) (*proxyDecision, error) {
-	a := &proxyDecision{checkStateAtThisProxy: *q, proxy: p}
+	a := &proxyDecision{requestAsSeenByProxy: *q, proxy: p}
 	s := &proxyAuthzConfig{
 		manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
 		destinationPort: p.Port,
@@ -157,12 +157,12 @@ func (q *checkCmdState) newProxyDecision(
 	if err := q.compilePolicies(s, policies); err != nil {
 		return nil, err
 	}
-	a.checkStateAtThisProxy.authzContext, a.checkStateAtThisProxy.Query = s, p.RequestAfterEarlierProxies(q.Query)
-	if a.checkStateAtThisProxy.Path != q.Path || a.checkStateAtThisProxy.Host != q.Host {
+	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Query = s, p.ToRequestAsReceived(q.Query)
+	if a.requestAsSeenByProxy.Path != q.Path || a.requestAsSeenByProxy.Host != q.Host {
 		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
-			a.checkStateAtThisProxy.Path, cmp.Or(a.checkStateAtThisProxy.Host, "none")))
+			a.requestAsSeenByProxy.Path, cmp.Or(a.requestAsSeenByProxy.Host, "none")))
 	}
-	a.checkResult = a.checkStateAtThisProxy.newResultWithoutDecision()
+	a.checkResult = a.requestAsSeenByProxy.newUndecidedResult()
 	return a, nil
 }
 
@@ -171,8 +171,8 @@ func (q *checkCmdState) newProxyDecision(
 // as this proxy sees it. If the proxy would reject the token, it returns the
 // reason.
 func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
-	rejected, err := a.checkStateAtThisProxy.simulateJWTFilter(a.checkResult)
-	if queryAtProxy.Claims = a.checkStateAtThisProxy.Claims; rejected {
+	rejected, err := a.requestAsSeenByProxy.simulateJWTFilter(a.checkResult)
+	if queryAtProxy.Claims = a.requestAsSeenByProxy.Claims; rejected {
 		return a.Reason, err
 	}
 	return "", err
@@ -182,12 +182,12 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 // request at one proxy, to the output of "authz check" and stores it in the
 // receiver. The output describes the request and whether the proxy allows,
 // denies or rejects it.
-func (a *proxyDecision) fillFromEvaluationResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
+func (a *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
-	request, err := a.checkStateAtThisProxy.ToAuthzRequest(
-		a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
+	request, err := a.requestAsSeenByProxy.ToAuthzRequest(
+		a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
 	if err == nil {
-		a.Request = a.checkStateAtThisProxy.describeRequest(request)
+		a.Request = a.requestAsSeenByProxy.describeRequest(request)
 	}
 	switch {
 	case p.RejectionReason != "":
@@ -197,8 +197,8 @@ func (a *proxyDecision) fillFromEvaluationResult(c *cobra.Command, evaluated *pr
 	case evaluated.RejectReason != "":
 		a.setRejected(cmp.Or(a.HTTPStatus, 400), evaluated.RejectReason)
 	default:
-		a.checkStateAtThisProxy.authzContext.authzChain = evaluated.Rules.AuthzFilterChain
-		a.checkStateAtThisProxy.describeDecision(c, a.checkResult, evaluated.Request)
+		a.requestAsSeenByProxy.authzContext.authzChain = evaluated.Rules.AuthzFilterChain
+		a.requestAsSeenByProxy.describeDecision(c, a.checkResult, evaluated.Request)
 	}
 	if p.Enforcer != istio.ByWaypoint {
 		proxyName := p.String()
@@ -209,9 +209,9 @@ func (a *proxyDecision) fillFromEvaluationResult(c *cobra.Command, evaluated *pr
 		if p.Enforcer == istio.ByZtunnel && a.Decision == "DENY" && p.RejectionReason == "" {
 			a.describeZtunnelDenial(p)
 		}
-		a.DecidingProxy = &evaluatingProxyID{
+		a.DecidingProxy = &proxySummary{
 			Kind: p.Enforcer.String(), Name: p.GatewayOrWorkload.String(),
-			ClientIdentity: a.checkStateAtThisProxy.ClientIdentity,
+			ClientIdentity: a.requestAsSeenByProxy.ClientIdentity,
 		}
 	}
 }
@@ -235,7 +235,7 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 // decideWhenNoProxyHasPolicies returns the decision for a request that passes
 // no proxy with policies. It still compiles the policies, so that errors in the
 // input are reported.
-func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossiblePaths) (*proxyDecision, error) {
+func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossibleProxyChains) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{
 			Version: q.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
@@ -250,10 +250,10 @@ func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossiblePat
 		return nil, err
 	}
 	s.authzChain, s.noProxyEvaluatesRequest = nil, true
-	a := &proxyDecision{checkStateAtThisProxy: *q}
-	a.checkStateAtThisProxy.authzContext, a.checkStateAtThisProxy.Port = s, plan.DestinationPort
+	a := &proxyDecision{requestAsSeenByProxy: *q}
+	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Port = s, plan.DestinationPort
 	var err error
-	a.checkResult, err = a.checkStateAtThisProxy.evaluateChain(nil)
+	a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(nil)
 	return a, err
 }
 
@@ -261,9 +261,9 @@ func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossiblePat
 // several routes through the proxies and all routes give the same decision. It
 // prefers the first route on which the deciding proxy has any policies. If
 // there is none, it returns the first route.
-func chooseProxyPathToDisplay(all []decisionAlongProxyPath) *decisionAlongProxyPath {
+func chooseProxyPathToDisplay(all []proxyChainResult) *proxyChainResult {
 	for i := range all {
-		if len(all[i].decidingProxy().checkStateAtThisProxy.authzContext.authzChain) > 0 {
+		if len(all[i].finalDecision().requestAsSeenByProxy.authzContext.authzChain) > 0 {
 			return &all[i]
 		}
 	}
@@ -274,9 +274,9 @@ func chooseProxyPathToDisplay(all []decisionAlongProxyPath) *decisionAlongProxyP
 // proxies that the request may pass through. If pathsDisagree is true, the
 // combined decision is DEPENDS, which means that it cannot be determined from
 // the manifests.
-func mergeDecisions(all []decisionAlongProxyPath, pathsDisagree bool) *checkResult {
+func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 	path := chooseProxyPathToDisplay(all)
-	first := path.decidingProxy()
+	first := path.finalDecision()
 	out := *first.checkResult
 	// A dry-run denial matters at any proxy, not only at the one that decides.
 	for _, a := range path.proxyDecisions {
@@ -285,9 +285,9 @@ func mergeDecisions(all []decisionAlongProxyPath, pathsDisagree bool) *checkResu
 		}
 	}
 	if pathsDisagree {
-		out = checkResult{Decision: decisionWhenManifestsInsufficient, Target: first.Target, Request: first.Request}
+		out = checkResult{Decision: undeterminedDecisionLabel, Target: first.Target, Request: first.Request}
 		out.Reason = "the decision depends on which proxies enforce the policies, and the input does not show that"
-		if path.appliesToOnlySomePods {
+		if path.isForSubsetOfPods {
 			out.Reason = "the decision differs between pods"
 		}
 	}
@@ -298,24 +298,24 @@ func mergeDecisions(all []decisionAlongProxyPath, pathsDisagree bool) *checkResu
 			out.Notes, out.Warnings = appendUnique(out.Notes, a.Notes), appendUnique(out.Warnings, a.Warnings)
 		}
 		if len(all) > 1 {
-			d := o.decidingProxy()
-			out.PossibleDecisions = append(out.PossibleDecisions, authzDecisionWithCondition{
-				Condition: o.whenThisPathApplies, Decision: d.Decision, Reason: d.Reason,
-				DecidingPolicy:   d.DecidingPolicy,
-				ClosestAllowRule: d.ClosestAllowRule, DecidingProxy: d.DecidingProxy,
+			d := o.finalDecision()
+			out.PossibleDecisions = append(out.PossibleDecisions, conditionalDecision{
+				AppliesWhen: o.appliesWhenText, Decision: d.Decision, Reason: d.Reason,
+				DecidingPolicy:             d.DecidingPolicy,
+				AllowRuleClosestToMatching: d.ClosestAllowRule, ProxyThatDecided: d.DecidingProxy,
 			})
 		}
 	}
 	switch {
-	case all[0].appliesToOnlySomePods:
-	case out.Decision == decisionWhenManifestsInsufficient &&
-		slices.ContainsFunc(all, func(o decisionAlongProxyPath) bool {
-			return proxypath.PathDependsOnPerPortSetting(o.whenThisPathApplies)
+	case all[0].isForSubsetOfPods:
+	case out.Decision == undeterminedDecisionLabel &&
+		slices.ContainsFunc(all, func(o proxyChainResult) bool {
+			return proxypath.ConditionVariesByPort(o.appliesWhenText)
 		}):
 		out.Reason = "the decision depends on the port or on which PeerAuthentication applies"
 		out.Notes = append(out.Notes,
 			"specify the port with --port, and pass only the PeerAuthentications that are applied")
-	case out.Decision == decisionWhenManifestsInsufficient:
+	case out.Decision == undeterminedDecisionLabel:
 		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input, or set the data "+
 			"plane mode with --pods ambient or --pods sidecar")
 	case len(all) > 1:

@@ -24,20 +24,20 @@ import (
 // evaluate.
 type checkCmdState struct {
 	inputFlags
-	proxyConfigSelectionFlags
+	flagsForSelectingProxy
 	requestFlags
 	outputFormat      string
 	maxExplainedRules int // rules to explain per action; 0 for all
 	// explainedRuleLimitIsSet is true if the user passed --nearest, which then
 	// also limits actions with few rules.
-	explainedRuleLimitIsSet bool
-	manifests               *manifest.Set
-	authzContext            *proxyAuthzConfig
+	userLimitedRulesShown bool
+	manifests             *manifest.Set
+	authzContext          *proxyAuthzConfig
 }
 
 func (q *checkCmdState) register(c *cobra.Command) {
 	q.inputFlags.register(c)
-	q.proxyConfigSelectionFlags.register(c)
+	q.flagsForSelectingProxy.register(c)
 	q.requestFlags.register(c)
 	c.Flags().StringVarP(&q.outputFormat, "output", "o", "text", "output format: text or json")
 	complete.FlagValues(c, "output", "text", "json")
@@ -62,7 +62,7 @@ func (q *checkCmdState) maxRulesShownPerAction() int {
 	for i := range q.authzContext.authzChain {
 		maxRules = max(maxRules, q.authzContext.authzChain[i].Shadow.Len(), q.authzContext.authzChain[i].Enforced.Len())
 	}
-	if q.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !q.explainedRuleLimitIsSet {
+	if q.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !q.userLimitedRulesShown {
 		return math.MaxInt
 	}
 	return q.maxExplainedRules
@@ -71,27 +71,27 @@ func (q *checkCmdState) maxRulesShownPerAction() int {
 // evaluate loads the manifests and evaluates the request against their
 // policies. It returns the overall result, and a decision for each sequence of
 // proxies that the request may pass through.
-func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []decisionAlongProxyPath, error) {
+func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
 	if q.outputFormat != "text" && q.outputFormat != "json" {
 		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.outputFormat)
 	}
-	q.explainedRuleLimitIsSet = c.Flags().Changed("nearest")
+	q.userLimitedRulesShown = c.Flags().Changed("nearest")
 	if q.maxExplainedRules < 0 {
 		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.maxExplainedRules)
 	}
-	err := errors.Join(q.parseRequest(c, q.proxyConfigSelectionFlags.TCP), q.targetFlags.parseIstioVersion())
+	err := errors.Join(q.parseRequest(c, q.flagsForSelectingProxy.TCP), q.targetFlags.parseIstioVersion())
 	if err != nil {
 		return nil, nil, err
 	}
-	q.proxyConfigSelectionFlags.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
+	q.flagsForSelectingProxy.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
 	if q.manifests == nil {
-		if q.manifests, err = q.loadManifestsRejectUnusedExcludes(c); err != nil {
+		if q.manifests, err = q.loadManifestsAndCheckExcludes(c); err != nil {
 			return nil, nil, err
 		}
 	}
 	q.Namespace = q.namespace
 	var out *checkResult
-	var all []decisionAlongProxyPath
+	var all []proxyChainResult
 	if len(q.manifests.FilterChains) > 0 || q.filterChainName != "" {
 		if all, err = q.evaluateConfigDumpChains(c); err == nil {
 			out = mergeDecisions(all, false)
@@ -102,8 +102,8 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []decisionAlon
 	if err != nil {
 		return nil, nil, err
 	}
-	if target := all[0].decidingProxy().checkStateAtThisProxy.authzContext.target; target != nil {
-		notes, err := q.gatewayRewriteNotes(c, target.Object)
+	if target := all[0].finalDecision().requestAsSeenByProxy.authzContext.target; target != nil {
+		notes, err := q.describeURLRewritesAtGateways(c, target.Object)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -116,7 +116,7 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []decisionAlon
 // evaluateConfigDumpChains evaluates the request against the selected filter
 // chain of a config_dump. If several chains have the same name, it returns the
 // result of the first, or an error if their decisions differ.
-func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]decisionAlongProxyPath, error) {
+func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChainResult, error) {
 	subjects, err := q.authzConfigsFromEnvoyConfigDump(q.manifests, q.Port)
 	if err != nil {
 		return nil, err
@@ -125,10 +125,10 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]decisionAl
 	var names []string
 	same := true
 	for _, s := range subjects {
-		a := &proxyDecision{checkStateAtThisProxy: *q}
-		a.checkStateAtThisProxy.authzContext, a.checkStateAtThisProxy.Port, a.checkStateAtThisProxy.IsTCPConnection = s,
+		a := &proxyDecision{requestAsSeenByProxy: *q}
+		a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Port, a.requestAsSeenByProxy.IsTCPConnection = s,
 			s.destinationPort, s.isTCP
-		if a.checkResult, err = a.checkStateAtThisProxy.evaluateChain(c); err != nil {
+		if a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(c); err != nil {
 			return nil, err
 		}
 		if first == nil {
@@ -143,20 +143,20 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]decisionAl
 	}
 	if len(subjects) > 1 {
 		first.Notes = append(first.Notes, fmt.Sprintf("%d filter chains are named %s, and the decision is the same "+
-			"for all of them", len(subjects), first.checkStateAtThisProxy.authzContext.configDumpFilterChain))
+			"for all of them", len(subjects), first.requestAsSeenByProxy.authzContext.configDumpFilterChain))
 	}
-	return []decisionAlongProxyPath{{proxyDecisions: []*proxyDecision{first}}}, nil
+	return []proxyChainResult{{proxyDecisions: []*proxyDecision{first}}}, nil
 }
 
 const nulInPathReason = "the path contains a NUL byte, so the request is rejected before policies are evaluated"
 
 // newResultWithoutDecision returns a result in which the target, the notes and
 // the warnings are set, but not the decision.
-func (q *checkCmdState) newResultWithoutDecision() *checkResult {
+func (q *checkCmdState) newUndecidedResult() *checkResult {
 	s := q.authzContext
 	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.requestWarnings()}
 	if s.requestedServicePort != 0 {
-		out.Notes = append(out.Notes, s.notesIfServiceLacksPort(s.requestedServicePort)...)
+		out.Notes = append(out.Notes, s.warningsForUnknownServicePort(s.requestedServicePort)...)
 	}
 	return out
 }
@@ -165,7 +165,7 @@ func (q *checkCmdState) newResultWithoutDecision() *checkResult {
 // a sequence of proxies. The chain is either one from a config_dump, or the
 // empty chain that is used when no proxy enforces a policy.
 func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
-	s, out := q.authzContext, q.newResultWithoutDecision()
+	s, out := q.authzContext, q.newUndecidedResult()
 	rejected, err := q.simulateJWTFilter(out)
 	if err != nil {
 		return nil, err
@@ -191,7 +191,7 @@ func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
 func (q *checkCmdState) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
 	s := q.authzContext
 	x := s.authzChain.ExplainTop(request, q.maxRulesShownPerAction())
-	s.fillDecision(out, &x)
+	s.copyDecisionToResult(out, &x)
 	// The dry-run ALLOW policies add to the enforced ones, and lose to a DENY.
 	if v := s.authzChain.DecideAsEnforced(request); out.DryRunAllowResult != nil &&
 		v.Action == authz.Allow && v.Stage >= 0 {
@@ -233,7 +233,7 @@ func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err 
 		}
 	}
 	if q.token == "" {
-		if name := jwtsim.FindUnusedTokenHeader(&q.Query); name != "" {
+		if name := jwtsim.FindHeaderThatLooksLikeJWT(&q.Query); name != "" {
 			out.Notes = append(out.Notes, fmt.Sprintf("the header %s contains a token, but no RequestAuthentication "+
 				"in the input reads that header, so policies see no claims (use --jwt to supply them)", name))
 		}
@@ -318,7 +318,7 @@ func (q *checkCmdState) describeRequest(r *authz.Request) requestInfo {
 
 // fillDecision copies the filter chain's decision from the explanation x into
 // the result out, along with the policies that caused it.
-func (s *proxyAuthzConfig) fillDecision(out *checkResult, x *authz.ChainExplanation) {
+func (s *proxyAuthzConfig) copyDecisionToResult(out *checkResult, x *authz.ChainExplanation) {
 	v := &x.Verdict
 	out.Decision, out.ResponseCodeDetails = "ALLOW", v.Details
 	if !v.Allowed {
@@ -368,7 +368,7 @@ func decisionReason(out *checkResult, v *authz.Verdict, rules int) string {
 		return "no DENY policy matches, and there is no ALLOW policy"
 	case rules == 0:
 		return "an ALLOW policy applies, but none of its rules can match this connection"
-	case rules == 1 && out.ClosestAllowRule.allowsNothing():
+	case rules == 1 && out.ClosestAllowRule.isForPolicyWithoutRules():
 		return "the only ALLOW policy has no rules, so it allows nothing"
 	case rules == 1:
 		return "the only ALLOW rule does not match"
@@ -407,7 +407,7 @@ func (s *proxyAuthzConfig) ruleResultFromExplanation(p *authz.PolicyExplanation)
 
 // notesIfServiceLacksPort returns a note if the target is a Service in the
 // input that does not have the given port.
-func (s *proxyAuthzConfig) notesIfServiceLacksPort(port uint16) []string {
+func (s *proxyAuthzConfig) warningsForUnknownServicePort(port uint16) []string {
 	if _, known := s.manifests.FindServicePort(s.target.Object, port); known {
 		return nil
 	}

@@ -51,7 +51,7 @@ denied, 2 on an error or if the input is not enough to decide.`,
 // addExplanation adds the details that only "waypoint authz explain" reports to
 // out: the rule-by-rule results, the policies that do not apply, and where each
 // policy is enforced.
-func addExplanation(out *checkResult, all []decisionAlongProxyPath) error {
+func addExplanation(out *checkResult, all []proxyChainResult) error {
 	for i := range all {
 		o := &all[i]
 		for _, a := range o.proxyDecisions {
@@ -60,32 +60,32 @@ func addExplanation(out *checkResult, all []decisionAlongProxyPath) error {
 			}
 		}
 		if (len(o.proxyDecisions) > 1 || len(all) > 1) && (len(all) == 1 || len(out.PossibleDecisions) == len(all)) {
-			proxies := o.perProxyResultsForJSON()
+			proxies := o.toJSONProxyResults()
 			if len(all) > 1 {
-				out.PossibleDecisions[i].ResultsPerProxy = proxies
+				out.PossibleDecisions[i].ResultAtEachProxy = proxies
 			} else {
 				out.ResultsPerProxy = proxies
 			}
 		}
 	}
-	if out.Decision != decisionWhenManifestsInsufficient {
-		out.ResultsPerAction = chooseProxyPathToDisplay(all).decidingProxy().ResultsPerAction
+	if out.Decision != undeterminedDecisionLabel {
+		out.ResultsByPolicyAction = chooseProxyPathToDisplay(all).finalDecision().ResultsByPolicyAction
 	}
-	first := all[0].proxyDecisions[0].checkStateAtThisProxy.authzContext
+	first := all[0].proxyDecisions[0].requestAsSeenByProxy.authzContext
 	for _, k := range unappliedPolicies(all) {
-		n := unappliedPolicy{Namespace: k.Namespace, Name: k.Name, Reason: k.Why}
+		n := inapplicablePolicy{Namespace: k.Namespace, Name: k.Name, Reason: k.Why}
 		if p := first.manifests.Policy(k.Namespace, k.Name); p != nil {
 			n.File, n.Line = p.FieldLocation("").File, p.FieldLocation("").Line
 		}
 		out.UnappliedPolicies = append(out.UnappliedPolicies, n)
 	}
 	if first.compiledRules != nil {
-		out.PolicyEnforcements = first.findProxiesEnforcingEachPolicy()
-		for i := range out.PolicyEnforcements {
+		out.WherePoliciesAreEnforced = first.findProxiesEnforcingEachPolicy()
+		for i := range out.WherePoliciesAreEnforced {
 			// The text output shows few entries, and looks up their lines when
 			// it prints them.
-			if all[0].proxyDecisions[0].checkStateAtThisProxy.outputFormat == "json" {
-				out.PolicyEnforcements[i].setMisconfigurationLineNumbers(first.manifests)
+			if all[0].proxyDecisions[0].requestAsSeenByProxy.outputFormat == "json" {
+				out.WherePoliciesAreEnforced[i].setMisconfigurationLineNumbers(first.manifests)
 			}
 		}
 	}
@@ -101,32 +101,32 @@ func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
 	}
-	request, err := a.checkStateAtThisProxy.ToAuthzRequest(
-		a.checkStateAtThisProxy.authzContext.pathNormalizationOptions)
+	request, err := a.requestAsSeenByProxy.ToAuthzRequest(
+		a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
 	if err != nil {
 		return err
 	}
-	x := a.checkStateAtThisProxy.authzContext.authzChain.ExplainTop(request,
-		a.checkStateAtThisProxy.maxRulesShownPerAction())
+	x := a.requestAsSeenByProxy.authzContext.authzChain.ExplainTop(request,
+		a.requestAsSeenByProxy.maxRulesShownPerAction())
 	for i := range x.Stages {
-		a.ResultsPerAction = append(a.ResultsPerAction,
-			a.checkStateAtThisProxy.authzContext.ruleResultsForRBACFilter(&x, i)...)
+		a.ResultsByPolicyAction = append(a.ResultsByPolicyAction,
+			a.requestAsSeenByProxy.authzContext.explainRulesOfRBACFilter(&x, i)...)
 	}
 	return nil
 }
 
 // perProxyResultsForJSON returns the result at each proxy on the path, for the
 // JSON output.
-func (o *decisionAlongProxyPath) perProxyResultsForJSON() []proxyResult {
+func (o *proxyChainResult) toJSONProxyResults() []proxyResult {
 	var out []proxyResult
 	for _, a := range o.proxyDecisions {
 		p := proxyResult{
-			Decision: a.Decision, Reason: a.Reason, Request: a.Request, ResultsPerAction: a.ResultsPerAction,
+			Decision: a.Decision, Reason: a.Reason, Request: a.Request, ResultsPerAction: a.ResultsByPolicyAction,
 		}
 		if a.proxy != nil {
-			p.Proxy = evaluatingProxyID{
+			p.Proxy = proxySummary{
 				Kind: a.proxy.Enforcer.String(), Name: a.proxy.GatewayOrWorkload.String(),
-				ClientIdentity: a.checkStateAtThisProxy.ClientIdentity,
+				ClientIdentity: a.requestAsSeenByProxy.ClientIdentity,
 			}
 		}
 		out = append(out, p)
@@ -139,28 +139,28 @@ func (o *decisionAlongProxyPath) perProxyResultsForJSON() []proxyResult {
 // elements. The first covers the filter's dry-run or CUSTOM rules, and the
 // second covers its enforced rules. An element is omitted if the filter has no
 // such rules.
-func (s *proxyAuthzConfig) ruleResultsForRBACFilter(x *authz.ChainExplanation, i int) []resultOfPoliciesWithAction {
+func (s *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, i int) []policyActionResult {
 	in := &x.Stages[i]
-	var out []resultOfPoliciesWithAction
+	var out []policyActionResult
 	add := func(e *authz.Explanation, set *authz.PolicySet, dry bool) {
 		if e == nil {
 			return
 		}
-		r := resultOfPoliciesWithAction{
-			Action: actionName(set.Action()), ExtensionProvider: in.Provider, DryRun: dry,
-			RequestReachesThesePolicies: in.Reached,
+		r := policyActionResult{
+			Action: actionName(set.Action()), ExtensionProvider: in.Provider, IsDryRun: dry,
+			ReachedByRequest: in.Reached,
 		}
 		if dry && in.Provider != "" {
-			r.Action, r.DryRun = "CUSTOM", false
+			r.Action, r.IsDryRun = "CUSTOM", false
 		}
 		for j := range e.Policies {
 			p := s.ruleResultFromExplanation(&e.Policies[j])
 			p.Action, p.IsClosestToMatching = r.Action, j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
 			r.RuleResults = append(r.RuleResults, p)
 		}
-		r.OmittedRuleCount = e.Omitted
+		r.NumRulesNotShown = e.Omitted
 		r.Outcome = policyActionOutcome(&r, e)
-		if r.DryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil &&
+		if r.IsDryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil &&
 			in.Enforced.Decision.Allowed {
 			r.Outcome = "no dry-run rule matches, but an enforced ALLOW rule does, so the request would still be " +
 				"allowed"
@@ -172,7 +172,7 @@ func (s *proxyAuthzConfig) ruleResultsForRBACFilter(x *authz.ChainExplanation, i
 	return out
 }
 
-func policyActionOutcome(r *resultOfPoliciesWithAction, e *authz.Explanation) string {
+func policyActionOutcome(r *policyActionResult, e *authz.Explanation) string {
 	matched := e.Decision.Policy != ""
 	text := "no rule matches"
 	if matched {
@@ -183,7 +183,7 @@ func policyActionOutcome(r *resultOfPoliciesWithAction, e *authz.Explanation) st
 		text += fmt.Sprintf(", so extension provider %q is called", r.ExtensionProvider)
 	case r.Action == "CUSTOM":
 		text += ", so no extension provider is called"
-	case r.DryRun && r.Action != "AUDIT":
+	case r.IsDryRun && r.Action != "AUDIT":
 		text += ", so the request " + describePolicyActionEffect(e.Decision.Allowed, r.Action, "would be")
 	case r.Action == "AUDIT" && matched:
 		text += ", so the request is marked for logging"
@@ -208,9 +208,9 @@ func describePolicyActionEffect(allowed bool, action, verb string) string {
 	return verb + " allowed"
 }
 
-func writeExplanation(w io.Writer, r *checkResult, all []decisionAlongProxyPath) {
+func writeExplanation(w io.Writer, r *checkResult, all []proxyChainResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
-	printCustomAuditAndDryRunMatches(w, r)
+	printResultsOfOtherPolicyActions(w, r)
 	if r.HTTPStatus != 0 {
 		fmt.Fprintf(w, "  The client receives %s\n",
 			strings.TrimSpace(fmt.Sprintf("status %d. %s", r.HTTPStatus, formatResponseDetails(r.ResponseCodeDetails))))
@@ -218,25 +218,25 @@ func writeExplanation(w io.Writer, r *checkResult, all []decisionAlongProxyPath)
 		fmt.Fprintf(w, "  The connection is closed. %s\n", formatResponseDetails(r.ResponseCodeDetails))
 	}
 	// all paths have the same decision.
-	if len(all) > 1 && r.Decision != decisionWhenManifestsInsufficient {
-		all = []decisionAlongProxyPath{*chooseProxyPathToDisplay(all)}
+	if len(all) > 1 && r.Decision != undeterminedDecisionLabel {
+		all = []proxyChainResult{*chooseProxyPathToDisplay(all)}
 	}
 	for i := range all {
-		if all[i].whenThisPathApplies != "" {
-			fmt.Fprintf(w, "\nIf %s: %s\n", all[i].whenThisPathApplies, all[i].decidingProxy().Decision)
+		if all[i].appliesWhenText != "" {
+			fmt.Fprintf(w, "\nIf %s: %s\n", all[i].appliesWhenText, all[i].finalDecision().Decision)
 		}
 		all[i].writeProxySections(w)
 	}
 	writeUnappliedPolicies(w, r)
-	writeEnforcingProxies(w, r, all[0].proxyDecisions[0].checkStateAtThisProxy.manifests)
+	writeEnforcingProxies(w, r, all[0].proxyDecisions[0].requestAsSeenByProxy.manifests)
 }
 
 // writeProxySections writes a section for the first proxy on the path and for
 // each later proxy that has policies.
-func (o *decisionAlongProxyPath) writeProxySections(w io.Writer) {
+func (o *proxyChainResult) writeProxySections(w io.Writer) {
 	denied := false
 	for i, a := range o.proxyDecisions {
-		if i > 0 && len(a.ResultsPerAction) == 0 {
+		if i > 0 && len(a.ResultsByPolicyAction) == 0 {
 			continue
 		}
 		heading := "For " + a.Target.describe()
@@ -251,8 +251,8 @@ func (o *decisionAlongProxyPath) writeProxySections(w io.Writer) {
 		for _, line := range a.Request.attributeRows() {
 			fmt.Fprintf(w, "  %-16s %s\n", line[0], line[1])
 		}
-		for j := range a.ResultsPerAction {
-			writePolicyActionResult(w, j+1, &a.ResultsPerAction[j])
+		for j := range a.ResultsByPolicyAction {
+			writePolicyActionResult(w, j+1, &a.ResultsByPolicyAction[j])
 		}
 	}
 }
@@ -263,7 +263,7 @@ func writeUnappliedPolicies(w io.Writer, r *checkResult) {
 	others, count := 0, map[string]int{}
 	title := "\nPolicies that do not apply\n"
 	for _, n := range r.UnappliedPolicies {
-		if policySkippedForDifferentTarget(n.Reason) {
+		if skipReasonMeansOtherTarget(n.Reason) {
 			others++
 			continue
 		}
@@ -342,13 +342,13 @@ func (i *requestInfo) attributeRows() [][2]string {
 	return out
 }
 
-func writePolicyActionResult(w io.Writer, n int, s *resultOfPoliciesWithAction) {
+func writePolicyActionResult(w io.Writer, n int, s *policyActionResult) {
 	name := s.Action
-	if s.DryRun {
+	if s.IsDryRun {
 		name += " (dry run)"
 	}
 	fmt.Fprintf(w, "\n%d. %s policies: %s", n, name, s.Outcome)
-	if !s.RequestReachesThesePolicies {
+	if !s.ReachedByRequest {
 		fmt.Fprint(w, " (not evaluated: the request is already denied above)")
 	}
 	fmt.Fprintln(w)
@@ -366,12 +366,12 @@ func writePolicyActionResult(w io.Writer, n int, s *resultOfPoliciesWithAction) 
 		}
 		writeMatchReasons(w, p.Reasons, p.Matched, "       ")
 	}
-	if s.OmittedRuleCount > 0 {
+	if s.NumRulesNotShown > 0 {
 		rules := "rules that match less closely"
-		if s.OmittedRuleCount == 1 {
+		if s.NumRulesNotShown == 1 {
 			rules = "rule that matches less closely"
 		}
-		fmt.Fprintf(w, "   … and %d more %s (--nearest 0 shows all)\n", s.OmittedRuleCount, rules)
+		fmt.Fprintf(w, "   … and %d more %s (--nearest 0 shows all)\n", s.NumRulesNotShown, rules)
 	}
 }
 
@@ -389,7 +389,7 @@ func writeMatchReasons(w io.Writer, reasons []ruleConditionExplanation, matched 
 			continue
 		}
 		switch {
-		case r.Attribute == attributeTextForRulelessPolicy:
+		case r.Attribute == placeholderForPolicyWithoutRules:
 			fmt.Fprint(w, indent, noRulesMessage)
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)

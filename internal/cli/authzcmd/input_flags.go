@@ -21,8 +21,8 @@ type inputFlags struct {
 	excludePatterns []string
 	// matchedExcludePatterns lists the patterns in excludePatterns that matched
 	// at least one file or directory.
-	matchedExcludePatterns []string
-	verbose                bool
+	excludePatternsThatMatched []string
+	verbose                    bool
 	// quiet suppresses the warnings about skipped files, for commands that
 	// report those files themselves.
 	quiet       bool
@@ -60,8 +60,8 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 		return fmt.Errorf("%s requires AuthorizationPolicy resources, but the input contains Envoy filter chains; "+
 			"convert them with \"waypoint authz convert\"", subcommand)
 	}
-	if skipped := skippedInputFor(set); skipped.couldChangeCommandResult() {
-		return fmt.Errorf("no AuthorizationPolicy could be read; skipped %s", skipped.fileList())
+	if skipped := listSkippedManifestFiles(set); skipped.anyMayAffectResult() {
+		return fmt.Errorf("no AuthorizationPolicy could be read; skipped %s", skipped.joinRelevantFileNames())
 	}
 	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
 }
@@ -116,7 +116,7 @@ func (in *inputFlags) loadManifestsPerOverlay(cmd *cobra.Command) ([]manifest.Ov
 // parts of the input that were skipped, duplicated or read without their
 // kustomization. It also records the --exclude patterns that matched.
 func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.OverlayManifests) {
-	in.matchedExcludePatterns = append(in.matchedExcludePatterns, set.ExcludePatternsThatMatchedFiles...)
+	in.excludePatternsThatMatched = append(in.excludePatternsThatMatched, set.ExcludePatternsThatMatchedFiles...)
 	if set.NonManifestInputCount > 0 && !in.verbose {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
 			"valid Kubernetes resources: %d (use -v to list them)\n", set.NonManifestInputCount)
@@ -149,7 +149,7 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 // loadManifestsRejectUnusedExcludes reads the manifests that the flags select,
 // and returns an error if an --exclude pattern matched no file. It is for
 // commands that read only one set of manifests.
-func (in *inputFlags) loadManifestsRejectUnusedExcludes(cmd *cobra.Command) (*manifest.Set, error) {
+func (in *inputFlags) loadManifestsAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {
 		return nil, err
@@ -161,7 +161,7 @@ func (in *inputFlags) loadManifestsRejectUnusedExcludes(cmd *cobra.Command) (*ma
 // or directory, which usually indicates a typo.
 func (in *inputFlags) checkExcludesMatched() error {
 	for _, pattern := range in.excludePatterns {
-		if !slices.Contains(in.matchedExcludePatterns, pattern) {
+		if !slices.Contains(in.excludePatternsThatMatched, pattern) {
 			return fmt.Errorf("--exclude %s matches no file or directory in the input", pattern)
 		}
 	}
@@ -180,7 +180,7 @@ func (in *inputFlags) annotateLoadError(err error) error {
 		info, err := os.Stat(path)
 		return err == nil && info.IsDir()
 	}
-	if slices.ContainsFunc(all, (*manifest.Error).IsFixableByExcludingFiles) && slices.ContainsFunc(in.files, isDir) {
+	if slices.ContainsFunc(all, (*manifest.Error).IsHelmTemplateOrDuplicate) && slices.ContainsFunc(in.files, isDir) {
 		err = fmt.Errorf("%w\nTo skip files in a directory, use --exclude with a path, name or pattern, such as "+
 			"--exclude testdata", err)
 	}

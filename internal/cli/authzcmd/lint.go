@@ -102,7 +102,7 @@ func (r *lintCmdState) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(findings, isSkippedPolicyFinding) {
+	if slices.ContainsFunc(findings, isFindingAboutSkippedPolicy) {
 		return exitStatus(exitError)
 	}
 	if lint.CountErrorsAndWarnings(findings) > 0 {
@@ -125,7 +125,7 @@ func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, erro
 	// skipped files become findings.
 	r.warnSkippedFiles(cmd,
 		slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedManifest) bool {
-			return k.Impact != manifest.ImpactNone
+			return k.ImpactOnAuthorization != manifest.ImpactNone
 		}))
 	var out []lint.Finding
 	known := map[string]bool{}
@@ -133,14 +133,14 @@ func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, erro
 	for _, v := range all {
 		policies += len(v.Policies) + len(v.Authentications)
 		for _, f := range lint.Check(v.Set,
-			lint.Options{DisabledRules: r.disabledRules, DirectoriesAreIndependent: len(all) > 1}) {
+			lint.Options{DisabledRules: r.disabledRules, DirsAreDeployedSeparately: len(all) > 1}) {
 			if text := f.String(); !known[text] {
 				known[text] = true
 				out = append(out, f)
 			}
 		}
 	}
-	if policies == 0 && !slices.ContainsFunc(out, isSkippedPolicyFinding) {
+	if policies == 0 && !slices.ContainsFunc(out, isFindingAboutSkippedPolicy) {
 		return nil, noPoliciesError(all[0].Set, "lint")
 	}
 	if len(all) > 1 {
@@ -153,7 +153,7 @@ func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, erro
 
 // isSkippedPolicyFinding reports whether the lint finding f is about policies
 // that could not be evaluated and were therefore skipped.
-func isSkippedPolicyFinding(f lint.Finding) bool {
+func isFindingAboutSkippedPolicy(f lint.Finding) bool {
 	return f.RuleID == lint.SkippedInputRuleID && f.Severity == lint.Error
 }
 

@@ -51,7 +51,7 @@ error.`,
 			if err != nil {
 				return err
 			}
-			differences, err := plan.CompareDecisions()
+			differences, err := plan.FindChangedAuthzDecisions()
 			if err != nil {
 				return err
 			}
@@ -97,7 +97,7 @@ func isUnderAnyRoot(path string, roots []string) bool {
 }
 
 func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrate.SidecarToWaypointPlan, error) {
-	set, err := in.loadManifestsRejectUnusedExcludes(cmd)
+	set, err := in.loadManifestsAndCheckExcludes(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -124,9 +124,9 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 // to plan a migration from incomplete manifests.
 func checkNoRelevantFilesSkipped(set *manifest.Set) error {
 	switch {
-	case listUnevaluatedManifestFiles(set).couldChangeCommandResult():
+	case listUnevaluatedManifestFiles(set).anyMayAffectResult():
 		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead",
-			listUnevaluatedManifestFiles(set).fileList())
+			listUnevaluatedManifestFiles(set).joinRelevantFileNames())
 	case len(set.InvalidObjects) > 0:
 		return fmt.Errorf("an invalid resource was skipped: %w", set.InvalidObjects[0])
 	case len(set.UnbuiltKustomizations) > 0:

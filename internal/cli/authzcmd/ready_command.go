@@ -46,7 +46,7 @@ policies, and print a status for each Service. The command applies nothing.
 Exit codes: 0 if every Service is READY, 2 if any is CANNOT TELL or on an error,
 and otherwise 1.`,
 		Example: "  waypoint authz ready --prometheus http://localhost:9090 -f policies/ -f mesh/ --stable-for 7d",
-		RunE:    r.run,
+		RunE:    r.runReadyCommand,
 	}
 	r.inputFlags.register(c)
 	r.prometheus.register(c)
@@ -61,7 +61,7 @@ and otherwise 1.`,
 	return c
 }
 
-func (r *enforcementReadinessFlags) run(cmd *cobra.Command, args []string) error {
+func (r *enforcementReadinessFlags) runReadyCommand(cmd *cobra.Command, args []string) error {
 	r.addFileArgs(args)
 	r.lookbackPeriod = cmp.Or(r.lookbackPeriod, 2*r.requiredStablePeriod)
 	switch {
@@ -84,16 +84,16 @@ func (r *enforcementReadinessFlags) run(cmd *cobra.Command, args []string) error
 	if err != nil {
 		return err
 	}
-	history, err := r.prometheus.readCallHistory(cmd, observe.NamespacesWhoseMetricsAreNeeded(policies.Manifests),
+	history, err := r.prometheus.readCallHistory(cmd, observe.ListNamespacesToQuery(policies.Manifests),
 		r.lookbackPeriod)
 	if err != nil {
 		return err
 	}
-	check := observe.SafeToEnforceCheck{
-		PolicyReplayer: policies, MinTimeWithoutGapsOrNewCallers: time.Duration(r.requiredStablePeriod),
+	check := observe.PolicyReadinessChecker{
+		PolicyReplayer: policies, RequiredStablePeriod: time.Duration(r.requiredStablePeriod),
 		IgnoreCronJobs: r.ignoreCronJobs,
 	}
-	results, unprotected := check.CheckEachDestination(history)
+	results, unprotected := check.CheckAllServicesAndWorkloads(history)
 	if r.target != "" {
 		results, unprotected = slices.DeleteFunc(results,
 			func(x observe.ReadinessResult) bool { return x.Target != r.target }),
@@ -129,7 +129,7 @@ func (r *enforcementReadinessFlags) run(cmd *cobra.Command, args []string) error
 }
 
 func (r *enforcementReadinessFlags) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
-	set, err := r.loadManifestsRejectUnusedExcludes(cmd)
+	set, err := r.loadManifestsAndCheckExcludes(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func (r *enforcementReadinessFlags) loadPolicies(cmd *cobra.Command) (*traffic.R
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "ready")
 	}
-	observe.MakeDryRunPoliciesEnforced(set)
+	observe.RemoveDryRunAnnotations(set)
 	p := &traffic.Replayer{Manifests: set}
 	if p.PathOptions, err = normalizationOptions(set, ""); err != nil {
 		return nil, err

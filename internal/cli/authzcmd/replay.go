@@ -106,9 +106,9 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 			return err
 		}
 	}
-	r.matchedExcludePatterns = after.Manifests.ExcludePatternsThatMatchedFiles
+	r.excludePatternsThatMatched = after.Manifests.ExcludePatternsThatMatchedFiles
 	if before != nil {
-		r.matchedExcludePatterns = append(r.matchedExcludePatterns, before.Manifests.ExcludePatternsThatMatchedFiles...)
+		r.excludePatternsThatMatched = append(r.excludePatternsThatMatched, before.Manifests.ExcludePatternsThatMatchedFiles...)
 	}
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
@@ -125,7 +125,7 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 	others := 0
 	called := map[istio.Object]bool{} // the zero Object is an unknown target
 	stats, err := r.accessLogFlags.readLogs(cmd, files, func(e *traffic.LogEntry) error {
-		if !after.EntryMayBeForSelectedService(e) {
+		if !after.MayMatchServiceFilter(e) {
 			others++
 			return nil
 		}
@@ -174,12 +174,12 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 	if r.TargetName == "" && !called[istio.Object{}] {
 		targets = slices.Collect(maps.Keys(called))
 	}
-	out.SkippedInput = skippedInputFor(after.Manifests, targets...)
+	out.SkippedInput = listSkippedManifestFiles(after.Manifests, targets...)
 	if before != nil {
-		out.SkippedInput = append(out.SkippedInput, skippedInputFor(before.Manifests, targets...)...)
+		out.SkippedInput = append(out.SkippedInput, listSkippedManifestFiles(before.Manifests, targets...)...)
 	}
 	out.LogLineCount, out.UnparsedLineCount, out.Notes = stats.LineCount, stats.UnparsedLines,
-		after.EvaluationAssumptions
+		after.AssumptionNotes
 	if others > 0 {
 		out.Notes = append(out.Notes,
 			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.TargetName, others))
@@ -196,7 +196,7 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 		}
 	}
 	writeLogWarnings(cmd.ErrOrStderr(), stats)
-	if out.SkippedInput.couldChangeCommandResult() {
+	if out.SkippedInput.anyMayAffectResult() {
 		return exitStatus(exitError)
 	}
 	if len(out.Groups)+len(out.UndecidedCountByReason)+out.UnparsedLineCount > 0 {
@@ -215,7 +215,7 @@ func (r *replayCmdState) loadPolicies(cmd *cobra.Command, in inputFlags) (*traff
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "replay")
 	}
-	flags := proxyConfigSelectionFlags{podDataplaneModeFlag: r.podDataplaneModeFlag}
+	flags := flagsForSelectingProxy{podDataplaneModeFlag: r.podDataplaneModeFlag}
 	p := &traffic.Replayer{Manifests: set, TargetOptions: r.TargetOptions}
 	p.TargetOptions.Namespace = in.namespace
 	if p.DefaultPodMode, err = flags.podDataplaneMode(); err != nil {
@@ -248,7 +248,7 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 	}
 	for i, g := range r.Groups {
 		if i == maxRequestGroupsShown {
-			rest := r.RequestsBeyondGroupLimit
+			rest := r.UngroupedRequestCount
 			for _, g := range r.Groups[i:] {
 				rest += g.Count
 			}
@@ -268,7 +268,7 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 					"is no ALLOW policy"))
 		}
 	}
-	r.writeDryRun(w)
+	r.printEffectOfDryRunPolicies(w)
 	if len(r.UndecidedCountByReason) > 0 {
 		fmt.Fprintln(w, "\nNot evaluated")
 		for _, cause := range slices.Sorted(maps.Keys(r.UndecidedCountByReason)) {
@@ -279,7 +279,7 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 
 // writeDryRun lists the decisions that enforcing the dry-run policies would
 // change.
-func (r *replayResult) writeDryRun(w io.Writer) {
+func (r *replayResult) printEffectOfDryRunPolicies(w io.Writer) {
 	d := r.DryRunReport
 	if d == nil {
 		return

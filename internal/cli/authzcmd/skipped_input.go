@@ -19,7 +19,7 @@ type unevaluatedManifestFile struct {
 	manifest.SkippedManifest
 	// CouldChangeCommandResult is true if evaluating this file could change the
 	// result.
-	CouldChangeCommandResult bool `json:"affectsResult"`
+	MayAffectResult bool `json:"affectsResult"`
 	// DiffersBetweenOldAndNew is set by "waypoint authz diff" if the file
 	// differs between the old and the new input.
 	DiffersBetweenOldAndNew bool `json:"changed,omitempty"`
@@ -33,13 +33,13 @@ type unevaluatedManifestFiles []unevaluatedManifestFile
 // skippedInputFor returns the manifest files in set that could not be
 // evaluated. It marks the files that could affect decisions for the given
 // targets, or for any policy if no target is given.
-func skippedInputFor(set *manifest.Set, targets ...istio.Object) unevaluatedManifestFiles {
+func listSkippedManifestFiles(set *manifest.Set, targets ...istio.Object) unevaluatedManifestFiles {
 	var out unevaluatedManifestFiles
 	for i := range set.SkippedInputs {
 		k := &set.SkippedInputs[i]
-		affects := len(targets) == 0 && k.Impact >= manifest.ImpactUnknown ||
+		affects := len(targets) == 0 && k.ImpactOnAuthorization >= manifest.ImpactUnknown ||
 			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.SkippedManifestMayAffectTarget(k, o) })
-		out = append(out, unevaluatedManifestFile{SkippedManifest: *k, CouldChangeCommandResult: affects})
+		out = append(out, unevaluatedManifestFile{SkippedManifest: *k, MayAffectResult: affects})
 	}
 	return out
 }
@@ -51,9 +51,9 @@ func listUnevaluatedManifestFiles(set *manifest.Set) unevaluatedManifestFiles {
 	if set == nil {
 		return unevaluatedManifestFiles{}
 	}
-	out := append(unevaluatedManifestFiles{}, skippedInputFor(set)...)
+	out := append(unevaluatedManifestFiles{}, listSkippedManifestFiles(set)...)
 	for i := range out {
-		out[i].CouldChangeCommandResult = out[i].Impact >= manifest.ImpactEnforcingProxies
+		out[i].MayAffectResult = out[i].ImpactOnAuthorization >= manifest.ImpactEnforcingProxies
 	}
 	return out
 }
@@ -72,20 +72,20 @@ func parseTargetFlag(name, namespace string) []istio.Object {
 func (s unevaluatedManifestFiles) filesAffectingResult() []manifest.SkippedManifest {
 	var out []manifest.SkippedManifest
 	for i := range s {
-		if s[i].CouldChangeCommandResult {
+		if s[i].MayAffectResult {
 			out = append(out, s[i].SkippedManifest)
 		}
 	}
 	return out
 }
 
-func (s unevaluatedManifestFiles) couldChangeCommandResult() bool {
+func (s unevaluatedManifestFiles) anyMayAffectResult() bool {
 	return len(s.filesAffectingResult()) > 0
 }
 
 // fileList returns the comma-separated names of the skipped files that could
 // affect the result.
-func (s unevaluatedManifestFiles) fileList() string {
+func (s unevaluatedManifestFiles) joinRelevantFileNames() string {
 	var names []string
 	for _, k := range s.filesAffectingResult() {
 		names = append(names, lint.EscapeControlChars(k.File))
@@ -97,16 +97,16 @@ func (s unevaluatedManifestFiles) fileList() string {
 // affect the result, if there are any. The line starts with prefix, which can
 // make it a comment in YAML output.
 func (s unevaluatedManifestFiles) writeIncompleteNotice(w io.Writer, prefix string) {
-	if s.couldChangeCommandResult() {
-		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.fileList())
+	if s.anyMayAffectResult() {
+		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.joinRelevantFileNames())
 	}
 }
 
 // errIfResultMayBeWrong returns an error if any of the manifest files that
 // could not be loaded might change the command's result. The error makes the
 // command exit with status 2.
-func (s unevaluatedManifestFiles) errIfResultMayBeWrong() error {
-	if s.couldChangeCommandResult() {
+func (s unevaluatedManifestFiles) errorIfAnyMayAffectResult() error {
+	if s.anyMayAffectResult() {
 		return exitStatus(exitError)
 	}
 	return nil
@@ -136,20 +136,20 @@ func (r *checkResult) markUncertainIfFilesWereSkipped(set *manifest.Set, target 
 	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"
 	for i := range set.SkippedInputs {
 		k := &set.SkippedInputs[i]
-		isFinal := denied && k.CannotAllowMoreRequests() || explicit && k.HasOnlyWholePoliciesNotPatches()
-		r.SkippedInput = append(r.SkippedInput, unevaluatedManifestFile{
-			SkippedManifest: *k, CouldChangeCommandResult: !isFinal &&
+		isFinal := denied && k.HasOnlyDenyOrCustomPolicies() || explicit && k.CannotPatchLoadedPolicies()
+		r.SkippedManifestFiles = append(r.SkippedManifestFiles, unevaluatedManifestFile{
+			SkippedManifest: *k, MayAffectResult: !isFinal &&
 				set.SkippedManifestMayAffectTarget(k, target.Object, target.Gateway),
 		})
 	}
-	if !r.SkippedInput.couldChangeCommandResult() || r.Decision == decisionWhenManifestsInsufficient {
+	if !r.SkippedManifestFiles.anyMayAffectResult() || r.Decision == undeterminedDecisionLabel {
 		return
 	}
-	r.PossibleDecisions = []authzDecisionWithCondition{{
-		Condition: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
-		DecidingPolicy: r.DecidingPolicy, ClosestAllowRule: r.ClosestAllowRule, DecidingProxy: r.DecidingProxy,
+	r.PossibleDecisions = []conditionalDecision{{
+		AppliesWhen: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
+		DecidingPolicy: r.DecidingPolicy, AllowRuleClosestToMatching: r.ClosestAllowRule, ProxyThatDecided: r.DecidingProxy,
 	}}
-	r.Decision, r.Reason = decisionWhenManifestsInsufficient, "the decision depends on input that could not be read"
+	r.Decision, r.Reason = undeterminedDecisionLabel, "the decision depends on input that could not be read"
 	r.HTTPStatus, r.ResponseCodeDetails, r.DecidingPolicy, r.ClosestAllowRule, r.CustomPolicy, r.DecidingProxy = 0, "",
 		nil, nil, nil, nil
 }

@@ -72,7 +72,7 @@ func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 // TestReadyAndMigrateRejectSkippedInput verifies that ready and migrate fail
 // instead of printing a partial result, because acting on a partial result is
 // unsafe.
-func TestReadyAndMigrateRejectSkippedInput(t *testing.T) {
+func TestReadyAndMigrateCommandsFailIfManifestsWereSkipped(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeFile(t, "p/mesh.yaml", shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+allowGetPolicy())
 	writeFile(t, "p/hidden.yaml", policyWithFluxVariable("cart", "DENY"))

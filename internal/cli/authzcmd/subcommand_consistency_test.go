@@ -28,9 +28,9 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	counts := map[string]int{}
 	for seed := range uint64(1200) {
 		text, q := meshgen.RandomMesh(seed)
-		m := sameDecisionTestCase{t: t, seed: seed, dir: dir, meshYAML: text, requestToAuthorize: q, portIsKnown: true}
+		m := subcommandConsistencyCase{t: t, randomSeed: seed, dir: dir, meshYAML: text, generatedRequest: q, portIsKnown: true}
 		m.meshFile = m.writeInputFile("mesh.yaml", text)
-		check, code := runForCheckResult(t,
+		check, code := runCommandAndDecodeCheckResult(t,
 			append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(m.meshFile, q)...))
 		if code == exitError && check.Decision == "" {
 			// check cannot evaluate this request, for example because its
@@ -38,16 +38,16 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 			continue
 		}
 		m.wantDecision = check.Decision
-		if m.requestToAuthorize.TargetResource == "" {
-			m.requestToAuthorize.TargetResource = check.Target.ResourceName
+		if m.generatedRequest.TargetResource == "" {
+			m.generatedRequest.TargetResource = check.Target.ResourceName
 		}
 		counts[m.wantDecision]++
-		m.compareWithEvaluatorAPI()
-		if m.compareWithInProcessEnforcement(check) {
+		m.checkEvaluatorLibraryAgrees()
+		if m.checkPolicyfilePackageAgrees(check) {
 			counts["program"]++
 		}
-		m.compareWithAuthzTestCommand()
-		if m.compareWithAccessLogReplay() {
+		m.checkTestSubcommandAgrees()
+		if m.checkReplaySubcommandAgrees() {
 			counts["replay"]++
 		}
 		if m.compareWithAuthzDiffCommand() {
@@ -64,17 +64,17 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	}
 }
 
-type sameDecisionTestCase struct {
+type subcommandConsistencyCase struct {
 	t                                     *testing.T
-	seed                                  uint64
+	randomSeed                            uint64
 	dir, meshYAML, meshFile, wantDecision string
-	requestToAuthorize                    meshgen.RequestWithDestination
+	generatedRequest                      meshgen.RequestWithDestination
 	// portIsKnown is true if the request selects a port of the Service
 	// unambiguously, or if the Service is not in the input.
 	portIsKnown bool
 }
 
-func (m *sameDecisionTestCase) writeInputFile(name, text string) string {
+func (m *subcommandConsistencyCase) writeInputFile(name, text string) string {
 	file := filepath.Join(m.dir, name)
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		m.t.Fatal(err)
@@ -82,32 +82,32 @@ func (m *sameDecisionTestCase) writeInputFile(name, text string) string {
 	return file
 }
 
-func (m *sameDecisionTestCase) reportMismatch(format string, args ...any) {
-	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.seed, m.wantDecision,
-		fmt.Sprintf(format, args...), m.requestToAuthorize.ShellArgs(), m.requestToAuthorize.TargetResource, m.meshYAML)
+func (m *subcommandConsistencyCase) failWithDecisionMismatch(format string, args ...any) {
+	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.randomSeed, m.wantDecision,
+		fmt.Sprintf(format, args...), m.generatedRequest.ShellArgs(), m.generatedRequest.TargetResource, m.meshYAML)
 }
 
-func (m *sameDecisionTestCase) compareWithEvaluatorAPI() {
+func (m *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 	set, err := manifest.Load([]string{m.meshFile}, manifest.Options{})
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop",
-		Name: strings.TrimPrefix(m.requestToAuthorize.TargetResource, "Service/shop/")}); s != nil {
-		m.portIsKnown = m.requestToAuthorize.Port == 0 && len(s.Ports) == 1 ||
-			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.requestToAuthorize.Port })
+		Name: strings.TrimPrefix(m.generatedRequest.TargetResource, "Service/shop/")}); s != nil {
+		m.portIsKnown = m.generatedRequest.Port == 0 && len(s.Ports) == 1 ||
+			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.generatedRequest.Port })
 	}
 	judge := proxypath.Evaluator{Manifests: set, URLPathNormalization: pathnorm.Base}
 	answer, err := judge.Evaluate(proxypath.ClientAndDestinationOptions{
-		TargetOptions: manifest.TargetOptions{TargetName: m.requestToAuthorize.TargetResource},
+		TargetOptions: manifest.TargetOptions{TargetName: m.generatedRequest.TargetResource},
 	},
-		&m.requestToAuthorize.Query)
+		&m.generatedRequest.Query)
 	if err != nil {
-		m.reportMismatch("the library %v", err)
+		m.failWithDecisionMismatch("the library %v", err)
 		return
 	}
-	if got, _ := answer.Decision(); string(got) != m.wantDecision {
-		m.reportMismatch("the library %s", got)
+	if got, _ := answer.OverallDecision(); string(got) != m.wantDecision {
+		m.failWithDecisionMismatch("the library %s", got)
 	}
 }
 
@@ -115,11 +115,11 @@ func (m *sameDecisionTestCase) compareWithEvaluatorAPI() {
 // a Go server enforce policies itself, makes the same decision as "authz
 // check". The comparison is possible only if the Service's pods have sidecars
 // and no waypoint. The result reports whether it was possible.
-func (m *sameDecisionTestCase) compareWithInProcessEnforcement(check *checkResult) bool {
-	name, ok := strings.CutPrefix(m.requestToAuthorize.TargetResource, "Service/shop/")
+func (m *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkResult) bool {
+	name, ok := strings.CutPrefix(m.generatedRequest.TargetResource, "Service/shop/")
 	if !ok || check.DecidingProxy == nil || check.DecidingProxy.Kind != "sidecar" ||
-		check.DecidingProxy.ClientIdentity != m.requestToAuthorize.Identity() || len(check.PossibleDecisions) > 0 ||
-		m.requestToAuthorize.Claims != nil ||
+		check.DecidingProxy.ClientIdentity != m.generatedRequest.Identity() || len(check.PossibleDecisions) > 0 ||
+		m.generatedRequest.Claims != nil ||
 		strings.Contains(m.meshYAML, "VirtualService") {
 		return false
 	}
@@ -137,7 +137,7 @@ func (m *sameDecisionTestCase) compareWithInProcessEnforcement(check *checkResul
 		m.t.Fatal(err)
 	}
 	options := policyfile.Options{
-		For: m.requestToAuthorize.TargetResource, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
+		For: m.generatedRequest.TargetResource, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
 	}
 	for _, w := range set.Workloads("shop") {
 		if w.Labels["app"] == name {
@@ -148,46 +148,46 @@ func (m *sameDecisionTestCase) compareWithInProcessEnforcement(check *checkResul
 	chain, err := options.Parse(strings.Join(policies, "---\n"))
 	switch {
 	case err == nil:
-		q := m.requestToAuthorize.Query
+		q := m.generatedRequest.Query
 		q.Port, q.IsTCPConnection = check.Request.Port, check.Target.Protocol == "TCP"
 		r, err := q.ToAuthzRequest(pathnorm.Base)
 		if err != nil {
 			m.t.Fatal(err)
 		}
 		allowed = chain.Decide(r).Allowed
-	case !strings.Contains(err.Error(), "is for "+m.requestToAuthorize.TargetResource):
+	case !strings.Contains(err.Error(), "is for "+m.generatedRequest.TargetResource):
 		// policyfile deliberately returns an error if no policy applies to the
 		// program.
-		m.reportMismatch("and policyfile %v", err)
+		m.failWithDecisionMismatch("and policyfile %v", err)
 	}
 	if allowed != (m.wantDecision == "ALLOW") {
-		m.reportMismatch("and a program that is guarded by the policies allows it: %v", allowed)
+		m.failWithDecisionMismatch("and a program that is guarded by the policies allows it: %v", allowed)
 	}
 	return true
 }
 
-func (m *sameDecisionTestCase) compareWithAuthzTestCommand() {
-	from := map[string]any{"source": m.requestToAuthorize.ClientIdentity}
-	if m.requestToAuthorize.SourceIP.IsValid() {
-		from["sourceIp"] = m.requestToAuthorize.SourceIP.String()
+func (m *subcommandConsistencyCase) checkTestSubcommandAgrees() {
+	from := map[string]any{"source": m.generatedRequest.ClientIdentity}
+	if m.generatedRequest.SourceIP.IsValid() {
+		from["sourceIp"] = m.generatedRequest.SourceIP.String()
 	}
-	if m.requestToAuthorize.Claims != nil {
-		from["jwt"] = m.requestToAuthorize.Claims
+	if m.generatedRequest.Claims != nil {
+		from["jwt"] = m.generatedRequest.Claims
 	}
-	to := map[string]any{"method": m.requestToAuthorize.Method, "path": m.requestToAuthorize.Path}
-	if m.requestToAuthorize.Port != 0 {
-		to["port"] = m.requestToAuthorize.Port
+	to := map[string]any{"method": m.generatedRequest.Method, "path": m.generatedRequest.Path}
+	if m.generatedRequest.Port != 0 {
+		to["port"] = m.generatedRequest.Port
 	}
 	for _, expect := range []string{"allow", "deny"} {
 		cases, err := json.Marshal(map[string]any{"cases": []any{map[string]any{
-			"name": "it", "for": m.requestToAuthorize.TargetResource, "from": from, "to": to, "expect": expect,
+			"name": "it", "for": m.generatedRequest.TargetResource, "from": from, "to": to, "expect": expect,
 		}}})
 		if err != nil {
 			m.t.Fatal(err)
 		}
 		out, code := runForStdout(m.t, "test", "-f", m.meshFile, m.writeInputFile("cases.yaml", string(cases)))
 		if passed := code == exitOK; passed != (strings.EqualFold(expect, m.wantDecision)) || code == exitError {
-			m.reportMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
+			m.failWithDecisionMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
 		}
 	}
 }
@@ -197,22 +197,22 @@ func (m *sameDecisionTestCase) compareWithAuthzTestCommand() {
 // that a proxy would write for the request. An unknown decision is acceptable,
 // because a log line lacks details such as tokens. The function returns false
 // if the case cannot be replayed and was skipped.
-func (m *sameDecisionTestCase) compareWithAccessLogReplay() bool {
-	name, ok := strings.CutPrefix(m.requestToAuthorize.TargetResource, "Service/shop/")
-	if !ok || m.requestToAuthorize.Claims != nil {
+func (m *subcommandConsistencyCase) checkReplaySubcommandAgrees() bool {
+	name, ok := strings.CutPrefix(m.generatedRequest.TargetResource, "Service/shop/")
+	if !ok || m.generatedRequest.Claims != nil {
 		return false
 	}
 	port := ""
-	if m.requestToAuthorize.Port != 0 {
-		port = strconv.Itoa(int(m.requestToAuthorize.Port))
+	if m.generatedRequest.Port != 0 {
+		port = strconv.Itoa(int(m.generatedRequest.Port))
 	}
 	line := map[string]any{
-		"method": m.requestToAuthorize.Method, "path": m.requestToAuthorize.Path, "response_code": 200,
+		"method": m.generatedRequest.Method, "path": m.generatedRequest.Path, "response_code": 200,
 		"upstream_cluster":        "inbound-vip|" + port + "|http|" + name + ".shop.svc.cluster.local",
-		"downstream_peer_uri_san": m.requestToAuthorize.Identity(), "authority": "",
+		"downstream_peer_uri_san": m.generatedRequest.Identity(), "authority": "",
 	}
-	if m.requestToAuthorize.SourceIP.IsValid() {
-		line["downstream_remote_address"] = m.requestToAuthorize.SourceIP.String() + ":4000"
+	if m.generatedRequest.SourceIP.IsValid() {
+		line["downstream_remote_address"] = m.generatedRequest.SourceIP.String() + ":4000"
 	}
 	log, err := json.Marshal(line)
 	if err != nil {
@@ -222,15 +222,15 @@ func (m *sameDecisionTestCase) compareWithAccessLogReplay() bool {
 		m.writeInputFile("access.log", string(log)))
 	var got struct{ Allowed, Denied, Unknown int }
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
-		m.reportMismatch("and replay ends with %d: %s", code, out)
+		m.failWithDecisionMismatch("and replay ends with %d: %s", code, out)
 		return true
 	}
 	switch {
 	case got.Allowed == 1 && m.wantDecision != "ALLOW", got.Denied == 1 && m.wantDecision != "DENY",
 		got.Allowed+got.Denied+got.Unknown != 1,
-		got.Unknown == 1 && m.wantDecision != "DEPENDS" && m.requestToAuthorize.Port != 0 &&
+		got.Unknown == 1 && m.wantDecision != "DEPENDS" && m.generatedRequest.Port != 0 &&
 			!strings.Contains(m.meshYAML, "requestPrincipals") && !strings.Contains(m.meshYAML, "ipBlocks"):
-		m.reportMismatch("and replay %s", out)
+		m.failWithDecisionMismatch("and replay %s", out)
 	}
 	return true
 }
@@ -240,18 +240,18 @@ func (m *sameDecisionTestCase) compareWithAccessLogReplay() bool {
 // policy. If "authz check" gives different decisions for the two versions, the
 // diff must list a change. Every listed change must in turn be confirmed by
 // "authz check". The function returns false if the case was skipped.
-func (m *sameDecisionTestCase) compareWithAuthzDiffCommand() bool {
+func (m *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 	cut := strings.LastIndex(m.meshYAML, "---\n")
 	if !strings.Contains(m.meshYAML[:cut], "kind: AuthorizationPolicy") {
 		return false
 	}
 	before := m.writeInputFile("before.yaml", m.meshYAML[:cut])
-	previous, _ := runForCheckResult(m.t,
-		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.requestToAuthorize)...))
+	previous, _ := runCommandAndDecodeCheckResult(m.t,
+		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.generatedRequest)...))
 	if previous.Decision == "" {
 		return false // without the policy, the target is unknown
 	}
-	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.requestToAuthorize.TargetResource,
+	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.generatedRequest.TargetResource,
 		before, m.meshFile)
 	var got struct {
 		Differences []struct {
@@ -262,7 +262,7 @@ func (m *sameDecisionTestCase) compareWithAuthzDiffCommand() bool {
 		}
 	}
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
-		m.reportMismatch("and diff ends with %d: %s", code, out)
+		m.failWithDecisionMismatch("and diff ends with %d: %s", code, out)
 		return true
 	}
 	changes := 0
@@ -270,22 +270,22 @@ func (m *sameDecisionTestCase) compareWithAuthzDiffCommand() bool {
 		for _, c := range d.Changes {
 			changes++
 			for file, want := range map[string]string{before: c.Before.Verdict, m.meshFile: c.After.Verdict} {
-				r, _ := runForCheckResult(m.t,
+				r, _ := runCommandAndDecodeCheckResult(m.t,
 					append([]string{
-						"authz", "check", "-o", "json", "-f", file, "--for", m.requestToAuthorize.TargetResource,
+						"authz", "check", "-o", "json", "-f", file, "--for", m.generatedRequest.TargetResource,
 					}, c.Flags...))
 				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
 					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
-					m.reportMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
+					m.failWithDecisionMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
 				}
 			}
 		}
 	}
 	if changes == 0 && m.portIsKnown && m.wantDecision != previous.Decision &&
 		// The input does not define that gateway.
-		!strings.Contains(m.requestToAuthorize.ClientIdentity, "ingressgateway") {
+		!strings.Contains(m.generatedRequest.ClientIdentity, "ingressgateway") {
 
-		m.reportMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
+		m.failWithDecisionMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
 	}
 	return true
 }

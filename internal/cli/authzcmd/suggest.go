@@ -60,7 +60,7 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			}
 			if len(in.files) > 0 {
 				var err error
-				if s.Mesh, err = in.loadManifestsRejectUnusedExcludes(cmd); err != nil {
+				if s.Mesh, err = in.loadManifestsAndCheckExcludes(cmd); err != nil {
 					return err
 				}
 			}
@@ -92,11 +92,11 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 				if len(skipped) > 0 {
 					out["skippedInput"] = skipped
 				}
-				return cmp.Or(writeJSON(cmd, out), skipped.errIfResultMayBeWrong())
+				return cmp.Or(writeJSON(cmd, out), skipped.errorIfAnyMayAffectResult())
 			}
 			skipped.writeIncompleteNotice(cmd.OutOrStdout(), "# ")
 			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.SkippedByReason),
-				skipped.errIfResultMayBeWrong())
+				skipped.errorIfAnyMayAffectResult())
 		},
 	}
 	l.register(c)

@@ -17,7 +17,7 @@ import (
 )
 
 // A testCmdState holds the flags and state of one run of "waypoint authz test".
-type testCmdState struct {
+type policyTestCommandRunner struct {
 	inputFlags
 	targetFlags
 	pathNormalization, podDataplaneModeFlag string
@@ -27,7 +27,7 @@ type testCmdState struct {
 }
 
 func testCommand() *cobra.Command {
-	var r testCmdState
+	var r policyTestCommandRunner
 	c := &cobra.Command{
 		Use:   "test -f <files> <cases.yaml>…",
 		Short: "Run test cases against policies and report rule coverage",
@@ -82,7 +82,7 @@ const pathNormalizationHelp = "path normalization: NONE, BASE, MERGE_SLASHES or 
 	"(default: from " +
 	"MeshConfig, or BASE)"
 
-func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
+func (r *policyTestCommandRunner) run(cmd *cobra.Command, files []string) error {
 	if err := r.parseIstioVersion(); err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	if r.manifests, err = r.loadManifestsRejectUnusedExcludes(cmd); err != nil {
+	if r.manifests, err = r.loadManifestsAndCheckExcludes(cmd); err != nil {
 		return err
 	}
 	if len(r.manifests.Policies) == 0 {
@@ -101,7 +101,7 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	r.Namespace = r.namespace
-	pods, err := (&proxyConfigSelectionFlags{podDataplaneModeFlag: r.podDataplaneModeFlag}).podDataplaneMode()
+	pods, err := (&flagsForSelectingProxy{podDataplaneModeFlag: r.podDataplaneModeFlag}).podDataplaneMode()
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	skipped := skippedInputFor(r.manifests, r.caseTargets(cases)...)
+	skipped := listSkippedManifestFiles(r.manifests, r.findDestinationsOfTestCases(cases)...)
 	skipped.writeIncompleteNotice(cmd.OutOrStdout(), "")
 	result.SkippedInput = skipped.filesAffectingResult()
 	if err := result.WriteText(cmd.OutOrStdout(), func(policy int, field string) string {
@@ -126,7 +126,7 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 		}
 	}
 	switch covered := result.Coverage.Percent(); {
-	case skipped.couldChangeCommandResult():
+	case skipped.anyMayAffectResult():
 		return exitStatus(exitError)
 	case covered < r.minCoverage:
 		fmt.Fprintf(cmd.ErrOrStderr(), "coverage of %.0f%% is below --min-coverage %g\n", covered, r.minCoverage)
@@ -139,7 +139,7 @@ func (r *testCmdState) run(cmd *cobra.Command, files []string) error {
 
 // caseTargets returns the Services and workloads to which the policy test cases
 // send requests. It returns nil if any of them cannot be determined.
-func (r *testCmdState) caseTargets(cases []policytest.Case) []istio.Object {
+func (r *policyTestCommandRunner) findDestinationsOfTestCases(cases []policytest.Case) []istio.Object {
 	var targets []istio.Object
 	seen := map[string]bool{}
 	for i := range cases {

@@ -13,13 +13,13 @@ import (
 // policySkippedForDifferentTarget reports whether a policy was skipped only
 // because it targets a different resource. The argument cause is the
 // explanation from [istio.Skipped]. The output has no note for such a policy.
-func policySkippedForDifferentTarget(cause string) bool {
-	return slices.Contains([]string{skipReasonDifferentTarget, "selects other pods", "applies to another namespace",
+func skipReasonMeansOtherTarget(cause string) bool {
+	return slices.Contains([]string{policyTargetsOthersMessage, "selects other pods", "applies to another namespace",
 		"has targetRefs, so only " +
 			"waypoints and gateways enforce it"}, cause)
 }
 
-const skipReasonDifferentTarget = "targets other resources"
+const policyTargetsOthersMessage = "targets other resources"
 
 // unappliedPolicies returns the policies and rules that no proxy enforces for
 // the request, each with the reason. The argument all holds the results for
@@ -28,22 +28,22 @@ const skipReasonDifferentTarget = "targets other resources"
 // A policy without targetRefs may be ignored by the waypoint and also not
 // select the destination's pods. The reason given for it is simply that it
 // applies to other resources.
-func unappliedPolicies(all []decisionAlongProxyPath) []istio.Skipped {
+func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 	var out []istio.Skipped
 	seen := map[istio.Skipped]bool{}
 	for i := range all {
 		for j, a := range all[i].proxyDecisions {
-			if a.checkStateAtThisProxy.authzContext.compiledRules == nil {
+			if a.requestAsSeenByProxy.authzContext.compiledRules == nil {
 				continue
 			}
-			for _, k := range a.checkStateAtThisProxy.authzContext.compiledRules.Skipped {
-				if (i > 0 || j > 0) && policySkippedForDifferentTarget(k.Why) ||
-					isPolicyEnforcedElsewhereOnPath(all, a.checkStateAtThisProxy.authzContext, &k) {
+			for _, k := range a.requestAsSeenByProxy.authzContext.compiledRules.Skipped {
+				if (i > 0 || j > 0) && skipReasonMeansOtherTarget(k.Why) ||
+					isPolicyEnforcedByAnotherProxy(all, a.requestAsSeenByProxy.authzContext, &k) {
 					continue
 				}
-				if a.checkStateAtThisProxy.authzContext.target.Object.Kind != "Gateway" &&
+				if a.requestAsSeenByProxy.authzContext.target.Object.Kind != "Gateway" &&
 					(strings.HasPrefix(k.Why, "has a selector") || strings.HasPrefix(k.Why, "has no targetRefs")) {
-					k.Why = skipReasonDifferentTarget
+					k.Why = policyTargetsOthersMessage
 				}
 				if !seen[k] {
 					seen[k] = true
@@ -60,15 +60,15 @@ func unappliedPolicies(all []decisionAlongProxyPath) []istio.Skipped {
 // example, a waypoint ignores a selector-based policy that the destination's
 // ztunnel enforces. The argument k identifies the policy, s is the proxy that
 // ignores it, and all lists the routes.
-func isPolicyEnforcedElsewhereOnPath(all []decisionAlongProxyPath, s *proxyAuthzConfig, k *istio.Skipped) bool {
+func isPolicyEnforcedByAnotherProxy(all []proxyChainResult, s *proxyAuthzConfig, k *istio.Skipped) bool {
 	p := s.manifests.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {
 		return false
 	}
-	return slices.ContainsFunc(all, func(o decisionAlongProxyPath) bool {
+	return slices.ContainsFunc(all, func(o proxyChainResult) bool {
 		return slices.ContainsFunc(o.proxyDecisions, func(a *proxyDecision) bool {
-			return a.checkStateAtThisProxy.authzContext != s && a.checkStateAtThisProxy.authzContext.target != nil &&
-				a.checkStateAtThisProxy.authzContext.target.IsTargetedBy(p.Namespace, p.Spec)
+			return a.requestAsSeenByProxy.authzContext != s && a.requestAsSeenByProxy.authzContext.target != nil &&
+				a.requestAsSeenByProxy.authzContext.target.IsTargetedBy(p.Namespace, p.Spec)
 		})
 	})
 }
@@ -76,12 +76,12 @@ func isPolicyEnforcedElsewhereOnPath(all []decisionAlongProxyPath, s *proxyAuthz
 // unappliedPolicyNotes returns messages for the user about policies that are
 // not enforced for the checked request, although they may appear to apply. Each
 // message names a policy and the reason.
-func unappliedPolicyNotes(all []decisionAlongProxyPath) []string {
+func unappliedPolicyNotes(all []proxyChainResult) []string {
 	var out []string
 	others, count := 0, map[string]int{}
-	s := all[0].proxyDecisions[0].checkStateAtThisProxy.authzContext
+	s := all[0].proxyDecisions[0].requestAsSeenByProxy.authzContext
 	for _, k := range unappliedPolicies(all) {
-		if policySkippedForDifferentTarget(k.Why) {
+		if skipReasonMeansOtherTarget(k.Why) {
 			others++
 			continue
 		}
@@ -96,9 +96,9 @@ func unappliedPolicyNotes(all []decisionAlongProxyPath) []string {
 					"the Service or Gateway")))
 		}
 	}
-	noneApplies := !slices.ContainsFunc(all, func(o decisionAlongProxyPath) bool {
+	noneApplies := !slices.ContainsFunc(all, func(o proxyChainResult) bool {
 		return slices.ContainsFunc(o.proxyDecisions, func(a *proxyDecision) bool {
-			return len(a.checkStateAtThisProxy.authzContext.authzChain) > 0
+			return len(a.requestAsSeenByProxy.authzContext.authzChain) > 0
 		})
 	})
 	if others > 0 && noneApplies {

@@ -12,7 +12,7 @@ import (
 // request's deciding policy but arrives after the response. UpdateResults must
 // wait for the event and return as soon as it arrives. It must stop waiting
 // after tapReportTimeout.
-func TestUpdateResultsWaitsForLateReports(t *testing.T) {
+func TestResultsWaitForTapEventThatArrivesAfterResponse(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration
 		want  Outcome

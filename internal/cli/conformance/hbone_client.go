@@ -79,7 +79,7 @@ func (c *Client) Close() {
 func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if conn := c.connByIdentity[identity]; conn != nil && conn.CanOpen() {
+	if conn := c.connByIdentity[identity]; conn != nil && conn.CanOpenStream() {
 		return conn, nil
 	}
 	cert, err := c.Issuer.Issue(identity)

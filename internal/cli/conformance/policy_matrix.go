@@ -12,29 +12,29 @@ const GeneratedResourceNamePrefix = "conformance-"
 
 // A policyRuleTestingOneField is a named AuthorizationPolicy rule that
 // exercises one field with one match type.
-type policyRuleTestingOneField struct{ name, yaml string }
+type singleFieldTestRule struct{ name, yaml string }
 
 // fromSourceRuleYAML returns the YAML of a rule with a single "from" field.
 // toOperationRuleYAML and whenConditionRuleYAML do the same for "to" and
 // "when".
-func fromSourceRuleYAML(field, value string) string {
+func buildSourceRuleYAML(field, value string) string {
 	return fmt.Sprintf("from: [{source: {%s: [%q]}}]", field, value)
 }
 
-func toOperationRuleYAML(field, value string) string {
+func buildOperationRuleYAML(field, value string) string {
 	return fmt.Sprintf("to: [{operation: {%s: [%q]}}]", field, value)
 }
 
-func whenConditionRuleYAML(key, values, value string) string {
+func buildConditionRuleYAML(key, values, value string) string {
 	return fmt.Sprintf("when: [{key: %q, %s: [%q]}]", key, values, value)
 }
 
 // rulesForEveryFieldAndMatchType returns a rule for each AuthorizationPolicy
 // field that can be tested with an HTTP request, and for each match type that
 // the field supports.
-func rulesForEveryFieldAndMatchType() []policyRuleTestingOneField {
-	var all []policyRuleTestingOneField
-	add := func(name, rule string) { all = append(all, policyRuleTestingOneField{name, rule}) }
+func rulesForEveryFieldAndMatchType() []singleFieldTestRule {
+	var all []singleFieldTestRule
+	add := func(name, rule string) { all = append(all, singleFieldTestRule{name, rule}) }
 	each := func(name string, values map[string]string, write func(value string) string) {
 		for _, kind := range []string{"exact", "prefix", "suffix", "any", "template", "templates"} {
 			if v := values[kind]; v != "" {
@@ -49,8 +49,8 @@ func rulesForEveryFieldAndMatchType() []policyRuleTestingOneField {
 		},
 		"namespaces": {"exact": "web", "prefix": "we*", "suffix": "*eb"},
 	} {
-		each(field, values, func(v string) string { return fromSourceRuleYAML(field, v) })
-		each("not-"+field, values, func(v string) string { return fromSourceRuleYAML(negatedPolicyFieldName(field), v) })
+		each(field, values, func(v string) string { return buildSourceRuleYAML(field, v) })
+		each("not-"+field, values, func(v string) string { return buildSourceRuleYAML(negatedPolicyFieldName(field), v) })
 	}
 	for field, values := range map[string]map[string]string{
 		"hosts":   {"exact": "shop.example", "prefix": "shop.*", "suffix": "*.example", "any": "*"},
@@ -61,8 +61,8 @@ func rulesForEveryFieldAndMatchType() []policyRuleTestingOneField {
 			"templates": "/a/{**}",
 		},
 	} {
-		each(field, values, func(v string) string { return toOperationRuleYAML(field, v) })
-		each("not-"+field, values, func(v string) string { return toOperationRuleYAML(negatedPolicyFieldName(field), v) })
+		each(field, values, func(v string) string { return buildOperationRuleYAML(field, v) })
+		each("not-"+field, values, func(v string) string { return buildOperationRuleYAML(negatedPolicyFieldName(field), v) })
 	}
 	for name, of := range map[string]struct {
 		key    string
@@ -77,12 +77,12 @@ func rulesForEveryFieldAndMatchType() []policyRuleTestingOneField {
 		"source-namespace": {"source.namespace", map[string]string{"exact": "web"}},
 		"destination-port": {"destination.port", map[string]string{"exact": "80"}},
 	} {
-		each("when-"+name, of.values, func(v string) string { return whenConditionRuleYAML(of.key, "values", v) })
-		each("when-not-"+name, of.values, func(v string) string { return whenConditionRuleYAML(of.key, "notValues", v) })
+		each("when-"+name, of.values, func(v string) string { return buildConditionRuleYAML(of.key, "values", v) })
+		each("when-not-"+name, of.values, func(v string) string { return buildConditionRuleYAML(of.key, "notValues", v) })
 	}
-	add("both", fromSourceRuleYAML("namespaces", "web")+"\n    "+toOperationRuleYAML("methods", "GET"))
+	add("both", buildSourceRuleYAML("namespaces", "web")+"\n    "+buildOperationRuleYAML("methods", "GET"))
 	// Map iteration order is random.
-	slices.SortFunc(all, func(a, b policyRuleTestingOneField) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(all, func(a, b singleFieldTestRule) int { return strings.Compare(a.name, b.name) })
 	return all
 }
 
@@ -97,7 +97,7 @@ func negatedPolicyFieldName(field string) string {
 // The Services have no pods, so an allowed request gets a 503 and reaches no
 // application. They have only HTTP ports, because on a TCP port a missing
 // endpoint would look the same as a denial.
-func PolicyMatrixManifests(namespace, gateway string) string {
+func GenerateTestPoliciesAndServices(namespace, gateway string) string {
 	var out strings.Builder
 	for _, c := range rulesForEveryFieldAndMatchType() {
 		for _, action := range []string{"ALLOW", "DENY"} {
@@ -128,6 +128,6 @@ spec:
   rules:
   - %[4]s
 `, GeneratedResourceNamePrefix, namespace, gateway,
-		whenConditionRuleYAML("request.headers[x-waypoint-conformance-gateway]", "values", "deny"))
+		buildConditionRuleYAML("request.headers[x-waypoint-conformance-gateway]", "values", "deny"))
 	return out.String()
 }

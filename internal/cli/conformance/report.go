@@ -47,7 +47,7 @@ func summarizeByPolicyRule(results []Result) []*summaryRow {
 }
 
 // CountOutcome returns the number of results whose outcome is o.
-func CountOutcome(results []Result, o Outcome) (n int) {
+func CountResultsWithOutcome(results []Result, o Outcome) (n int) {
 	for i := range results {
 		if results[i].Outcome == o {
 			n++
@@ -77,8 +77,8 @@ func WriteText(w io.Writer, p *TestRequestPlan, results []Result) error {
 	}
 	writeOmittedRequests(w, collectUntestedRequests(p, results))
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
-		len(results), CountOutcome(results, OutcomeAsExpected), CountOutcome(results, OutcomeMismatch),
-		CountOutcome(results, OutcomeFailed))
+		len(results), CountResultsWithOutcome(results, OutcomeAsExpected), CountResultsWithOutcome(results, OutcomeMismatch),
+		CountResultsWithOutcome(results, OutcomeFailed))
 	return err
 }
 
@@ -161,8 +161,8 @@ type (
 func WriteJUnit(w io.Writer, p *TestRequestPlan, results []Result) error {
 	s := junitSuite{
 		Name: "waypoint " + p.WaypointGatewayName, Tests: len(results),
-		Failures: CountOutcome(results, OutcomeMismatch), Errors: CountOutcome(results, OutcomeFailed),
-		Skipped: CountOutcome(results, OutcomeNotTried),
+		Failures: CountResultsWithOutcome(results, OutcomeMismatch), Errors: CountResultsWithOutcome(results, OutcomeFailed),
+		Skipped: CountResultsWithOutcome(results, OutcomeNotTried),
 	}
 	for i := range results {
 		r := &results[i]

@@ -270,9 +270,9 @@ func (p *TestRequestPlan) generateRequests(
 		return nil, err
 	}
 	found, err := witness.Generate(j.policies, witness.Options{
-		PolicyCompileSettings: policyTarget, PathOptions: j.pathNormalizationOptions, Ports: ports,
+		MeshAndProtocolSettings: policyTarget, PathOptions: j.pathNormalizationOptions, Ports: ports,
 		MaxRequests: maxGeneratedRequests,
-		DefaultRequestAttributes: query.Query{
+		RequestTemplate: query.Query{
 			ClientIdentity: j.trustDomains[0] + "/ns/" + j.service.Namespace + "/sa/default", Method: "GET",
 			Path: j.defaultPath(),
 			Host: j.service.Name + "." + j.service.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP,
@@ -291,7 +291,7 @@ func (p *TestRequestPlan) generateRequests(
 			d, reason = j.computeExpectedDecision(q)
 		}
 		if reason == "" {
-			d, reason = j.switchClientToRealServiceAccount(d)
+			d, reason = j.useRealServiceAccountAsClient(d)
 		}
 		switch {
 		case reason != "":
@@ -366,7 +366,7 @@ func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 // allowed or denied for the same reason.
 type candidateRequest struct {
 	Request
-	allowOrDenyReasonKey string
+	keyForGroupingByReason string
 }
 
 func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
@@ -384,9 +384,9 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
 	d.ID = hex.EncodeToString(sum[:4])
-	d.ExpectedDecisionReason, d.Policy, d.allowOrDenyReasonKey = describeDecision(&x)
+	d.ExpectedDecisionReason, d.Policy, d.keyForGroupingByReason = describeDecision(&x)
 	if q.IsTCPConnection {
-		d.allowOrDenyReasonKey = "TCP " + d.allowOrDenyReasonKey
+		d.keyForGroupingByReason = "TCP " + d.keyForGroupingByReason
 	}
 	if s := x.Verdict.Source; s.Name != "" {
 		d.MatchingAuthzPolicyName = s.Namespace + "/" + s.Name
@@ -398,7 +398,7 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 // request d from a made-up service account to one that exists in the cluster.
 // The new account must be allowed or denied for the same reason as the old one.
 // If there is no such account, it returns a reason to omit the request.
-func (j *serviceRequestPlanner) switchClientToRealServiceAccount(
+func (j *serviceRequestPlanner) useRealServiceAccountAsClient(
 	d candidateRequest,
 ) (policyTarget candidateRequest, skipReason string) {
 	parts := strings.Split(strings.TrimPrefix(d.Query.ClientIdentity, "spiffe://"), "/")
@@ -420,7 +420,7 @@ func (j *serviceRequestPlanner) switchClientToRealServiceAccount(
 		q := d.Query
 		q.ClientIdentity = parts[0] + "/ns/" + namespace + "/sa/" + name
 		if policyTarget, skipReason := j.computeExpectedDecision(q); skipReason == "" &&
-			policyTarget.allowOrDenyReasonKey == d.allowOrDenyReasonKey &&
+			policyTarget.keyForGroupingByReason == d.keyForGroupingByReason &&
 			policyTarget.ExpectAllowed == d.ExpectAllowed {
 			return policyTarget, ""
 		}
@@ -475,8 +475,8 @@ func selectRequests(all []candidateRequest, limit int) []candidateRequest {
 	seen := map[string]int{}
 	order := make([]int, len(all))
 	for i, d := range all {
-		round[i], order[i] = seen[d.allowOrDenyReasonKey], i
-		seen[d.allowOrDenyReasonKey]++
+		round[i], order[i] = seen[d.keyForGroupingByReason], i
+		seen[d.keyForGroupingByReason]++
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(round[a], round[b]) })
 	order = order[:min(limit, len(order))]

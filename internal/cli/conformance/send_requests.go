@@ -70,7 +70,7 @@ func Run(ctx context.Context, p *TestRequestPlan, c *Client, perSecond float64) 
 			// Watch connections concurrently, because it takes a while to see
 			// that one stays open.
 			connections.Go(func() {
-				f, err := c.probeConnection(ctx, &r.Request, probePayload)
+				f, err := c.probeTCPTunnel(ctx, &r.Request, probePayload)
 				r.recordOutcome(err, func() { r.recordConnOutcome(f) })
 			})
 		default:

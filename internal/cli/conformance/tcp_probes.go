@@ -26,7 +26,7 @@ import (
 // tunnelOpenTimeToCountAsAllowed is how long a tunnel must stay open to count
 // as allowed. A waypoint resets a denied tunnel within milliseconds, but the
 // network path to a cluster can add several hundred.
-const tunnelOpenTimeToCountAsAllowed = time.Second
+const maxWaitForTCPDenial = time.Second
 
 // maxConcurrentConns is the number of TCP connections that are watched at the
 // same time, so that the waits overlap. It is well below the 100 tunnels that a
@@ -51,7 +51,7 @@ const (
 
 // probeConnection opens a TCP tunnel for r, sends payload, and returns how the
 // connection ended.
-func (c *Client) probeConnection(ctx context.Context, r *Request, payload string) (connOutcome, error) {
+func (c *Client) probeTCPTunnel(ctx context.Context, r *Request, payload string) (connOutcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	t, err := c.openTunnel(ctx, r)
@@ -76,12 +76,12 @@ func (c *Client) probeConnection(ctx context.Context, r *Request, payload string
 			return connWasReset, nil
 		}
 		return connWasClosed, err
-	case <-time.After(tunnelOpenTimeToCountAsAllowed):
+	case <-time.After(maxWaitForTCPDenial):
 	}
 	_ = t.CloseWrite() // the application sees EOF, not a reset
 	select {
 	case <-end: //nolint:errcheck // already allowed, however it ends
-	case <-time.After(tunnelOpenTimeToCountAsAllowed):
+	case <-time.After(maxWaitForTCPDenial):
 	}
 	return connStayedOpen, nil
 }
@@ -136,7 +136,7 @@ func (c *Client) classifyConnectionResets(ctx context.Context, all []Result) {
 	connections := newBoundedWaitGroup()
 	for i, r := range unknown {
 		connections.Go(func() {
-			f, err := c.probeConnection(ctx, r, "")
+			f, err := c.probeTCPTunnel(ctx, r, "")
 			staysOpen[i] = err == nil && f == connStayedOpen
 		})
 	}

@@ -51,21 +51,21 @@ const (
 // [ReadCallHistory] creates it.
 type CallHistory struct {
 	traffic.ObservationWindow
-	ObservedServiceCalls []traffic.ObservedCall
+	ObservedServiceCalls []traffic.ObservedTrafficSummary
 
 	// Step i ends at firstStepEnd + i*step.
 	firstStepEnd time.Time
 	stepDuration time.Duration
 	stepCount    int
 
-	countsByClientAndDestination map[traffic.ClientDestinationPair]*clientDestinationCounts
+	countsByClientAndDestination map[traffic.ClientDestinationPair]*trafficStatsPerClientAndDest
 	// scrapedIntervalsByProxy records the steps in which Prometheus has a
 	// sample from a proxy. The key is the NAMESPACE/NAME of the proxy's
 	// Deployment, or proxyNameForAllZtunnels for all ztunnels.
 	scrapedIntervalsByProxy map[string]timeIntervalSet
 }
 
-const proxyNameForAllZtunnels = "ztunnel"
+const sharedZtunnelProxyName = "ztunnel"
 
 type timeIntervalSet []bool
 
@@ -75,9 +75,9 @@ func (s timeIntervalSet) unionWith(other timeIntervalSet) {
 	}
 }
 
-type clientDestinationCounts struct {
-	intervalsWithTraffic            timeIntervalSet
-	callCount                       float64
+type trafficStatsPerClientAndDest struct {
+	activeTimeIntervals             timeIntervalSet
+	numRequestsOrConnections        float64
 	hasAllowedCalls, hasDeniedCalls bool // whether such an outcome was recorded
 }
 
@@ -101,7 +101,7 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 	}
 	h := &CallHistory{
 		firstStepEnd: endOfStep(o.Now.Add(-o.LookbackPeriod)), stepDuration: o.QueryStep,
-		countsByClientAndDestination: map[traffic.ClientDestinationPair]*clientDestinationCounts{},
+		countsByClientAndDestination: map[traffic.ClientDestinationPair]*trafficStatsPerClientAndDest{},
 		scrapedIntervalsByProxy:      map[string]timeIntervalSet{},
 	}
 	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.QueryStep) + 1
@@ -121,7 +121,7 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 			o.OnProgress(100 * to / h.stepCount)
 		}
 	}
-	h.summarizeCallsAndScrapeGaps()
+	h.summarizeTrafficAndMissingData()
 	return h, nil
 }
 
@@ -218,7 +218,7 @@ func labelValue(s *model.SampleStream, name model.LabelName) string {
 
 func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	e := traffic.ClientDestinationPair{
-		IstioReporterLabel: labelValue(s, "reporter"), Protocol: "tcp",
+		MetricReporter: labelValue(s, "reporter"), Protocol: "tcp",
 		ClientIdentity: strings.TrimPrefix(labelValue(s, "source_principal"), "spiffe://"),
 		Namespace:      labelValue(s, "destination_service_namespace"), Service: labelValue(s, "destination_service"),
 	}
@@ -228,7 +228,7 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	if name := labelValue(s, "source_workload"); e.ClientIdentity == "" && name != "" {
 		e.SourceWorkload = labelValue(s, "source_workload_namespace") + "/" + name
 	}
-	if e.IstioReporterLabel == traffic.ReporterDestination {
+	if e.MetricReporter == traffic.ReporterDestination {
 		e.Namespace, e.Workload = labelValue(s, "destination_workload_namespace"), labelValue(s, "destination_workload")
 	}
 	if port, err := strconv.ParseUint(labelValue(s, "destination_port"), 10, 16); err == nil {
@@ -236,7 +236,7 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	}
 	c := h.countsByClientAndDestination[e]
 	if c == nil {
-		c = &clientDestinationCounts{intervalsWithTraffic: make(timeIntervalSet, h.stepCount)}
+		c = &trafficStatsPerClientAndDest{activeTimeIntervals: make(timeIntervalSet, h.stepCount)}
 		h.countsByClientAndDestination[e] = c
 	}
 	// ztunnel can count a connection as opened before it applies its policies,
@@ -245,16 +245,16 @@ func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
 	c.hasDeniedCalls = c.hasDeniedCalls || denied
 	c.hasAllowedCalls = c.hasAllowedCalls || !denied && metric != tcpOpenedMetric
 	for _, sample := range s.Values {
-		c.intervalsWithTraffic[h.stepAt(sample.Timestamp.Time())] = true
+		c.activeTimeIntervals[h.stepAt(sample.Timestamp.Time())] = true
 		if metric != tcpClosedMetric && sample.Value > 0 {
-			c.callCount += float64(sample.Value)
+			c.numRequestsOrConnections += float64(sample.Value)
 		}
 	}
 }
 
 func (h *CallHistory) addProxySamples(s *model.SampleStream) {
-	name := proxyNameForAllZtunnels
-	if labelValue(s, "component") != proxyNameForAllZtunnels {
+	name := sharedZtunnelProxyName
+	if labelValue(s, "component") != sharedZtunnelProxyName {
 		// A Deployment's pods are named NAME-HASH-SUFFIX.
 		parts := strings.Split(cmp.Or(labelValue(s, "pod"), labelValue(s, "kubernetes_pod_name")), "-")
 		name = cmp.Or(labelValue(s, "namespace"), labelValue(s, "kubernetes_namespace")) + "/" +
@@ -268,27 +268,27 @@ func (h *CallHistory) addProxySamples(s *model.SampleStream) {
 	}
 }
 
-func (h *CallHistory) summarizeCallsAndScrapeGaps() {
+func (h *CallHistory) summarizeTrafficAndMissingData() {
 	scraped := make(timeIntervalSet, h.stepCount)
 	for steps := range maps.Values(h.scrapedIntervalsByProxy) {
 		scraped.unionWith(steps)
 	}
 	for e, c := range h.countsByClientAndDestination {
-		scraped.unionWith(c.intervalsWithTraffic)
-		h.ObservedServiceCalls = append(h.ObservedServiceCalls, traffic.ObservedCall{
+		scraped.unionWith(c.activeTimeIntervals)
+		h.ObservedServiceCalls = append(h.ObservedServiceCalls, traffic.ObservedTrafficSummary{
 			ClientDestinationPair: e, Denied: c.hasDeniedCalls && !c.hasAllowedCalls,
-			Count:     int(min(max(math.Round(c.callCount), 1), traffic.MaxCallCount)),
-			FirstSeen: h.stepEnd(slices.Index(c.intervalsWithTraffic, true)),
+			Count:     int(min(max(math.Round(c.numRequestsOrConnections), 1), traffic.MaxCallCount)),
+			FirstSeen: h.stepEnd(slices.Index(c.activeTimeIntervals, true)),
 		})
 	}
-	slices.SortFunc(h.ObservedServiceCalls, func(a, b traffic.ObservedCall) int {
+	slices.SortFunc(h.ObservedServiceCalls, func(a, b traffic.ObservedTrafficSummary) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service),
-			cmp.Compare(b.IstioReporterLabel, a.IstioReporterLabel),
+			cmp.Compare(b.MetricReporter, a.MetricReporter),
 			cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.ClientIdentity, b.ClientIdentity),
 			cmp.Compare(a.SourceWorkload, b.SourceWorkload),
 			cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
 	})
-	h.PeriodsWithoutMetrics = h.scrapeGaps(scraped, 0)
+	h.PeriodsWithoutMetrics = h.findPeriodsWithoutMetrics(scraped, 0)
 }
 
 // scrapeGaps returns the time periods in which Prometheus has no sample.
@@ -296,7 +296,7 @@ func (h *CallHistory) summarizeCallsAndScrapeGaps() {
 // The observed time range is divided into equal intervals, the steps of a range
 // query. scraped[i] is true if interval i has a sample. Intervals before the
 // index from are ignored. So is the last interval, which has only just begun.
-func (h *CallHistory) scrapeGaps(scraped timeIntervalSet, from int) (gaps []traffic.TimeRange) {
+func (h *CallHistory) findPeriodsWithoutMetrics(scraped timeIntervalSet, from int) (gaps []traffic.TimeRange) {
 	for i := from; i < h.stepCount-1; i++ {
 		switch {
 		case scraped[i]:

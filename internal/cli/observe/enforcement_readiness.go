@@ -50,13 +50,13 @@ type NotReadyReason struct {
 
 // A SafeToEnforceCheck evaluates policies against the calls in a [CallHistory]
 // to determine whether they are safe to enforce.
-type SafeToEnforceCheck struct {
+type PolicyReadinessChecker struct {
 	// PolicyReplayer are the policies to evaluate. They must not have dry-run
 	// annotations; see [MakeDryRunPoliciesEnforced].
 	PolicyReplayer *traffic.Replayer
 	// MinTimeWithoutGapsOrNewCallers is how long the history must be free of
 	// gaps and new callers.
-	MinTimeWithoutGapsOrNewCallers time.Duration
+	RequiredStablePeriod time.Duration
 	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
 	// treated as potential callers.
 	IgnoreCronJobs []string
@@ -64,7 +64,7 @@ type SafeToEnforceCheck struct {
 
 // MakeDryRunPoliciesEnforced removes the dry-run annotation from every policy
 // in set. It must be called before the policies are evaluated.
-func MakeDryRunPoliciesEnforced(set *manifest.Set) {
+func RemoveDryRunAnnotations(set *manifest.Set) {
 	for i := range set.Policies {
 		p := &set.Policies[i]
 		p.Annotations = maps.Clone(p.Annotations)
@@ -74,7 +74,7 @@ func MakeDryRunPoliciesEnforced(set *manifest.Set) {
 
 // NamespacesWhoseMetricsAreNeeded returns the namespaces whose metrics are
 // needed to run a [SafeToEnforceCheck] on the policies in set.
-func NamespacesWhoseMetricsAreNeeded(set *manifest.Set) []string {
+func ListNamespacesToQuery(set *manifest.Set) []string {
 	all := map[string]bool{}
 	for _, s := range set.Mesh.Services {
 		if all[s.Namespace] = true; s.Waypoint != nil {
@@ -90,13 +90,13 @@ func NamespacesWhoseMetricsAreNeeded(set *manifest.Set) []string {
 // A destinationWithObservedCalls holds the observed calls to one Service or
 // workload, and the result of checking whether its policies are safe to
 // enforce.
-type destinationWithObservedCalls struct {
+type destinationReadiness struct {
 	*ReadinessResult
-	serviceOrWorkload istio.Object
-	calls             []*traffic.ObservedCall
+	destinationRef istio.Object
+	calls          []*traffic.ObservedTrafficSummary
 }
 
-func (s *destinationWithObservedCalls) addReasonUnsafeToEnforce(kind, format string, args ...any) {
+func (s *destinationReadiness) addNotReadyReason(kind, format string, args ...any) {
 	reason := NotReadyReason{kind, fmt.Sprintf(format, args...)}
 	if n := len(s.Reasons); n == 0 || s.Reasons[n-1] != reason {
 		s.Reasons = append(s.Reasons, reason)
@@ -111,15 +111,15 @@ func (s *destinationWithObservedCalls) addReasonUnsafeToEnforce(kind, format str
 // CheckEachDestination checks, for each Service or workload that has a policy,
 // whether the calls in h show that its policies are safe to enforce. It also
 // returns the names of the destinations that have no policy.
-func (c *SafeToEnforceCheck) CheckEachDestination(h *CallHistory) (results []ReadinessResult, unprotected []string) {
+func (c *PolicyReadinessChecker) CheckAllServicesAndWorkloads(h *CallHistory) (results []ReadinessResult, unprotected []string) {
 	set := c.PolicyReplayer.Manifests
-	subjects := map[string]*destinationWithObservedCalls{}
-	get := func(o istio.Object) *destinationWithObservedCalls {
+	subjects := map[string]*destinationReadiness{}
+	get := func(o istio.Object) *destinationReadiness {
 		name := manifest.ObjectName(o)
 		if subjects[name] == nil {
-			subjects[name] = &destinationWithObservedCalls{
-				ReadinessResult:   &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}},
-				serviceOrWorkload: o,
+			subjects[name] = &destinationReadiness{
+				ReadinessResult: &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}},
+				destinationRef:  o,
 			}
 		}
 		return subjects[name]
@@ -148,23 +148,23 @@ func (c *SafeToEnforceCheck) CheckEachDestination(h *CallHistory) (results []Rea
 	}
 	slow := slices.DeleteFunc(slices.Clone(set.CronJobs()), func(job manifest.CronJob) bool {
 		return slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) ||
-			cronRunsWithin(job.Schedule, c.MinTimeWithoutGapsOrNewCallers, h.End)
+			cronRunsWithin(job.Schedule, c.RequiredStablePeriod, h.End)
 	})
 	for _, name := range slices.Sorted(maps.Keys(subjects)) {
 		s := subjects[name]
-		enforcers, err := c.proxiesWithPoliciesFor(s.serviceOrWorkload)
+		enforcers, err := c.findEnforcingProxies(s.destinationRef)
 		if err != nil {
-			s.addReasonUnsafeToEnforce("undecided",
+			s.addNotReadyReason("undecided",
 				"it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
 		} else if len(enforcers) == 0 {
 			unprotected = append(unprotected, name)
 			continue
 		} else {
-			c.replayCallsAgainstPolicies(s, h, c.checkScrapeGaps(s, h, enforcers))
+			c.evaluateObservedTraffic(s, h, c.checkScrapeGaps(s, h, enforcers))
 			c.checkCronJobs(s, slow)
 		}
 		for _, warning := range h.Warnings {
-			s.addReasonUnsafeToEnforce("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
+			s.addNotReadyReason("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
 		}
 		results = append(results, *s.ReadinessResult)
 	}
@@ -173,7 +173,7 @@ func (c *SafeToEnforceCheck) CheckEachDestination(h *CallHistory) (results []Rea
 
 // proxiesWithPoliciesFor returns the proxies on the paths to o that enforce at
 // least one policy.
-func (c *SafeToEnforceCheck) proxiesWithPoliciesFor(o istio.Object) (proxies []proxypath.Proxy, err error) {
+func (c *PolicyReadinessChecker) findEnforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.PolicyReplayer.Manifests
 	plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{
 		TargetOptions:       manifest.TargetOptions{TargetName: manifest.ObjectName(o)},
@@ -203,12 +203,12 @@ func (c *SafeToEnforceCheck) proxiesWithPoliciesFor(o istio.Object) (proxies []p
 //
 // It returns the index of the first time interval in h by which every one of
 // those proxies had been scraped.
-func (c *SafeToEnforceCheck) checkScrapeGaps(
-	s *destinationWithObservedCalls, h *CallHistory, enforcers []proxypath.Proxy,
+func (c *PolicyReadinessChecker) checkScrapeGaps(
+	s *destinationReadiness, h *CallHistory, enforcers []proxypath.Proxy,
 ) (firstScraped int) {
 	scraped := map[string]timeIntervalSet{}
 	for _, p := range enforcers {
-		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, proxyNameForAllZtunnels
+		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, sharedZtunnelProxyName
 		if p.Enforcer != istio.ByZtunnel {
 			proxy = p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
 		}
@@ -220,20 +220,20 @@ func (c *SafeToEnforceCheck) checkScrapeGaps(
 		}
 		scraped[name].unionWith(h.scrapedIntervalsByProxy[proxy])
 		for _, call := range s.calls {
-			if call.IstioReporterLabel == reporter {
-				scraped[name].unionWith(h.countsByClientAndDestination[call.ClientDestinationPair].intervalsWithTraffic)
+			if call.MetricReporter == reporter {
+				scraped[name].unionWith(h.countsByClientAndDestination[call.ClientDestinationPair].activeTimeIntervals)
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(scraped)) {
 		firstScraped = max(firstScraped, slices.Index(scraped[name], true))
-		switch gaps := h.scrapeGaps(scraped[name], h.stepAt(h.End.Add(-c.MinTimeWithoutGapsOrNewCallers))); {
+		switch gaps := h.findPeriodsWithoutMetrics(scraped[name], h.stepAt(h.End.Add(-c.RequiredStablePeriod))); {
 		case !slices.Contains(scraped[name], true):
-			s.addReasonUnsafeToEnforce("gap", "Prometheus has no metrics from %s", name)
+			s.addNotReadyReason("gap", "Prometheus has no metrics from %s", name)
 		case len(gaps) == 1:
-			s.addReasonUnsafeToEnforce("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
+			s.addNotReadyReason("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
 		case len(gaps) > 1:
-			s.addReasonUnsafeToEnforce("gap",
+			s.addNotReadyReason("gap",
 				"Prometheus has no metrics from %s for %d periods, most recently from %s", name,
 				len(gaps), gaps[len(gaps)-1])
 		}
@@ -241,8 +241,8 @@ func (c *SafeToEnforceCheck) checkScrapeGaps(
 	return firstScraped
 }
 
-func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(
-	s *destinationWithObservedCalls, h *CallHistory, firstScraped int,
+func (c *PolicyReadinessChecker) evaluateObservedTraffic(
+	s *destinationReadiness, h *CallHistory, firstScraped int,
 ) {
 	set := c.PolicyReplayer.Manifests
 	firstSeen := map[string]time.Time{}
@@ -264,19 +264,19 @@ func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(
 		}
 		switch decision, err := c.PolicyReplayer.Decide(e); {
 		case err != nil:
-			s.addReasonUnsafeToEnforce("undecided", "calls from %s cannot be evaluated: %v", from, err)
+			s.addNotReadyReason("undecided", "calls from %s cannot be evaluated: %v", from, err)
 		case decision.Decision == traffic.Denied:
-			s.addReasonUnsafeToEnforce("denied", "calls from %s would be denied", from)
+			s.addNotReadyReason("denied", "calls from %s would be denied", from)
 		case decision.Decision == traffic.Unknown:
-			s.addReasonUnsafeToEnforce("undecided",
+			s.addNotReadyReason("undecided",
 				"the decision for calls from %s depends on the %s, which metrics do not record; replay an access "+
 					"log instead", from, decision.Explain())
 		case decision.ExtAuthzProvider != "":
-			s.addReasonUnsafeToEnforce("undecided",
+			s.addNotReadyReason("undecided",
 				"the decision for calls from %s depends on extension provider %q", from,
 				decision.ExtAuthzProvider)
 		default:
-			if svc := set.Service(s.serviceOrWorkload); svc != nil && svc.Waypoint != nil &&
+			if svc := set.Service(s.destinationRef); svc != nil && svc.Waypoint != nil &&
 				e.HasClientIdentity(set.WaypointPrincipal(*svc.Waypoint)) {
 				continue // The waypoint reports the real clients.
 			}
@@ -286,17 +286,17 @@ func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(
 		}
 	}
 	if !received {
-		s.addReasonUnsafeToEnforce("no-traffic", "no traffic was observed")
+		s.addNotReadyReason("no-traffic", "no traffic was observed")
 	}
 	s.AllowedCallerCount = len(firstSeen)
 	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
 		// A caller that appears in the first step with data may have been
 		// calling for much longer.
-		if first := firstSeen[client]; first.After(h.End.Add(-c.MinTimeWithoutGapsOrNewCallers)) &&
+		if first := firstSeen[client]; first.After(h.End.Add(-c.RequiredStablePeriod)) &&
 			first.After(h.stepEnd(firstScraped)) {
-			s.addReasonUnsafeToEnforce("new-caller",
+			s.addNotReadyReason("new-caller",
 				"%s first called within the last %s, so more callers may appear", client,
-				model.Duration(c.MinTimeWithoutGapsOrNewCallers))
+				model.Duration(c.RequiredStablePeriod))
 		}
 	}
 }
@@ -305,21 +305,21 @@ func (c *SafeToEnforceCheck) replayCallsAgainstPolicies(
 // policies might deny calls from one of the given CronJobs. These jobs run so
 // rarely that their calls may be missing from the collected metrics. Each such
 // job adds a separate reason to s.
-func (c *SafeToEnforceCheck) checkCronJobs(s *destinationWithObservedCalls, jobs []manifest.CronJob) {
+func (c *PolicyReadinessChecker) checkCronJobs(s *destinationReadiness, jobs []manifest.CronJob) {
 	policies := *c.PolicyReplayer
 	policies.TargetOptions.TargetName = s.Target
 	for _, job := range jobs {
-		call := traffic.ObservedCall{
+		call := traffic.ObservedTrafficSummary{
 			ClientDestinationPair: traffic.ClientDestinationPair{
 				ClientIdentity: policies.Manifests.ServiceAccountPrincipal(job.Namespace, job.ServiceAccount),
 			},
 			Count: 1,
 		}
 		if decision, err := policies.Decide(call.ToLogEntry()); err != nil || decision.Decision != traffic.Allowed {
-			s.addReasonUnsafeToEnforce("cronjob",
+			s.addNotReadyReason("cronjob",
 				"CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this "+
 					"Service, pass --ignore-cronjob %[1]s/%[2]s",
-				job.Namespace, job.Name, job.Schedule, model.Duration(c.MinTimeWithoutGapsOrNewCallers))
+				job.Namespace, job.Name, job.Schedule, model.Duration(c.RequiredStablePeriod))
 		}
 	}
 }

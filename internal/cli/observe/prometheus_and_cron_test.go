@@ -43,7 +43,7 @@ func TestParseResponse(t *testing.T) {
 	}
 }
 
-func TestCronRunsWithin(t *testing.T) {
+func TestDetectsCronSchedulesThatRunAtLeastWeekly(t *testing.T) {
 	now := time.Date(2026, time.March, 3, 12, 0, 0, 0, time.UTC)
 	for schedule, want := range map[string]bool{
 		"* * * * *": true, "@daily": true, "0 3 * * SUN": true, "CRON_TZ=Nowhere/Town 0 3 * * *": true,

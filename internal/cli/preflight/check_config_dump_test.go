@@ -118,7 +118,7 @@ func TestReadConfigDumpRejectsInvalidInput(t *testing.T) {
 
 func TestSharedFindingAppliesToEveryService(t *testing.T) {
 	checkServiceCounts(t, &Result{Services: []ServiceCompatibility{
-		{Findings: []Finding{{FailsClosed: true}}}, {Host: "cart"}, {Host: "orders", Findings: []Finding{{}}},
+		{Findings: []IncompatibleSetting{{FailsClosed: true}}}, {Host: "cart"}, {Host: "orders", Findings: []IncompatibleSetting{{}}},
 	}}, [3]int{0, 0, 2})
 }
 
@@ -129,7 +129,7 @@ func TestSharedFindingAppliesToEveryService(t *testing.T) {
 func TestTextGroupsServices(t *testing.T) {
 	r := &Result{}
 	for _, host := range []string{"a\x1b", "b", "c", "d", "e"} {
-		r.Services = append(r.Services, ServiceCompatibility{host, []Finding{{Setting: "two\nlines", Effect: "ignored"}}})
+		r.Services = append(r.Services, ServiceCompatibility{host, []IncompatibleSetting{{Setting: "two\nlines", ImpactDescription: "ignored"}}})
 	}
 	const want = `a , b, c, and 2 more
   differs: two lines: ignored

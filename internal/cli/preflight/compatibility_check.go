@@ -27,8 +27,8 @@ type Result struct {
 // A HarmlessDifferenceFromEnvoy describes a harmless difference from Envoy, and
 // how many parts of the configuration it applies to.
 type HarmlessDifferenceFromEnvoy struct {
-	Description         string `json:"text"`
-	AffectedConfigCount int    `json:"parts"`
+	Description     string `json:"text"`
+	OccurrenceCount int    `json:"parts"`
 	// ExampleConfigName names one of the affected parts of the configuration.
 	ExampleConfigName string `json:"part"`
 }
@@ -37,19 +37,19 @@ type HarmlessDifferenceFromEnvoy struct {
 // the waypoint serves. If there are no findings, gowaypoint would handle the
 // service's traffic as Envoy does.
 type ServiceCompatibility struct {
-	Host     string    `json:"host"`
-	Findings []Finding `json:"findings,omitempty"`
+	Host     string                `json:"host"`
+	Findings []IncompatibleSetting `json:"findings,omitempty"`
 }
 
 // A Finding is a setting that would not work as it does in Envoy.
-type Finding struct {
+type IncompatibleSetting struct {
 	// FailsClosed is true if the requests that the setting applies to would be
 	// rejected. Otherwise they are served, with a noticeable difference.
 	FailsClosed bool `json:"refused"`
 	// Setting names the field or resource, and Effect describes how gowaypoint
 	// would treat it.
-	Setting string `json:"what"`
-	Effect  string `json:"why"`
+	Setting           string `json:"what"`
+	ImpactDescription string `json:"why"`
 	// SourceKubeObjects names the Kubernetes objects that configure the
 	// setting, or only their kind if their names are unknown.
 	SourceKubeObjects []string `json:"asked,omitempty"`
@@ -64,7 +64,7 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	services := map[string][]Finding{}
+	services := map[string][]IncompatibleSetting{}
 	for _, names := range []config.ResourceSet{d.Resources.Clusters, d.chainNames()} {
 		for name := range names {
 			if h := serviceHost(name); h != "" {
@@ -72,23 +72,23 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 			}
 		}
 	}
-	add := func(name string, f Finding) {
+	add := func(name string, f IncompatibleSetting) {
 		h := serviceHost(name)
-		if !slices.ContainsFunc(services[h], func(g Finding) bool {
-			return g.Setting == f.Setting && g.Effect == f.Effect &&
+		if !slices.ContainsFunc(services[h], func(g IncompatibleSetting) bool {
+			return g.Setting == f.Setting && g.ImpactDescription == f.ImpactDescription &&
 				slices.Equal(g.SourceKubeObjects, f.SourceKubeObjects)
 		}) {
 			services[h] = append(services[h], f)
 		}
 	}
-	failsClosed := map[resourceOrChainID]bool{}
+	failsClosed := map[xdsResourceOrFilterChainID]bool{}
 	for _, f := range findings {
 		if f.Class > xdsfields.IgnoredWithoutEffect {
-			p := resourceOrChainID{f.TypeURL, f.Name, f.FilterChainName}
+			p := xdsResourceOrFilterChainID{f.TypeURL, f.Name, f.FilterChainName}
 			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
-			add(cmp.Or(f.FilterChainName, f.Name), Finding{
-				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, Effect: f.Reason,
-				SourceKubeObjects: kubeObjectsConfiguringField(f.Path, d.kubeObjectsByXDSResource[p]),
+			add(cmp.Or(f.FilterChainName, f.Name), IncompatibleSetting{
+				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, ImpactDescription: f.Reason,
+				SourceKubeObjects: kubeObjectsConfiguringField(f.Path, d.sourceObjectsByXDSResource[p]),
 			})
 		}
 	}
@@ -98,10 +98,10 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 			chain = name
 		}
 		// Not already reported for one of its fields.
-		if p := (resourceOrChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
-			add(cmp.Or(chain, r.Name), Finding{
-				FailsClosed: true, Setting: r.Resource, Effect: r.Reason,
-				SourceKubeObjects: d.kubeObjectsByXDSResource[p],
+		if p := (xdsResourceOrFilterChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
+			add(cmp.Or(chain, r.Name), IncompatibleSetting{
+				FailsClosed: true, Setting: r.Resource, ImpactDescription: r.Reason,
+				SourceKubeObjects: d.sourceObjectsByXDSResource[p],
 			})
 		}
 	}
@@ -109,17 +109,17 @@ func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
 	for _, n := range report.Notes {
 		if i := slices.IndexFunc(r.HarmlessDifferencesFromEnvoy,
 			func(m HarmlessDifferenceFromEnvoy) bool { return m.Description == n.Text }); i >= 0 {
-			r.HarmlessDifferencesFromEnvoy[i].AffectedConfigCount++
+			r.HarmlessDifferencesFromEnvoy[i].OccurrenceCount++
 			continue
 		}
 		r.HarmlessDifferencesFromEnvoy = append(r.HarmlessDifferencesFromEnvoy,
 			HarmlessDifferenceFromEnvoy{n.Text, 1, n.ResourceKindAndName})
 	}
 	for _, text := range d.unknownFieldErrors {
-		add("", Finding{Setting: "Envoy is newer than this gowaypoint version", Effect: text})
+		add("", IncompatibleSetting{Setting: "Envoy is newer than this gowaypoint version", ImpactDescription: text})
 	}
 	for _, h := range slices.Sorted(maps.Keys(services)) {
-		slices.SortStableFunc(services[h], func(a, b Finding) int {
+		slices.SortStableFunc(services[h], func(a, b IncompatibleSetting) int {
 			return boolToInt(b.FailsClosed) - boolToInt(a.FailsClosed)
 		})
 		r.Services = append(r.Services, ServiceCompatibility{h, services[h]})
@@ -137,7 +137,7 @@ func boolToInt(failsClosed bool) int {
 // chainNames returns the set of all filter chain names in d.
 func (d *ConfigDump) chainNames() config.ResourceSet {
 	out := config.ResourceSet{}
-	for p := range d.kubeObjectsByXDSResource {
+	for p := range d.sourceObjectsByXDSResource {
 		if p.filterChainName != "" {
 			out[p.filterChainName] = config.Resource{}
 		}

@@ -35,7 +35,7 @@ type ConfigDump struct {
 	Resources config.Resources
 	// kubeObjectsByXDSResource lists the user's Kubernetes objects that istiod
 	// names in each resource or filter chain.
-	kubeObjectsByXDSResource map[resourceOrChainID][]string
+	sourceObjectsByXDSResource map[xdsResourceOrFilterChainID][]string
 	// unknownFieldErrors has the decoding errors for fields and types that are
 	// newer than this binary.
 	unknownFieldErrors []string
@@ -43,7 +43,7 @@ type ConfigDump struct {
 
 // A resourceOrChainID identifies an xDS resource, or one filter chain of a
 // listener.
-type resourceOrChainID struct{ typeURL, name, filterChainName string }
+type xdsResourceOrFilterChainID struct{ typeURL, name, filterChainName string }
 
 // A dumpSection is one element of a config_dump's "configs" list. It has the
 // fields of all section types that this package reads.
@@ -56,9 +56,9 @@ type dumpSection struct {
 		Active  listenerState `json:"active_state"`
 		Warming listenerState `json:"warming_state"`
 	} `json:"dynamic_listeners"`
-	Clusters        []configDumpClusterEntry `json:"dynamic_active_clusters"`
-	WarmingClusters []configDumpClusterEntry `json:"dynamic_warming_clusters"`
-	Endpoints       []struct {
+	Clusters               []configDumpClusterEntry `json:"dynamic_active_clusters"`
+	WarmingClusters        []configDumpClusterEntry `json:"dynamic_warming_clusters"`
+	DynamicEndpointConfigs []struct {
 		Config json.RawMessage `json:"endpoint_config"`
 	} `json:"dynamic_endpoint_configs"`
 	Routes []struct {
@@ -105,7 +105,7 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 	if err := json.Unmarshal(data, &all); err != nil {
 		return nil, fmt.Errorf("is not an Envoy config_dump: %w", err)
 	}
-	d := &ConfigDump{Node: &corev3.Node{}, kubeObjectsByXDSResource: map[resourceOrChainID][]string{}}
+	d := &ConfigDump{Node: &corev3.Node{}, sourceObjectsByXDSResource: map[xdsResourceOrFilterChainID][]string{}}
 	for i := range all.Configs {
 		if err := d.readSection(&all.Configs[i]); err != nil {
 			return nil, err
@@ -136,7 +136,7 @@ func (d *ConfigDump) readSection(s *dumpSection) error {
 			errs = append(errs, d.addResource(config.TypeCluster, c.Cluster))
 		}
 	case "EndpointsConfigDump":
-		for _, e := range s.Endpoints {
+		for _, e := range s.DynamicEndpointConfigs {
 			errs = append(errs, d.addResource(config.TypeEndpoint, e.Config))
 		}
 	case "RoutesConfigDump":
@@ -167,7 +167,7 @@ func (d *ConfigDump) addResource(typeURL string, raw json.RawMessage) error {
 	}
 	name := resourceName(m)
 	d.Resources.ByType(typeURL, true)[name] = config.Resource{Serialized: wire}
-	d.recordOriginatingKubeObjects(typeURL, name, raw)
+	d.recordSourcesOfXDSResource(typeURL, name, raw)
 	return nil
 }
 
@@ -183,7 +183,7 @@ func resourceName(m proto.Message) string {
 
 // leadingTypeFieldPattern matches the "@type" key that precedes a resource's
 // fields in a config_dump.
-var leadingTypeFieldPattern = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
+var jsonAtTypePrefixRegexp = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
 
 // decodeMessage decodes JSON from a config_dump into the given protobuf
 // message. An extension of an unknown type is decoded without its fields, and
@@ -194,7 +194,7 @@ func (d *ConfigDump) decodeMessage(raw json.RawMessage, into proto.Message) erro
 	if len(raw) == 0 {
 		return nil
 	}
-	raw = leadingTypeFieldPattern.ReplaceAll(raw, []byte("{"))
+	raw = jsonAtTypePrefixRegexp.ReplaceAll(raw, []byte("{"))
 	if protojson.Unmarshal(raw, into) == nil {
 		return nil
 	}
@@ -266,12 +266,12 @@ func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType,
 
 // recordOriginatingKubeObjects records the Kubernetes objects from which a
 // resource was generated. For a listener, it records them per filter chain.
-func (d *ConfigDump) recordOriginatingKubeObjects(typeURL, name string, raw json.RawMessage) {
+func (d *ConfigDump) recordSourcesOfXDSResource(typeURL, name string, raw json.RawMessage) {
 	var l struct {
 		Chains []json.RawMessage `json:"filter_chains"`
 	}
 	if typeURL != config.TypeListener || json.Unmarshal(raw, &l) != nil {
-		d.kubeObjectsByXDSResource[resourceOrChainID{typeURL, name, ""}] = findSourceKubeObjects(raw)
+		d.sourceObjectsByXDSResource[xdsResourceOrFilterChainID{typeURL, name, ""}] = findSourceKubeObjects(raw)
 		return
 	}
 	for _, c := range l.Chains {
@@ -279,7 +279,7 @@ func (d *ConfigDump) recordOriginatingKubeObjects(typeURL, name string, raw json
 			Name string `json:"name"`
 		}
 		if json.Unmarshal(c, &named) == nil {
-			d.kubeObjectsByXDSResource[resourceOrChainID{typeURL, name, named.Name}] = findSourceKubeObjects(c)
+			d.sourceObjectsByXDSResource[xdsResourceOrFilterChainID{typeURL, name, named.Name}] = findSourceKubeObjects(c)
 		}
 	}
 }

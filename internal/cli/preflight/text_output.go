@@ -55,8 +55,8 @@ func (r *Result) Text() string {
 	}
 	for _, m := range r.HarmlessDifferencesFromEnvoy {
 		fmt.Fprintf(&b, "note: %s (%s", stripControlChars(m.Description), stripControlChars(m.ExampleConfigName))
-		if m.AffectedConfigCount > 1 {
-			fmt.Fprintf(&b, ", and %d more", m.AffectedConfigCount-1)
+		if m.OccurrenceCount > 1 {
+			fmt.Fprintf(&b, ", and %d more", m.OccurrenceCount-1)
 		}
 		b.WriteString(")\n")
 	}
@@ -71,14 +71,14 @@ func (r *Result) Text() string {
 // only counted.
 const maxHostsShown = 3
 
-func formatFindings(list []Finding) string {
+func formatFindings(list []IncompatibleSetting) string {
 	var b strings.Builder
 	for _, f := range list {
 		effect, action := "differs", "none, unless you rely on this setting"
 		if f.FailsClosed {
 			effect, action = "fails closed", "remove the setting, or keep this waypoint on Envoy"
 		}
-		fmt.Fprintf(&b, "  %s: %s: %s\n", effect, stripControlChars(f.Setting), stripControlChars(f.Effect))
+		fmt.Fprintf(&b, "  %s: %s: %s\n", effect, stripControlChars(f.Setting), stripControlChars(f.ImpactDescription))
 		if len(f.SourceKubeObjects) > 0 {
 			fmt.Fprintf(&b, "    configured by: %s\n", stripControlChars(strings.Join(f.SourceKubeObjects, ", ")))
 		}

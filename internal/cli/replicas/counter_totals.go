@@ -15,18 +15,18 @@ import (
 // counterSumsAcrossReplicas accumulates the increases of all replicas'
 // counters. A sum of their current values would decrease whenever a replica
 // exits.
-type counterSumsAcrossReplicas struct {
+type totalsAcrossReplicas struct {
 	startTime time.Time
 	// hasBaselineSample is set after the first sample of the initial replicas.
 	// The route counts in that sample date from another client's session and
 	// serve only as a baseline.
 	hasBaselineSample         bool
 	totalsByRoute             map[metrics.RouteKey]*routeTotals
-	policyDecisionCounts      map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
-	failureCounts             map[failureKey]diagnosis.FailureCount
+	decisionCountByPolicy     map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
+	failedRequestCounts       map[failureKey]diagnosis.FailureCount
 	descriptionByFailureCause map[failures.Cause]string
 	countsByCaller            map[metrics.CallerKey]metrics.CallerCounts
-	applicationResponseCounts map[failureKey]diagnosis.FailureCount
+	backend404And429Counts    map[failureKey]diagnosis.FailureCount
 }
 
 type routeTotals struct {
@@ -43,14 +43,14 @@ func newFailureKey(f *diagnosis.FailureCount) failureKey {
 	return failureKey{f.Cause, f.Cluster, f.Service, f.Route, f.FailureGroupID}
 }
 
-func newCounterTotals() *counterSumsAcrossReplicas {
-	return &counterSumsAcrossReplicas{
+func newCounterTotals() *totalsAcrossReplicas {
+	return &totalsAcrossReplicas{
 		startTime: time.Now(), totalsByRoute: map[metrics.RouteKey]*routeTotals{},
-		policyDecisionCounts:      map[admin.PolicyDecisionCount]uint64{},
-		failureCounts:             map[failureKey]diagnosis.FailureCount{},
+		decisionCountByPolicy:     map[admin.PolicyDecisionCount]uint64{},
+		failedRequestCounts:       map[failureKey]diagnosis.FailureCount{},
 		descriptionByFailureCause: map[failures.Cause]string{},
 		countsByCaller:            map[metrics.CallerKey]metrics.CallerCounts{},
-		applicationResponseCounts: map[failureKey]diagnosis.FailureCount{},
+		backend404And429Counts:    map[failureKey]diagnosis.FailureCount{},
 	}
 }
 
@@ -65,7 +65,7 @@ func counterIncrease(before, now uint64) uint64 {
 
 // addSnapshotDelta adds to the totals the amount by which one replica's
 // counters grew between an earlier and a later /top response.
-func (t *counterSumsAcrossReplicas) addSnapshotDelta(before, now *admin.TopEndpointResponse) {
+func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopEndpointResponse) {
 	if t.hasBaselineSample {
 		t.addRoutes(before, now)
 		t.addCallers(before, now)
@@ -79,10 +79,10 @@ func (t *counterSumsAcrossReplicas) addSnapshotDelta(before, now *admin.TopEndpo
 	for _, p := range now.PolicyDecisionCounts {
 		n := p.Decisions
 		p.Decisions = 0
-		t.policyDecisionCounts[p] += counterIncrease(decisions[p], n)
+		t.decisionCountByPolicy[p] += counterIncrease(decisions[p], n)
 	}
-	addFailures(t.failureCounts, before.FailureCounts, now.FailureCounts)
-	addFailures(t.applicationResponseCounts, before.Backend404And429ResponseCounts, now.Backend404And429ResponseCounts)
+	addFailures(t.failedRequestCounts, before.FailureCounts, now.FailureCounts)
+	addFailures(t.backend404And429Counts, before.ClientErrorsFromBackends, now.ClientErrorsFromBackends)
 	maps.Copy(t.descriptionByFailureCause, now.FailureCauseDescriptions)
 }
 
@@ -107,7 +107,7 @@ func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []dia
 	}
 }
 
-func (t *counterSumsAcrossReplicas) addCallers(before, now *admin.TopEndpointResponse) {
+func (t *totalsAcrossReplicas) addCallers(before, now *admin.TopEndpointResponse) {
 	previous := map[metrics.CallerKey]metrics.CallerCounts{}
 	// Otherwise the proxy has restarted the count.
 	if before.CountingSince.Equal(now.CountingSince) {
@@ -124,7 +124,7 @@ func (t *counterSumsAcrossReplicas) addCallers(before, now *admin.TopEndpointRes
 	}
 }
 
-func (t *counterSumsAcrossReplicas) addRoutes(before, now *admin.TopEndpointResponse) {
+func (t *totalsAcrossReplicas) addRoutes(before, now *admin.TopEndpointResponse) {
 	previous := map[metrics.RouteKey]metrics.RouteCounts{}
 	// Otherwise the proxy has restarted the count.
 	if before.CountingSince.Equal(now.CountingSince) {
@@ -152,11 +152,11 @@ func (t *counterSumsAcrossReplicas) addRoutes(before, now *admin.TopEndpointResp
 }
 
 // snapshot returns a copy of the totals in a stable order.
-func (t *counterSumsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
+func (t *totalsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
 	out := &admin.TopEndpointResponse{
 		CountingSince: t.startTime, RouteCounts: []metrics.RouteCounts{},
 		PolicyDecisionCounts:     []admin.PolicyDecisionCount{},
-		FailureCounts:            slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failureCounts)),
+		FailureCounts:            slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failedRequestCounts)),
 		FailureCauseDescriptions: maps.Clone(t.descriptionByFailureCause),
 	}
 	for key, total := range t.totalsByRoute {
@@ -167,7 +167,7 @@ func (t *counterSumsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
 		}
 		out.RouteCounts = append(out.RouteCounts, r)
 	}
-	for p, n := range t.policyDecisionCounts {
+	for p, n := range t.decisionCountByPolicy {
 		p.Decisions = n
 		out.PolicyDecisionCounts = append(out.PolicyDecisionCounts, p)
 	}
@@ -177,11 +177,11 @@ func (t *counterSumsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
 	})
 	slices.SortFunc(out.PolicyDecisionCounts, func(a, b admin.PolicyDecisionCount) int {
 		return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),
-			cmp.Compare(a.Result, b.Result), cmp.Compare(a.EnforcedOrDryRun, b.EnforcedOrDryRun))
+			cmp.Compare(a.Result, b.Result), cmp.Compare(a.EnforcementMode, b.EnforcementMode))
 	})
 	latestFirst := func(a, b diagnosis.FailureCount) int { return b.LastFailureAt.Compare(a.LastFailureAt) }
 	slices.SortFunc(out.FailureCounts, latestFirst)
-	out.Backend404And429ResponseCounts = slices.SortedFunc(maps.Values(t.applicationResponseCounts), latestFirst)
+	out.ClientErrorsFromBackends = slices.SortedFunc(maps.Values(t.backend404And429Counts), latestFirst)
 	out.CallerCounts = slices.SortedFunc(maps.Values(t.countsByCaller), func(a, b metrics.CallerCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
 	})

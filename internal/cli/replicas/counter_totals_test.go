@@ -27,10 +27,10 @@ func newTopSnapshot(since int64, n, micros uint64) *admin.TopEndpointResponse {
 func TestTotalsAddHistograms(t *testing.T) {
 	totals := newCounterTotals()
 	// Another client was already watching.
-	totals.addSnapshotDelta(&admin.TopEndpointResponse{}, newTopSnapshot(1, 500, 9000))
+	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(1, 500, 9000))
 	totals.hasBaselineSample = true
-	totals.addSnapshotDelta(newTopSnapshot(1, 500, 9000), newTopSnapshot(1, 502, 9000))
-	totals.addSnapshotDelta(&admin.TopEndpointResponse{}, newTopSnapshot(2, 98, 1000)) // A new pod.
+	totals.addIncreaseBetweenSamples(newTopSnapshot(1, 500, 9000), newTopSnapshot(1, 502, 9000))
+	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(2, 98, 1000)) // A new pod.
 
 	got := totals.snapshot()
 	want := []metrics.DurationCount{{Micros: 1000, Count: 98}, {Micros: 9000, Count: 2}}
@@ -49,8 +49,8 @@ func TestTotalsAddHistograms(t *testing.T) {
 func TestTotalsSurviveCounterReset(t *testing.T) {
 	totals := newCounterTotals()
 	totals.hasBaselineSample = true
-	totals.addSnapshotDelta(&admin.TopEndpointResponse{}, newTopSnapshot(1, 10, 1000))
-	totals.addSnapshotDelta(newTopSnapshot(1, 10, 1000), newTopSnapshot(2, 15, 1000))
+	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(1, 10, 1000))
+	totals.addIncreaseBetweenSamples(newTopSnapshot(1, 10, 1000), newTopSnapshot(2, 15, 1000))
 	if got := totals.snapshot().RouteCounts[0].Requests; got != 25 {
 		t.Errorf("requests = %d, want 25", got)
 	}

@@ -23,8 +23,8 @@ type tapEvent struct {
 // report whenever the number of replicas that are streaming changes. Both are
 // called from the calling goroutine. Tap returns nil when ctx is canceled, and
 // an error if emit fails or no replica accepts the stream.
-func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
-	report func(*admin.IncludedAndMissingReplicas),
+func (s *WaypointPodTracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
+	report func(*admin.ReplicaQuerySummary),
 ) error {
 	var streams sync.WaitGroup
 	defer streams.Wait()
@@ -34,7 +34,7 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapSt
 	events := make(chan tapEvent)
 	active := map[*replica]bool{}
 	results := map[*replica]error{}
-	var reported *admin.IncludedAndMissingReplicas
+	var reported *admin.ReplicaQuerySummary
 	for refresh, changed := true, (<-chan struct{})(nil); ; {
 		if refresh {
 			s.mu.Lock()
@@ -76,7 +76,7 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapSt
 
 // streamTap sends a replica's requests to events. It reopens a broken stream
 // until the replica is gone or ctx is canceled.
-func (s *Set) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
+func (s *WaypointPodTracker) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
 	send := func(e tapEvent) error {
 		select {
 		case events <- e:

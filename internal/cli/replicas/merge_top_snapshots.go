@@ -16,7 +16,7 @@ import (
 // waypoint and merges the request statistics into one snapshot. The merged
 // counters never decrease between calls, because they still include the
 // requests of replicas that have exited.
-func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopEndpointResponse {
+func (s *WaypointPodTracker) MergedTopSnapshot(ctx context.Context) *admin.TopEndpointResponse {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
@@ -25,8 +25,8 @@ func (s *Set) MergedTopSnapshot(ctx context.Context) *admin.TopEndpointResponse 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.counterTotals.snapshot()
-	t.NodeID, t.TakenAt, t.ReplicaCoverage = s.WaypointName(), at, s.summarizeWhichPodsResponded(results)
-	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.ReplicaCoverage.IncludedPodCount > 0
+	t.NodeID, t.TakenAt, t.QueriedReplicas = s.WaypointName(), at, s.summarizeWhichPodsResponded(results)
+	t.OngoingProxyProblems, t.ControlPlane.Connected = []problems.Problem{}, t.QueriedReplicas.IncludedPodCount > 0
 	for _, r := range s.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
 			mergeHealth(t, r.podName, r.lastTopSnapshot)
@@ -51,17 +51,17 @@ func mergeHealth(t *admin.TopEndpointResponse, pod string, one *admin.TopEndpoin
 			t.ControlPlane.Error = "pod " + pod + ": " + cmp.Or(one.ControlPlane.Error, "not connected")
 		}
 	}
-	for _, p := range one.Problems {
-		if !slices.ContainsFunc(t.Problems, func(q problems.Problem) bool {
+	for _, p := range one.OngoingProxyProblems {
+		if !slices.ContainsFunc(t.OngoingProxyProblems, func(q problems.Problem) bool {
 			return p.Kind == q.Kind && p.Reason == q.Reason && p.AffectedScope == q.AffectedScope
 		}) {
-			t.Problems = append(t.Problems, p)
+			t.OngoingProxyProblems = append(t.OngoingProxyProblems, p)
 		}
 	}
 }
 
 // sampleReplica reads a replica's /top and adds the increase to the totals.
-func (s *Set) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
+func (s *WaypointPodTracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
 	r.sampleMu.Lock()
 	defer r.sampleMu.Unlock()
 	body, err := Fetch(ctx, "http://"+tunnel.Address+"/top")
@@ -78,7 +78,7 @@ func (s *Set) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.Por
 		return err
 	}
 	if r.lastTopSnapshot != nil {
-		s.counterTotals.addSnapshotDelta(r.lastTopSnapshot, now)
+		s.counterTotals.addIncreaseBetweenSamples(r.lastTopSnapshot, now)
 	}
 	r.lastTopSnapshot = now
 	return nil

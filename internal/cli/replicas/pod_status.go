@@ -128,7 +128,7 @@ type NotReadyReason struct {
 	Reason, Message string
 	// IsFailureNotNormalStartup is true if the pod has a problem, and false if
 	// it is only going through a normal start.
-	IsFailureNotNormalStartup bool
+	IndicatesPodFailure bool
 }
 
 func (o NotReadyReason) String() string { return strings.TrimSuffix(o.Reason+": "+o.Message, ": ") }

@@ -28,7 +28,7 @@ const (
 // A Set tracks the pods of one waypoint as they start and stop, and keeps a
 // port forward to the admin port of each. Its methods may be called
 // concurrently.
-type Set struct {
+type WaypointPodTracker struct {
 	kubectl            kubectl.Command
 	namespace, gateway string
 	cancel             context.CancelFunc
@@ -37,7 +37,7 @@ type Set struct {
 	mu             sync.Mutex
 	replicas       map[string]*replica // by pod UID and restart count
 	podListErr     error
-	counterTotals  *counterSumsAcrossReplicas
+	counterTotals  *totalsAcrossReplicas
 	replicaChanged chan struct{} // closed and replaced when a replica changes
 }
 
@@ -62,13 +62,13 @@ type replica struct {
 // until Close is called. If gateway is empty, it selects the namespace's only
 // waypoint, or the one named "waypoint". It returns an error if no pod can be
 // reached.
-func ConnectAndWatchGatewayPods(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
+func ConnectAndWatchGatewayPods(ctx context.Context, k kubectl.Command, namespace, gateway string) (*WaypointPodTracker, error) {
 	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	s := &Set{
+	s := &WaypointPodTracker{
 		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
 		replicas: map[string]*replica{}, counterTotals: newCounterTotals(), replicaChanged: make(chan struct{}),
 	}
@@ -123,7 +123,7 @@ func ChooseDefaultWaypointName(waypoints []string) string {
 }
 
 // awaitFirstConnectAttempts waits until each replica has connected or failed.
-func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
+func (s *WaypointPodTracker) awaitFirstConnectAttempts(ctx context.Context) error {
 	for {
 		s.mu.Lock()
 		pending, connected, changed := false, false, s.replicaChanged
@@ -155,17 +155,17 @@ func (s *Set) awaitFirstConnectAttempts(ctx context.Context) error {
 }
 
 // WaypointName returns the waypoint's name as GATEWAY.NAMESPACE.
-func (s *Set) WaypointName() string { return s.gateway + "." + s.namespace }
+func (s *WaypointPodTracker) WaypointName() string { return s.gateway + "." + s.namespace }
 
 // Close stops all kubectl processes and waits for them to exit.
-func (s *Set) Close() {
+func (s *WaypointPodTracker) Close() {
 	s.cancel()
 	s.workers.Wait()
 }
 
 // updateReplicas makes the set match pods: it connects to new pods and
 // disconnects from pods that no longer exist.
-func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
+func (s *WaypointPodTracker) updateReplicas(ctx context.Context, pods []Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	current := map[string]*replica{}
@@ -196,7 +196,7 @@ func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
 
 // keepConnected connects to a replica, and reconnects with backoff until ctx is
 // canceled.
-func (s *Set) keepConnected(ctx context.Context, r *replica) {
+func (s *WaypointPodTracker) keepConnected(ctx context.Context, r *replica) {
 	for delay := minRetryDelay; ; delay = min(delay*3/2, maxRetryDelay) {
 		began := time.Now()
 		err := s.forwardAdminPort(ctx, r)
@@ -221,7 +221,7 @@ func (s *Set) keepConnected(ctx context.Context, r *replica) {
 
 // forwardAdminPort runs kubectl port-forward to the admin port of replica r,
 // and returns when the port forward fails.
-func (s *Set) forwardAdminPort(ctx context.Context, r *replica) error {
+func (s *WaypointPodTracker) forwardAdminPort(ctx context.Context, r *replica) error {
 	tunnel, err := s.kubectl.ForwardPort(ctx, s.namespace, "pod/"+r.podName, AdminPort)
 	if err != nil {
 		return err
@@ -256,14 +256,14 @@ func (s *Set) forwardAdminPort(ctx context.Context, r *replica) error {
 
 // notifyReplicaChange wakes the goroutines that wait on s.replicaChanged. The
 // caller must hold s.mu.
-func (s *Set) notifyReplicaChange() {
+func (s *WaypointPodTracker) notifyReplicaChange() {
 	close(s.replicaChanged)
 	s.replicaChanged = make(chan struct{})
 }
 
 // sortedReplicas returns the replicas sorted by name. The caller must hold
 // s.mu.
-func (s *Set) sortedReplicas() []*replica {
+func (s *WaypointPodTracker) sortedReplicas() []*replica {
 	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int {
 		return cmp.Compare(a.podName, b.podName)
 	})
@@ -273,8 +273,8 @@ func (s *Set) sortedReplicas() []*replica {
 // to an admin request that was sent to all of them, and which did not. The map
 // results holds each replica's error, which is nil on success. The caller must
 // hold s.mu.
-func (s *Set) summarizeWhichPodsResponded(results map[*replica]error) *admin.IncludedAndMissingReplicas {
-	c := &admin.IncludedAndMissingReplicas{}
+func (s *WaypointPodTracker) summarizeWhichPodsResponded(results map[*replica]error) *admin.ReplicaQuerySummary {
+	c := &admin.ReplicaQuerySummary{}
 	for _, r := range s.sortedReplicas() {
 		err, tried := results[r]
 		switch {
@@ -285,7 +285,7 @@ func (s *Set) summarizeWhichPodsResponded(results map[*replica]error) *admin.Inc
 			continue
 		default:
 			reason := cmp.Or(r.disconnectErr, err, errors.New("connecting"))
-			c.MissingPods = append(c.MissingPods,
+			c.PodsMissingFromResponse = append(c.PodsMissingFromResponse,
 				admin.ReplicaMissingFromResponse{Pod: r.podName, Reason: reason.Error()})
 		}
 		c.TotalPodCount++
@@ -298,7 +298,7 @@ func (s *Set) summarizeWhichPodsResponded(results map[*replica]error) *admin.Inc
 
 // forEachReplica calls f concurrently for every connected replica and returns
 // the error of each call.
-func (s *Set) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
+func (s *WaypointPodTracker) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
 	results := map[*replica]error{}
 	var calls sync.WaitGroup
 	s.mu.Lock()
@@ -320,7 +320,7 @@ func (s *Set) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*
 // GetFromAllPods requests an admin endpoint from every replica and returns the
 // response bodies by pod name. It fails only if no replica responds
 // successfully.
-func (s *Set) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
+func (s *WaypointPodTracker) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	bodies := map[string][]byte{}
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {

@@ -11,9 +11,9 @@ import (
 )
 
 // ApplyAndCanaryOptions configures [Apply] and [PlanCanaryTrafficShift].
-type ApplyAndCanaryOptions struct {
+type DedicatedWaypointOptions struct {
 	// ServiceAccount is the service account whose pods will use the waypoint.
-	ServiceAccount string
+	WorkloadServiceAccount string
 	// WaypointName is the name of the Gateway. The default is the
 	// [WaypointName] of ServiceAccount.
 	WaypointName string
@@ -59,9 +59,9 @@ func WaypointName(account string) string {
 
 // resolveWaypoint sets o.WaypointName to its default if it is empty, validates
 // the name, and returns a reference to the waypoint.
-func (o *ApplyAndCanaryOptions) resolveWaypoint(f *NamespaceSnapshot) (waypointRef, error) {
+func (o *DedicatedWaypointOptions) resolveWaypoint(f *NamespaceSnapshot) (waypointRef, error) {
 	if o.WaypointName == "" {
-		o.WaypointName = WaypointName(o.ServiceAccount)
+		o.WaypointName = WaypointName(o.WorkloadServiceAccount)
 	}
 	if len(o.WaypointName) > maxGatewayNameLength || !serviceNamePattern.MatchString(o.WaypointName) ||
 		o.WaypointName == "none" {
@@ -80,7 +80,7 @@ func (o *ApplyAndCanaryOptions) resolveWaypoint(f *NamespaceSnapshot) (waypointR
 // Apply returns the steps that create a waypoint for the pods of a service
 // account and for the Services that select those pods. The notes describe side
 // effects and limitations to the user.
-func Apply(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, notes []string, err error) {
+func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes []string, err error) {
 	if o.TrafficType != "service" && o.TrafficType != "workload" && o.TrafficType != "all" {
 		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.TrafficType)
 	}
@@ -92,11 +92,11 @@ func Apply(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, 
 	if err != nil {
 		return nil, nil, err
 	}
-	if g := f.findGateway(newWaypoint.name); g != nil && g.isDeployedWithoutIstiod() {
+	if g := f.findGateway(newWaypoint.name); g != nil && g.isManuallyDeployedGateway() {
 		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
 			"use \"waypoint canary --name %[1]s\" to send it traffic", newWaypoint.name)
 	}
-	services, notes, err := f.servicesBackedByServiceAccount(o.ServiceAccount)
+	services, notes, err := f.servicesBackedByServiceAccount(o.WorkloadServiceAccount)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -105,7 +105,7 @@ func Apply(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, 
 		services = nil
 	case len(services) == 0:
 		return nil, nil, fmt.Errorf("no Service selects the pods of service account %s: use --for workload to handle "+
-			"traffic sent to their pod IPs", o.ServiceAccount)
+			"traffic sent to their pod IPs", o.WorkloadServiceAccount)
 	}
 	var moved []*kubeObject
 	if o.TrafficPercent > 0 {
@@ -113,7 +113,7 @@ func Apply(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, 
 	}
 	var pods []*kubeObject
 	for i := range f.Pods {
-		if p := &f.Pods[i]; o.TrafficType != "service" && p.serviceAccount() == o.ServiceAccount &&
+		if p := &f.Pods[i]; o.TrafficType != "service" && p.serviceAccount() == o.WorkloadServiceAccount &&
 			p.Metadata.Labels[gatewayNameLabel] == "" {
 			pods = append(pods, p)
 		}
@@ -127,8 +127,8 @@ func Apply(f *NamespaceSnapshot, o ApplyAndCanaryOptions) (steps []KubectlStep, 
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(steps, gatewayStep, f.stepWaitingForPodsToRunImage(newWaypoint, &o.Image),
-		awaitProgrammedStep(newWaypoint))
+	steps = append(steps, gatewayStep, f.newWaitForPodsWithImageStep(newWaypoint, &o.Image),
+		newWaitForGatewayProgrammedStep(newWaypoint))
 	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	if err != nil {
 		return nil, nil, err
@@ -151,22 +151,22 @@ func (f *NamespaceSnapshot) trafficShiftSteps(
 	services []*kubeObject, newWaypoint waypointRef, percent int,
 ) ([]KubectlStep, error) {
 	var checks, changes, waits []KubectlStep
-	var h gracefulWaypointSwitch
+	var h waypointCutoverPlan
 	for _, s := range services {
-		handedOver, err := h.planTrafficShiftForService(f, s, newWaypoint, percent)
+		handedOver, err := h.addStepsForService(f, s, newWaypoint, percent)
 		if err != nil {
 			return nil, err
 		}
-		first, then, err := f.serviceTrafficSteps(handedOver, newWaypoint, percent)
+		first, then, err := f.planStepsToShiftServiceTraffic(handedOver, newWaypoint, percent)
 		if err != nil {
 			return nil, err
 		}
 		if rest := f.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) &&
-			reducesTrafficToNewWaypoint(s, newWaypoint, percent) {
+			isCanaryRollback(s, newWaypoint, percent) {
 			first = slices.Insert(first, 0, f.awaitFallbackWaypointStep(rest))
 		}
 		for _, step := range first {
-			if step.effectOnKubeObject != nil {
+			if step.equivalentMergePatch != nil {
 				changes = append(changes, step)
 			} else if !slices.ContainsFunc(checks, func(c KubectlStep) bool {
 				return slices.Equal(c.Args, step.Args)
@@ -176,7 +176,7 @@ func (f *NamespaceSnapshot) trafficShiftSteps(
 		}
 		waits = append(waits, then...)
 	}
-	return slices.Concat(checks, h.orderedKubectlSteps(), changes, waits), nil
+	return slices.Concat(checks, h.listStepsInOrder(), changes, waits), nil
 }
 
 // servicesBackedByServiceAccount returns the Services that select pods of the
@@ -217,7 +217,7 @@ func (f *NamespaceSnapshot) servicesBackedByServiceAccount(
 
 // applyGatewayStep returns the step that creates the waypoint's Gateway or
 // updates the existing one.
-func (f *NamespaceSnapshot) applyGatewayStep(o *ApplyAndCanaryOptions, services []*kubeObject) (KubectlStep, error) {
+func (f *NamespaceSnapshot) applyGatewayStep(o *DedicatedWaypointOptions, services []*kubeObject) (KubectlStep, error) {
 	labels := jsonObject{waypointForLabel: o.TrafficType}
 	if revision := f.istiodRevision(o, services); revision != "" {
 		labels[revisionLabel] = revision
@@ -236,7 +236,7 @@ func (f *NamespaceSnapshot) applyGatewayStep(o *ApplyAndCanaryOptions, services 
 	b, err := yaml.Marshal(manifest)
 	return KubectlStep{
 		Args: []string{"apply", "-f", "-"}, StdinManifest: string(b),
-		effectOnKubeObject: &kubeObjectMergePatch{"Gateway", f.namespaceName(), o.WaypointName, manifest},
+		equivalentMergePatch: &kubeObjectMergePatch{"Gateway", f.namespaceName(), o.WaypointName, manifest},
 	}, err
 }
 
@@ -247,7 +247,7 @@ func (f *NamespaceSnapshot) applyGatewayStep(o *ApplyAndCanaryOptions, services 
 // Gateway that the Services currently use, because that Gateway's istiod would
 // ignore a Gateway without the label. A revision label on the namespace need
 // not be copied, because it applies to all Gateways in the namespace.
-func (f *NamespaceSnapshot) istiodRevision(o *ApplyAndCanaryOptions, services []*kubeObject) string {
+func (f *NamespaceSnapshot) istiodRevision(o *DedicatedWaypointOptions, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
 	}
@@ -268,13 +268,13 @@ func (f *NamespaceSnapshot) istiodRevision(o *ApplyAndCanaryOptions, services []
 // waypoint. Percentages in between require Istio 1.32; earlier versions ignore
 // them.
 func PlanCanaryTrafficShift(
-	f *NamespaceSnapshot, o ApplyAndCanaryOptions,
+	f *NamespaceSnapshot, o DedicatedWaypointOptions,
 ) (steps []KubectlStep, notes []string, err error) {
 	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err
 	}
-	services, notes, err := f.servicesBackedByServiceAccount(o.ServiceAccount)
+	services, notes, err := f.servicesBackedByServiceAccount(o.WorkloadServiceAccount)
 	// Include Services that use the waypoint but currently have no pods.
 	for i := range f.Services {
 		s := &f.Services[i]
@@ -297,12 +297,12 @@ func PlanCanaryTrafficShift(
 			return nil, nil, err
 		}
 		var image *string
-		if g := f.findGateway(newWaypoint.name); !g.isDeployedWithoutIstiod() &&
+		if g := f.findGateway(newWaypoint.name); !g.isManuallyDeployedGateway() &&
 			strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
 		notes, steps = append(notes, more...),
-			append(steps, f.stepWaitingForPodsToRunImage(newWaypoint, image), awaitProgrammedStep(newWaypoint))
+			append(steps, f.newWaitForPodsWithImageStep(newWaypoint, image), newWaitForGatewayProgrammedStep(newWaypoint))
 	}
 	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	return append(steps, sent...), notes, err

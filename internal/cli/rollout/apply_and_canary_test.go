@@ -77,7 +77,7 @@ func stateAfterSteps(t *testing.T, f *NamespaceSnapshot, steps []KubectlStep) *N
 	t.Helper()
 	now := f.allObjectsAsJSON()
 	for i := range steps {
-		if c := steps[i].effectOnKubeObject; c != nil {
+		if c := steps[i].equivalentMergePatch; c != nil {
 			now.applyChange(c)
 		}
 	}
@@ -97,7 +97,7 @@ func stateAfterSteps(t *testing.T, f *NamespaceSnapshot, steps []KubectlStep) *N
 func mutatingCommands(steps []KubectlStep) string {
 	var out []string
 	for i := range steps {
-		if steps[i].effectOnKubeObject != nil {
+		if steps[i].equivalentMergePatch != nil {
 			line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.DefaultCommand), " <<")
 			out = append(out, strings.TrimPrefix(line, "kubectl "))
 		}
@@ -108,7 +108,7 @@ func mutatingCommands(steps []KubectlStep) string {
 // describeWaypointsOfCartService describes the waypoints of the cart Service:
 // its primary waypoint, followed by the canary percentage and canary waypoint
 // if there is one.
-func (f *NamespaceSnapshot) describeWaypointsOfCartService() string {
+func (f *NamespaceSnapshot) formatWaypointsOfTestService() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {
 			text := f.effectiveWaypointOfObject(s).name
@@ -142,7 +142,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 			for _, one := range strings.Split(story, " | ") {
 				command, want, _ := strings.Cut(one, ": ")
 				verb, share, _ := strings.Cut(command, " ")
-				o := ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", Image: "a/b"}
+				o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", Image: "a/b"}
 				_, _ = fmt.Sscan(share, &o.TrafficPercent) // delete has no percentage
 				var steps []KubectlStep
 				var err error
@@ -168,14 +168,14 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 					}
 					continue
 				}
-				lost, err := f.PoliciesUnenforcedAfter(steps)
+				lost, err := f.FindPoliciesUnenforcedAfterSteps(steps)
 				next := stateAfterSteps(t, f, steps)
-				if got := next.describeWaypointsOfCartService(); err != nil || got != want {
+				if got := next.formatWaypointsOfTestService(); err != nil || got != want {
 					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err,
 						mutatingCommands(steps))
 				}
-				if leaves := f.describeWaypointsOfCartService() != "" &&
-					next.describeWaypointsOfCartService() == ""; (len(lost) > 0) != leaves {
+				if leaves := f.formatWaypointsOfTestService() != "" &&
+					next.formatWaypointsOfTestService() == ""; (len(lost) > 0) != leaves {
 					t.Errorf("%s (from %q): %s loses %v", story, start, command, lost)
 				}
 				f = next
@@ -194,7 +194,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	loses := func(f *NamespaceSnapshot, steps []KubectlStep) string {
 		t.Helper()
-		lost, err := f.PoliciesUnenforcedAfter(steps)
+		lost, err := f.FindPoliciesUnenforcedAfterSteps(steps)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,13 +210,13 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 		"label namespace shop --overwrite istio.io/use-waypoint-") {
 		t.Errorf("the namespace's label stays:\n%s", got)
 	}
-	steps, _, err = Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
+	steps, _, err = Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
 	f = stateAfterSteps(t, f, steps)
 	if got := loses(f, steps); err != nil || got != "[]" {
 		t.Errorf("%v %s", err, got)
 	}
 	steps, _, err = Apply(f,
-		ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := loses(f, steps); err != nil || !strings.Contains(got, "shop/read") {
 		t.Errorf("the waypoint no longer takes what is sent to Services, which loses %s, %v", got, err)
 	}
@@ -232,13 +232,13 @@ func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.crossNamespaceWaypointConsumers = []kubeObject{}
+	f.waypointUsersInOtherNamespaces = []kubeObject{}
 	var other kubeObject
 	if err := json.Unmarshal(
 		[]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
 		t.Fatal(err)
 	}
-	f.crossNamespaceWaypointConsumers = append(f.crossNamespaceWaypointConsumers, other)
+	f.waypointUsersInOtherNamespaces = append(f.waypointUsersInOtherNamespaces, other)
 	steps, _, err := f.planDelete("own")
 	if got, want := mutatingCommands(steps),
 		`annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
@@ -254,8 +254,8 @@ delete gateway.gateway.networking.k8s.io own -n shop`; err != nil || got != want
 }
 
 func TestApply(t *testing.T) {
-	o := ApplyAndCanaryOptions{
-		ServiceAccount: "cart", Image: "registry.example/waypoint:1", TrafficType: "service", TrafficPercent: 100,
+	o := DedicatedWaypointOptions{
+		WorkloadServiceAccount: "cart", Image: "registry.example/waypoint:1", TrafficType: "service", TrafficPercent: 100,
 	}
 	steps, notes, err := Apply(shopNamespaceState(t, ""), o)
 	if err != nil {
@@ -283,7 +283,7 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 		t.Errorf("%s\n%q", steps[0].StdinManifest, notes)
 	}
 	if _, _, err := Apply(shopNamespaceState(t, ""),
-		ApplyAndCanaryOptions{ServiceAccount: "card", TrafficType: "service"}); err == nil ||
+		DedicatedWaypointOptions{WorkloadServiceAccount: "card", TrafficType: "service"}); err == nil ||
 		!strings.Contains(err.Error(), "in use: cart, web") {
 		t.Error(err)
 	}
@@ -295,10 +295,10 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 func TestGatewayGetsRevisionLabel(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
 	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
-	for want, o := range map[string]ApplyAndCanaryOptions{
+	for want, o := range map[string]DedicatedWaypointOptions{
 		"istio.io/rev: blue": {}, "istio.io/rev: green": {IstiodRevision: "green"},
 	} {
-		o.ServiceAccount, o.TrafficType = "cart", "service"
+		o.WorkloadServiceAccount, o.TrafficType = "cart", "service"
 		steps, _, err := Apply(f, o)
 		if err != nil ||
 			!slices.ContainsFunc(steps, func(s KubectlStep) bool { return strings.Contains(s.StdinManifest, want) }) {
@@ -325,7 +325,7 @@ func TestWaypointName(t *testing.T) {
 	}
 	for _, name := range []string{long, "7up", "a.b", "none"} {
 		if _, _, err := Apply(shopNamespaceState(t, ""),
-			ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", WaypointName: name}); err == nil {
+			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", WaypointName: name}); err == nil {
 			t.Errorf("%s is taken", name)
 		}
 	}
@@ -367,7 +367,7 @@ func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 			`{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
 		f.getObject = fakeObjectGetter(all)
 		steps, _, err := Apply(f,
-			ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s\nwant %s", owner, got, want)
 		}

@@ -27,19 +27,19 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 	deleted := waypointRef{f.namespaceName(), waypoint}
 	var waits []KubectlStep
 	var checks []KubectlStep
-	var h gracefulWaypointSwitch
+	var h waypointCutoverPlan
 	services := slices.Clone(f.Services)
 	for i := range services {
 		s := &f.Services[i]
 		// If the remaining waypoint does not exist, PoliciesUnenforcedAfter
 		// reports the consequences.
 		rest := f.fallbackWaypoint(s, deleted)
-		if reducesTrafficToNewWaypoint(s, deleted, 0) && rest.namespace == f.namespaceName() &&
+		if isCanaryRollback(s, deleted, 0) && rest.namespace == f.namespaceName() &&
 			f.findGateway(rest.name) != nil &&
 			!slices.ContainsFunc(checks, func(c KubectlStep) bool { return c.awaitedReadiness.waypoint == rest }) {
 			checks = append(checks, f.awaitFallbackWaypointStep(rest))
 		}
-		handedOver, err := h.planTrafficShiftForService(f, s, deleted, 0)
+		handedOver, err := h.addStepsForService(f, s, deleted, 0)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -48,24 +48,24 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 	// Change the namespace's label last, because every object without a label
 	// inherits it.
 	for _, list := range [][]kubeObject{
-		services, f.serviceAndWorkloadEntries, f.crossNamespaceWaypointConsumers, {f.Namespace},
+		services, f.serviceAndWorkloadEntries, f.waypointUsersInOtherNamespaces, {f.Namespace},
 	} {
 		for i := range list {
 			o := &list[i]
 			relabelled, rest := f.detachFromWaypointSteps(o, deleted)
 			steps = append(steps, relabelled...)
 			if len(relabelled) > 0 && (o.Kind == "Service" || o.Kind == "ServiceEntry") {
-				waits = append(waits, awaitWaypointBindingStep(o, deleted, true))
+				waits = append(waits, newWaitForWaypointBindingStep(o, deleted, true))
 			}
 			if rest != (waypointRef{}) && len(relabelled) > 0 {
-				steps = slices.Insert(steps, 0, awaitProgrammedStep(rest))
+				steps = slices.Insert(steps, 0, newWaitForGatewayProgrammedStep(rest))
 			}
 		}
 	}
 	if f.namespaceWaypoint() == deleted {
 		for i := range f.Services {
 			if _, named := waypointFromLabels(&f.Services[i], useWaypointLabel, waypointNamespaceLabel); !named {
-				waits = append(waits, awaitWaypointBindingStep(&f.Services[i], deleted, true))
+				waits = append(waits, newWaitForWaypointBindingStep(&f.Services[i], deleted, true))
 			}
 		}
 	}
@@ -79,7 +79,7 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = slices.Concat(checks, h.orderedKubectlSteps(), steps, labelled, waits)
+	steps = slices.Concat(checks, h.listStepsInOrder(), steps, labelled, waits)
 	g := f.findGateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
@@ -95,10 +95,10 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 			Args: []string{
 				"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName(),
 			},
-			effectOnKubeObject: &kubeObjectMergePatch{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
+			equivalentMergePatch: &kubeObjectMergePatch{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
 		})
 	}
-	for _, p := range f.gatewayExtensions {
+	for _, p := range f.extensionResources {
 		if refs := p.targetRefs(); len(refs) == 1 && p.targetsGateway(waypoint) {
 			notes = append(notes, fmt.Sprintf("%s %s targets only Gateway %s and will have no effect once the "+
 				"Gateway is deleted", p.Kind, p.Metadata.Name, waypoint))
@@ -143,10 +143,10 @@ func (f *NamespaceSnapshot) detachFromWaypointSteps(
 		}
 	}
 	if len(labels) > 0 {
-		steps = append(steps, labelStep(o, labels))
+		steps = append(steps, newSetLabelsStep(o, labels))
 	}
 	if len(annotations) > 0 {
-		steps = append(steps, annotateStep(o, annotations))
+		steps = append(steps, newSetAnnotationsStep(o, annotations))
 	}
 	return steps, rest
 }

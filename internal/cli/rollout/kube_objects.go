@@ -75,7 +75,7 @@ func (l gatewayListener) isHBONE() bool { return l.Protocol == "HBONE" }
 // isDeployedWithoutIstiod reports whether the Deployment of the Gateway o is
 // created by something other than istiod, such as the Helm chart. Such a
 // Gateway has a Hostname address.
-func (o *kubeObject) isDeployedWithoutIstiod() bool {
+func (o *kubeObject) isManuallyDeployedGateway() bool {
 	addresses, _ := o.Spec.Addresses.([]any)
 	return slices.ContainsFunc(addresses, func(a any) bool { return lookupPath(a, "type") == "Hostname" })
 }

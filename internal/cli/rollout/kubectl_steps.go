@@ -20,10 +20,10 @@ type KubectlStep struct {
 	StdinManifest string // a manifest for standard input
 	// RepeatUntil, if not nil, repeats the invocation until its output meets
 	// the condition. Otherwise the invocation runs once.
-	RepeatUntil *KubectlOutputCheck
+	RepeatUntil *ExpectedKubectlOutput
 	// effectOnKubeObject describes the step's effect on the cluster. It is nil
 	// for a step that only waits.
-	effectOnKubeObject *kubeObjectMergePatch
+	equivalentMergePatch *kubeObjectMergePatch
 	// awaitedReadiness, if set, replaces the kubectl invocation when the step
 	// is run, so that the command can report progress and the reason why a pod
 	// fails.
@@ -33,20 +33,20 @@ type KubectlStep struct {
 	pauseDuration time.Duration
 }
 
-func pauseStep(d time.Duration) KubectlStep {
+func newSleepStep(d time.Duration) KubectlStep {
 	return KubectlStep{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, pauseDuration: d}
 }
 
 // A KubectlOutputCheck is a condition on the output of a kubectl command. The
 // output must contain Substring, or must not contain it if
 // SubstringMustBeAbsent is true.
-type KubectlOutputCheck struct {
-	Substring             string
-	SubstringMustBeAbsent bool
+type ExpectedKubectlOutput struct {
+	Substring      string
+	MustNotContain bool
 }
 
-func (u *KubectlOutputCheck) isMet(output string) bool {
-	return strings.Contains(output, u.Substring) != u.SubstringMustBeAbsent
+func (u *ExpectedKubectlOutput) isMet(output string) bool {
+	return strings.Contains(output, u.Substring) != u.MustNotContain
 }
 
 // A kubeObjectMergePatch describes the effect of a rollout step on one
@@ -66,10 +66,10 @@ func (s *KubectlStep) ShellCommand(k kubectl.Command) string {
 	case s.pauseDuration > 0:
 		return strings.Join(s.Args, " ")
 	case s.awaitedReadiness != nil:
-		for _, args := range slices.Backward(s.awaitedReadiness.kubectlArgsToWaitForImage()) {
+		for _, args := range slices.Backward(s.awaitedReadiness.buildKubectlWaitArgs()) {
 			line = k.CommandLine(args...) + "\n" + line
 		}
-	case s.RepeatUntil != nil && s.RepeatUntil.SubstringMustBeAbsent:
+	case s.RepeatUntil != nil && s.RepeatUntil.MustNotContain:
 		return "while " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
 	case s.RepeatUntil != nil:
 		return "until " + line + " | grep -qF " + query.ShellQuote(s.RepeatUntil.Substring) + "; do sleep 1; done"
@@ -144,17 +144,17 @@ func (s *KubectlStep) pollUntilMet(ctx context.Context, k kubectl.Command) error
 
 // labelStep returns a step that sets the given labels on o in one update. A nil
 // value removes the label.
-func labelStep(o *kubeObject, labels jsonObject) KubectlStep {
-	return metadataUpdateStep("label", "labels", o, labels)
+func newSetLabelsStep(o *kubeObject, labels jsonObject) KubectlStep {
+	return newLabelOrAnnotateStep("label", "labels", o, labels)
 }
 
 // annotateStep returns a step that sets the given annotations on o in one
 // update. A nil value removes the annotation.
-func annotateStep(o *kubeObject, annotations jsonObject) KubectlStep {
-	return metadataUpdateStep("annotate", "annotations", o, annotations)
+func newSetAnnotationsStep(o *kubeObject, annotations jsonObject) KubectlStep {
+	return newLabelOrAnnotateStep("annotate", "annotations", o, annotations)
 }
 
-func metadataUpdateStep(verb, field string, o *kubeObject, values jsonObject) KubectlStep {
+func newLabelOrAnnotateStep(verb, field string, o *kubeObject, values jsonObject) KubectlStep {
 	args := []string{verb, kubectlResourceType(o), o.Metadata.Name}
 	if o.Kind != "Namespace" {
 		args = append(args, "-n", o.Metadata.Namespace)
@@ -168,7 +168,7 @@ func metadataUpdateStep(verb, field string, o *kubeObject, values jsonObject) Ku
 		}
 	}
 	return KubectlStep{
-		Args: args, effectOnKubeObject: &kubeObjectMergePatch{
+		Args: args, equivalentMergePatch: &kubeObjectMergePatch{
 			o.Kind, o.Metadata.Namespace, o.Metadata.Name, jsonObject{"metadata": jsonObject{field: values}},
 		},
 	}
@@ -182,7 +182,7 @@ func patchStep(o *kubeObject, patch jsonObject) KubectlStep {
 			"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge",
 			"-p", string(b),
 		},
-		effectOnKubeObject: &kubeObjectMergePatch{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
+		equivalentMergePatch: &kubeObjectMergePatch{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
 	}
 }
 
@@ -200,7 +200,7 @@ func kubectlResourceType(o *kubeObject) string {
 // awaitProgrammedStep returns a step that waits until istiod has programmed the
 // waypoint p. Traffic that is directed to a waypoint that does not exist
 // bypasses it and goes straight to the pods.
-func awaitProgrammedStep(p waypointRef) KubectlStep {
+func newWaitForGatewayProgrammedStep(p waypointRef) KubectlStep {
 	return KubectlStep{
 		Args: []string{
 			"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name,
@@ -212,7 +212,7 @@ func awaitProgrammedStep(p waypointRef) KubectlStep {
 // awaitWaypointBindingStep returns a step that waits until istiod reports that
 // the Service o is bound to the given waypoint. If unbound is true, the step
 // waits until the Service is no longer bound to it.
-func awaitWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) KubectlStep {
+func newWaitForWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) KubectlStep {
 	return KubectlStep{
 		Args: []string{
 			"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o",
@@ -220,6 +220,6 @@ func awaitWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) Kubec
 		},
 		// istiod's message is "Successfully attached to waypoint shop/cart",
 		// possibly followed by ". " and more text.
-		RepeatUntil: &KubectlOutputCheck{Substring: "attached to waypoint " + to.String() + ".", SubstringMustBeAbsent: unbound},
+		RepeatUntil: &ExpectedKubectlOutput{Substring: "attached to waypoint " + to.String() + ".", MustNotContain: unbound},
 	}
 }

@@ -26,11 +26,11 @@ type NamespaceSnapshot struct {
 	gateways                  []kubeObject
 	// policies are the AuthorizationPolicies and RequestAuthentications of this
 	// namespace and of Istio's root namespace.
-	policies          []kubeObject
-	gatewayExtensions []kubeObject // objects of extensionKinds
+	policies           []kubeObject
+	extensionResources []kubeObject // objects of extensionKinds
 	// crossNamespaceWaypointConsumers are the objects in other namespaces whose
 	// labels name a waypoint of this namespace.
-	crossNamespaceWaypointConsumers []kubeObject
+	waypointUsersInOtherNamespaces []kubeObject
 
 	networkPolicies []kubeObject
 	// extensionReadErrors are the errors from reading resources that could deny
@@ -46,7 +46,7 @@ type NamespaceSnapshot struct {
 
 // kubeResourcesThatMustBeReadable are the resource kinds that must be readable
 // for any command to work.
-const kubeResourcesThatMustBeReadable = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
+const kindsRequiringReadAccess = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
 
 // rootNamespace is Istio's default root namespace, which holds the mesh-wide
 // policies. MeshConfig can name a different one.
@@ -63,7 +63,7 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 		return nil, err
 	}
 	var all objectList
-	if err := k.Get(ctx, &all, kubeResourcesThatMustBeReadable, "-n", namespace); err != nil {
+	if err := k.Get(ctx, &all, kindsRequiringReadAccess, "-n", namespace); err != nil {
 		return nil, err
 	}
 	f.addObjects(all.Items)
@@ -89,7 +89,7 @@ func (f *NamespaceSnapshot) addObjects(objects []kubeObject) {
 	for _, o := range objects {
 		list := lists[o.Kind]
 		if list == nil {
-			list = &f.gatewayExtensions
+			list = &f.extensionResources
 		}
 		*list = append(*list, o)
 	}
@@ -108,7 +108,7 @@ func (f *NamespaceSnapshot) findWaypointUseInOtherNamespaces(ctx context.Context
 		}
 		for _, o := range all.Items {
 			if o.namespace() != f.namespaceName() {
-				f.crossNamespaceWaypointConsumers = append(f.crossNamespaceWaypointConsumers, o)
+				f.waypointUsersInOtherNamespaces = append(f.waypointUsersInOtherNamespaces, o)
 			}
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // The fake cluster has no TrafficExtension CRD and forbids reading Telemetries.
 var fakeKubectlOutput = map[string]string{
 	"namespace":                             `{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}`,
-	kubeResourcesThatMustBeReadable:         `{"items":[{"kind":"Pod","metadata":{"name":"a"}},{"kind":"Gateway","metadata":{"name":"old"}}]}`,
+	kindsRequiringReadAccess:                `{"items":[{"kind":"Pod","metadata":{"name":"a"}},{"kind":"Gateway","metadata":{"name":"old"}}]}`,
 	"envoyfilters.networking.istio.io":      `{"items":[{"kind":"EnvoyFilter","metadata":{"name":"lua"}}]}`,
 	"trafficextensions.extensions.istio.io": `error: the server doesn't have a resource type "trafficextensions"`,
 	"telemetries.telemetry.istio.io":        `Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden`,
@@ -72,7 +72,7 @@ func TestReadNamespace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(f.gatewayExtensions) != 1 ||
+	if f.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(f.extensionResources) != 1 ||
 		len(f.networkPolicies) != 1 ||
 		len(f.Pods) != 1 || f.findGateway("old") == nil {
 		t.Errorf("%+v", f)
@@ -87,7 +87,7 @@ func TestReadNamespace(t *testing.T) {
 // whichever step fails.
 func TestRunStopsAtFirstFailedStep(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
-	steps, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
+	steps, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
 	if err != nil || len(steps) < 5 {
 		t.Fatalf("%d steps: %v", len(steps), err)
 	}
@@ -99,7 +99,7 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 			// The fake kubectl records every step as a call.
 			marked[j].awaitedReadiness, marked[j].pauseDuration = nil, 0
 			if marked[j].RepeatUntil != nil {
-				marked[j].RepeatUntil = &KubectlOutputCheck{Substring: "done"}
+				marked[j].RepeatUntil = &ExpectedKubectlOutput{Substring: "done"}
 			}
 		}
 		log := t.TempDir() + "/calls"

@@ -91,7 +91,7 @@ func (f *NamespaceSnapshot) retargetPolicies(
 	if err := f.checkNetworkPolicies(oldWaypoints, newWaypoint.name); err != nil {
 		return nil, nil, err
 	}
-	for _, p := range slices.Concat(f.policies, f.gatewayExtensions) {
+	for _, p := range slices.Concat(f.policies, f.extensionResources) {
 		if p.namespace() != newWaypoint.namespace || p.targetsGateway(newWaypoint.name) ||
 			!slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
 			continue

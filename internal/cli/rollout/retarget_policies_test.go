@@ -28,13 +28,13 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 		both +
 		`patch envoyfilter.networking.istio.io lua -n shop --type merge -p '{"spec":{` + both
 	f := shopNamespaceState(t, "waypoint", resourcesWithGatewayTargetRefs...)
-	o := ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
+	o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
 	steps, notes, err := Apply(f, o)
 	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") ||
 		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
 		t.Errorf("%v\n%s\n%q", err, got, notes)
 	}
-	if lost, err := f.PoliciesUnenforcedAfter(steps); err != nil || len(lost) > 0 {
+	if lost, err := f.FindPoliciesUnenforcedAfterSteps(steps); err != nil || len(lost) > 0 {
 		t.Errorf("%v %v", lost, err)
 	}
 	// At 0% no traffic moves, so no policy needs to be retargeted.
@@ -54,9 +54,9 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 		},
 		"cannot read all resources": func(f *NamespaceSnapshot) { f.extensionReadErrors = []string{"forbidden"} },
 		"Istio's maximum of 16 targetRefs": func(f *NamespaceSnapshot) {
-			f.gatewayExtensions = parseState(t,
+			f.extensionResources = parseState(t,
 				`{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+
-					gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).gatewayExtensions
+					gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).extensionResources
 		},
 		"NetworkPolicy web restricts access": func(f *NamespaceSnapshot) {
 			f.networkPolicies = parseState(t, `{"kind":"NetworkPolicy","metadata":{"name":"all"}}
@@ -67,7 +67,7 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 			`{"kind":"Gateway","metadata":{"name":"cart-waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
 		change(f)
 		for _, percent := range []int{10, 100} {
-			o := ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: percent}
+			o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: percent}
 			if steps, _, err := Apply(f, o); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("apply: want %q: %v\n%s", want, err, mutatingCommands(steps))
 			}
@@ -78,12 +78,12 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 	}
 	f := shopNamespaceState(t, "")
 	f.extensionReadErrors = []string{"forbidden"}
-	if _, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
+	if _, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
 		t.Errorf("who leaves no waypoint loses nothing: %v", err)
 	}
 	f = shopNamespaceState(t, "waypoint",
 		`{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
-	if _, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
+	if _, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
 		t.Error(err)
 	}
 }
@@ -91,7 +91,7 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 func TestDeleteRestoresPodWaypoint(t *testing.T) {
 	f := shopNamespaceState(t, "")
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
-	steps, _, err := Apply(f, ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+	steps, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("%v\n%s", err, got)

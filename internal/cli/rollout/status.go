@@ -136,7 +136,7 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointDeploymentAnd
 			r.RolloutInProgress = true
 		case p.Ready():
 			images = append(images, p.Image())
-		case p.NotReadyReason().IsFailureNotNormalStartup:
+		case p.NotReadyReason().IndicatesPodFailure:
 			r.addCheck("pod", Failed, "pod "+p.Name()+" is not ready: "+p.NotReadyReason().String(),
 				p.TroubleshootingHint(r.Namespace))
 		default:
@@ -159,10 +159,10 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointDeploymentA
 	d, annotated := w.deployment, g.Metadata.Annotations[proxyImageAnnotation]
 	image := d.Spec.Template.Image()
 	switch {
-	case g.isDeployedWithoutIstiod() && annotated != "" && annotated != image:
+	case g.isManuallyDeployedGateway() && annotated != "" && annotated != image:
 		r.addCheck("image", Warning, "the Gateway's "+proxyImageAnnotation+" annotation has no effect",
 			"istiod does not manage this Deployment. Set the image in the Helm values.")
-	case !g.isDeployedWithoutIstiod() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
+	case !g.isManuallyDeployedGateway() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
 		hint := "If this persists, check istiod's log."
 		if annotated != "" && !strings.Contains(annotated, "/") {
 			hint = "Istio ignores an image name without a slash. Add the registry or repository."
@@ -182,7 +182,7 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointDeploymentA
 // checkPolicies adds a check to the report that lists the policies and
 // extensions that target the waypoint or one of its Services.
 func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, services []string) {
-	for _, p := range slices.Concat(f.policies, f.gatewayExtensions) {
+	for _, p := range slices.Concat(f.policies, f.extensionResources) {
 		for _, ref := range p.targetRefs() {
 			target := strings.ToLower(ref.Kind) + " " + ref.Name
 			switch {

@@ -204,12 +204,12 @@ func (r *StatusReport) checkProxy(p *proxyStatus) {
 // checkProxyReportedProblems adds a check for each problem that the replica p
 // reports about itself.
 func (r *StatusReport) checkProxyReportedProblems(p *proxyStatus) {
-	if !slices.ContainsFunc(p.topSnapshot.Problems, func(problem problems.Problem) bool {
+	if !slices.ContainsFunc(p.topSnapshot.OngoingProxyProblems, func(problem problems.Problem) bool {
 		return problem.Kind == problems.ConfigFailsClosed || problem.Kind == problems.ConfigStale
 	}) {
 		r.addPassedCheck("configuration", "pod "+p.pod+" has rejected no configuration")
 	}
-	for _, problem := range p.topSnapshot.Problems {
+	for _, problem := range p.topSnapshot.OngoingProxyProblems {
 		name, result, text := "proxy", Failed, problem.Reason
 		switch problem.Kind {
 		case problems.IstiodUnreachable:

@@ -37,8 +37,8 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (names []s
 			services, names = append(services, &o), append(names, o.Metadata.Name)
 		}
 	}
-	for i := range f.crossNamespaceWaypointConsumers {
-		o := &f.crossNamespaceWaypointConsumers[i]
+	for i := range f.waypointUsersInOtherNamespaces {
+		o := &f.waypointUsersInOtherNamespaces[i]
 		if primaryWaypoint, _ := waypointFromLabels(o, useWaypointLabel,
 			waypointNamespaceLabel); o.Kind != "Namespace" {
 			r.checkWaypointBinding(o, primaryWaypoint)

@@ -13,7 +13,7 @@ import (
 // The first list of steps checks that the previous waypoint exists and changes
 // the Service's labels. The second list must run afterward. It waits for istiod
 // to apply the change, and removes annotations that are no longer needed.
-func (f *NamespaceSnapshot) serviceTrafficSteps(
+func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
 	s *kubeObject, newWaypoint waypointRef, percent int,
 ) (steps, after []KubectlStep, err error) {
 	own, named := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
@@ -34,7 +34,7 @@ func (f *NamespaceSnapshot) serviceTrafficSteps(
 		}
 		if _, kept := s.Metadata.Annotations[previousWaypointAnnotation]; named && own != newWaypoint && !kept {
 			steps = append(steps,
-				annotateStep(s, jsonObject{previousWaypointAnnotation: s.Metadata.Labels[useWaypointLabel]}))
+				newSetAnnotationsStep(s, jsonObject{previousWaypointAnnotation: s.Metadata.Labels[useWaypointLabel]}))
 		}
 	case percent > 0 && rest == (waypointRef{}):
 		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%",
@@ -42,7 +42,7 @@ func (f *NamespaceSnapshot) serviceTrafficSteps(
 	case percent > 0:
 		// Set the weight before the label, so that no other percentage is ever
 		// in effect.
-		steps = append(steps, annotateStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)}))
+		steps = append(steps, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)}))
 		if labels[canaryLabel] = newWaypoint.name; canary == newWaypoint {
 			delete(labels, canaryLabel)
 		}
@@ -60,36 +60,36 @@ func (f *NamespaceSnapshot) serviceTrafficSteps(
 	}
 	if len(labels) > 0 {
 		if rest != (waypointRef{}) && percent < 100 {
-			steps = append([]KubectlStep{awaitProgrammedStep(rest)}, steps...)
+			steps = append([]KubectlStep{newWaitForGatewayProgrammedStep(rest)}, steps...)
 		}
-		steps = append(steps, labelStep(s, labels))
+		steps = append(steps, newSetLabelsStep(s, labels))
 	}
-	after = f.awaitTrafficShiftSteps(s, newWaypoint, rest, percent)
+	after = f.planStepsToWaitForTrafficShift(s, newWaypoint, rest, percent)
 	if shared && canary == newWaypoint && percent%100 == 0 {
-		after = append(after, annotateStep(s, jsonObject{canaryWeightAnnotation: nil}))
+		after = append(after, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: nil}))
 	}
 	if _, kept := s.Metadata.Annotations[previousWaypointAnnotation]; kept && percent < 100 {
-		after = append(after, annotateStep(s, jsonObject{previousWaypointAnnotation: nil}))
+		after = append(after, newSetAnnotationsStep(s, jsonObject{previousWaypointAnnotation: nil}))
 	}
 	return steps, after, nil
 }
 
 // awaitTrafficShiftSteps returns the steps that wait until istiod reports that
 // Service s is bound to the intended waypoints.
-func (f *NamespaceSnapshot) awaitTrafficShiftSteps(
+func (f *NamespaceSnapshot) planStepsToWaitForTrafficShift(
 	s *kubeObject, newWaypoint, rest waypointRef, percent int,
 ) []KubectlStep {
 	switch {
 	case percent == 100:
-		return []KubectlStep{awaitWaypointBindingStep(s, newWaypoint, false)}
+		return []KubectlStep{newWaitForWaypointBindingStep(s, newWaypoint, false)}
 	case rest == (waypointRef{}):
-		return []KubectlStep{awaitWaypointBindingStep(s, newWaypoint, true)}
+		return []KubectlStep{newWaitForWaypointBindingStep(s, newWaypoint, true)}
 	case percent == 0:
-		return []KubectlStep{awaitWaypointBindingStep(s, rest, false)}
+		return []KubectlStep{newWaitForWaypointBindingStep(s, rest, false)}
 	}
-	canaryAccepted := awaitWaypointBindingStep(s, rest, false)
-	canaryAccepted.RepeatUntil = &KubectlOutputCheck{Substring: canaryRejectedMessage, SubstringMustBeAbsent: true}
-	return []KubectlStep{awaitWaypointBindingStep(s, rest, false), canaryAccepted}
+	canaryAccepted := newWaitForWaypointBindingStep(s, rest, false)
+	canaryAccepted.RepeatUntil = &ExpectedKubectlOutput{Substring: canaryRejectedMessage, MustNotContain: true}
+	return []KubectlStep{newWaitForWaypointBindingStep(s, rest, false), canaryAccepted}
 }
 
 // canaryRejectedMessage appears in a Service's status if istiod rejects its

@@ -12,19 +12,19 @@ import (
 
 // PoliciesUnenforcedAfter returns the policies that are enforced now but would
 // no longer be enforced after steps have run.
-func (f *NamespaceSnapshot) PoliciesUnenforcedAfter(steps []KubectlStep) ([]proxypath.NoLongerEnforcedPolicy, error) {
+func (f *NamespaceSnapshot) FindPoliciesUnenforcedAfterSteps(steps []KubectlStep) ([]proxypath.NoLongerEnforcedPolicy, error) {
 	now := f.allObjectsAsJSON()
 	before, err := now.toManifestSet()
 	if err != nil {
 		return nil, err
 	}
 	for i := range steps {
-		if c := steps[i].effectOnKubeObject; c != nil {
+		if c := steps[i].equivalentMergePatch; c != nil {
 			now.applyChange(c)
 		}
 	}
 	var out []proxypath.NoLongerEnforcedPolicy
-	for _, after := range now.withPrimaryAndCanaryWaypoints() {
+	for _, after := range now.splitIntoPrimaryAndCanaryViews() {
 		set, err := after.toManifestSet()
 		if err != nil {
 			return nil, err
@@ -53,7 +53,7 @@ func (f *NamespaceSnapshot) allObjectsAsJSON() kubeObjectsByKindAndName {
 	s := kubeObjectsByKindAndName{}
 	for _, list := range [][]kubeObject{
 		{f.Namespace}, f.Pods, f.Services, f.serviceAndWorkloadEntries, f.gateways, f.policies,
-		f.crossNamespaceWaypointConsumers,
+		f.waypointUsersInOtherNamespaces,
 	} {
 		for i := range list {
 			o := &list[i]
@@ -106,7 +106,7 @@ func mergePatch(to, patch jsonObject) jsonObject {
 // During a gradual rollout, part of a Service's traffic goes to a second,
 // canary waypoint. If s has such a Service, there is a second snapshot in which
 // each of those Services uses only its canary waypoint.
-func (s kubeObjectsByKindAndName) withPrimaryAndCanaryWaypoints() []kubeObjectsByKindAndName {
+func (s kubeObjectsByKindAndName) splitIntoPrimaryAndCanaryViews() []kubeObjectsByKindAndName {
 	shared := maps.Clone(s)
 	second := false
 	for key, o := range s {

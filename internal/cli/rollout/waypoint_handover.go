@@ -23,17 +23,17 @@ const propagationDelay = 2 * time.Second
 // Service's traffic between two waypoints by weight. A waypoint with weight 0
 // is configured for the Service but receives no traffic. Istio versions before
 // 1.32 lack the feature, so the steps have no effect there.
-type gracefulWaypointSwitch struct {
-	stepsToPrepareGainingWaypoint []KubectlStep // configure the waypoint that gains traffic
+type waypointCutoverPlan struct {
+	stepsToConfigureTargetWaypoint []KubectlStep // configure the waypoint that gains traffic
 	// Move the traffic while both waypoints are configured.
-	stepsToShiftTraffic []KubectlStep
+	trafficShiftCommands []KubectlStep
 }
 
 // planTrafficShiftForService adds to h the steps that safely shift percent of
 // the connections to the Service s to newWaypoint. It returns the Service with
 // the labels that it will have after those steps. The caller must still add the
 // steps that set the final labels.
-func (h *gracefulWaypointSwitch) planTrafficShiftForService(
+func (h *waypointCutoverPlan) addStepsForService(
 	f *NamespaceSnapshot, s *kubeObject, newWaypoint waypointRef, percent int,
 ) (*kubeObject, error) {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
@@ -51,15 +51,15 @@ func (h *gracefulWaypointSwitch) planTrafficShiftForService(
 		return nil, err
 	}
 	record := func(phase *[]KubectlStep, step KubectlStep) {
-		*phase, state = append(*phase, step), mergePatch(state, step.effectOnKubeObject.mergePatch)
+		*phase, state = append(*phase, step), mergePatch(state, step.equivalentMergePatch.mergePatch)
 	}
 	prepare := func(waypoint waypointRef) {
 		labels := jsonObject{canaryLabel: waypoint.name}
 		if _, set := s.Metadata.Labels[canaryNamespaceLabel]; set {
 			labels[canaryNamespaceLabel] = nil
 		}
-		record(&h.stepsToPrepareGainingWaypoint, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
-		record(&h.stepsToPrepareGainingWaypoint, labelStep(s, labels))
+		record(&h.stepsToConfigureTargetWaypoint, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: "0"}))
+		record(&h.stepsToConfigureTargetWaypoint, newSetLabelsStep(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
@@ -67,7 +67,7 @@ func (h *gracefulWaypointSwitch) planTrafficShiftForService(
 		prepare(rest)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
-		record(&h.stepsToShiftTraffic, patchStep(s, jsonObject{"metadata": jsonObject{
+		record(&h.trafficShiftCommands, patchStep(s, jsonObject{"metadata": jsonObject{
 			"labels":      jsonObject{useWaypointLabel: waypointLabelBeforeRollout(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
@@ -77,7 +77,7 @@ func (h *gracefulWaypointSwitch) planTrafficShiftForService(
 			prepare(newWaypoint)
 		}
 		if percent%100 == 0 {
-			record(&h.stepsToShiftTraffic, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
+			record(&h.trafficShiftCommands, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
 	raw, err := json.Marshal(state)
@@ -92,10 +92,10 @@ func (h *gracefulWaypointSwitch) planTrafficShiftForService(
 // waypoints, in two phases. The first phase makes istiod configure the
 // receiving waypoint, and the second shifts the traffic to it. Each phase ends
 // with a pause for the configuration to propagate.
-func (h *gracefulWaypointSwitch) orderedKubectlSteps() (steps []KubectlStep) {
-	for _, phase := range [][]KubectlStep{h.stepsToPrepareGainingWaypoint, h.stepsToShiftTraffic} {
+func (h *waypointCutoverPlan) listStepsInOrder() (steps []KubectlStep) {
+	for _, phase := range [][]KubectlStep{h.stepsToConfigureTargetWaypoint, h.trafficShiftCommands} {
 		if len(phase) > 0 {
-			steps = slices.Concat(steps, phase, []KubectlStep{pauseStep(propagationDelay)})
+			steps = slices.Concat(steps, phase, []KubectlStep{newSleepStep(propagationDelay)})
 		}
 	}
 	return steps
@@ -105,7 +105,7 @@ func (h *gracefulWaypointSwitch) orderedKubectlSteps() (steps []KubectlStep) {
 // percentage of the connections to the Service s that currently use
 // newWaypoint. If so, applying percent is a partial or full rollback to the old
 // waypoint.
-func reducesTrafficToNewWaypoint(s *kubeObject, newWaypoint waypointRef, percent int) bool {
+func isCanaryRollback(s *kubeObject, newWaypoint waypointRef, percent int) bool {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 	// Istio ignores an invalid weight, too.

@@ -122,13 +122,13 @@ type waypointReadinessCheck struct {
 	// isRollbackTarget is true for a waypoint that traffic returns to. One
 	// ready pod is then enough, so that an unfinished rollout of that waypoint
 	// does not block a rollback.
-	isRollbackTarget bool
-	timeout          time.Duration
+	oneReadyPodIsEnough bool
+	timeout             time.Duration
 }
 
 // stepWaitingForPodsToRunImage returns a step that waits until all pods of the
 // waypoint p are ready and run image. A nil image accepts any image.
-func (f *NamespaceSnapshot) stepWaitingForPodsToRunImage(p waypointRef, image *string) KubectlStep {
+func (f *NamespaceSnapshot) newWaitForPodsWithImageStep(p waypointRef, image *string) KubectlStep {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
 	return KubectlStep{
 		Args: []string{
@@ -147,7 +147,7 @@ func (f *NamespaceSnapshot) awaitFallbackWaypointStep(p waypointRef) KubectlStep
 			"wait", "-n", p.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + p.name,
 			"--timeout=" + timeout.String(),
 		},
-		awaitedReadiness: &waypointReadinessCheck{waypoint: p, isRollbackTarget: true, timeout: timeout},
+		awaitedReadiness: &waypointReadinessCheck{waypoint: p, oneReadyPodIsEnough: true, timeout: timeout},
 	}
 }
 
@@ -156,7 +156,7 @@ func (f *NamespaceSnapshot) awaitFallbackWaypointStep(p waypointRef) KubectlStep
 // image. They are used when the commands are printed as a script instead of
 // being run. They must precede "kubectl rollout status", which could otherwise
 // report on the previous image.
-func (r *waypointReadinessCheck) kubectlArgsToWaitForImage() (calls [][]string) {
+func (r *waypointReadinessCheck) buildKubectlWaitArgs() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
 			"wait", "-n", r.waypoint.namespace, "--for=" + condition, "deployment/" + r.waypoint.name,
@@ -184,7 +184,7 @@ type waypointReadinessStatus struct {
 func (r *waypointReadinessCheck) evaluatePods(w *waypointDeploymentAndPods) waypointReadinessStatus {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
-	case ready > 0 && (r.isRollbackTarget || d == nil && r.requiredImage == nil):
+	case ready > 0 && (r.oneReadyPodIsEnough || d == nil && r.requiredImage == nil):
 		return waypointReadinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
 		return waypointReadinessStatus{
@@ -216,7 +216,7 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointDeploymentAndPods) wayp
 		}
 		obstacle := p.NotReadyReason()
 		state = waypointReadinessStatus{
-			failing: obstacle.IsFailureNotNormalStartup, message: "pod " + p.Name() + ": " + obstacle.String(),
+			failing: obstacle.IndicatesPodFailure, message: "pod " + p.Name() + ": " + obstacle.String(),
 			hint: p.TroubleshootingHint(r.waypoint.namespace),
 		}
 	}
@@ -233,7 +233,7 @@ func (r *waypointReadinessCheck) pollUntilMet(
 	for {
 		w, err := readWorkload(ctx)
 		// It may be in another team's namespace.
-		if r.isRollbackTarget && kubectl.IsForbidden(err) {
+		if r.oneReadyPodIsEnough && kubectl.IsForbidden(err) {
 			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
 			return nil
 		} else if err != nil {

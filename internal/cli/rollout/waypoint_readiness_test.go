@@ -92,7 +92,7 @@ func TestAwaitReadiness(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := waypointReadinessCheck{
-				requiredImage: new("a/new"), isRollbackTarget: c.fallback, timeout: DefaultTimeout,
+				requiredImage: new("a/new"), oneReadyPodIsEnough: c.fallback, timeout: DefaultTimeout,
 			}
 			start := time.Now()
 			err := r.pollUntilMet(t.Context(),
@@ -116,18 +116,18 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 		{"apply", 10, "cart-waypoint"}, {"canary", 100, "cart-waypoint"}, {"canary", 50, "cart-waypoint waypoint"},
 		{"canary", 0, "waypoint"}, {"canary", 100, "cart-waypoint"}, {"delete", 0, "waypoint"},
 	} {
-		plan := map[string]func(*NamespaceSnapshot, ApplyAndCanaryOptions) ([]KubectlStep, []string, error){
+		plan := map[string]func(*NamespaceSnapshot, DedicatedWaypointOptions) ([]KubectlStep, []string, error){
 			"apply": Apply, "canary": PlanCanaryTrafficShift,
-			"delete": func(f *NamespaceSnapshot, _ ApplyAndCanaryOptions) ([]KubectlStep, []string, error) {
+			"delete": func(f *NamespaceSnapshot, _ DedicatedWaypointOptions) ([]KubectlStep, []string, error) {
 				return f.planDelete("cart-waypoint")
 			},
 		}[c.command]
-		steps, _, err := plan(f, ApplyAndCanaryOptions{
-			ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent,
+		steps, _, err := plan(f, DedicatedWaypointOptions{
+			WorkloadServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent,
 		})
 		var awaited []string
 		for _, s := range steps {
-			if s.effectOnKubeObject != nil && s.effectOnKubeObject.kind == "Service" {
+			if s.equivalentMergePatch != nil && s.equivalentMergePatch.kind == "Service" {
 				break
 			}
 			if s.awaitedReadiness != nil {
@@ -158,7 +158,7 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 		{0, "waypoint 0% cart-waypoint | waypoint"},
 		{0, "waypoint"},
 	} {
-		o := ApplyAndCanaryOptions{ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent}
+		o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent}
 		steps, _, err := Apply(f, o)
 		if err != nil {
 			t.Fatal(err)
@@ -169,15 +169,15 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 				continue
 			}
 			interrupted := stateAfterSteps(t, f, steps[:i])
-			states = append(states, interrupted.describeWaypointsOfCartService())
+			states = append(states, interrupted.formatWaypointsOfTestService())
 			again, _, err := Apply(interrupted, o)
-			if got := stateAfterSteps(t, interrupted, again).describeWaypointsOfCartService(); err != nil ||
+			if got := stateAfterSteps(t, interrupted, again).formatWaypointsOfTestService(); err != nil ||
 				!strings.HasSuffix(c.want, "| "+got) {
 				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v)", c.percent, i, got, err)
 			}
 		}
 		f = stateAfterSteps(t, f, steps)
-		if got := strings.Join(append(states, f.describeWaypointsOfCartService()), " | "); got != c.want {
+		if got := strings.Join(append(states, f.formatWaypointsOfTestService()), " | "); got != c.want {
 			t.Errorf("%d%%: got %q, want %q", c.percent, got, c.want)
 		}
 	}

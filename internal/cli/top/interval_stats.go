@@ -24,7 +24,7 @@ type IntervalStats struct {
 	Policies        []PolicyStats  `json:"policies"`
 	Failures        []FailureStats `json:"failures"`
 	// Replicas is set if the window merges the replicas of a waypoint.
-	Replicas *admin.IncludedAndMissingReplicas `json:"replicas,omitempty"`
+	Replicas *admin.ReplicaQuerySummary `json:"replicas,omitempty"`
 }
 
 // RouteStats holds the traffic statistics of one route for one sampling
@@ -72,7 +72,7 @@ func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
 		Routes:   []RouteStats{},
 		Policies: []PolicyStats{},
 	}
-	w.Replicas = to.ReplicaCoverage
+	w.Replicas = to.QueriedReplicas
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
 	if from.CountingSince.Equal(to.CountingSince) {
 		for i := range from.RouteCounts {

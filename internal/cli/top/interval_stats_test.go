@@ -28,8 +28,8 @@ func TestIntervalStatsTable(t *testing.T) {
 			Durations: []metrics.DurationCount{{Micros: 1000, Count: 7}},
 		},
 	}, PolicyDecisionCounts: []admin.PolicyDecisionCount{
-		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcedOrDryRun: "enforced", Decisions: 57},
-		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcedOrDryRun: "enforced", Decisions: 3},
+		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcementMode: "enforced", Decisions: 57},
+		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcementMode: "enforced", Decisions: 3},
 	}}
 	to := &admin.TopEndpointResponse{NodeID: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
 		TakenAt: since.Add(10 * time.Second), CountingSince: since, RouteCounts: []metrics.RouteCounts{
@@ -40,9 +40,9 @@ func TestIntervalStatsTable(t *testing.T) {
 			from.RouteCounts[1],
 			{RouteKey: key("pay.shop", "pay.0"), Requests: 2, Denied: 2},
 		}, PolicyDecisionCounts: []admin.PolicyDecisionCount{
-			{Policy: "none", Action: "ALLOW", Result: "denied", EnforcedOrDryRun: "dry_run", Decisions: 4},
-			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcedOrDryRun: "enforced", Decisions: 557},
-			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcedOrDryRun: "enforced", Decisions: 105},
+			{Policy: "none", Action: "ALLOW", Result: "denied", EnforcementMode: "dry_run", Decisions: 4},
+			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcementMode: "enforced", Decisions: 557},
+			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcementMode: "enforced", Decisions: 105},
 		}}
 	w := NewIntervalStats(from, to)
 	const want = `waypoint-1.shop  12:00:10  requests 60/s  errors 1.0 %  denied 10/s

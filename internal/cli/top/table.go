@@ -101,7 +101,7 @@ func formatPolicy(p *PolicyStats) string {
 	if p.Policy == "none" {
 		s = p.Result + ": no " + p.Action + " policy matched"
 	}
-	if p.EnforcedOrDryRun == "dry_run" {
+	if p.EnforcementMode == "dry_run" {
 		s += " (dry run)"
 	}
 	return s

@@ -37,7 +37,7 @@ const (
 
 // clustersCommonToAllWaypoints returns the clusters that every waypoint has,
 // regardless of its Services.
-func (b *xdsBuilder) clustersCommonToAllWaypoints() []*clusterv3.Cluster {
+func (b *xdsBuilder) buildCommonClusters() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdleTimeout)},
 		UpstreamProtocolOptions:   explicitHTTP2(&corev3.Http2ProtocolOptions{AllowConnect: true}),
@@ -50,11 +50,11 @@ func (b *xdsBuilder) clustersCommonToAllWaypoints() []*clusterv3.Cluster {
 	}
 
 	main := b.baseCluster("main_internal", internal)
-	setInternalEndpoint(main, "main_internal")
+	pointClusterAtInternalListener(main, "main_internal")
 	main.TransportSocket = b.internalUpstreamSocket(nil)
 
 	encap := b.baseCluster("encap", internal)
-	setInternalEndpoint(encap, "connect_originate")
+	pointClusterAtInternalListener(encap, "connect_originate")
 	encap.TransportSocket = b.internalUpstreamSocket(nil)
 
 	originate := b.originalDstCluster("connect_originate", tunnel)
@@ -67,7 +67,7 @@ func (b *xdsBuilder) clustersCommonToAllWaypoints() []*clusterv3.Cluster {
 	originate.TransportSocket = b.upstreamTLS(ns)
 
 	inner := b.baseCluster("inner_connect_originate", once)
-	setInternalEndpoint(inner, "outer_connect_originate")
+	pointClusterAtInternalListener(inner, "outer_connect_originate")
 	inner.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream_with_tls",
 		ConfigType: &corev3.TransportSocket_TypedConfig{
 			TypedConfig: b.marshalAny(&internalv3.InternalUpstreamTransport{TransportSocket: b.upstreamTLS()}),
@@ -108,7 +108,7 @@ func (b *xdsBuilder) originalDstCluster(name string, http *upstreamv3.HttpProtoc
 
 // setInternalEndpoint makes c a static cluster whose only endpoint is the named
 // internal listener.
-func setInternalEndpoint(c *clusterv3.Cluster, listener string) {
+func pointClusterAtInternalListener(c *clusterv3.Cluster, listener string) {
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(),
 		Endpoints: []*endpointv3.LocalityLbEndpoints{{

@@ -50,13 +50,13 @@ func (b *xdsBuilder) httpChainForDirectPodTraffic() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
 	return &listenerv3.FilterChain{
-		Name: "direct-http", Filters: []*listenerv3.Filter{b.filterSavingOriginalDstForHBONE(), b.hcmFilter(m)},
+		Name: "direct-http", Filters: []*listenerv3.Filter{b.buildConnectAuthorityFilter(), b.hcmFilter(m)},
 	}
 }
 
 func (b *xdsBuilder) tcpChainForDirectPodTraffic() *listenerv3.FilterChain {
 	return &listenerv3.FilterChain{
-		Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.filterSavingOriginalDstForHBONE()},
+		Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.buildConnectAuthorityFilter()},
 			b.tcpFilters("encap", b.compilePolicies(nil, true))...),
 	}
 }
@@ -85,7 +85,7 @@ func (b *xdsBuilder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv
 // that istiod names "connect_authority". The filter shares the connection's
 // original destination address with the upstream connection. Istio's "encap"
 // cluster needs that address to forward the traffic over HBONE.
-func (b *xdsBuilder) filterSavingOriginalDstForHBONE() *listenerv3.Filter {
+func (b *xdsBuilder) buildConnectAuthorityFilter() *listenerv3.Filter {
 	const key = "envoy.filters.listener.original_dst.local_ip"
 	v := filterStateValue(key, "%FILTER_STATE("+key+":PLAIN)%")
 	v.SharedWithUpstream = filterstatev3.FilterStateValue_ONCE

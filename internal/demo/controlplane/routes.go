@@ -42,7 +42,7 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 		}
 		if r.IsVirtualService {
 			routes, incomplete = append(routes, extractEnvoyRoutes(b.buildEnvoyRoutesWithSortKeys(r, s, p))...),
-				incomplete || r.HasSkippedMatches
+				incomplete || r.HasUnsupportedMatchRules
 			continue
 		}
 		if mergedAt < 0 {

@@ -66,7 +66,7 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	} {
 		out.add(xdsclient.TypeListener, l.GetName(), l)
 	}
-	clusters := b.clustersCommonToAllWaypoints()
+	clusters := b.buildCommonClusters()
 	if o.TraceCollectorAddr != "" {
 		clusters = append(clusters, b.collectorCluster())
 	}

@@ -53,10 +53,10 @@ type manifestIndex struct {
 	referencedServices []objectRef
 	// By Service key; defined by a ServiceEntry.
 	externalHosts               map[string]bool
-	subsetLabelsByService       map[string][]map[string]string // labels by Service key
+	labelsOfSubsetsByService    map[string][]map[string]string // labels by Service key
 	referencedServiceAccounts   []ServiceAccount
 	pods                        []namespacedPodLabels
-	podLabelsSelectedByPolicies []namespacedPodLabels // of policies
+	policyPodSelectors          []namespacedPodLabels // of policies
 	generatedObjectDescriptions []string
 }
 
@@ -69,14 +69,14 @@ type manifestIndex struct {
 //
 // Services, pods and service accounts that userFiles refers to but does not
 // define are created automatically. The result generated describes them.
-func CompleteWithDefaults(userFiles, defaults []File) (all []File, generated []string) {
+func AddDefaultManifests(userFiles, defaults []File) (all []File, generated []string) {
 	o := &manifestIndex{
 		definedObjects: map[string]bool{}, externalHosts: map[string]bool{},
-		subsetLabelsByService: map[string][]map[string]string{},
+		labelsOfSubsetsByService: map[string][]map[string]string{},
 	}
 	resources := readValidResources(userFiles)
 	for _, r := range resources {
-		o.hostParser.learnNamespaceAndExternalHosts(r)
+		o.hostParser.addKnownNamespaceAndHosts(r)
 	}
 	for _, r := range resources {
 		o.recordDefinition(r)
@@ -164,12 +164,12 @@ func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 	case "DestinationRule":
 		namespace, name, _ := o.hostParser.parseServiceHost(spec.Host, r.Namespace)
 		for _, s := range spec.Subsets {
-			o.subsetLabelsByService[serviceKey(namespace,
-				name)] = append(o.subsetLabelsByService[serviceKey(namespace, name)], s.Labels)
+			o.labelsOfSubsetsByService[serviceKey(namespace,
+				name)] = append(o.labelsOfSubsetsByService[serviceKey(namespace, name)], s.Labels)
 		}
 	case "AuthorizationPolicy":
 		if len(spec.Selector.MatchLabels) > 0 {
-			o.podLabelsSelectedByPolicies = append(o.podLabelsSelectedByPolicies,
+			o.policyPodSelectors = append(o.policyPodSelectors,
 				namespacedPodLabels{r.Namespace, spec.Selector.MatchLabels})
 		}
 	case "RequestAuthentication", "WasmPlugin", "TrafficExtension":
@@ -290,7 +290,7 @@ metadata: {name: %q, namespace: %q}
 // accounts that are referred to but not defined.
 func (o *manifestIndex) generateMissingManifests() []byte {
 	selectorLabels := map[string]map[string]string{}
-	for _, s := range o.podLabelsSelectedByPolicies {
+	for _, s := range o.policyPodSelectors {
 		name := firstNonEmptyLabel(s.labels, "", "app", "app.kubernetes.io/name")
 		if name != "" && !slices.ContainsFunc(o.pods, func(p namespacedPodLabels) bool {
 			return p.namespace == s.namespace && matchesSelector(s.labels, p.labels)
@@ -315,7 +315,7 @@ func (o *manifestIndex) generateMissingManifests() []byte {
 		port := cmp.Or(ports[key], 80)
 		o.generatedObjectDescriptions = append(o.generatedObjectDescriptions, fmt.Sprintf("%s, port %d", key, port))
 		fmt.Fprintf(&out, serviceTemplate, s.Name, s.Namespace, port)
-		subsets := o.subsetLabelsByService[key]
+		subsets := o.labelsOfSubsetsByService[key]
 		if len(subsets) == 0 {
 			subsets = []map[string]string{nil}
 		}

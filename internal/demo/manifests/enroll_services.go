@@ -21,8 +21,8 @@ func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 		switch w := (Waypoint{d.Namespace, ref.Name}); {
 		case ref.Kind == "Service":
 			r.policyTargetServices[serviceKey(d.Namespace, ref.Name)] = true
-		case ref.Kind == "Gateway" && !slices.Contains(r.gatewaysNamedInTargetRefs, w):
-			r.gatewaysNamedInTargetRefs = append(r.gatewaysNamedInTargetRefs, w)
+		case ref.Kind == "Gateway" && !slices.Contains(r.gatewaysTargetedByPolicies, w):
+			r.gatewaysTargetedByPolicies = append(r.gatewaysTargetedByPolicies, w)
 		}
 	}
 }
@@ -46,8 +46,8 @@ func (r *meshReader) waypointFromUseWaypointLabel(s serviceWithSourceManifest) W
 // Service's namespace. It returns the candidate, or false if there is none.
 func (r *meshReader) findAlternativeWaypoint(s serviceWithSourceManifest) (Waypoint, bool) {
 	var elsewhere Waypoint
-	for _, w := range r.gatewaysNamedInTargetRefs {
-		if forServices, defined := r.isServiceWaypointByGateway[w]; w == r.mesh.Waypoint || defined && !forServices {
+	for _, w := range r.gatewaysTargetedByPolicies {
+		if forServices, defined := r.gatewayServesServices[w]; w == r.mesh.Waypoint || defined && !forServices {
 			continue
 		}
 		if w.Namespace == s.Namespace {
@@ -82,9 +82,9 @@ func (r *meshReader) enrollServices() error {
 			verb, other)
 		r.warnf(s.sourceManifest, "%s", problem)
 		excluded = append(excluded, s.sourceManifest.String()+" "+problem)
-		if forServices, defined := r.isServiceWaypointByGateway[other]; forServices ||
+		if forServices, defined := r.gatewayServesServices[other]; forServices ||
 			!defined && r.userManifestsLackWaypoint {
-			r.alternativeWaypoint = cmp.Or(r.alternativeWaypoint, other)
+			r.otherWaypointUsedByService = cmp.Or(r.otherWaypointUsedByService, other)
 		}
 	}
 	for _, s := range r.services {
@@ -99,10 +99,10 @@ func (r *meshReader) enrollServices() error {
 			} else {
 				list = &r.mesh.Services
 			}
-		case !enrollAll, slices.Contains(r.gatewaysNamedInTargetRefs, w),
+		case !enrollAll, slices.Contains(r.gatewaysTargetedByPolicies, w),
 			// ALLOW policies add up, so those of the demo's waypoint could
 			// allow a request that the Service's own policies do not.
-			slices.Contains(r.gatewaysNamedInTargetRefs, r.mesh.Waypoint) &&
+			slices.Contains(r.gatewaysTargetedByPolicies, r.mesh.Waypoint) &&
 				r.policyTargetServices[serviceKey(s.Namespace, s.Name)]:
 			exclude(s, "uses", w)
 		default:
@@ -111,7 +111,7 @@ func (r *meshReader) enrollServices() error {
 		*list = append(*list, s.Service)
 	}
 	if len(r.mesh.Services) > 0 {
-		r.alternativeWaypoint = Waypoint{}
+		r.otherWaypointUsedByService = Waypoint{}
 		return nil
 	}
 	problem := fmt.Sprintf("no Service uses the waypoint; label a Service or its Namespace with %s: %s",

@@ -41,7 +41,7 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 		return err
 	}
 	self, forServices := Waypoint{d.Namespace, d.Name}, isWaypointForServices(spec.GatewayClassName, d.Labels)
-	r.isServiceWaypointByGateway[self] = forServices
+	r.gatewayServesServices[self] = forServices
 	if forServices {
 		r.waypointNamespaces[d.Namespace], r.userManifestsLackWaypoint = true, d.file.BuiltIn
 	}

@@ -14,7 +14,7 @@ const serviceHostSuffix = ".svc." + TrustDomain
 // commonTopLevelDomains are the suffixes that suggest an internet host. The
 // public suffix list is too broad for this, because it has many words that are
 // ordinary namespace names, such as shop and prod.
-const commonTopLevelDomains = " com org net edu gov mil int info biz io ai co dev app cloud me tv xyz local internal" +
+const wellKnownInternetTLDs = " com org net edu gov mil int info biz io ai co dev app cloud me tv xyz local internal" +
 	" at au be br ca ch cn cz de dk es eu fi fr ie il in it jp kr mx nl no nz pl pt ru se sg tw ua uk us za "
 
 // A hostParser determines which Service the host of a VirtualService or
@@ -26,7 +26,7 @@ type hostParser struct {
 
 // learnNamespaceAndExternalHosts records the namespace and the external hosts
 // that r defines.
-func (p *hostParser) learnNamespaceAndExternalHosts(r *manifest.UndecodedResource) {
+func (p *hostParser) addKnownNamespaceAndHosts(r *manifest.UndecodedResource) {
 	if p.knownNamespaces == nil {
 		p.knownNamespaces, p.serviceEntryHosts = map[string]bool{}, map[string]bool{}
 	}
@@ -52,7 +52,7 @@ func (p *hostParser) parseServiceHost(host, defaultNamespace string) (namespace,
 		return "", host, false
 	case namespace != "" && suffix == "":
 		if p.serviceEntryHosts[host] ||
-			!p.knownNamespaces[namespace] && strings.Contains(commonTopLevelDomains, " "+namespace+" ") {
+			!p.knownNamespaces[namespace] && strings.Contains(wellKnownInternetTLDs, " "+namespace+" ") {
 			return "", host, false
 		}
 	}

@@ -98,14 +98,14 @@ type meshReader struct {
 	usesBuiltInManifests bool // the input includes the built-in manifests
 
 	builtInNamespaces          map[string]bool
-	isServiceWaypointByGateway map[Waypoint]bool // whether each is a waypoint for Services
+	gatewayServesServices      map[Waypoint]bool // whether each is a waypoint for Services
 	waypointNamespaces         map[string]bool   // namespaces with a waypoint for Services
 	userManifestsLackWaypoint  bool              // the user defines no waypoint
-	gatewaysNamedInTargetRefs  []Waypoint        // by policies and extensions
+	gatewaysTargetedByPolicies []Waypoint        // by policies and extensions
 	policyTargetServices       map[string]bool   // by Service key
 	// alternativeWaypoint is a waypoint that a Service would use, if none uses
 	// the demo's.
-	alternativeWaypoint Waypoint
+	otherWaypointUsedByService Waypoint
 }
 
 // Load parses files and returns the mesh that they describe. The error lists
@@ -113,8 +113,8 @@ type meshReader struct {
 func Load(files []File) (*Mesh, error) {
 	r := newReader(Waypoint{})
 	mesh, err := r.load(files)
-	if r.alternativeWaypoint.Name != "" {
-		return newReader(r.alternativeWaypoint).load(files)
+	if r.otherWaypointUsedByService.Name != "" {
+		return newReader(r.otherWaypointUsedByService).load(files)
 	}
 	return mesh, err
 }
@@ -125,8 +125,8 @@ func Load(files []File) (*Mesh, error) {
 func newReader(w Waypoint) *meshReader {
 	return &meshReader{
 		mesh: Mesh{Waypoint: w}, labelsByNamespace: map[string]map[string]string{},
-		builtInNamespaces:          map[string]bool{},
-		isServiceWaypointByGateway: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
+		builtInNamespaces:     map[string]bool{},
+		gatewayServesServices: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
 		policyTargetServices: map[string]bool{},
 	}
 }
@@ -134,7 +134,7 @@ func newReader(w Waypoint) *meshReader {
 func (r *meshReader) load(files []File) (*Mesh, error) {
 	documents, sources, errs := r.parseFiles(files)
 	for _, d := range documents {
-		r.hostParser.learnNamespaceAndExternalHosts(d.UndecodedResource)
+		r.hostParser.addKnownNamespaceAndHosts(d.UndecodedResource)
 		r.recordPolicyTargets(d)
 	}
 	// Other objects refer to the waypoint, so Gateways are read first.
@@ -186,7 +186,7 @@ func (r *meshReader) parseFiles(
 			if at, ok := positions[key]; ok && d.Name != "" {
 				if old := documents[at]; !bytes.Equal(old.JSON(), d.JSON()) {
 					r.warnf(d, "the definition at %s replaces the one at %s", d.SourceLocation, old.SourceLocation)
-					r.mesh.FirstObjectDefinedTwice = cmp.Or(r.mesh.FirstObjectDefinedTwice, d.String())
+					r.mesh.FirstDuplicateResourceName = cmp.Or(r.mesh.FirstDuplicateResourceName, d.String())
 				}
 				documents[at] = d
 				continue
@@ -200,7 +200,7 @@ func (r *meshReader) parseFiles(
 
 // readFuncsByKubeKind returns a map from each supported Kubernetes kind and API
 // group to the function that reads objects of that kind.
-func (r *meshReader) readFuncsByKubeKind() map[string]func(*manifestDocument) error {
+func (r *meshReader) parsersByResourceKind() map[string]func(*manifestDocument) error {
 	readElsewhere := func(*manifestDocument) error { return nil } // see readPolicies
 	return map[string]func(*manifestDocument) error{
 		"Namespace.": func(d *manifestDocument) error {
@@ -231,7 +231,7 @@ func (r *meshReader) readFuncsByKubeKind() map[string]func(*manifestDocument) er
 }
 
 func (r *meshReader) readObject(d *manifestDocument) error {
-	read := r.readFuncsByKubeKind()[d.Kind+"."+d.Group()]
+	read := r.parsersByResourceKind()[d.Kind+"."+d.Group()]
 	switch {
 	case d.Kind == "":
 		return d.Errorf("", "not a Kubernetes object")

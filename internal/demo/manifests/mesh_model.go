@@ -41,7 +41,7 @@ type Mesh struct {
 	Warnings []string
 	// FirstObjectDefinedTwice is the first object that has two different
 	// definitions, if any.
-	FirstObjectDefinedTwice string
+	FirstDuplicateResourceName string
 }
 
 // A Waypoint identifies the waypoint's Gateway.

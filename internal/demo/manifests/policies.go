@@ -27,7 +27,7 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 		return err
 	}
 	r.policyManifests, r.mesh.Policies, r.mesh.RequestAuthentications = set, set.IstioPolicies(),
-		set.IstioAuthentications()
+		set.ToIstioRequestAuthentications()
 
 	config := set.MeshConfig
 	var setting string
@@ -80,7 +80,7 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	if len(manifest.TargetRefs(&p)) == 0 {
 		targets, unenforced = nil, "it selects no pod in the mesh"
 		for _, pod := range r.mesh.Pods {
-			if t := ztunnelTarget(pod); pod.UsesHBONE &&
+			if t := ztunnelPolicyTargetForPod(pod); pod.UsesHBONE &&
 				(p.Namespace == pod.Namespace || p.Namespace == "istio-system") &&
 				t.Workload.IsSelectedBy(p.Spec.GetSelector()) {
 				targets = []istio.Target{t}
@@ -117,7 +117,7 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 
 // ztunnelTarget returns the istio.Target that selects the policies that ztunnel
 // enforces for pod.
-func ztunnelTarget(pod *Pod) istio.Target {
+func ztunnelPolicyTargetForPod(pod *Pod) istio.Target {
 	return istio.Target{TCP: true, Workload: &istio.Workload{
 		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.ServiceAccount.Name,
 		Mode: istio.Ambient,
@@ -132,7 +132,7 @@ func (r *meshReader) compileZtunnelPolicies() error {
 		if !pod.UsesHBONE {
 			continue
 		}
-		rules, err := istio.Compile(r.mesh.Policies, ztunnelTarget(pod))
+		rules, err := istio.Compile(r.mesh.Policies, ztunnelPolicyTargetForPod(pod))
 		if err != nil {
 			return r.policyManifests.AddSourceLocationsToErrors(err)
 		}

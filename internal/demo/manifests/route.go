@@ -17,7 +17,7 @@ type Route struct {
 	// matching rule applies. In an HTTPRoute, the most specific match applies.
 	IsVirtualService bool
 	// HasSkippedMatches is true if the demo skips a match that istiod may use.
-	HasSkippedMatches bool
+	HasUnsupportedMatchRules bool
 
 	sourceManifest       *manifestDocument
 	wildcardHostSuffixes []string // of wildcard hosts

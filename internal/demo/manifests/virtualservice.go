@@ -113,7 +113,7 @@ func (r *meshReader) convertHTTPRule(route *Route, path string, in *networkingv1
 		default:
 			r.warnf(d, "%s is skipped because the demo does not simulate its %s", at, other[0])
 			// istiod also drops a match with sourceLabels for a waypoint.
-			route.HasSkippedMatches = route.HasSkippedMatches || len(m.GetSourceLabels()) == 0
+			route.HasUnsupportedMatchRules = route.HasUnsupportedMatchRules || len(m.GetSourceLabels()) == 0
 		}
 	}
 	for i, to := range in.GetRoute() {

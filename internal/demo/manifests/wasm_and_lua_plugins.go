@@ -38,7 +38,7 @@ type targetRef struct {
 
 // PluginAttachment holds the fields that select where an extension runs. It is
 // exported because the decoder sets it as an embedded struct.
-type PluginAttachment struct {
+type PluginTargetSelector struct {
 	TargetRef  *targetRef       `json:"targetRef"`
 	TargetRefs []targetRef      `json:"targetRefs"`
 	Selector   manifest.RawJSON `json:"selector"`
@@ -64,18 +64,18 @@ const unsupportedAuthzFeatureMessage = "the demo does not simulate this, and ski
 
 func (r *meshReader) readWasmPlugin(d *manifestDocument) error {
 	var spec struct {
-		PluginAttachment
+		PluginTargetSelector
 		WasmModule
 	}
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
 	}
-	return r.addPlugin(d, &spec.PluginAttachment, &spec.WasmModule, "spec", "")
+	return r.addPlugin(d, &spec.PluginTargetSelector, &spec.WasmModule, "spec", "")
 }
 
 func (r *meshReader) readTrafficExtension(d *manifestDocument) error {
 	var spec struct {
-		PluginAttachment
+		PluginTargetSelector
 		Wasm *WasmModule `json:"wasm"`
 		Lua  *struct {
 			InlineCode string `json:"inlineCode"`
@@ -88,15 +88,15 @@ func (r *meshReader) readTrafficExtension(d *manifestDocument) error {
 	case (spec.Wasm == nil) == (spec.Lua == nil):
 		return d.Errorf("spec", "exactly one of wasm and lua must be set")
 	case spec.Wasm != nil:
-		return r.addPlugin(d, &spec.PluginAttachment, spec.Wasm, "spec.wasm", "")
+		return r.addPlugin(d, &spec.PluginTargetSelector, spec.Wasm, "spec.wasm", "")
 	}
-	return r.addPlugin(d, &spec.PluginAttachment, nil, "", spec.Lua.InlineCode)
+	return r.addPlugin(d, &spec.PluginTargetSelector, nil, "", spec.Lua.InlineCode)
 }
 
 // addPlugin adds the plugin that the manifest d defines to the mesh. The plugin
 // is the Wasm module wasm, or the Lua source lua if wasm is nil. wasmPath is
 // the path of the module's fields within the manifest.
-func (r *meshReader) addPlugin(d *manifestDocument, a *PluginAttachment, wasm *WasmModule, wasmPath, lua string) error {
+func (r *meshReader) addPlugin(d *manifestDocument, a *PluginTargetSelector, wasm *WasmModule, wasmPath, lua string) error {
 	if a.Selector != nil {
 		r.warnf(d, "skipped because waypoints ignore a selector; use targetRefs")
 		return nil

@@ -70,7 +70,7 @@ func (c *Client) OpenTunnel(
 func (c *Client) connFor(ctx context.Context, k hboneConnPoolKey, identity string) (*h2.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if conn := c.conns[k]; conn != nil && conn.CanOpen() {
+	if conn := c.conns[k]; conn != nil && conn.CanOpenStream() {
 		return conn, nil
 	}
 	cert, err := c.ca.Issue(k.sourceServiceAccount.Principal())

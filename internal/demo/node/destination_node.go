@@ -23,7 +23,7 @@ const hbonePort = 15008
 // A Destination is the demo's destination node. Like ztunnel, it terminates
 // HBONE for each pod with that pod's certificate. It also runs each pod's
 // application.
-type Destination struct {
+type DestinationZtunnel struct {
 	ca      *ca.CA
 	network *Network
 	log     *slog.Logger
@@ -87,14 +87,14 @@ func (r *runningPod) updatePolicies(p *manifests.Pod) {
 }
 
 // NewDestination returns a destination node that has no pods.
-func NewDestination(authority *ca.CA, network *Network, log *slog.Logger) *Destination {
-	return &Destination{ca: authority, network: network, log: log, pods: map[netip.Addr]*runningPod{}}
+func NewDestination(authority *ca.CA, network *Network, log *slog.Logger) *DestinationZtunnel {
+	return &DestinationZtunnel{ca: authority, network: network, log: log, pods: map[netip.Addr]*runningPod{}}
 }
 
 // SyncPods starts and stops pods so that exactly the given pods are running.
 // The backends map gives, by pod IP, the host:port of a user's server that
 // replaces the pod's built-in application.
-func (d *Destination) SyncPods(pods []*manifests.Pod, backends map[netip.Addr]string) error {
+func (d *DestinationZtunnel) SyncPods(pods []*manifests.Pod, backends map[netip.Addr]string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	wanted := map[netip.Addr]bool{}
@@ -124,11 +124,11 @@ func (d *Destination) SyncPods(pods []*manifests.Pod, backends map[netip.Addr]st
 }
 
 // Close stops all pods.
-func (d *Destination) Close() {
+func (d *DestinationZtunnel) Close() {
 	_ = d.SyncPods(nil, nil) // stopping pods cannot fail
 }
 
-func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, error) {
+func (d *DestinationZtunnel) startPod(p *manifests.Pod, backend string) (*runningPod, error) {
 	serverCert, err := d.ca.IssueServerCert(p.Name)
 	if err != nil {
 		return nil, err
@@ -177,7 +177,7 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 	return r, nil
 }
 
-func (d *Destination) stopPod(r *runningPod) {
+func (d *DestinationZtunnel) stopPod(r *runningPod) {
 	for _, port := range listenPorts(r.pod) {
 		d.network.SetRoute(netip.AddrPortFrom(r.pod.IP, port), "")
 	}

@@ -25,11 +25,11 @@ type Options struct {
 	PolicyCount int
 	// AddMethodToOnePolicyRule adds a method to one rule in the first
 	// namespace, so that two generated directories can be compared.
-	AddMethodToOnePolicyRule bool
+	ModifyOnePolicyRule bool
 	// UseVariedServicesAndPolicies makes the mesh more like one that has grown
 	// over years. Each namespace gets twelve Services, and each policy has one
 	// to four distinct rules.
-	UseVariedServicesAndPolicies bool
+	GenerateRealisticMesh bool
 }
 
 // These are the numbers of policies and Services in each generated namespace.
@@ -45,8 +45,8 @@ func WriteManifests(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
 		t := namespaceManifestGenerator{
-			name: fmt.Sprintf("team-%04d", i), teamIndex: i, hasChangedRule: o.AddMethodToOnePolicyRule && i == 0,
-			useVariedServicesAndPolicies: o.UseVariedServicesAndPolicies,
+			name: fmt.Sprintf("team-%04d", i), teamIndex: i, modifyFirstPolicyRule: o.ModifyOnePolicyRule && i == 0,
+			generateRealisticMesh: o.GenerateRealisticMesh,
 		}
 		files[t.name+"/namespace.yaml"] = t.namespaceYAML()
 		files[t.name+"/workloads.yaml"] = t.workloadsYAML()
@@ -87,15 +87,15 @@ spec:
 
 // A namespaceManifestGenerator generates the manifests of one namespace.
 type namespaceManifestGenerator struct {
-	name                         string
-	teamIndex                    int
-	hasChangedRule               bool
-	useVariedServicesAndPolicies bool
+	name                  string
+	teamIndex             int
+	modifyFirstPolicyRule bool
+	generateRealisticMesh bool
 }
 
 // serviceCount returns the number of Services in the team's namespace.
-func (t *namespaceManifestGenerator) serviceCount() int {
-	if t.useVariedServicesAndPolicies {
+func (t *namespaceManifestGenerator) numServicesToGenerate() int {
+	if t.generateRealisticMesh {
 		return variedServicesPerNamespace
 	}
 	return servicesPerNamespace
@@ -136,7 +136,7 @@ func serviceName(i int) string {
 
 func (t *namespaceManifestGenerator) workloadsYAML() string {
 	var b strings.Builder
-	for i := range t.serviceCount() {
+	for i := range t.numServicesToGenerate() {
 		fmt.Fprintf(&b, `---
 apiVersion: v1
 kind: Service
@@ -180,7 +180,7 @@ func (t *namespaceManifestGenerator) authorizationPoliciesYAML() string {
 
 // writePolicy writes the team's i-th policy to b.
 func (t *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
-	name, head, rule := serviceName(i%t.serviceCount()), "", ""
+	name, head, rule := serviceName(i%t.numServicesToGenerate()), "", ""
 	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.teamIndex/7*7+i%7,
 		serviceName((i+3)%servicesPerNamespace))
 	target := fmt.Sprintf("  targetRefs:\n  - {kind: Service, group: \"\", name: %s}\n", name)
@@ -188,7 +188,7 @@ func (t *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
 		target = fmt.Sprintf("  selector:\n    matchLabels: {app: %s}\n", name)
 	}
 	methods := "[GET, HEAD]"
-	if t.hasChangedRule && i == 0 {
+	if t.modifyFirstPolicyRule && i == 0 {
 		methods = "[GET, HEAD, DELETE]"
 	}
 	switch {
@@ -212,7 +212,7 @@ func (t *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
 		head, rule = "  action: DENY\n", fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
 	}
 	for k := range i % 4 {
-		if !t.useVariedServicesAndPolicies || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {
+		if !t.generateRealisticMesh || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {
 			break
 		}
 		n := t.teamIndex*31 + i*7 + k

@@ -59,7 +59,7 @@ var _ filter.Callbacks = (*FakeCallbacks)(nil)
 
 // FakeCallbacksOf returns the fake callbacks of an exchange created by [New] or
 // [NewExchangeOnConn].
-func FakeCallbacksOf(x *filter.Exchange) *FakeCallbacks { return x.Callbacks.(*FakeCallbacks) }
+func GetFakeCallbacks(x *filter.Exchange) *FakeCallbacks { return x.Callbacks.(*FakeCallbacks) }
 
 // PerRoute returns l.PerRouteConfig.
 func (l *FakeCallbacks) PerRouteFilterConfig(string) any { return l.PerRouteConfig }
@@ -168,7 +168,7 @@ func (l *FakeCallbacks) InjectTrace(*message.Head) {}
 // the last call, and returns their concatenated output. The filters may modify
 // trailers, which may be nil.
 func RunBodyFilters(x *filter.Exchange, trailers *header.Fields, chunks ...string) (string, error) {
-	l := FakeCallbacksOf(x)
+	l := GetFakeCallbacks(x)
 	bodies := l.BodyFilters
 	l.BodyFilters = nil
 	if trailers == nil {

@@ -66,7 +66,7 @@ func (s exchangeFilterState) Field(string, string) (string, bool) { return "", f
 
 // SetPerRouteConfig makes config the per-route configuration of every filter in
 // x.
-func SetPerRouteConfig(x *filter.Exchange, config any) { FakeCallbacksOf(x).PerRouteConfig = config }
+func SetPerRouteConfig(x *filter.Exchange, config any) { GetFakeCallbacks(x).PerRouteConfig = config }
 
 // ParseJSON unmarshals protobuf JSON into m and returns m. It fails the test on
 // error.

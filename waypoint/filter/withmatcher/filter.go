@@ -16,7 +16,7 @@ import (
 
 // A MatchAction specifies the filters that run for a request that a [Matcher]
 // has matched.
-type MatchAction struct {
+type FiltersToRunOnMatch struct {
 	// Filters run in place of the default ones. The list is empty for
 	// SkipFilter.
 	Filters []filter.HTTPFilter
@@ -29,13 +29,13 @@ type MatchAction struct {
 // request, it evaluates a matcher and runs the HTTP filters that the matcher
 // selects.
 type ExtensionWithMatcher struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	// Matcher may be nil. A route can replace it with a *Matcher as its
 	// per-route configuration.
 	Matcher *FilterSelector
 	// DefaultAction runs if nothing matches. It has the wrapped filter, or no
 	// filter if that is a composite.
-	DefaultAction MatchAction
+	DefaultAction FiltersToRunOnMatch
 }
 
 // A matchedFilters is the per-request state of an ExtensionWithMatcher filter.
@@ -124,7 +124,7 @@ func (f *ExtensionWithMatcher) SelectableFilters() []filter.HTTPFilter {
 // Policies implements [filter.AuthzPolicyNameLister].
 func (f *ExtensionWithMatcher) AuthzPolicyNames() (names []string) {
 	for _, inner := range f.SelectableFilters() {
-		if e, ok := inner.(filter.AuthzPolicyNameLister); ok {
+		if e, ok := inner.(filter.FilterWithAuthzPolicies); ok {
 			names = append(names, e.AuthzPolicyNames()...)
 		}
 	}

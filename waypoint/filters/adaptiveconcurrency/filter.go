@@ -34,13 +34,13 @@ import (
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *adaptivev3.AdaptiveConcurrency) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *adaptivev3.AdaptiveConcurrency) (filter.HTTPFilter, error) {
 			return compile(base, name, c, stats)
 		})
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	disabled        bool
 	rejectionStatus int
 	controller      *gradientController
@@ -48,10 +48,10 @@ type httpFilter struct {
 }
 
 func compile(
-	base string, name filter.InstanceName, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
+	base string, name filter.ConfiguredFilterName, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		InstanceName: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
+		ConfiguredFilterName: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
 		rejectionStatus: http.StatusServiceUnavailable,
 		blockedRequests: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
 	}
@@ -62,16 +62,16 @@ func compile(
 	minRTTParams, limitParams := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
 	p := gradientConfig{
 		minRTTInterval: minRTTParams.GetInterval().AsDuration(), fixedMinRTT: minRTTParams.GetFixedValue().AsDuration(),
-		minRTTIntervalJitter:         xdsvalue.ValueOr(minRTTParams.GetJitter(), 15) / 100,
-		toleratedLatencyIncrease:     xdsvalue.ValueOr(minRTTParams.GetBuffer(), 25) / 100,
-		minRTTSamples:                int(xdsvalue.ValueOr(minRTTParams.GetRequestCount(), 50)),
-		minRTTMeasurementConcurrency: float64(xdsvalue.ValueOr(minRTTParams.GetMinConcurrency(), 3)),
-		updateInterval:               limitParams.GetConcurrencyUpdateInterval().AsDuration(),
-		maxConcurrencyLimit:          float64(xdsvalue.ValueOr(limitParams.GetMaxConcurrencyLimit(), 1000)),
-		latencyQuantile:              xdsvalue.ValueOr(g.GetSampleAggregatePercentile(), 50) / 100,
+		minRTTIntervalJitter:      xdsvalue.ValueOr(minRTTParams.GetJitter(), 15) / 100,
+		toleratedLatencyIncrease:  xdsvalue.ValueOr(minRTTParams.GetBuffer(), 25) / 100,
+		minRTTSamples:             int(xdsvalue.ValueOr(minRTTParams.GetRequestCount(), 50)),
+		limitWhileMeasuringMinRTT: float64(xdsvalue.ValueOr(minRTTParams.GetMinConcurrency(), 3)),
+		updateInterval:            limitParams.GetConcurrencyUpdateInterval().AsDuration(),
+		maxConcurrencyLimit:       float64(xdsvalue.ValueOr(limitParams.GetMaxConcurrencyLimit(), 1000)),
+		latencyQuantile:           xdsvalue.ValueOr(g.GetSampleAggregatePercentile(), 50) / 100,
 	}
 	p.minConcurrencyLimit = float64(xdsvalue.ValueOr(limitParams.GetMinConcurrencyLimit(),
-		uint32(p.minRTTMeasurementConcurrency)))
+		uint32(p.limitWhileMeasuringMinRTT)))
 	if p.minRTTInterval == 0 && p.fixedMinRTT == 0 {
 		return nil, errors.New("gradient_controller_config.min_rtt_calc_params: interval or fixed_value is required")
 	}

@@ -19,13 +19,13 @@ type gradientConfig struct {
 	minRTTSamples  int           // requests per minRTT measurement
 	// minRTTIntervalJitter is the largest fraction by which minRTTInterval is
 	// randomly extended, so that proxies do not all measure at the same time.
-	minRTTIntervalJitter         float64
-	minRTTMeasurementConcurrency float64       // concurrency limit while measuring
-	toleratedLatencyIncrease     float64       // tolerated latency increase over minRTT
-	updateInterval               time.Duration // time between two limit updates
-	latencyQuantile              float64       // quantile that summarizes the samples
-	minConcurrencyLimit          float64
-	maxConcurrencyLimit          float64
+	minRTTIntervalJitter      float64
+	limitWhileMeasuringMinRTT float64       // concurrency limit while measuring
+	toleratedLatencyIncrease  float64       // tolerated latency increase over minRTT
+	updateInterval            time.Duration // time between two limit updates
+	latencyQuantile           float64       // quantile that summarizes the samples
+	minConcurrencyLimit       float64
+	maxConcurrencyLimit       float64
 }
 
 // A gradientController computes and enforces the concurrency limit. It has no
@@ -67,7 +67,7 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 func (g *gradientController) startMinRTTMeasurement(now time.Time) {
 	g.measuringMinRTT, g.limitBeforeMinRTTMeasurement, g.concurrencyLimit, g.latencies, g.samplingStartTime = true,
 		g.concurrencyLimit,
-		g.minRTTMeasurementConcurrency,
+		g.limitWhileMeasuringMinRTT,
 		g.latencies[:0], now
 }
 
@@ -151,7 +151,7 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	}
 	g.concurrencyLimit = limit
 	// The measured minRTT may be wrong.
-	if g.intervalsAtMinConcurrency >= intervalsBeforeRemeasuringMinRTT && g.minRTTInterval > 0 {
+	if g.intervalsAtMinConcurrency >= maxUpdatesAtMinConcurrency && g.minRTTInterval > 0 {
 		g.intervalsAtMinConcurrency = 0
 		g.startMinRTTMeasurement(now)
 	}
@@ -160,4 +160,4 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 // intervalsBeforeRemeasuringMinRTT is the number of consecutive updates that
 // may leave the concurrency limit at its minimum. After that many, the minimum
 // round-trip time is measured again.
-const intervalsBeforeRemeasuringMinRTT = 5
+const maxUpdatesAtMinConcurrency = 5

@@ -43,7 +43,7 @@ import (
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *admissionv3.AdmissionControl) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *admissionv3.AdmissionControl) (filter.HTTPFilter, error) {
 			return compile(base, name, c, stats)
 		})
 }
@@ -61,7 +61,7 @@ const (
 var defaultGRPCSuccessCodes = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	disabled bool
 	// httpSuccessRanges lists the HTTP statuses that count as successes. If it
 	// is empty, every status below 500 is a success.
@@ -76,11 +76,11 @@ type httpFilter struct {
 }
 
 func compile(
-	base string, name filter.InstanceName, c *admissionv3.AdmissionControl, stats *metrics.Stats,
+	base string, name filter.ConfiguredFilterName, c *admissionv3.AdmissionControl, stats *metrics.Stats,
 ) (filter.HTTPFilter, error) {
 	base += "admission_control."
 	f := &httpFilter{
-		InstanceName: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
+		ConfiguredFilterName: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
 		httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
 		grpcSuccessCodes:  c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
 		aggression:        max(c.GetAggression().GetDefaultValue(), 1), successThreshold: defaultSuccessThreshold,

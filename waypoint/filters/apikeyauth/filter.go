@@ -37,7 +37,7 @@ import (
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *keyv3.ApiKeyAuth) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *keyv3.ApiKeyAuth) (filter.HTTPFilter, error) {
 			s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
 			counter := func(suffix string) *metrics.Counter {
 				return stats.EnvoyCounter(base + "api_key_auth." + suffix)
@@ -89,7 +89,7 @@ func compile(
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	settings                                                 *authSettings
 	allowedRequests, unauthorizedRequests, forbiddenRequests *metrics.Counter
 }

@@ -41,13 +41,13 @@ import (
 // NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.InstanceName, c *basicv3.BasicAuth) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *basicv3.BasicAuth) (filter.HTTPFilter, error) {
 		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
 			return nil, errors.New("allow_missing: requires emit_dynamic_metadata")
 		}
 		list, err := parseUserList(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
-			InstanceName: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
+			ConfiguredFilterName: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
 			authHeader:              cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
 			allowMissingCredentials: c.GetAllowMissing(), emitMetadata: c.GetEmitDynamicMetadata(), users: list,
 			allowedRequests: stats.Counter("http.basic_auth.allowed"),
@@ -61,13 +61,13 @@ func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HT
 
 // A userList holds the credentials of the users that may authenticate.
 type userList struct {
-	passwordHashes map[string]string // base64 SHA-1 of each user's password
-	realm          string            // if empty, the request URL is used
+	passwordHashes       map[string]string // base64 SHA-1 of each user's password
+	wwwAuthenticateRealm string            // if empty, the request URL is used
 }
 
 // parseUserList parses a user list in the format that htpasswd -s writes.
 func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
-	list, err := callout.InlineData(source)
+	list, err := callout.ReadInlineDataSource(source)
 	if err != nil {
 		return nil, fmt.Errorf("users: %w", err)
 	}
@@ -95,7 +95,7 @@ func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	usernameHeader, authHeader      string // header names
 	allowMissingCredentials         bool
 	emitMetadata                    bool
@@ -106,7 +106,7 @@ type httpFilter struct {
 func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	list := f.users
 	if routeUsers, ok := x.PerRouteFilterConfig(f.Name()).(*userList); ok {
-		list = &userList{routeUsers.passwordHashes, cmp.Or(routeUsers.realm, f.users.realm)}
+		list = &userList{routeUsers.passwordHashes, cmp.Or(routeUsers.wwwAuthenticateRealm, f.users.wwwAuthenticateRealm)}
 	}
 	// Repeated headers are joined, because the upstream might otherwise trust a
 	// value that was not checked.
@@ -151,7 +151,7 @@ const maxRealmPathLen = 256
 
 func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details string) filter.FilterChainAction {
 	f.deniedRequests.Inc()
-	realm := list.realm
+	realm := list.wwwAuthenticateRealm
 	if realm == "" {
 		path := x.Request.Path
 		realm = x.Request.Scheme + "://" + x.Request.Authority + path[:min(len(path), maxRealmPathLen)]

@@ -25,7 +25,7 @@ func TestOversizedBodyIsRejected(t *testing.T) {
 		{"in too many pieces", "a: b", []string{"123", "45", "6"}, http.StatusRequestEntityTooLarge},
 	} {
 		x := filtertest.New("POST", "/", c.header)
-		filtertest.FakeCallbacksOf(x).Body = []byte{}
+		filtertest.GetFakeCallbacks(x).Body = []byte{}
 		f.Request(x)
 		got := x.TakePendingLocalReply().Status
 		_, err := filtertest.RunBodyFilters(x, nil, c.chunks...)

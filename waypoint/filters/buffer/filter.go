@@ -34,8 +34,8 @@ const bufferingDisabled bodyLimit = -1
 
 // NewHTTPFilterCompiler returns the filter's compiler.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.InstanceName, c *bufferv3.Buffer) (filter.HTTPFilter, error) {
-		return &httpFilter{InstanceName: name, maxBytes: configuredLimit(c)}, nil
+	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *bufferv3.Buffer) (filter.HTTPFilter, error) {
+		return &httpFilter{ConfiguredFilterName: name, maxBytes: configuredLimit(c)}, nil
 	})
 	return filter.WithPerRouteConfig(out, func(c *bufferv3.BufferPerRoute) (any, error) {
 		if c.GetDisabled() {
@@ -50,7 +50,7 @@ func configuredLimit(c *bufferv3.Buffer) bodyLimit {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	maxBytes bodyLimit
 }
 

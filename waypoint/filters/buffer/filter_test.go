@@ -33,7 +33,7 @@ func TestBuffersBodyUpToLimit(t *testing.T) {
 			x := filtertest.New("POST", "/")
 			x.Request.Upgrade = c.upgrade
 			if c.body != "" {
-				filtertest.FakeCallbacksOf(x).Body = []byte(c.body)
+				filtertest.GetFakeCallbacks(x).Body = []byte(c.body)
 			}
 			if c.route != nil {
 				config, err := NewHTTPFilterCompiler().NewPerRouteConfig(c.route)

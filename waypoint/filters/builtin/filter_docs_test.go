@@ -75,7 +75,7 @@ func renderFilterMarkdownTables() string {
 
 	ignored := config.SafelyIgnoredExtensions()
 	for name, rule := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
-		if rule.Class < xdsfields.FailClosed && strings.Contains(name, ".filters.") {
+		if rule.SupportLevel < xdsfields.FailClosed && strings.Contains(name, ".filters.") {
 			ignored[name] = rule.Reason
 		}
 	}

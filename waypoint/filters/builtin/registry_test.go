@@ -110,7 +110,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 			}
 		}
 		c := &filter.Conn{ID: 1, ClientWorkload: connCopy.ClientWorkload}
-		x.State.CopySharedWithUpstream(nil, &c.FilterState)
+		x.State.CopyEntriesForUpstreamConn(nil, &c.FilterState)
 		local, _ := c.FilterState.Get(filter.OriginalDstLocalKey)
 		remote, _ := c.FilterState.Get(filter.OriginalDstRemoteKey)
 		c.LocalAddr, c.RemoteAddr = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote)

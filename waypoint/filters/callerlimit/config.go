@@ -42,7 +42,7 @@ type Limit struct {
 	Name string `json:"name"`
 	// RequestsPerPeriod is a count per period, such as "50/s", "5/m" or
 	// "100/10m".
-	RequestsPerPeriod string `json:"rate"`
+	MaxRequestRate string `json:"rate"`
 	// Burst is the size of a bucket. The default is the count of Rate.
 	Burst *float64 `json:"burst"`
 	// GroupRequestsBy is "client", "namespace", "header:NAME" or "claim:NAME".
@@ -62,7 +62,7 @@ type compiledLimit struct {
 	// across a push.
 	keyForReusingBuckets string
 	rate                 bucketRate
-	groupBy              bucketSelector
+	groupBy              requestGroupingRule
 	dryRun               bool
 	matchConditions      authz.Chain // nil if the limit applies to all requests
 
@@ -101,7 +101,7 @@ func (c Config) compile(namespace string) ([]*compiledLimit, error) {
 // compile validates and compiles one limit of a WasmPlugin in the given
 // namespace. Its errors begin with the name of the invalid field.
 func (spec Limit) compile(namespace string) (*compiledLimit, error) {
-	count, period, err := parseRate(spec.RequestsPerPeriod)
+	count, period, err := parseRate(spec.MaxRequestRate)
 	if err != nil {
 		return nil, fmt.Errorf("rate: %w", err)
 	}
@@ -111,17 +111,17 @@ func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 	}
 	switch {
 	case interval < float64(minTokenInterval):
-		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", spec.RequestsPerPeriod)
+		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", spec.MaxRequestRate)
 	case burst < 1 || burst != math.Trunc(burst):
 		return nil, fmt.Errorf("burst: invalid value %v: must be a whole number of at least 1", burst)
 	case interval > float64(maxBucketRefillTime):
-		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", spec.RequestsPerPeriod)
+		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", spec.MaxRequestRate)
 	case burst*interval > float64(maxBucketRefillTime):
 		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst,
-			spec.RequestsPerPeriod)
+			spec.MaxRequestRate)
 	}
 	l := &compiledLimit{
-		rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.RequestsPerPeriod),
+		rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.MaxRequestRate),
 	}
 	if l.groupBy, err = parseGrouping(spec.GroupRequestsBy); err != nil {
 		return nil, fmt.Errorf("per: %w", err)

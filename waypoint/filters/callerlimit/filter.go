@@ -36,22 +36,22 @@ type RateLimiterStore struct {
 	startTime time.Time
 	hashSeed  maphash.Seed // random, so that a client cannot construct colliding keys
 
-	locksByPluginName        filter.WeakValueCache[string, sync.Mutex]
-	bucketTables             filter.WeakValueCache[rateLimitIdentity, tokenBucketTable]
-	overLimitRequestCounters filter.WeakValueCache[OverLimitCounterKey, atomic.Uint64]
+	locksByPluginName        filter.WeakPointerMap[string, sync.Mutex]
+	bucketTables             filter.WeakPointerMap[rateLimitIdentity, tokenBucketTable]
+	overLimitRequestCounters filter.WeakPointerMap[LimitExceededMetricLabels, atomic.Uint64]
 }
 
 // A rateLimitIdentity identifies the token buckets of one rate limit, so that
 // an unchanged limit keeps its buckets after a configuration push.
 type rateLimitIdentity struct {
 	pluginName, limitDefinition string
-	indexAmongIdenticalLimits   int // distinguishes a plugin's identical limits
+	duplicateIndex              int // distinguishes a plugin's identical limits
 }
 
 // An OverLimitCounterKey identifies the metric that counts the requests over
 // one rate limit. It holds the name of the plugin, the name of the limit, and
 // whether the limit is a dry run.
-type OverLimitCounterKey struct {
+type LimitExceededMetricLabels struct {
 	Plugin, Limit string
 	DryRun        bool
 }
@@ -64,7 +64,7 @@ func NewRegistry(events *eventlog.RateLimitedLog) *RateLimiterStore {
 
 // ExceededCounts yields the number of requests that have exceeded each active
 // limit.
-func (r *RateLimiterStore) ExceededCounts(yield func(OverLimitCounterKey, uint64) bool) {
+func (r *RateLimiterStore) ExceededCounts(yield func(LimitExceededMetricLabels, uint64) bool) {
 	for series, n := range r.overLimitRequestCounters.All {
 		if !yield(series, n.Load()) {
 			return
@@ -74,11 +74,11 @@ func (r *RateLimiterStore) ExceededCounts(yield func(OverLimitCounterKey, uint64
 
 // NewRateLimitExtension returns the rate limit filter for the named WasmPlugin
 // resource. The name has istiod's form NAMESPACE.NAME.
-func (r *RateLimiterStore) NewRateLimitExtension(plugin string) extend.Extension {
+func (r *RateLimiterStore) NewExtensionForPlugin(plugin string) extend.Extension {
 	return extend.Filter(Name, func(c Config) extend.Hooks {
 		namespace, _, _ := strings.Cut(plugin, ".")
 		limits, _ := c.compile(namespace) // Validate has succeeded.
-		l := &pluginRateLimiter{
+		l := &rateLimitEnforcer{
 			registry: r, pluginName: plugin, limits: limits, mu: getOrCreateCachedValue(&r.locksByPluginName, plugin),
 		}
 		seen := map[string]int{}
@@ -86,20 +86,20 @@ func (r *RateLimiterStore) NewRateLimitExtension(plugin string) extend.Extension
 			limit.tokenBuckets = getOrCreateCachedValue(&r.bucketTables,
 				rateLimitIdentity{plugin, limit.keyForReusingBuckets, seen[limit.keyForReusingBuckets]})
 			limit.exceededCount = getOrCreateCachedValue(&r.overLimitRequestCounters,
-				OverLimitCounterKey{plugin, limit.name, limit.dryRun})
+				LimitExceededMetricLabels{plugin, limit.name, limit.dryRun})
 			seen[limit.keyForReusingBuckets]++
 		}
 		return extend.Hooks{Request: l.onRequest}
 	})
 }
 
-func getOrCreateCachedValue[K comparable, V any](s *filter.WeakValueCache[K, V], key K) *V {
+func getOrCreateCachedValue[K comparable, V any](s *filter.WeakPointerMap[K, V], key K) *V {
 	v, _ := s.GetOrCreate(key, func() (*V, error) { return new(V), nil })
 	return v
 }
 
 // A pluginRateLimiter enforces one version of a plugin's configuration.
-type pluginRateLimiter struct {
+type rateLimitEnforcer struct {
 	registry   *RateLimiterStore
 	pluginName string
 	limits     []*compiledLimit
@@ -111,20 +111,20 @@ type pluginRateLimiter struct {
 // A requiredBucketToken pairs a rate limit that applies to an HTTP request with
 // the token bucket to take a token from. It also holds the time until that
 // bucket has a token.
-type requiredBucketToken struct {
-	limit          *compiledLimit
-	bucketKey      bucketKey
-	timeUntilToken time.Duration // until the bucket has a token; zero if it has one now
+type applicableRateLimit struct {
+	limitConfig             *compiledLimit
+	tokenBucketKey          bucketKey
+	timeUntilTokenAvailable time.Duration // until the bucket has a token; zero if it has one now
 }
 
-func (l *pluginRateLimiter) onRequest(r *extend.Request) *extend.Reply {
+func (l *rateLimitEnforcer) onRequest(r *extend.Request) *extend.Reply {
 	x := extension.Unwrap(r)
 	// istiod names a chain "inbound-vip|PORT|PROTOCOL|HOST". All ports share
 	// buckets.
 	service := x.Record.FilterChain[strings.LastIndexByte(x.Record.FilterChain, '|')+1:]
 	owner := l.hashBucketID(service, x.Record.PeerPrincipal, "")
 
-	var storage [maxLimitsPerPlugin]requiredBucketToken
+	var storage [maxLimitsPerPlugin]applicableRateLimit
 	charges := storage[:0]
 	for _, limit := range l.limits {
 		if limit.matchConditions != nil && !rbac.PoliciesAllowRequest(limit.matchConditions, x) {
@@ -132,32 +132,32 @@ func (l *pluginRateLimiter) onRequest(r *extend.Request) *extend.Reply {
 		}
 		// A request without a value is limited by client.
 		key := bucketKey{tokenBucketID: owner, clientAndServiceHash: owner}
-		if scope, value, ok := limit.groupBy.groupingValue(r); ok {
+		if scope, value, ok := limit.groupBy.extractGroupKey(r); ok {
 			key.tokenBucketID = l.hashBucketID(service, scope, value)
 		}
-		charges = append(charges, requiredBucketToken{limit: limit, bucketKey: key})
+		charges = append(charges, applicableRateLimit{limitConfig: limit, tokenBucketKey: key})
 	}
 	longest := l.takeTokens(charges)
 	for _, c := range charges {
-		if c.timeUntilToken > 0 && (longest == nil || !c.limit.dryRun) {
-			c.limit.exceededCount.Add(1)
-			if c.limit.dryRun {
-				l.logDryRun(c.limit, r, service)
+		if c.timeUntilTokenAvailable > 0 && (longest == nil || !c.limitConfig.dryRun) {
+			c.limitConfig.exceededCount.Add(1)
+			if c.limitConfig.dryRun {
+				l.logDryRun(c.limitConfig, r, service)
 			}
 		}
 	}
 	if longest == nil {
 		return nil
 	}
-	seconds := (longest.timeUntilToken + time.Second - 1) / time.Second
+	seconds := (longest.timeUntilTokenAvailable + time.Second - 1) / time.Second
 	return &extend.Reply{
 		Status: http.StatusTooManyRequests, Body: "rate limit exceeded", RateLimited: true,
 		Header: http.Header{"Retry-After": {strconv.FormatInt(int64(seconds), 10)}},
-		Why:    l.describeRejection(longest.limit, r),
+		Why:    l.formatLimitExceededMessage(longest.limitConfig, r),
 	}
 }
 
-func (l *pluginRateLimiter) hashBucketID(service, scope, value string) uint64 {
+func (l *rateLimitEnforcer) hashBucketID(service, scope, value string) uint64 {
 	return maphash.Comparable(l.registry.hashSeed, [3]string{service, scope, value})
 }
 
@@ -171,7 +171,7 @@ func (l *pluginRateLimiter) hashBucketID(service, scope, value string) uint64 {
 //
 // Dry-run limits never reject a request. To simulate enforcement, their tokens
 // are taken only if every dry-run limit has a token.
-func (l *pluginRateLimiter) takeTokens(charges []requiredBucketToken) (longest *requiredBucketToken) {
+func (l *rateLimitEnforcer) takeTokens(charges []applicableRateLimit) (longest *applicableRateLimit) {
 	if len(charges) == 0 {
 		return nil
 	}
@@ -181,18 +181,18 @@ func (l *pluginRateLimiter) takeTokens(charges []requiredBucketToken) (longest *
 	dryRunExceeded := false
 	for i := range charges {
 		c := &charges[i]
-		c.bucketKey, c.timeUntilToken = c.limit.tokenBuckets.findBucketAndWaitTime(c.bucketKey, c.limit.rate, now)
+		c.tokenBucketKey, c.timeUntilTokenAvailable = c.limitConfig.tokenBuckets.findBucketAndWaitTime(c.tokenBucketKey, c.limitConfig.rate, now)
 		switch {
-		case c.timeUntilToken == 0:
-		case c.limit.dryRun:
+		case c.timeUntilTokenAvailable == 0:
+		case c.limitConfig.dryRun:
 			dryRunExceeded = true
-		case longest == nil || c.timeUntilToken > longest.timeUntilToken:
+		case longest == nil || c.timeUntilTokenAvailable > longest.timeUntilTokenAvailable:
 			longest = c
 		}
 	}
 	for _, c := range charges {
-		if longest == nil && (!c.limit.dryRun || !dryRunExceeded) {
-			c.limit.tokenBuckets.takeToken(c.bucketKey, c.limit.rate, now)
+		if longest == nil && (!c.limitConfig.dryRun || !dryRunExceeded) {
+			c.limitConfig.tokenBuckets.takeToken(c.tokenBucketKey, c.limitConfig.rate, now)
 		}
 	}
 	return longest
@@ -200,24 +200,24 @@ func (l *pluginRateLimiter) takeTokens(charges []requiredBucketToken) (longest *
 
 // describeRejection returns a message for the log and the admin UI that names
 // the exceeded limit and the caller.
-func (l *pluginRateLimiter) describeRejection(limit *compiledLimit, r *extend.Request) string {
+func (l *rateLimitEnforcer) formatLimitExceededMessage(limit *compiledLimit, r *extend.Request) string {
 	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r),
 		limit.name, limit.summary, l.pluginName)
 }
 
-func (l *pluginRateLimiter) logDryRun(limit *compiledLimit, r *extend.Request, service string) {
+func (l *rateLimitEnforcer) logDryRun(limit *compiledLimit, r *extend.Request, service string) {
 	kind := eventlog.EventGroupKey{
-		Cause: "rate limit dry run", ClusterChainOrClient: service, Route: l.pluginName + " " + limit.name,
+		Cause: "rate limit dry run", AffectedResourceOrClient: service, Route: l.pluginName + " " + limit.name,
 	}
 	if example := l.registry.eventLog.CountEvent(kind); example != nil {
-		example.SetExampleAndQueueLogLine(dryRunEvent{strings.Clone(service), l.describeRejection(limit, r)})
+		example.EnqueueEventForLogging(dryRunRejectionLogEvent{strings.Clone(service), l.formatLimitExceededMessage(limit, r)})
 	}
 }
 
-type dryRunEvent struct{ service, reason string }
+type dryRunRejectionLogEvent struct{ service, reason string }
 
 // LogLine implements [eventlog.LoggableEvent].
-func (e dryRunEvent) LogLine() (slog.Level, string, []slog.Attr) {
+func (e dryRunRejectionLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "request would be rejected by a dry-run rate limit",
 		[]slog.Attr{slog.String("service", e.service), slog.String("reason", e.reason)}
 }

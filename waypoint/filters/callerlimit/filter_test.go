@@ -29,7 +29,7 @@ func compile(r *RateLimiterStore, config string) (filter.HTTPFilter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return extension.New("limits", Name, r.NewRateLimitExtension("shop.limits"), text, slog.New(slog.DiscardHandler))
+	return extension.New("limits", Name, r.NewExtensionForPlugin("shop.limits"), text, slog.New(slog.DiscardHandler))
 }
 
 func mustCompile(t testing.TB, r *RateLimiterStore, config string) filter.HTTPFilter {
@@ -176,7 +176,7 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	for range 4 {
 		sendRequest(f, "")
 	}
-	want := map[OverLimitCounterKey]uint64{
+	want := map[LimitExceededMetricLabels]uint64{
 		{"shop.limits", "trial", true}: 2, {"shop.limits", "limits[1]", false}: 1,
 		{"shop.limits", "limits[2]", false}: 0,
 	}

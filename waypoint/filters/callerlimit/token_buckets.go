@@ -31,8 +31,8 @@ type bucketKey struct {
 // A tokenBucket is a token bucket, represented by the time at which it will be
 // full again.
 type tokenBucket struct {
-	fullyRefilledAt             time.Duration
-	creatorClientAndServiceHash uint64 // of the request that created it
+	fullyRefilledAt time.Duration
+	ownerHash       uint64 // of the request that created it
 }
 
 // A tokenBucketTable holds the token buckets of one rate limit, for example one
@@ -45,8 +45,8 @@ type tokenBucket struct {
 // because it gets a new bucket only while it owns fewer buckets than there are
 // free slots. Beyond that, the client's requests share one overflow bucket.
 type tokenBucketTable struct {
-	buckets              map[uint64]tokenBucket
-	bucketCountByCreator map[uint64]int // the number of buckets by owner
+	buckets                map[uint64]tokenBucket
+	bucketCountByOwnerHash map[uint64]int // the number of buckets by owner
 	// overflowBucketRefilledAt is the time at which the spare bucket is full
 	// again. Requests that find no free slot share the spare bucket.
 	overflowBucketRefilledAt time.Duration
@@ -67,7 +67,7 @@ func (t *tokenBucketTable) findBucketAndWaitTime(
 ) (bucketKey, time.Duration) {
 	b, ok := t.buckets[key.tokenBucketID]
 	if !ok {
-		key = t.assignBucket(key, now)
+		key = t.chooseNewOrOverflowBucket(key, now)
 		b = t.buckets[key.tokenBucketID]
 	}
 	if key == overflowBucketKey {
@@ -81,7 +81,7 @@ func (t *tokenBucketTable) findBucketAndWaitTime(
 // bucket. Otherwise it returns the key of the client's single overflow bucket.
 // If the table is too full even for that, it returns the key of a bucket that
 // all clients share.
-func (t *tokenBucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
+func (t *tokenBucketTable) chooseNewOrOverflowBucket(key bucketKey, now time.Duration) bucketKey {
 	if (!t.canAddBucket(key.clientAndServiceHash) || len(t.buckets) >= t.nextSweepThreshold) &&
 		now-t.lastSweep >= fullBucketSweepInterval {
 		t.evictRefilledBuckets(now)
@@ -96,7 +96,7 @@ func (t *tokenBucketTable) assignBucket(key bucketKey, now time.Duration) bucket
 }
 
 func (t *tokenBucketTable) canAddBucket(owner uint64) bool {
-	return t.bucketCountByCreator[owner] < maxTokenBuckets-len(t.buckets)
+	return t.bucketCountByOwnerHash[owner] < maxTokenBuckets-len(t.buckets)
 }
 
 // evictRefilledBuckets removes the token buckets that have completely refilled,
@@ -107,8 +107,8 @@ func (t *tokenBucketTable) evictRefilledBuckets(now time.Duration) {
 			continue
 		}
 		delete(t.buckets, id)
-		if t.bucketCountByCreator[b.creatorClientAndServiceHash]--; t.bucketCountByCreator[b.creatorClientAndServiceHash] == 0 {
-			delete(t.bucketCountByCreator, b.creatorClientAndServiceHash)
+		if t.bucketCountByOwnerHash[b.ownerHash]--; t.bucketCountByOwnerHash[b.ownerHash] == 0 {
+			delete(t.bucketCountByOwnerHash, b.ownerHash)
 		}
 	}
 	t.lastSweep, t.nextSweepThreshold = now, 2*len(t.buckets)
@@ -124,10 +124,10 @@ func (t *tokenBucketTable) takeToken(key bucketKey, r bucketRate, now time.Durat
 	b, ok := t.buckets[key.tokenBucketID]
 	if !ok {
 		if t.buckets == nil {
-			t.buckets, t.bucketCountByCreator = map[uint64]tokenBucket{}, map[uint64]int{}
+			t.buckets, t.bucketCountByOwnerHash = map[uint64]tokenBucket{}, map[uint64]int{}
 		}
-		b.creatorClientAndServiceHash = key.clientAndServiceHash
-		t.bucketCountByCreator[key.clientAndServiceHash]++
+		b.ownerHash = key.clientAndServiceHash
+		t.bucketCountByOwnerHash[key.clientAndServiceHash]++
 	}
 	b.fullyRefilledAt = max(b.fullyRefilledAt, now) + r.tokenInterval
 	t.buckets[key.tokenBucketID] = b

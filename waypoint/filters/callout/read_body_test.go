@@ -27,7 +27,7 @@ func TestReadWholeBodyEnforcesSizeLimit(t *testing.T) {
 			x := filtertest.New("POST", "/")
 			x.Conn.BufferLimit = c.listener
 			x.SetBodyBufferLimit(c.filter)
-			filtertest.FakeCallbacksOf(x).Body = make([]byte, c.size)
+			filtertest.GetFakeCallbacks(x).Body = make([]byte, c.size)
 			if c.response {
 				x.Response = &message.Head{Status: 200}
 			}
@@ -42,7 +42,7 @@ func TestReadWholeBodyEnforcesSizeLimit(t *testing.T) {
 
 func TestReadWholeBodyReplies503WhenOutOfMemory(t *testing.T) {
 	x := filtertest.New("GET", "/")
-	x.Response, filtertest.FakeCallbacksOf(x).ReadErr = &message.Head{Status: 200}, filter.ErrNoMemory
+	x.Response, filtertest.GetFakeCallbacks(x).ReadErr = &message.Head{Status: 200}, filter.ErrNoMemory
 	if _, action := callout.ReadWholeBody(x, "a test"); action != filter.Stop || x.TakePendingLocalReply().Status != 503 {
 		t.Errorf("action %v, want a 503 reply", action)
 	}

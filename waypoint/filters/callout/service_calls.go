@@ -105,7 +105,7 @@ var HundredPercent = RequestFraction{100, 100}
 
 // RuntimeFraction returns the default value of f, or fallback if f is nil. The
 // runtime key is ignored, because this proxy has no runtime layer.
-func RuntimeFraction(f *corev3.RuntimeFractionalPercent, fallback RequestFraction) RequestFraction {
+func ParseRuntimeFractionalPercent(f *corev3.RuntimeFractionalPercent, fallback RequestFraction) RequestFraction {
 	if f == nil {
 		return fallback
 	}
@@ -121,7 +121,7 @@ func RequestFractionFromProto(p *typev3.FractionalPercent) RequestFraction {
 
 // SelectsRandomly randomly decides whether a request is selected. It returns
 // true with the probability s.
-func (s RequestFraction) SelectsRandomly() bool { return s.SampleWithRand(rand.Uint64N) }
+func (s RequestFraction) ShouldSampleRequest() bool { return s.SampleWithRand(rand.Uint64N) }
 
 // SampleWithRand randomly decides whether a request is selected, and returns
 // true with the probability s. It gets random numbers from the given function,

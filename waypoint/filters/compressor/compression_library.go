@@ -111,14 +111,14 @@ type encoder struct {
 
 // encoderOutputBytes is the memory, in bytes, that is reserved for an encoder's
 // most recent output.
-const encoderOutputBytes = 32 << 10
+const encoderOutputBufferSize = 32 << 10
 
 // startCompression starts compressing the body of the current request or
 // response. It uses a pooled encoder, which [releaseEncodingNegotiation]
 // returns to the pool. It returns false if there is not enough memory for an
 // encoder.
 func (m *candidateCompressor) startCompression(x *filter.Exchange, d *directionConfig) bool {
-	if !x.TryReserveMemory(encoderOutputBytes + m.codec.encoderMemoryBytes) {
+	if !x.TryReserveMemory(encoderOutputBufferSize + m.codec.encoderMemoryBytes) {
 		return false
 	}
 	e := m.codec.encoderPool.Get().(*encoder)

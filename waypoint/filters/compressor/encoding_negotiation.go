@@ -16,7 +16,7 @@ type encodingNegotiation struct {
 	candidateCompressors []candidateCompressor // in filter chain order
 	encodingSelected     bool
 	encoding             string
-	outcome              acceptEncodingOutcome
+	outcome              encodingNegotiationResult
 }
 
 // A candidateCompressor is the per-request state of a compressor filter that
@@ -33,10 +33,10 @@ type candidateCompressor struct {
 
 // An acceptEncodingOutcome is the result of evaluating Accept-Encoding. Each
 // outcome has a counter.
-type acceptEncodingOutcome uint8
+type encodingNegotiationResult uint8
 
 const (
-	acceptEncodingInvalid acceptEncodingOutcome = iota
+	acceptEncodingInvalid encodingNegotiationResult = iota
 	acceptEncodingIdentity
 	acceptEncodingWildcard
 	outcomeEncodingChosen
@@ -134,7 +134,7 @@ func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompres
 // header value, following Envoy's rules. Encoding names are case-sensitive, and
 // the highest q-value wins. In a tie, the last encoding that has choose_first
 // set wins, or the first encoding if none has it.
-func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, acceptEncodingOutcome) {
+func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, encodingNegotiationResult) {
 	var available []string // encodings enabled for this content type
 	var preferred []string
 	for i := range c.candidateCompressors {

@@ -52,7 +52,7 @@ type Options struct {
 // NewHTTPFilterCompiler returns the filter's compiler.
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *compressorv3.Compressor) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *compressorv3.Compressor) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out,
@@ -60,7 +60,7 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 	codec                  *pooledCompressor
 	preferredOnEqualQValue bool
@@ -95,10 +95,10 @@ var defaultContentTypes = []string{
 	"application/json", "image/svg+xml", "text/xml", "application/xhtml+xml",
 }
 
-func compile(base string, name filter.InstanceName, c *compressorv3.Compressor, o Options) (filter.HTTPFilter, error) {
+func compile(base string, name filter.ConfiguredFilterName, c *compressorv3.Compressor, o Options) (filter.HTTPFilter, error) {
 	r := c.GetResponseDirectionConfig()
 	f := &httpFilter{
-		InstanceName: name, preferredOnEqualQValue: c.GetChooseFirst(),
+		ConfiguredFilterName: name, preferredOnEqualQValue: c.GetChooseFirst(),
 		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(),
 		removeAcceptEncoding: r.GetRemoveAcceptEncodingHeader(),
 		statusHeaderEnabled:  r.GetStatusHeaderEnabled(), uncompressibleStatusCodes: r.GetUncompressibleResponseCodes(),
@@ -118,7 +118,7 @@ func compile(base string, name filter.InstanceName, c *compressorv3.Compressor, 
 	}
 	if f.codec == nil {
 		return &filter.Noop{
-			InstanceName: name, ConfigWarningList: []string{
+			ConfiguredFilterName: name, ConfigWarningList: []string{
 				"compressor_library: this library is not included in this binary; responses are not compressed",
 			},
 		}, nil
@@ -237,7 +237,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		m.codec = cmp.Or(r.codec, m.codec)
 		remove = xdsvalue.ValueOr(r.removeAcceptEncoding, remove)
 	}
-	m.acceptEncoding, m.hasAcceptEncoding = h.Joined("accept-encoding")
+	m.acceptEncoding, m.hasAcceptEncoding = h.GetCommaJoinedValues("accept-encoding")
 	if m.compressesResponses && remove {
 		h.DelByName("accept-encoding")
 	}
@@ -267,7 +267,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 		return
 	}
 	h, d := &x.Response.Fields, &f.responseConfig
-	longEnough, reason := m.compressesResponses && d.meetsMinContentLength(h), unnamedCompressionSkipReason
+	longEnough, reason := m.compressesResponses && d.meetsMinContentLength(h), notCompressedForOtherReason
 	if longEnough {
 		reason = f.reasonToSkipCompression(x.Response)
 	} else if m.compressesResponses {
@@ -288,7 +288,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	} else {
 		d.notCompressedCount.Inc()
 	}
-	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != unnamedCompressionSkipReason {
+	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != notCompressedForOtherReason {
 		h.Append("x-envoy-compression-status", m.codec.encoding+";"+reason)
 	}
 }
@@ -297,7 +297,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // reason that the x-envoy-compression-status header cannot report. An example
 // is "Cache-Control: no-transform". Other reasons are represented by their
 // value in that header, such as "EtagNotAllowed".
-const unnamedCompressionSkipReason = "-"
+const notCompressedForOtherReason = "-"
 
 // reasonToSkipCompression returns the reason why a sufficiently long response
 // must not be compressed, regardless of the client's Accept-Encoding. It
@@ -306,16 +306,16 @@ func (f *httpFilter) reasonToSkipCompression(response *message.Head) string {
 	h := &response.Fields
 	switch {
 	case response.Upgrade != "":
-		return unnamedCompressionSkipReason
+		return notCompressedForOtherReason
 	case !f.responseConfig.allowsContentType(h):
 		return "ContentTypeNotAllowed"
 	case hasToken(h, "cache-control", "no-transform"):
-		return unnamedCompressionSkipReason
+		return notCompressedForOtherReason
 	case f.disableOnEtag && !f.weakenEtag && hasHeader(h, "etag"):
 		f.counters.skippedForETag.Inc()
 		return "EtagNotAllowed"
 	case hasHeader(h, "content-encoding"):
-		return unnamedCompressionSkipReason
+		return notCompressedForOtherReason
 	case slices.Contains(f.uncompressibleStatusCodes, uint32(response.Status)):
 		// A status has three digits.
 		return "StatusCodeNotAllowed"
@@ -341,7 +341,7 @@ func (f *httpFilter) adjustEtag(h *header.Fields) {
 // know that the response depends on it.
 func addVaryHeader(h *header.Fields) {
 	const name = "Accept-Encoding"
-	list, ok := h.Joined("vary")
+	list, ok := h.GetCommaJoinedValues("vary")
 	switch {
 	case !ok:
 		h.Append("vary", name)
@@ -356,7 +356,7 @@ func hasHeader(h *header.Fields, name string) bool {
 }
 
 func hasToken(h *header.Fields, name, token string) bool {
-	list, _ := h.Joined(name)
+	list, _ := h.GetCommaJoinedValues(name)
 	return listContains(list, func(w string) bool { return strings.EqualFold(w, token) })
 }
 

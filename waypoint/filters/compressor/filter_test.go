@@ -55,7 +55,7 @@ func roundTrip(
 	for i := 0; i < len(headers); i += 2 {
 		h.SetByLowercaseName(headers[i], headers[i+1])
 	}
-	FakeCallbacksOf(x).Body = []byte("some")
+	GetFakeCallbacks(x).Body = []byte("some")
 	for i := len(chain) - 1; i >= 0; i-- {
 		if r, ok := chain[i].(filter.ResponseHeaderFilter); ok {
 			r.Response(x)
@@ -82,7 +82,7 @@ func TestSelectedEncodingDoesNotLeakBetweenRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	callFinishOnFilters(chain, x)
-	if dirty := FieldsNotResetForReuse(c); len(dirty) > 0 || x.FilterPrivateData(encodingNegotiationKey{}) != nil {
+	if dirty := FindUnclearedStructFields(c); len(dirty) > 0 || x.FilterPrivateData(encodingNegotiationKey{}) != nil {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }
@@ -101,7 +101,7 @@ func TestEachChunkIsFlushed(t *testing.T) {
 			if got, _ := h.Get("content-encoding"); got != library {
 				t.Fatalf("%s: content-encoding %q", library, got)
 			}
-			body := FakeCallbacksOf(x).BodyFilters[0]
+			body := GetFakeCallbacks(x).BodyFilters[0]
 			in, out := io.Pipe()
 			read := make(chan string)
 			go func() {
@@ -214,8 +214,8 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	c := NewHTTPFilterCompiler(Options{Stats: metrics.NewStats()})
 	f := buildFilter(t, metrics.NewStats(), "gzip", `,"request_direction_config":{}`)
 	x := New("POST", "/", "content-type: text/plain")
-	FakeCallbacksOf(x).Body, FakeCallbacksOf(x).MemoryBudgetExhausted = []byte("some"), true
-	if f.Request(x); len(FakeCallbacksOf(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
+	GetFakeCallbacks(x).Body, GetFakeCallbacks(x).MemoryBudgetExhausted = []byte("some"), true
+	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
 		t.Error("without memory")
 	}
 	callFinishOnFilters([]filter.HTTPFilter{f}, x)
@@ -227,14 +227,14 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	x = New("GET", "/", "accept-encoding: gzip")
 	SetPerRouteConfig(x, off)
 	f.Request(x)
-	x.Response, FakeCallbacksOf(x).Body = &message.Head{Status: 200}, []byte("some")
+	x.Response, GetFakeCallbacks(x).Body = &message.Head{Status: 200}, []byte("some")
 	if f.(filter.ResponseHeaderFilter).Response(x); x.Response.Fields.Len() > 0 {
 		t.Errorf("where the route turns it off: %v", x.Response.Fields.All())
 	}
 
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")
 	if x, h := roundTrip(t, []filter.HTTPFilter{f}, "br", 1000); len(IgnoredSettingWarnings(f)) != 1 || h.Len() != 2 ||
-		len(FakeCallbacksOf(x).BodyFilters) > 0 {
+		len(GetFakeCallbacks(x).BodyFilters) > 0 {
 		t.Errorf("without the library: notes %q, %v", IgnoredSettingWarnings(f), h.All())
 	}
 }

@@ -32,9 +32,9 @@ import (
 // NewNetworkFilterCompiler returns the filter's compiler. The filter registers
 // its counter in stats.
 func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
 		return &networkFilter{
-			InstanceName: name, maxConnections: c.GetMaxConnections().GetValue(), closeDelay: c.GetDelay().AsDuration(),
+			ConfiguredFilterName: name, maxConnections: c.GetMaxConnections().GetValue(), closeDelay: c.GetDelay().AsDuration(),
 			disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
 			limitedConns: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
 			openConns:    map[uint64]bool{},
@@ -43,7 +43,7 @@ func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter
 }
 
 type networkFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	maxConnections uint64
 	closeDelay     time.Duration
 	disabled       bool
@@ -57,7 +57,7 @@ type networkFilter struct {
 func (f *networkFilter) TCPOnly() {}
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.disabled || !c.CountOncePerFilter(f) {
+	if f.disabled || !c.TryMarkCountedByFilter(f) {
 		return nil
 	}
 	f.mu.Lock()

@@ -32,7 +32,7 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 	if connect(5) != nil {
 		t.Error("there is room again")
 	}
-	if f.Connect(&filter.Conn{ID: 6, AllowedByNetworkFilters: true}) != nil || len(f.openConns) != 2 {
+	if f.Connect(&filter.Conn{ID: 6, HasPassedAllNetworkFilters: true}) != nil || len(f.openConns) != 2 {
 		t.Error("a session that was open before the filter came is left alone, and not counted")
 	}
 	rechecked := &filter.Conn{ID: 7}

@@ -45,8 +45,8 @@ func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HT
 }
 
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.InstanceName, _ *corsv3.Cors) (filter.HTTPFilter, error) {
-		return &httpFilter{InstanceName: name, randN: randN,
+	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, _ *corsv3.Cors) (filter.HTTPFilter, error) {
+		return &httpFilter{ConfiguredFilterName: name, randN: randN,
 			validOriginCount:   stats.Counter("http.cors.origin_valid"),
 			invalidOriginCount: stats.Counter("http.cors.origin_invalid")}, nil
 	})
@@ -94,7 +94,7 @@ func (p *policy) compileFraction(
 	if f.GetRuntimeKey() != "" {
 		p.ConfigWarningList = append(p.ConfigWarningList, field+".runtime_key: Envoy runtime keys are not supported; using default_value")
 	}
-	return callout.RuntimeFraction(f, fallback)
+	return callout.ParseRuntimeFractionalPercent(f, fallback)
 }
 
 // allowsOrigin reports whether the CORS policy allows the origin o. If one of
@@ -105,7 +105,7 @@ func (p *policy) allowsOrigin(o string) bool {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	randN                                func(n uint64) uint64
 	validOriginCount, invalidOriginCount *metrics.Counter
 }

@@ -33,7 +33,7 @@ import (
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *csrfv3.CsrfPolicy) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *csrfv3.CsrfPolicy) (filter.HTTPFilter, error) {
 			p, err := compile(c)
 			counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + suffix) }
 			return &httpFilter{
@@ -50,8 +50,8 @@ type policy struct {
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 	p := &policy{
-		enabledFraction:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
-		shadowEnabledFraction: callout.RuntimeFraction(c.GetShadowEnabled(), callout.RequestFraction{}),
+		enabledFraction:       callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.HundredPercent),
+		shadowEnabledFraction: callout.ParseRuntimeFractionalPercent(c.GetShadowEnabled(), callout.RequestFraction{}),
 	}
 	var err error
 	if p.additionalOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
@@ -63,7 +63,7 @@ func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	policy                                             *policy
 	missingOriginCount, invalidRequests, validRequests *metrics.Counter
 }
@@ -75,8 +75,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		return filter.Continue
 	}
 	p := filter.PerRouteConfigOrDefault(x, f.Name(), f.policy)
-	enforced := p.enabledFraction.SelectsRandomly()
-	if !enforced && !p.shadowEnabledFraction.SelectsRandomly() {
+	enforced := p.enabledFraction.ShouldSampleRequest()
+	if !enforced && !p.shadowEnabledFraction.ShouldSampleRequest() {
 		return filter.Continue
 	}
 	source, present := x.Request.Get("origin")

@@ -44,7 +44,7 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	library                       decoderLibrary
 	memoryBudget                  *h2.MemoryBudget
 	requestConfig, responseConfig directionConfig
@@ -61,7 +61,7 @@ type directionConfig struct {
 }
 
 func (o Options) compile(
-	stats string, name filter.InstanceName, c *decompressorv3.Decompressor,
+	stats string, name filter.ConfiguredFilterName, c *decompressorv3.Decompressor,
 ) (filter.HTTPFilter, error) {
 	lib, err := o.compileLibrary(c.GetDecompressorLibrary().GetTypedConfig())
 	if err != nil {
@@ -70,7 +70,7 @@ func (o Options) compile(
 	libraryName := c.GetDecompressorLibrary().GetName()
 	stats += "decompressor." + libraryName + "." + lib.statName + "."
 	f := &httpFilter{
-		InstanceName: name, library: lib, memoryBudget: o.MemoryBudget,
+		ConfiguredFilterName: name, library: lib, memoryBudget: o.MemoryBudget,
 		requestConfig: o.newDirectionConfig(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
 		responseConfig: o.newDirectionConfig(stats+"response.",
 			c.GetResponseDirectionConfig().GetCommonConfig()),
@@ -154,7 +154,7 @@ func hasNoTransform(fields *header.Fields) bool {
 
 // headerTokens returns the non-empty elements of a comma-separated header.
 func headerTokens(fields *header.Fields, name string) (list []string) {
-	value, _ := fields.Joined(name)
+	value, _ := fields.GetCommaJoinedValues(name)
 	for t := range strings.SplitSeq(value, ",") {
 		if t = strings.TrimSpace(t); t != "" {
 			list = append(list, t)

@@ -77,7 +77,7 @@ func (c testEncoding) startRequest(
 ) (filter.BodySource, *filtertest.FakeCallbacks) {
 	t.Helper()
 	x := filtertest.New("POST", "/", "content-encoding: "+c.name)
-	callbacks := filtertest.FakeCallbacksOf(x)
+	callbacks := filtertest.GetFakeCallbacks(x)
 	callbacks.Body = []byte{}
 	c.buildFilter(t, budget, "").Request(x)
 	callbacks.BodySource.(*decompressedBody).compressedInput.source = readerBodySource{compressed}
@@ -190,7 +190,7 @@ func TestRequestEncodingHeadersAreUpdated(t *testing.T) {
 		{`, "request_direction_config": {"advertise_accept_encoding": false}`, nil, "|5|"},
 	} {
 		x := filtertest.New("POST", "/", append(c.headers, "content-length: 5")...)
-		filtertest.FakeCallbacksOf(x).Body = []byte("12345")
+		filtertest.GetFakeCallbacks(x).Body = []byte("12345")
 		testEncodings()[0].buildFilter(t, nil, c.settings).Request(x)
 		value := func(name string) string { v, _ := x.Request.Get(name); return v }
 		if got := value("content-encoding") + "|" + value("content-length") + "|" +

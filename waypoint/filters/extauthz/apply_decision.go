@@ -31,8 +31,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if routeConfig != nil && routeConfig.disabled {
 		return filter.Continue
 	}
-	if enabled := f.enabledFraction.SelectsRandomly(); !enabled ||
-		f.runOnlyIfMetadataMatches != nil && !f.runOnlyIfMetadataMatches.Match(x.Metadata.Get) {
+	if enabled := f.enabledFraction.ShouldSampleRequest(); !enabled ||
+		f.filterEnabledMetadata != nil && !f.filterEnabledMetadata.Match(x.Metadata.Get) {
 		f.counters.disabledRequestCount.Inc()
 		if f.denyWhenDisabled {
 			return f.failClosed(x, f.errorStatus, responseCodeDetailsError,
@@ -50,7 +50,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 }
 
 func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) filter.FilterChainAction {
-	q := checkInput{service: f.service}
+	q := authzCallParams{service: f.service}
 	settings := f.requestBodySettings
 	if routeConfig != nil {
 		q.service = cmp.Or(routeConfig.service, q.service)
@@ -126,7 +126,7 @@ func (f *httpFilter) applyResult(
 		f.counters.inc("ok", routeCluster)
 		f.recordDecision(x, true, "allowed by the authorization service")
 		if f.shadowMode {
-			f.storeShadowDecision(x, shadowDecision{Result: "OK", Status: http.StatusOK})
+			f.storeShadowDecision(x, shadowModeAuthzResult{Result: "OK", Status: http.StatusOK})
 		}
 		if len(a.responseHeaders) > 0 {
 			x.SetFilterPrivateData(f, a.responseHeaders)
@@ -179,7 +179,7 @@ func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, rea
 // failClosed ends the request with a local reply regardless of the service's
 // decision, even in shadow_mode.
 func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.FilterChainAction {
-	f.recordEnforcedOrDryRunDecision(x, false, false, reason)
+	f.recordAuthzDecision(x, false, false, reason)
 	return x.SendLocalReply(filter.Reply{Status: status, ResponseCodeDetails: details,
 		ResponseFlag: telemetry.FlagUnauthorizedExternalService,
 		Cause:        failures.AuthorizationService, Reason: reason})
@@ -212,11 +212,11 @@ func deniedReason(status int) string {
 // recordDecision records the decision for the request in its telemetry record,
 // the metrics and the denial log. In shadow_mode, it is recorded as a dry run.
 func (f *httpFilter) recordDecision(x *filter.Exchange, allowed bool, reason string) {
-	f.recordEnforcedOrDryRunDecision(x, allowed, f.shadowMode, reason)
+	f.recordAuthzDecision(x, allowed, f.shadowMode, reason)
 }
 
-func (f *httpFilter) recordEnforcedOrDryRunDecision(x *filter.Exchange, allowed, dryRun bool, reason string) {
-	policy := f.triggeringCustomPolicyID(&x.Metadata)
+func (f *httpFilter) recordAuthzDecision(x *filter.Exchange, allowed, dryRun bool, reason string) {
+	policy := f.findMatchedCustomPolicyID(&x.Metadata)
 	r := f.getOrCreatePolicyDecision(policy, allowed, dryRun)
 	if allowed && x.Record.Wanted&telemetry.WantReasons == 0 {
 		reason = ""

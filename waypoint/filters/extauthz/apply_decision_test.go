@@ -253,9 +253,9 @@ func TestPerClusterCounters(t *testing.T) {
 		w := newTestEnv(t)
 		w.setResponse(c.response)
 		x := New("GET", "/")
-		FakeCallbacksOf(x).Cluster = c.cluster
+		GetFakeCallbacks(x).Cluster = c.cluster
 		w.grpcFilter("grpc", c.config).Request(x)
-		if got := w.countersIncrementedOnce(); got != c.want {
+		if got := w.listCountersEqualToOne(); got != c.want {
 			t.Errorf("%s%s: counted %s, want %s", c.response, c.config, got, c.want)
 		}
 	}
@@ -263,7 +263,7 @@ func TestPerClusterCounters(t *testing.T) {
 
 // countersIncrementedOnce returns the names of the counters whose value is 1,
 // separated by spaces.
-func (w *testEnv) countersIncrementedOnce() string {
+func (w *testEnv) listCountersEqualToOne() string {
 	w.t.Helper()
 	var all strings.Builder
 	if err := w.stats.WriteText(&all, nil); err != nil {
@@ -301,7 +301,7 @@ func TestRequestBodyLimit(t *testing.T) {
 		if c.length != "" {
 			x.Request.Fields.Append("content-length", c.length)
 		}
-		x.Request.Upgrade, FakeCallbacksOf(x).Body = c.upgrade, []byte(c.body)
+		x.Request.Upgrade, GetFakeCallbacks(x).Body = c.upgrade, []byte(c.body)
 		got := "too long"
 		if w.grpcFilter("grpc", `,"with_request_body":`+c.settings).Request(x) == filter.Continue {
 			checks := w.requests()

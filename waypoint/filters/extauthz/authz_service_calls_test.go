@@ -176,7 +176,7 @@ func TestCountersForAllowedAndSkippedConnections(t *testing.T) {
 		for l, n := range w.deps.AuthzDecisionMetrics.All {
 			decided += fmt.Sprint(l.Policy, " ", l.Result(), " ", n)
 		}
-		if got := w.countersIncrementedOnce(); got != c.counted || decided != c.decided {
+		if got := w.listCountersEqualToOne(); got != c.counted || decided != c.decided {
 			t.Errorf("counted %q and %q, want %q and %q", got, decided, c.counted, c.decided)
 		}
 	}
@@ -238,7 +238,7 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 		},
 	} {
 		x := New("GET", "/", "x-a: 1", "x-a: \xff", "te: trailers", "a: a name of one letter")
-		x.Callbacks = tracingCallbacks{FakeCallbacksOf(x)}
+		x.Callbacks = tracingCallbacks{GetFakeCallbacks(x)}
 		if w.httpServiceFilter(c.timeout, c.service, c.config).Request(x) != filter.Continue {
 			t.Fatalf("%s: %+v", c.config, x.TakePendingLocalReply())
 		}
@@ -297,7 +297,7 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	w := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) { t.Error("the service is asked") })
 	x := New("GET", "/")
-	FakeCallbacksOf(x).ClientAborted = true
+	GetFakeCallbacks(x).ClientAborted = true
 	if a := w.httpServiceFilter("60s", "", `,"failure_mode_allow":true`).Request(x); a != filter.Abandon {
 		t.Errorf("%v: %+v", a, x.TakePendingLocalReply())
 	}

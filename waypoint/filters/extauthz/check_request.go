@@ -27,7 +27,7 @@ const partialBodyHeader = "x-envoy-auth-partial-body"
 
 // A checkInput holds the per-request inputs of a call to the authorization
 // service.
-type checkInput struct {
+type authzCallParams struct {
 	service           authzService
 	routeMetadata     *corev3.Metadata // nil without a route or route metadata
 	contextExtensions map[string]string
@@ -41,7 +41,7 @@ type checkInput struct {
 // readBody reads the part of the request body that is sent to the authorization
 // service, and stores it in q. It waits until that part has arrived. tooLong is
 // true if the body exceeds the limit and partial bodies are not allowed.
-func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool, err error) {
+func (q *authzCallParams) readBody(x *filter.Exchange, s bodySettings) (tooLong bool, err error) {
 	limit := s.maxBytes
 	if !s.allowPartial {
 		if n, ok := header.ParseContentLength(x.Request.Fields.Value(header.ContentLength)); ok && n > int64(limit) {
@@ -99,9 +99,9 @@ func (a *checkRequestConfig) shouldSendHeader(name string, ignoreAllowList bool)
 
 // buildCheckRequest returns the CheckRequest that describes the request x to a
 // gRPC service.
-func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servicev3.CheckRequest {
-	a, h, r := &f.checkAttributeConfig, x.Request, x.Record
-	out := f.attributeContext(x.Conn, x.FilterState, &x.Metadata)
+func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *authzCallParams) *servicev3.CheckRequest {
+	a, h, r := &f.authzRequestOptions, x.Request, x.Record
+	out := f.buildCheckRequestAttributes(x.Conn, x.FilterState, &x.Metadata)
 	if s, ok := h.Get("x-envoy-downstream-service-cluster"); ok {
 		out.Source.Service = callout.SanitizeUTF8(s)
 	}
@@ -139,7 +139,7 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 // addHeaders copies the allowed headers of h to the HTTP attributes of a check
 // request. Repeated headers are joined with commas unless encode_raw_headers is
 // set.
-func (a *checkRequestConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *checkInput) {
+func (a *checkRequestConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *authzCallParams) {
 	add := func(name, value string) {
 		if a.encodeRawHeaders {
 			http.HeaderMap.Headers = append(http.HeaderMap.Headers,

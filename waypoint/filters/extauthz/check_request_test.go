@@ -29,7 +29,7 @@ func TestCheckRequestAttributes(t *testing.T) {
 		x := New("GET", "/\xff", "x-envoy-downstream-service-cluster: web\xc0", "x-a: 1", "x-a: \xe2\x82\xac\xff")
 		x.Conn.RequestedServerName = "shop.example"
 		x.Metadata.SetString("mine", "key", "of the request")
-		FakeCallbacksOf(x).MatchedRoute = &route.Route{
+		GetFakeCallbacks(x).MatchedRoute = &route.Route{
 			Metadata: ParseJSON(t, &corev3.Metadata{},
 				`{"filter_metadata":{"mine":{"key":"of the route"}},"typed_filter_metadata":{"mine":{"@type":"type.googleapis.com/google.protobuf.StringValue","value":"typed"}}}`),
 		}
@@ -85,7 +85,7 @@ func TestConnectionCheckAttributes(t *testing.T) {
 	} {
 		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}`+config+`}`))
-		if !f.(filter.SNIReader).ReadsServerName() {
+		if !f.(filter.FilterThatReadsSNI).ReadsServerName() {
 			t.Error("the service would not be told the name")
 		}
 		c := New("GET", "/").Conn
@@ -207,7 +207,7 @@ func TestClearRouteCacheAfterMutation(t *testing.T) {
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
 			t.Fatalf("%+v", x.TakePendingLocalReply())
 		}
-		if n := FakeCallbacksOf(x).ClearRouteCalls; n != want {
+		if n := GetFakeCallbacks(x).ClearRouteCalls; n != want {
 			t.Errorf("%s: chosen anew %d times", config, n)
 		}
 	}

@@ -105,7 +105,7 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 		request := func() *filter.Exchange {
 			x := New("POST", "/", partialBodyHeader+": forged")
 			if c.body != "" {
-				FakeCallbacksOf(x).Body = []byte(c.body)
+				GetFakeCallbacks(x).Body = []byte(c.body)
 			}
 			return x
 		}
@@ -199,7 +199,7 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 	}
 	for want, config := range map[string]any{"body": nil, "": config} {
 		x := New("POST", "/")
-		FakeCallbacksOf(x).Body = []byte("body")
+		GetFakeCallbacks(x).Body = []byte("body")
 		SetPerRouteConfig(x, config)
 		if f.Request(x) != filter.Continue {
 			t.Fatalf("%+v", x.TakePendingLocalReply())

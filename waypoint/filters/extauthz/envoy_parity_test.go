@@ -55,7 +55,7 @@ type jsonObject = map[string]any
 
 // scriptedService is an authorization service over gRPC and HTTP. The last
 // segment of a request's path selects its response.
-type scriptedService struct {
+type scriptedAuthzService struct {
 	servicev3.UnimplementedAuthorizationServer
 	GRPC map[string]jsonObject
 	HTTP map[string]struct {
@@ -76,7 +76,7 @@ type scriptedService struct {
 	firstRequestAttributes *servicev3.AttributeContext
 }
 
-func (s *scriptedService) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+func (s *scriptedAuthzService) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	q = proto.CloneOf(q)
 	a := q.GetAttributes()
 	s.mu.Lock()
@@ -106,7 +106,7 @@ func (s *scriptedService) Check(ctx context.Context, q *servicev3.CheckRequest) 
 	return r, protojson.Unmarshal(text, r)
 }
 
-func (s *scriptedService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *scriptedAuthzService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	summary := r.Method + " " + r.URL.RequestURI() + " " + r.Host
 	for _, k := range slices.Sorted(maps.Keys(r.Header)) {
@@ -164,7 +164,7 @@ func runParityCases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &scriptedService{}
+	s := &scriptedAuthzService{}
 	if err := yaml.Unmarshal(text, s); err != nil {
 		t.Fatal(err)
 	}
@@ -208,7 +208,7 @@ func runParityCases(t *testing.T) {
 		for _, request := range c.Requests {
 			s.lastRequest.Store("nobody")
 			x := newExchangeFromText(request)
-			FakeCallbacksOf(x).MatchedRoute, FakeCallbacksOf(x).Cluster, FakeCallbacksOf(x).PerRouteConfig = r, "pod",
+			GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster, GetFakeCallbacks(x).PerRouteConfig = r, "pod",
 				r.FilterConfig("authz", nil)
 			outcome := runFilterAndFormatResult(f, x)
 			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, abbreviateLongString(s.lastRequest.Load().(string)),
@@ -280,7 +280,7 @@ func newExchangeFromText(request string) *filter.Exchange {
 	}
 	x := New(method, path, headers...)
 	if body != "" {
-		FakeCallbacksOf(x).Body = []byte(body)
+		GetFakeCallbacks(x).Body = []byte(body)
 	}
 	if _, marked := x.Request.Get("x-mark"); marked {
 		x.Metadata.SetString("envoy.filters.http.rbac", "istio_ext_authz_shadow_effective_policy_id",
@@ -319,7 +319,7 @@ func runFilterAndFormatResult(f filter.HTTPFilter, x *filter.Exchange) string {
 	f.(interface{ Response(*filter.Exchange) }).Response(x)
 	x.ClearFilterPrivateData()
 	out += ", and back" + lines(&x.Response.Fields)
-	if FakeCallbacksOf(x).ClearRouteCalls > 0 {
+	if GetFakeCallbacks(x).ClearRouteCalls > 0 {
 		out += ", by another route"
 	}
 	if s := x.Metadata.NamespaceAsStruct(metadataNamespace); s != nil {

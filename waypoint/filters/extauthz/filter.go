@@ -72,7 +72,7 @@ const defaultTimeout = 200 * time.Millisecond
 func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *authzv3.ExtAuthz) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *authzv3.ExtAuthz) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
@@ -91,7 +91,7 @@ func newBodySettings(c *authzv3.BufferSettings) bodySettings {
 }
 
 type httpFilter struct {
-	*commonFilterState
+	*baseFilter
 	filter.ConfigWarningList
 	service             authzService
 	requestBodySettings bodySettings
@@ -101,7 +101,7 @@ type httpFilter struct {
 	errorStatus       int
 	addFailOpenHeader bool // failure_mode_allow_header_add
 
-	checkAttributeConfig       checkRequestConfig
+	authzRequestOptions        checkRequestConfig
 	validateMutations          bool
 	mutationRules              *callout.MutationRules
 	clearRouteCache            bool
@@ -113,14 +113,14 @@ type httpFilter struct {
 }
 
 func compile(
-	base string, name filter.InstanceName, c *authzv3.ExtAuthz, o *deps.FilterDependencies,
+	base string, name filter.ConfiguredFilterName, c *authzv3.ExtAuthz, o *deps.FilterDependencies,
 ) (*httpFilter, error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 && c.GetGrpcService() != nil {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{
 		requestBodySettings: newBodySettings(c.GetWithRequestBody()),
-		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
+		enabledFraction:     callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.HundredPercent),
 		denyWhenDisabled:    c.GetDenyAtDisable().GetDefaultValue().GetValue(),
 		errorStatus:         validStatusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
 		addFailOpenHeader:   c.GetFailureModeAllowHeaderAdd(),
@@ -131,10 +131,10 @@ func compile(
 		counters:                   newCounters(o.Stats, base, c.GetStatPrefix()),
 	}
 	var err error
-	if f.commonFilterState, err = newBaseFilter(name, c, o); err != nil {
+	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
 		return nil, err
 	}
-	if f.checkAttributeConfig, err = newCheckRequestConfig(c); err != nil {
+	if f.authzRequestOptions, err = newCheckRequestConfig(c); err != nil {
 		return nil, err
 	}
 	if f.mutationRules, err = callout.NewMutationRules(c.GetDecoderHeaderMutationRules()); err != nil {
@@ -181,7 +181,7 @@ type authzService interface {
 	// check calls the service about the request x. It returns an error if there
 	// is no usable response. The error is [callout.ErrAborted] if the request
 	// was aborted during the call.
-	check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error)
+	check(x *filter.Exchange, f *httpFilter, q *authzCallParams) (*checkResult, error)
 	// clusterName returns the name of the service's cluster.
 	clusterName() string
 }

@@ -319,12 +319,12 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	w := newTestEnv(t)
 	f := w.grpcFilter("grpc", `,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":10}`)
 	x := New("POST", "/")
-	FakeCallbacksOf(x).ReadErr = errors.New("gone")
+	GetFakeCallbacks(x).ReadErr = errors.New("gone")
 	if f.Request(x) != filter.Abandon || len(w.requests()) > 0 {
 		t.Error("a body that cannot be read")
 	}
 	x = New("POST", "/")
-	FakeCallbacksOf(x).Body = make([]byte, 100)
+	GetFakeCallbacks(x).Body = make([]byte, 100)
 	if f.Request(x) != filter.Stop || x.TakePendingLocalReply().Status != http.StatusRequestEntityTooLarge ||
 		len(w.requests()) > 0 {
 		t.Error("a body that is too long")
@@ -334,7 +334,7 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	w.service.hangStarted = hang
 	w.service.mu.Unlock()
 	x = New("GET", "/")
-	FakeCallbacksOf(x).ClientAbortSignal = hang
+	GetFakeCallbacks(x).ClientAbortSignal = hang
 	if f.Request(x) != filter.Abandon {
 		t.Error("a client that left")
 	}
@@ -379,7 +379,7 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
 		t.Errorf("the service gets to know %q", p)
 	}
-	c.PendingExtAuthzChecks, c.PassedExtAuthzCheckKeys = nil, []string{q.ServiceAndPolicyKey}
+	c.PendingExtAuthzChecks, c.PassedExtAuthzCheckKeys = nil, []string{q.DeduplicationKey}
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 0 {
 		t.Error("it is asked again")
 	}

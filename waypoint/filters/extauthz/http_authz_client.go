@@ -91,7 +91,7 @@ func (s *httpService) clusterName() string { return s.cluster }
 
 // check sends the check request to the service. A 5xx response is treated as a
 // failure of the service.
-func (s *httpService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error) {
+func (s *httpService) check(x *filter.Exchange, f *httpFilter, q *authzCallParams) (*checkResult, error) {
 	var (
 		head *message.Head
 		body []byte
@@ -123,7 +123,7 @@ func isDenialStatus(status int) bool {
 // buildRequest returns the headers of the check request. They include the
 // method, the path, the host and the authorization header of the client's
 // request, and the allowed headers.
-func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkInput) *message.Head {
+func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *authzCallParams) *message.Head {
 	h := &message.Head{
 		Method: x.Request.Method, Scheme: "http", Authority: x.Request.Authority, Path: s.pathPrefix + x.Request.Path,
 	}
@@ -132,10 +132,10 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkIn
 	}
 	callout.NewHeaderView(x.Request).ForEachHeader(func(name, value string) {
 		if name[0] == ':' || callout.IsFramingHeader(name) ||
-			!f.checkAttributeConfig.shouldSendHeader(name, name == "authorization") {
+			!f.authzRequestOptions.shouldSendHeader(name, name == "authorization") {
 			return
 		}
-		if f.checkAttributeConfig.encodeRawHeaders {
+		if f.authzRequestOptions.encodeRawHeaders {
 			h.Fields.Append(name, value)
 			return
 		}

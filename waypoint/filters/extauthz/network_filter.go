@@ -26,25 +26,25 @@ import (
 // an open connection after a configuration push.
 func NewNetworkFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.NetworkFilter] {
 	o := parts.WithDefaults()
-	return filter.NewCompiler(func(name filter.InstanceName, c *networkv3.ExtAuthz) (filter.NetworkFilter, error) {
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *networkv3.ExtAuthz) (filter.NetworkFilter, error) {
 		return newNetworkFilter(name, c, o)
 	})
 }
 
 type networkFilter struct {
-	*commonFilterState
+	*baseFilter
 	service    *grpcService
 	statPrefix string
 }
 
 func newNetworkFilter(
-	name filter.InstanceName, c *networkv3.ExtAuthz, o *deps.FilterDependencies,
+	name filter.ConfiguredFilterName, c *networkv3.ExtAuthz, o *deps.FilterDependencies,
 ) (_ filter.NetworkFilter, err error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &networkFilter{statPrefix: "ext_authz." + c.GetStatPrefix() + "."}
-	if f.commonFilterState, err = newBaseFilter(name, c, o); err != nil {
+	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
 		return nil, err
 	}
 	f.service, err = newGRPCService(c.GetGrpcService())
@@ -62,25 +62,25 @@ func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPre
 // have allowed the connection. No call is scheduled if the same service has
 // already allowed the connection for the same policy.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.runOnlyIfMetadataMatches != nil && !f.runOnlyIfMetadataMatches.Match(c.Metadata.Get) {
+	if f.filterEnabledMetadata != nil && !f.filterEnabledMetadata.Match(c.Metadata.Get) {
 		f.incCounter("disabled")
 		return nil
 	}
-	policy := f.triggeringCustomPolicyID(&c.Metadata)
+	policy := f.findMatchedCustomPolicyID(&c.Metadata)
 	// A different policy or service requires a new check.
 	key := f.service.Cluster + " " + policy
 	if slices.Contains(c.PassedExtAuthzCheckKeys, key) {
 		return nil
 	}
-	q := &servicev3.CheckRequest{Attributes: f.attributeContext(c, c.FilterState.Get, &c.Metadata)}
+	q := &servicev3.CheckRequest{Attributes: f.buildCheckRequestAttributes(c, c.FilterState.Get, &c.Metadata)}
 	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.RequestedServerName)
 	logConn := &filter.Conn{
 		LocalAddr: c.LocalAddr, RemoteAddr: c.RemoteAddr, RequestedServerName: c.RequestedServerName,
 		FilterState: c.FilterState.Clone(),
 	} // a copy for the log
-	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.DeferredExtAuthzCheck{
-		ServiceAndPolicyKey: key,
-		CallService:         func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
+	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.PendingExtAuthzCheck{
+		DeduplicationKey: key,
+		CallService:      func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
 	})
 	return nil
 }

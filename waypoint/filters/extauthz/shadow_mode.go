@@ -10,7 +10,7 @@ import (
 
 // shadowDecision is the decision that shadow_mode stores in filter state. Its
 // JSON form matches Envoy's ShadowDecision.
-type shadowDecision struct {
+type shadowModeAuthzResult struct {
 	Result  string         `json:"check_result"`
 	Status  int            `json:"status_code"`
 	Headers []shadowHeader `json:"response_headers,omitempty"`
@@ -31,12 +31,12 @@ func (f *httpFilter) recordShadowResult(
 		f.counters.inc("error", routeCluster)
 		f.counters.inc("shadow_error", "")
 		f.recordDecision(x, false, serviceFailureReasonPrefix+a.errorReason)
-		f.storeShadowDecision(x, shadowDecision{Result: "ERROR", Status: validStatusOr(a.status, f.errorStatus)})
+		f.storeShadowDecision(x, shadowModeAuthzResult{Result: "ERROR", Status: validStatusOr(a.status, f.errorStatus)})
 		return filter.Continue
 	}
 	f.counters.inc("denied", routeCluster)
 	f.counters.inc("shadow_denied", "")
-	d := shadowDecision{Result: "DENIED", Status: validStatusOr(a.status, http.StatusForbidden)}
+	d := shadowModeAuthzResult{Result: "DENIED", Status: validStatusOr(a.status, http.StatusForbidden)}
 	for i := range a.localReplyHeaders {
 		d.Headers = append(d.Headers, shadowHeader{
 			a.localReplyHeaders[i].name, callout.SanitizeUTF8(a.localReplyHeaders[i].value),
@@ -47,7 +47,7 @@ func (f *httpFilter) recordShadowResult(
 	return filter.Continue
 }
 
-func (f *httpFilter) storeShadowDecision(x *filter.Exchange, d shadowDecision) {
+func (f *httpFilter) storeShadowDecision(x *filter.Exchange, d shadowModeAuthzResult) {
 	text, _ := json.Marshal(d) // strings and numbers cannot fail
 	x.State.Set(f.Name()+".shadow", string(text), filter.NotSharedWithUpstream)
 }

@@ -51,7 +51,7 @@ func BenchmarkExtensions(b *testing.B) {
 					r.Response(x)
 					x.Response = nil
 				}
-				filtertest.FakeCallbacksOf(x).EndRequest()
+				filtertest.GetFakeCallbacks(x).EndRequest()
 			}
 		})
 	}

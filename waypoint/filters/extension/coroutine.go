@@ -68,14 +68,14 @@ func (pool coroutinePool) stopAll() {
 // resume runs the middleware until it pauses or returns. It reports whether the
 // middleware has paused.
 func (c *call) resume() (more bool) {
-	if c.coroutine == nil {
+	if c.middlewareCoroutine == nil {
 		return false
 	}
-	if paused, _ := c.coroutine.resume(); paused {
+	if paused, _ := c.middlewareCoroutine.resume(); paused {
 		return true
 	}
-	c.middleware.coroutinePool.release(c.coroutine)
-	c.coroutine = nil
+	c.middleware.coroutinePool.release(c.middlewareCoroutine)
+	c.middlewareCoroutine = nil
 	return false
 }
 
@@ -86,7 +86,7 @@ func (c *call) resume() (more bool) {
 //
 // Any of the middleware's goroutines may call yieldToProxy, but only one can be
 // paused at a time, and the others wait. The caller must hold c.mu.
-func (c *call) yieldToProxy(chunk []byte) {
+func (c *call) pauseMiddlewareUntilResumed(chunk []byte) {
 	for !c.middlewareRunning && !c.middlewareReturned {
 		c.stateChanged.Wait()
 	}

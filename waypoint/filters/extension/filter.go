@@ -40,11 +40,11 @@ import (
 // that owner is not garbage collected while f is in use. Use it for an object
 // that is otherwise held only by weak pointers in a cache. f must come from
 // [New] and must not be serving requests yet.
-func PreventGCWhileFilterInUse(f filter.HTTPFilter, owner any) {
+func KeepAliveWithFilter(f filter.HTTPFilter, owner any) {
 	f.(interface{ protectFromGC(any) }).protectFromGC(owner)
 }
 
-func (p *commonFilterState) protectFromGC(owner any) { p.keepAliveReference = owner }
+func (p *baseFilter) protectFromGC(owner any) { p.objectProtectedFromGC = owner }
 
 // New creates a filter from an extension and its JSON configuration.
 // displayName is the extension's name in logs. New returns an error if the
@@ -52,8 +52,8 @@ func (p *commonFilterState) protectFromGC(owner any) { p.keepAliveReference = ow
 func New(
 	name, displayName string, e extend.Extension, config []byte, log *slog.Logger,
 ) (_ filter.HTTPFilter, err error) {
-	base := commonFilterState{
-		InstanceName: filter.InstanceName(name), displayName: displayName, log: log.With("extension", displayName),
+	base := baseFilter{
+		ConfiguredFilterName: filter.ConfiguredFilterName(name), extensionNameForLogs: displayName, log: log.With("extension", displayName),
 	}
 	defer func() {
 		if v := recover(); v != nil {
@@ -67,27 +67,27 @@ func New(
 	}
 	switch {
 	case in.Middleware != nil:
-		m := &middleware{commonFilterState: base, coroutinePool: make(coroutinePool, maxIdleCoroutines)}
+		m := &middleware{baseFilter: base, coroutinePool: make(coroutinePool, maxIdleCoroutines)}
 		runtime.AddCleanup(m, coroutinePool.stopAll, m.coroutinePool)
 		if m.handler = in.Middleware(http.HandlerFunc(m.serveNextHandler)); m.handler == nil {
 			return nil, fmt.Errorf("the middleware of extension %s returned a nil handler", displayName)
 		}
 		return m, nil
 	case in.Hooks.Response != nil:
-		return &responseHookFilter{headerCallbackFilter{commonFilterState: base, Hooks: in.Hooks}}, nil
+		return &responseHookFilter{headerCallbackFilter{baseFilter: base, Hooks: in.Hooks}}, nil
 	}
-	return &headerCallbackFilter{commonFilterState: base, Hooks: in.Hooks}, nil
+	return &headerCallbackFilter{baseFilter: base, Hooks: in.Hooks}, nil
 }
 
-type commonFilterState struct {
-	filter.InstanceName
-	displayName        string
-	log                *slog.Logger
-	keepAliveReference any // see PreventGCWhileFilterInUse
+type baseFilter struct {
+	filter.ConfiguredFilterName
+	extensionNameForLogs  string
+	log                   *slog.Logger
+	objectProtectedFromGC any // see PreventGCWhileFilterInUse
 }
 
 // newRequest returns the request x in the form that an extension sees.
-func (p *commonFilterState) newRequest(x *filter.Exchange) *extend.Request {
+func (p *baseFilter) wrapRequestForExtension(x *filter.Exchange) *extend.Request {
 	combined := &struct { // a single allocation
 		extend.Request
 		requestAccessor
@@ -99,12 +99,12 @@ func (p *commonFilterState) newRequest(x *filter.Exchange) *extend.Request {
 // A pooledExtensionRequest holds an [extend.Request] and the state behind it,
 // for reuse across requests. Reuse is safe because an extension's callback may
 // use the request only until it returns.
-type pooledExtensionRequest struct {
+type reusableRequestWrapper struct {
 	extend.Request
 	requestAccessor requestAccessor
 }
 
-var extendRequestPool = sync.Pool{New: func() any { return new(pooledExtensionRequest) }}
+var extendRequestPool = sync.Pool{New: func() any { return new(reusableRequestWrapper) }}
 
 // A recoveredPanic is the value and the stack trace of an extension's panic.
 type recoveredPanic struct {
@@ -118,16 +118,16 @@ func (m *recoveredPanic) isErrAbortHandler() bool {
 	return m.value == http.ErrAbortHandler //nolint:errorlint // only this exact value
 }
 
-func (p *commonFilterState) logPanic(m *recoveredPanic) {
+func (p *baseFilter) logPanic(m *recoveredPanic) {
 	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))
 }
 
 // panicReply returns the local reply for a request during which the extension
 // has panicked.
-func (p *commonFilterState) panicReply() filter.Reply {
+func (p *baseFilter) panicReply() filter.Reply {
 	return filter.Reply{
 		Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_panicked", Cause: failures.FilterFailed,
-		Reason: "extension " + p.displayName + " panicked",
+		Reason: "extension " + p.extensionNameForLogs + " panicked",
 	}
 }
 
@@ -135,7 +135,7 @@ func (p *commonFilterState) panicReply() filter.Reply {
 // request and response callbacks ([extend.Hooks]). The callbacks see only
 // headers.
 type headerCallbackFilter struct {
-	commonFilterState
+	baseFilter
 	extend.Hooks
 }
 
@@ -154,9 +154,9 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChain
 		return filter.Continue
 	}
 	defer h.recoverPanicWithReply(x, &a)
-	view := extendRequestPool.Get().(*pooledExtensionRequest)
+	view := extendRequestPool.Get().(*reusableRequestWrapper)
 	view.Request.Exchange, view.requestAccessor = &view.requestAccessor,
-		requestAccessor{headerView{x.Request}, x, &h.commonFilterState}
+		requestAccessor{headerView{x.Request}, x, &h.baseFilter}
 	r := h.Hooks.Request(&view.Request)
 	view.requestAccessor = requestAccessor{}
 	extendRequestPool.Put(view)
@@ -171,7 +171,7 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChain
 		out.Status = http.StatusForbidden
 	}
 	if r.Why == "" {
-		out.ResponseCodeDetails, out.Reason = h.displayName, "extension "+h.displayName+" sent the response"
+		out.ResponseCodeDetails, out.Reason = h.extensionNameForLogs, "extension "+h.extensionNameForLogs+" sent the response"
 	}
 	if r.RateLimited {
 		out.ResponseCodeDetails, out.Cause, out.ResponseFlag = "rate_limited", failures.RateLimited,
@@ -188,7 +188,7 @@ type responseHookFilter struct{ headerCallbackFilter }
 func (h *responseHookFilter) Response(x *filter.Exchange) {
 	defer h.recoverPanicWithReply(x, new(filter.FilterChainAction))
 	r := &extend.Response{Message: headerView{x.Response}, Status: x.Response.Status}
-	h.Hooks.Response(h.newRequest(x), r)
+	h.Hooks.Response(h.wrapRequestForExtension(x), r)
 	if r.Status != x.Response.Status && r.Status >= http.StatusOK && r.Status <= 599 {
 		x.Response.Status = r.Status
 	}
@@ -198,7 +198,7 @@ func (h *responseHookFilter) Response(x *filter.Exchange) {
 type headerView struct{ head *message.Head }
 
 func (m headerView) Header(name string) string {
-	v, _ := m.head.Fields.Joined(strings.ToLower(name))
+	v, _ := m.head.Fields.GetCommaJoinedValues(strings.ToLower(name))
 	return v
 }
 
@@ -225,7 +225,7 @@ func (m headerView) DelHeader(name string) {
 type requestAccessor struct {
 	headerView
 	exchange     *filter.Exchange
-	owningFilter *commonFilterState
+	owningFilter *baseFilter
 }
 
 // Unwrap returns the [filter.Exchange] behind an extension's request. It is

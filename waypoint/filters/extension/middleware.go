@@ -33,7 +33,7 @@ import (
 // waiting, as [http.TimeoutHandler] does. The proxy then stops waiting for the
 // upstream.
 type middleware struct {
-	commonFilterState
+	baseFilter
 	handler   http.Handler
 	nameCache headerNameCache
 	coroutinePool
@@ -45,17 +45,17 @@ type middleware struct {
 // "(*call).run". Update that function if you rename this type or its run
 // method.
 type call struct {
-	middleware      *middleware
-	exchange        *filter.Exchange
-	ctx             requestContext
-	extendRequest   extend.Request // returned by extend.Of
-	requestAccessor requestAccessor
+	middleware          *middleware
+	exchange            *filter.Exchange
+	ctx                 requestContext
+	extensionAPIRequest extend.Request // returned by extend.Of
+	requestAccessor     requestAccessor
 
-	request                  *http.Request // as passed to the middleware
+	httpRequest              *http.Request // as passed to the middleware
 	parsedURL                url.URL
 	originalPathAndQuery     [3]string  // the initial Path, RawPath and RawQuery
 	preallocatedHeaderValues [12]string // backs request.Header if it is small
-	body                     *requestBody
+	requestBodyReader        *requestBody
 	// memoryReservation reserves the bodies that the middleware holds. If a
 	// reservation fails, outOfMemory is set and the request fails regardless of
 	// the middleware's behavior.
@@ -67,8 +67,8 @@ type call struct {
 
 	// coroutine is nil once the request has observed that the middleware
 	// returned.
-	coroutine       *coroutine
-	responseHandled bool // Response has nothing more to do
+	middlewareCoroutine *coroutine
+	responseHandled     bool // Response has nothing more to do
 
 	// mu guards the following fields against goroutines that the middleware has
 	// started.
@@ -81,21 +81,21 @@ type call struct {
 	requestEnded       bool
 	recoveredPanic     *recoveredPanic
 
-	requestPassedToNext        *http.Request     // nil until next is called
-	responseBypassesMiddleware bool              // the response is forwarded unchanged
+	requestPassedToNextHandler *http.Request     // nil until next is called
+	forwardResponseUnchanged   bool              // the response is forwarded unchanged
 	response                   *upstreamResponse // for next to write; nil until it arrives
 	responseState
 
-	interruptMu          sync.Mutex // held while interrupting the request
-	requestAbortDisabled bool       // the exchange may have been reused
+	interruptMu         sync.Mutex // held while interrupting the request
+	mustNotAbortRequest bool       // the exchange may have been reused
 }
 
 // Request implements [filter.HTTPFilter].
 func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
 	c := &call{
-		middleware: m, exchange: x, requestAccessor: requestAccessor{headerView{x.Request}, x, &m.commonFilterState},
+		middleware: m, exchange: x, requestAccessor: requestAccessor{headerView{x.Request}, x, &m.baseFilter},
 	}
-	c.extendRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
+	c.extensionAPIRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
 	if err := c.buildRequest(); err != nil {
 		return x.SendLocalReply(filter.Reply{
 			Status: http.StatusBadRequest, ResponseCodeDetails: "bad_path", Cause: failures.BadRequest,
@@ -108,7 +108,7 @@ func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
 	if !x.OnAbort(c.ctx.cancel) {
 		return filter.Abandon
 	}
-	c.coroutine = m.coroutinePool.acquire(c)
+	c.middlewareCoroutine = m.coroutinePool.acquire(c)
 	calledNext := c.resume()
 	x.OnAbort(nil)
 	if c.outOfMemory.Load() {
@@ -144,7 +144,7 @@ func (c *call) reserveMemory(n int) bool {
 }
 
 func (m *middleware) outOfMemoryReply() filter.Reply {
-	return callout.NoMemoryReply("not enough memory to buffer a body for extension " + m.displayName)
+	return callout.NoMemoryReply("not enough memory to buffer a body for extension " + m.extensionNameForLogs)
 }
 
 // run runs the middleware for this request on a coroutine, and recovers from
@@ -161,14 +161,14 @@ func (c *call) run(yield func(paused bool) bool) {
 		c.middlewareReturned = true
 		c.stateChanged.Broadcast()
 		if !c.middlewareRunning && !c.headersSent { // another goroutine is still waiting in next
-			go c.interruptUpstreamWait()
+			go c.stopWaitingForUpstream()
 		}
 		for !c.middlewareRunning {
 			c.stateChanged.Wait()
 		}
 		c.middlewareRunning = false
 	}()
-	c.middleware.handler.ServeHTTP((*responseWriter)(c), c.request)
+	c.middleware.handler.ServeHTTP((*responseWriter)(c), c.httpRequest)
 }
 
 // serveNextHandler is the "next" handler that a net/http middleware wraps. It
@@ -203,7 +203,7 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 		panic("extend: the request passed to next must use a context derived from the incoming request")
 	}
 	if _, bounded := ctx.Deadline(); bounded {
-		defer context.AfterFunc(ctx, c.interruptUpstreamWait)()
+		defer context.AfterFunc(ctx, c.stopWaitingForUpstream)()
 	}
 	rw, direct := w.(*responseWriter)
 	switch got, passes := c.forwardAndWait(r, direct && (*call)(rw) == c); {
@@ -230,25 +230,25 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamResponse, passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.requestPassedToNext != nil {
+	if c.requestPassedToNextHandler != nil {
 		panic("extend: next was called more than once")
 	}
 	if c.middlewareReturned {
 		return nil, false
 	}
-	c.requestPassedToNext, c.responseBypassesMiddleware, c.isLocalReply = r, direct, c.status != 0
-	c.yieldToProxy(nil)
+	c.requestPassedToNextHandler, c.forwardResponseUnchanged, c.isLocalReply = r, direct, c.status != 0
+	c.pauseMiddlewareUntilResumed(nil)
 	if c.isLocalReply || c.middlewareReturned {
 		return nil, c.isLocalReply
 	}
-	return c.response, c.responseBypassesMiddleware && c.headersSent
+	return c.response, c.forwardResponseUnchanged && c.headersSent
 }
 
 // interruptUpstreamWait makes the request stop waiting for the upstream.
-func (c *call) interruptUpstreamWait() {
+func (c *call) stopWaitingForUpstream() {
 	c.interruptMu.Lock()
 	defer c.interruptMu.Unlock()
-	if !c.requestAbortDisabled {
+	if !c.mustNotAbortRequest {
 		c.exchange.AbortRequest()
 	}
 }
@@ -287,8 +287,8 @@ func (c *call) deliverResponse() (passes bool) {
 	defer c.mu.Unlock()
 	switch h := c.exchange.Response; {
 	case c.isLocalReply || c.middlewareReturned:
-	case c.responseBypassesMiddleware || h.Status == http.StatusSwitchingProtocols:
-		c.responseBypassesMiddleware, c.headersSent = true, true
+	case c.forwardResponseUnchanged || h.Status == http.StatusSwitchingProtocols:
+		c.forwardResponseUnchanged, c.headersSent = true, true
 	default:
 		c.response = c.middleware.convertUpstreamResponse(h, c.exchange.TakeBody())
 	}
@@ -300,12 +300,12 @@ func (c *call) deliverResponse() (passes bool) {
 func (c *call) runMiddlewareToCompletion() {
 	c.exchange.SetFilterPrivateData(c.middleware, nil)
 	c.interruptMu.Lock()
-	c.requestAbortDisabled = true
+	c.mustNotAbortRequest = true
 	c.interruptMu.Unlock()
 
 	c.mu.Lock()
 	c.requestEnded = true
-	passed := c.responseBypassesMiddleware && c.headersSent
+	passed := c.forwardResponseUnchanged && c.headersSent
 	c.mu.Unlock()
 	if !passed { // the middleware may be waiting for this
 		c.ctx.cancel()

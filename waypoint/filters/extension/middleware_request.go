@@ -49,13 +49,13 @@ func (c *call) buildRequest() error {
 		q.Header.Set("Connection", "Upgrade")
 		q.Header.Set("Upgrade", h.Upgrade)
 	} else if c.exchange.HasBody() {
-		c.body = &requestBody{call: c}
-		q.Body, q.ContentLength = c.body, -1
+		c.requestBodyReader = &requestBody{call: c}
+		q.Body, q.ContentLength = c.requestBodyReader, -1
 		if n, err := strconv.ParseInt(h.Fields.Value(header.ContentLength), 10, 64); err == nil {
 			q.ContentLength = n
 		}
 	}
-	c.request = q
+	c.httpRequest = q
 	return nil
 }
 
@@ -104,7 +104,7 @@ func (c *call) middlewareChangedURL(to *url.URL) bool {
 // It returns a local reply if the request cannot be sent.
 func (c *call) applyRequestChanges() (reply *filter.Reply) {
 	defer c.middleware.recoverPanic(&reply) // reading the body runs middleware code
-	h, q := c.exchange.Request, c.requestPassedToNext
+	h, q := c.exchange.Request, c.requestPassedToNextHandler
 	callout.SetPseudoHeader(h, ":method", q.Method)
 	callout.SetPseudoHeader(h, ":authority", q.Host)
 	if c.middlewareChangedURL(q.URL) {
@@ -112,11 +112,11 @@ func (c *call) applyRequestChanges() (reply *filter.Reply) {
 	}
 	c.middleware.nameCache.syncHeaders(&h.Fields, q.Header)
 	switch b := q.Body; {
-	case c.body != nil && b == io.ReadCloser(c.body) && c.body.forwardUnchanged():
+	case c.requestBodyReader != nil && b == io.ReadCloser(c.requestBodyReader) && c.requestBodyReader.forwardUnchanged():
 		// None of the body has been read.
 	case b == nil || b == http.NoBody:
-		if c.body != nil {
-			c.body.forwardUnchanged()
+		if c.requestBodyReader != nil {
+			c.requestBodyReader.forwardUnchanged()
 			c.exchange.SetBody(nil)
 			h.Fields.Del(header.ContentLength)
 		}
@@ -126,12 +126,12 @@ func (c *call) applyRequestChanges() (reply *filter.Reply) {
 		} else {
 			h.Fields.Del(header.ContentLength)
 		}
-		if c.body == nil { // the request had no body
+		if c.requestBodyReader == nil { // the request had no body
 			return c.setBody(b)
 		}
-		c.body.requestSentUpstream.Store(true)
+		c.requestBodyReader.requestSentUpstream.Store(true)
 		c.exchange.SetBodySource(&forwardedBody{
-			ReadCloser: b, middlewareCall: c, clientBody: c.body.takeFromProxiedRequest(),
+			ReadCloser: b, middlewareCall: c, clientBody: c.requestBodyReader.detachBodyFromProxy(),
 		})
 	}
 	return nil
@@ -147,10 +147,10 @@ func (c *call) setBody(r io.Reader) *filter.Reply {
 		return &filter.Reply{
 			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_aborted",
 			Cause:  failures.FilterFailed,
-			Reason: "failed to read the request body from extension " + c.middleware.displayName + ": " + err.Error(),
+			Reason: "failed to read the request body from extension " + c.middleware.extensionNameForLogs + ": " + err.Error(),
 		}
 	case len(all) > c.maxLocalReplyBodyBytes:
-		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes, "extension "+c.middleware.displayName))
+		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes, "extension "+c.middleware.extensionNameForLogs))
 	case !c.reserveMemory(cap(all)):
 		return new(c.middleware.outOfMemoryReply())
 	}
@@ -161,7 +161,7 @@ func (c *call) setBody(r io.Reader) *filter.Reply {
 
 // recoverPanic must be deferred. It logs a panic of the extension and stores
 // the local reply for it in reply.
-func (p *commonFilterState) recoverPanic(reply **filter.Reply) {
+func (p *baseFilter) recoverPanic(reply **filter.Reply) {
 	if v := recover(); v != nil {
 		p.logPanic(&recoveredPanic{v, debug.Stack()})
 		*reply = new(p.panicReply())
@@ -185,11 +185,11 @@ type requestBody struct {
 // stops the proxy from forwarding that body automatically. It returns nil if
 // the proxy is already forwarding the body. It also returns nil if the
 // middleware has returned without calling the next handler.
-func (b *requestBody) takeFromProxiedRequest() filter.BodySource {
+func (b *requestBody) detachBodyFromProxy() filter.BodySource {
 	c := b.call
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b.source == nil && !b.forwardedUnchanged && (!c.middlewareReturned || c.requestPassedToNext != nil) {
+	if b.source == nil && !b.forwardedUnchanged && (!c.middlewareReturned || c.requestPassedToNextHandler != nil) {
 		b.source = c.exchange.TakeBody()
 	}
 	return b.source
@@ -206,7 +206,7 @@ func (b *requestBody) forwardUnchanged() bool {
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
-	from := b.takeFromProxiedRequest()
+	from := b.detachBodyFromProxy()
 	if from == nil {
 		return 0, http.ErrBodyReadAfterClose
 	}

@@ -157,13 +157,13 @@ func (c *call) localReply() filter.Reply {
 		return filter.Reply{
 			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_answer_too_long",
 			Cause:  failures.FilterFailed,
-			Reason: c.middleware.displayName + ": " + errBodyTooLarge.Error(),
+			Reason: c.middleware.extensionNameForLogs + ": " + errBodyTooLarge.Error(),
 		}
 	}
 	r := filter.Reply{
-		Status: c.status, Body: string(c.localReplyBody), ResponseCodeDetails: c.middleware.displayName,
+		Status: c.status, Body: string(c.localReplyBody), ResponseCodeDetails: c.middleware.extensionNameForLogs,
 		Cause:  failures.ConfiguredAnswer,
-		Reason: "extension " + c.middleware.displayName + " sent the response",
+		Reason: "extension " + c.middleware.extensionNameForLogs + " sent the response",
 	}
 	if r.Status < http.StatusOK {
 		r.Status = http.StatusOK
@@ -256,10 +256,10 @@ func (c *call) beginResponse(status int) {
 	}
 	c.status = status
 	switch {
-	case c.requestPassedToNext == nil:
+	case c.requestPassedToNextHandler == nil:
 	case c.middlewareRunning && c.response != nil && !c.requestEnded:
 		c.headersSent = true
-		c.yieldToProxy(nil)
+		c.pauseMiddlewareUntilResumed(nil)
 	default:
 		c.isLocalReply = true
 	}
@@ -270,7 +270,7 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch c.beginResponse(http.StatusOK); {
-	case c.responseBypassesMiddleware && c.headersSent: // the upstream response passed through
+	case c.forwardResponseUnchanged && c.headersSent: // the upstream response passed through
 	case c.requestEnded || c.middlewareReturned:
 		return 0, errRequestEnded
 	case !c.headersSent:
@@ -282,7 +282,7 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 		}
 		c.localReplyBody = append(c.localReplyBody, p...)
 	case len(p) > 0:
-		c.yieldToProxy(p)
+		c.pauseMiddlewareUntilResumed(p)
 	}
 	return len(p), nil
 }
@@ -294,7 +294,7 @@ var errRequestEnded = errors.New("request has already ended")
 func (w *responseWriter) Flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.requestPassedToNext != nil {
+	if w.requestPassedToNextHandler != nil {
 		(*call)(w).beginResponse(http.StatusOK)
 	}
 }

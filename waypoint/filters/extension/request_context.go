@@ -58,7 +58,7 @@ func (c *requestContext) Value(key any) any {
 	case callContextKey{}:
 		return c.middlewareCall
 	case extend.ContextKey{}:
-		return &c.middlewareCall.extendRequest
+		return &c.middlewareCall.extensionAPIRequest
 	}
 	return nil
 }

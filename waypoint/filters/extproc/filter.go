@@ -72,14 +72,14 @@ func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[
 		o.RouteOptions.Format.CEL = cel.NewEnv(nil)
 	}
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *extprocv3.ExternalProcessor) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *extprocv3.ExternalProcessor) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // processorSettings holds the configuration that a route can override.
-type processorSettings struct {
+type routeOverridableSettings struct {
 	grpcService    *rpc.GRPCService // nil if httpService is set
 	processingMode processingMode
 	failOpen       bool
@@ -95,8 +95,8 @@ type processorSettings struct {
 
 type httpFilter struct {
 	*deps.FilterDependencies
-	processorSettings
-	filter.InstanceName
+	routeOverridableSettings
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 
 	messageTimeout, maxMessageTimeout time.Duration // message_timeout, max_message_timeout
@@ -117,10 +117,10 @@ type httpFilter struct {
 }
 
 func compile(
-	base string, name filter.InstanceName, c *extprocv3.ExternalProcessor, o *deps.FilterDependencies,
+	base string, name filter.ConfiguredFilterName, c *extprocv3.ExternalProcessor, o *deps.FilterDependencies,
 ) (*httpFilter, error) {
 	f := &httpFilter{
-		FilterDependencies: o, InstanceName: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
+		FilterDependencies: o, ConfiguredFilterName: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus:              http.StatusInternalServerError,
 		sendBodyWithoutWaiting:   c.GetSendBodyWithoutWaitingForHeaderResponse(),
 		observabilityMode:        c.GetObservabilityMode(),
@@ -130,7 +130,7 @@ func compile(
 		routeCacheAction:         c.GetRouteCacheAction(),
 		messageTimeout:           xdsvalue.DurationOr(c.GetMessageTimeout(), defaultMessageTimeout),
 		deferredCloseTimeout:     xdsvalue.DurationOr(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
-		processorSettings: processorSettings{
+		routeOverridableSettings: routeOverridableSettings{
 			failOpen:                    c.GetFailureModeAllow(),
 			forwardedMetadataNamespaces: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
 			receivedMetadataNamespaces:  c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
@@ -222,7 +222,7 @@ type routeConfig struct {
 	initialMetadata []string
 	// overriddenSettings holds the overrides that need compiling: the mode, the
 	// service and the attributes.
-	overriddenSettings processorSettings
+	overriddenSettings routeOverridableSettings
 }
 
 func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.FilterDependencies) (_ any, err error) {
@@ -251,15 +251,15 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.FilterDependencies) (_ a
 
 // settingsFor returns the settings for the request x, with its per-route
 // overrides applied. It returns nil if the route disables the filter.
-func (f *httpFilter) settingsFor(x *filter.Exchange) *processorSettings {
+func (f *httpFilter) settingsFor(x *filter.Exchange) *routeOverridableSettings {
 	nearest, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig)
 	switch {
 	case !ok:
-		return &f.processorSettings
+		return &f.routeOverridableSettings
 	case nearest.disabled:
 		return nil
 	}
-	s := f.processorSettings
+	s := f.routeOverridableSettings
 	var initial [][]string
 	// As in Envoy, a route overrides only the virtual host's settings that it
 	// specifies.
@@ -267,7 +267,7 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *processorSettings {
 		switch r, ok := c.(*routeConfig); {
 		case !ok:
 		case r.disabled:
-			s, initial = f.processorSettings, nil
+			s, initial = f.routeOverridableSettings, nil
 		default:
 			r.overrideFilterSettings(&s)
 			initial = append(initial, r.initialMetadata)
@@ -281,7 +281,7 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *processorSettings {
 	return &s
 }
 
-func (r *routeConfig) overrideFilterSettings(s *processorSettings) {
+func (r *routeConfig) overrideFilterSettings(s *routeOverridableSettings) {
 	if r.overrides.GetProcessingMode() != nil {
 		s.processingMode = r.overriddenSettings.processingMode
 	}
@@ -304,18 +304,18 @@ func (r *routeConfig) overrideFilterSettings(s *processorSettings) {
 // and applies the processor's response.
 func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := f.settingsFor(x)
-	if s == nil || s.processingMode.sendsNothingToProcessor() {
+	if s == nil || s.processingMode.isProcessingDisabled() {
 		return filter.Continue
 	}
 	c := f.startSession(s, x)
-	action := c.processMessage(dirRequest, x.Request)
+	action := c.sendToProcessorAndApplyReply(dirRequest, x.Request)
 	if action == filter.Continue && !c.isStopped() {
 		f.ExternalServiceOutages.RecordCall("the external processor", c.clusterName(), false, nil)
 	}
 	return action
 }
 
-func (f *httpFilter) startSession(s *processorSettings, x *filter.Exchange) *processorSession {
+func (f *httpFilter) startSession(s *routeOverridableSettings, x *filter.Exchange) *processorSession {
 	c := newProcessorSession(f, s, x)
 	x.SetFilterPrivateData(f, c)
 	x.OnEnd(c.close)
@@ -334,6 +334,6 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 // the processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if c, ok := x.FilterPrivateData(f).(*processorSession); ok && !c.isStopped() {
-		c.processMessage(dirResponse, x.Response)
+		c.sendToProcessorAndApplyReply(dirResponse, x.Response)
 	}
 }

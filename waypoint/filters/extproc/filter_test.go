@@ -173,7 +173,7 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 			p := &fakeProcessor{responseScript: c.responses}
 			f := p.startFilter(t, c.config)
 			x := New("POST", "/")
-			FakeCallbacksOf(x).Body = []byte("hello")
+			GetFakeCallbacks(x).Body = []byte("hello")
 			status := 0
 			if f.Request(x) == filter.Stop {
 				status = x.TakePendingLocalReply().Status
@@ -182,7 +182,7 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 			if status == 0 {
 				body = forwardedBody(x)
 			}
-			FakeCallbacksOf(x).EndRequest()
+			GetFakeCallbacks(x).EndRequest()
 			if status != c.status || !strings.HasPrefix(body, c.body) || c.body == "" && body != "" {
 				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body,
 					p.receivedMessages)
@@ -195,7 +195,7 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 // forwardedBody returns the body that the filter forwards, or the error from
 // reading it.
 func forwardedBody(x *filter.Exchange) string {
-	l := FakeCallbacksOf(x)
+	l := GetFakeCallbacks(x)
 	if l.BodySource == nil {
 		return string(l.Body)
 	}
@@ -213,11 +213,11 @@ func TestClientDisconnectCancelsStream(t *testing.T) {
 	p := &fakeProcessor{responseScript: []string{"hang"}, hangStarted: make(chan struct{})}
 	f := p.startFilter(t, "")
 	x := New("GET", "/")
-	FakeCallbacksOf(x).ClientAbortSignal = p.hangStarted
+	GetFakeCallbacks(x).ClientAbortSignal = p.hangStarted
 	if f.Request(x) != filter.Abandon {
 		t.Error("the request goes on")
 	}
-	FakeCallbacksOf(x).EndRequest()
+	GetFakeCallbacks(x).EndRequest()
 	<-p.streamEnded
 }
 
@@ -229,7 +229,7 @@ func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	x := New("GET", "/")
 	f.Request(x)
 	c := x.FilterPrivateData(f).(*processorSession)
-	FakeCallbacksOf(x).EndRequest()
+	GetFakeCallbacks(x).EndRequest()
 	select {
 	case <-c.ctx.Done():
 	case <-time.After(time.Minute):
@@ -269,7 +269,7 @@ func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 	if f.Request(x) != filter.Continue {
 		t.Fatalf("the request does not go on: %+v", x.TakePendingLocalReply())
 	}
-	FakeCallbacksOf(x).EndRequest()
+	GetFakeCallbacks(x).EndRequest()
 	select {
 	case <-p.streamEnded:
 	case <-time.After(time.Minute):
@@ -290,7 +290,7 @@ func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	}
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
-	defer FakeCallbacksOf(x).EndRequest()
+	defer GetFakeCallbacks(x).EndRequest()
 	if got := f.(*httpFilter).settingsFor(x).grpcService.InitialMetadataPairs; len(got) != 2 {
 		t.Fatalf("the service gets metadata %q", got)
 	}

@@ -23,7 +23,7 @@ const maxObservabilityQueueLen = 64
 // sendInObservabilityMode sends the request or response with the headers h to
 // an external processor in observability_mode. The request or response
 // continues without waiting for the processor.
-func (c *processorSession) sendInObservabilityMode(s requestOrResponse, h *message.Head) filter.FilterChainAction {
+func (c *processorSession) sendInObservabilityMode(s httpDirection, h *message.Head) filter.FilterChainAction {
 	if err := c.observabilityStreamError(); err != nil && err != io.EOF && !c.failOpen {
 		if action := c.actionForError(err, false); action != filter.Continue {
 			return action
@@ -31,14 +31,14 @@ func (c *processorSession) sendInObservabilityMode(s requestOrResponse, h *messa
 	}
 	if c.observabilityModeQueue == nil {
 		c.observabilityModeQueue = make(chan observabilityModeMessage, maxObservabilityQueueLen)
-		go c.sendObservedMessages()
+		go c.runObservabilityModeSender()
 	}
 	p, hasBody := c.mode[s], c.exchange.HasBody()
 	if p.sendHeaders {
 		c.enqueueInObservabilityMode(c.headersRequest(s, h, !hasBody))
 	}
 	if hasBody && (p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.sendTrailers) {
-		c.exchange.AddBodyFilter(&bodyObserver{session: c, direction: s, directionProcessingMode: p})
+		c.exchange.AddBodyFilter(&bodyObserver{session: c, direction: s, httpMessageSendModes: p})
 	}
 	return filter.Continue
 }
@@ -48,20 +48,20 @@ func (c *processorSession) sendInObservabilityMode(s requestOrResponse, h *messa
 // before the message is sent. The message therefore has its own reservation, of
 // size bytes, in the proxy's memory budget.
 type observabilityModeMessage struct {
-	request *procRequest
-	size    int64
+	request             *procRequest
+	reservedMemoryBytes int64
 }
 
 // sendObservedMessages is the loop that sends queued messages to an external
 // processor in observability_mode. After the HTTP request has ended and the
 // queue is empty, it closes the gRPC stream and returns.
-func (c *processorSession) sendObservedMessages() {
+func (c *processorSession) runObservabilityModeSender() {
 	var err error
 	for o := range c.observabilityModeQueue {
 		if err == nil {
 			err = c.send(o.request)
 		}
-		c.parentFilter.MemoryBudget.Release(o.size)
+		c.parentFilter.MemoryBudget.Release(o.reservedMemoryBytes)
 	}
 	c.observabilityDrainTimer.Stop()
 	c.closeStream()
@@ -102,8 +102,8 @@ func (c *processorSession) enqueueInObservabilityMode(q *procRequest) {
 // observing processor.
 type bodyObserver struct {
 	session   *processorSession
-	direction requestOrResponse
-	directionProcessingMode
+	direction httpDirection
+	httpMessageSendModes
 }
 
 // Data implements [filter.BodyFilter].

@@ -20,8 +20,8 @@ import (
 
 // processMessage sends the message with the headers h to the processor, as the
 // processing mode requires, and applies the processor's responses.
-func (c *processorSession) processMessage(s requestOrResponse, h *message.Head) filter.FilterChainAction {
-	c.captureMetadataAndAttributes(s)
+func (c *processorSession) sendToProcessorAndApplyReply(s httpDirection, h *message.Head) filter.FilterChainAction {
+	c.saveMetadataForProcessor(s)
 	if c.parentFilter.observabilityMode {
 		return c.sendInObservabilityMode(s, h)
 	}
@@ -43,7 +43,7 @@ func (c *processorSession) processMessage(s requestOrResponse, h *message.Head) 
 			replaced, err = c.applyHeadersResponse(s, h, a, early)
 		}
 		if action := c.actionForError(err,
-			early != nil && early.sentDataWithoutKeepingCopy()); action != filter.Continue ||
+			early != nil && early.wouldLoseDataIfProcessorFails()); action != filter.Continue ||
 			replaced {
 			return action
 		}
@@ -90,14 +90,14 @@ func (c *processorSession) actionForError(err error, bodyLost bool) filter.Filte
 // attributes to send to the external processor. The argument s selects the HTTP
 // request or the response. A snapshot is needed because the goroutines that
 // stream bodies must not access the [filter.Exchange].
-func (c *processorSession) captureMetadataAndAttributes(s requestOrResponse) {
+func (c *processorSession) saveMetadataForProcessor(s httpDirection) {
 	c.metadataContext[s] = callout.SelectMetadata(c.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
 		if m := c.exchange.Metadata.NamespaceAsStruct(name); m != nil {
 			return m
 		}
 		return c.exchange.Conn.Metadata.NamespaceAsStruct(name)
 	})
-	c.unsentCELAttributes[s] = c.requestAndResponseAttributes[s].evaluateForRequest(c.exchange.Record,
+	c.attributesToSendByDirection[s] = c.requestAndResponseAttributes[s].evaluateForRequest(c.exchange.Record,
 		c.exchange.Response)
 }
 
@@ -106,19 +106,19 @@ func (c *processorSession) captureMetadataAndAttributes(s requestOrResponse) {
 // message concerns the HTTP request or the response. Only the first message for
 // each of the two includes the attributes. newRequest also records that the
 // processor has been sent data for s.
-func (c *processorSession) newRequest(s requestOrResponse) *procRequest {
+func (c *processorSession) newRequest(s httpDirection) *procRequest {
 	q := &procRequest{
-		MetadataContext: c.metadataContext[s], Attributes: c.unsentCELAttributes[s],
+		MetadataContext: c.metadataContext[s], Attributes: c.attributesToSendByDirection[s],
 		ObservabilityMode: c.parentFilter.observabilityMode,
 	}
-	c.unsentCELAttributes[s] = nil
+	c.attributesToSendByDirection[s] = nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.hasSentToProcessor[s] = true
+	c.startedSendingByDirection[s] = true
 	return q
 }
 
-func (c *processorSession) headersRequest(s requestOrResponse, h *message.Head, end bool) *procRequest {
+func (c *processorSession) headersRequest(s httpDirection, h *message.Head, end bool) *procRequest {
 	q, part := c.newRequest(s),
 		&servicev3.HttpHeaders{Headers: c.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
 	if s == dirRequest {
@@ -129,7 +129,7 @@ func (c *processorSession) headersRequest(s requestOrResponse, h *message.Head, 
 	return q
 }
 
-func (c *processorSession) newBodyProcessingRequest(s requestOrResponse, b []byte, end bool) *procRequest {
+func (c *processorSession) newBodyProcessingRequest(s httpDirection, b []byte, end bool) *procRequest {
 	q, part := c.newRequest(s), &servicev3.HttpBody{Body: b, EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestBody{RequestBody: part}
@@ -139,7 +139,7 @@ func (c *processorSession) newBodyProcessingRequest(s requestOrResponse, b []byt
 	return q
 }
 
-func (c *processorSession) trailersRequest(s requestOrResponse, t *header.Fields) *procRequest {
+func (c *processorSession) trailersRequest(s httpDirection, t *header.Fields) *procRequest {
 	q, part := c.newRequest(s),
 		&servicev3.HttpTrailers{Trailers: c.parentFilter.headerMap(callout.HeaderView{Fields: t})}
 	if s == dirRequest {
@@ -155,7 +155,7 @@ func (c *processorSession) trailersRequest(s requestOrResponse, t *header.Fields
 // for example request_headers and response_headers. The argument s selects the
 // field that must be set. If that field is nil, the result is a
 // spuriousMessageError that mentions partName, such as "the headers".
-func expectResponse[T any](c *processorSession, s requestOrResponse, partName string, parts ...*T) (*T, error) {
+func expectResponse[T any](c *processorSession, s httpDirection, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
 	}
@@ -166,7 +166,7 @@ func expectResponse[T any](c *processorSession, s requestOrResponse, partName st
 // messageTimeout returns how long the external processor may take to respond
 // about the HTTP request or response, as selected by s. It returns 0, which
 // means no timeout, in FULL_DUPLEX_STREAMED mode.
-func (c *processorSession) messageTimeout(s requestOrResponse) time.Duration {
+func (c *processorSession) messageTimeout(s httpDirection) time.Duration {
 	if c.mode[s].isDuplex() {
 		return 0
 	}
@@ -177,7 +177,7 @@ func (c *processorSession) messageTimeout(s requestOrResponse) time.Duration {
 // response. If q carries headers, the callback startBody is not nil, and
 // roundTrip calls it after sending q and before waiting. roundTrip must be
 // called on the request's goroutine.
-func (c *processorSession) roundTrip(s requestOrResponse, q *procRequest, startBody func()) (*procResponse, error) {
+func (c *processorSession) roundTrip(s httpDirection, q *procRequest, startBody func()) (*procResponse, error) {
 	if !c.exchange.OnAbort(c.cancelOnDownstreamAbort) {
 		return nil, callout.ErrAborted
 	}
@@ -213,7 +213,7 @@ func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
 		c.parentFilter.processingMode[dirResponse].isDuplex() {
 		return false
 	}
-	to := c.processorSettings.processingMode.withOverride(m)
+	to := c.routeOverridableSettings.processingMode.withOverride(m)
 	if !c.parentFilter.allowsMode(to) {
 		return false
 	}
@@ -229,7 +229,7 @@ func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
 // CONTINUE_AND_REPLACE. The original body and trailers are then not sent to the
 // processor.
 func (c *processorSession) applyHeadersResponse(
-	s requestOrResponse, h *message.Head, a *procResponse, early *streamedBody,
+	s httpDirection, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {
 	r, err := expectResponse(c, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
 	if err != nil {
@@ -252,7 +252,7 @@ func (c *processorSession) applyHeadersResponse(
 	if !replaced {
 		return false, nil
 	}
-	c.mode[s] = directionProcessingMode{sendHeaders: true}
+	c.mode[s] = httpMessageSendModes{sendHeaders: true}
 	body, changed, err := mutatedBody(m.GetBodyMutation())
 	if err != nil {
 		return false, err
@@ -294,7 +294,7 @@ func (c *processorSession) storeReturnedDynamicMetadata(a *procResponse) {
 // routed again. It does so only if the external processor has changed the
 // request headers, and either the processor's response or route_cache_action
 // calls for it.
-func (c *processorSession) maybeClearRoute(s requestOrResponse, m *servicev3.CommonResponse) {
+func (c *processorSession) maybeClearRoute(s httpDirection, m *servicev3.CommonResponse) {
 	switch wanted := m.GetClearRouteCache(); {
 	case s != dirRequest:
 	case m.GetHeaderMutation() == nil:
@@ -312,7 +312,7 @@ func (c *processorSession) maybeClearRoute(s requestOrResponse, m *servicev3.Com
 // processBufferedBody buffers the body, sends it to the processor in one
 // message and applies the response. In BUFFERED_PARTIAL mode, it sends only as
 // much as fits in the buffer.
-func (c *processorSession) processBufferedBody(s requestOrResponse, h *message.Head) filter.FilterChainAction {
+func (c *processorSession) processBufferedBody(s httpDirection, h *message.Head) filter.FilterChainAction {
 	partial := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED_PARTIAL
 	bufferLimit := c.exchange.BodyLimit()
 	limit := bufferLimit
@@ -344,7 +344,7 @@ func (c *processorSession) processBufferedBody(s requestOrResponse, h *message.H
 // sentBytes is the number of bytes that were sent to the processor. If partial
 // is true, they may be only a prefix of the body.
 func (c *processorSession) applyBodyResponse(
-	s requestOrResponse, h *message.Head, a *procResponse, sentBytes int, partial bool,
+	s httpDirection, h *message.Head, a *procResponse, sentBytes int, partial bool,
 ) error {
 	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
 	if err != nil {
@@ -373,14 +373,14 @@ func (c *processorSession) applyBodyResponse(
 	case !changed:
 	case partial:
 		h.Fields.Del(header.ContentLength)
-		c.exchange.AddBodyFilter(&replaceLeadingBytesFilter{bytesToSkip: sentBytes, replacement: body})
+		c.exchange.AddBodyFilter(&bodyPrefixReplacer{prefixBytesLeftToDrop: sentBytes, replacement: body})
 	default:
 		c.exchange.SetBody(body)
 	}
 	return nil
 }
 
-func (c *processorSession) applyTrailersResponse(s requestOrResponse, t *header.Fields, a *procResponse) error {
+func (c *processorSession) applyTrailersResponse(s httpDirection, t *header.Fields, a *procResponse) error {
 	r, err := expectResponse(c, s, "trailers", a.GetRequestTrailers(), a.GetResponseTrailers())
 	if err != nil {
 		return err
@@ -390,16 +390,16 @@ func (c *processorSession) applyTrailersResponse(s requestOrResponse, t *header.
 
 // A replaceLeadingBytesFilter is a body filter that replaces the first bytes of
 // a body.
-type replaceLeadingBytesFilter struct {
-	bytesToSkip int
-	replacement []byte
+type bodyPrefixReplacer struct {
+	prefixBytesLeftToDrop int
+	replacement           []byte
 }
 
 // Data implements [filter.BodyFilter].
-func (f *replaceLeadingBytesFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	n := min(f.bytesToSkip, len(p))
-	f.bytesToSkip -= n
-	if f.bytesToSkip > 0 || f.replacement == nil {
+func (f *bodyPrefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	n := min(f.prefixBytesLeftToDrop, len(p))
+	f.prefixBytesLeftToDrop -= n
+	if f.prefixBytesLeftToDrop > 0 || f.replacement == nil {
 		return p[n:], nil
 	}
 	out := slices.Concat(f.replacement, p[n:])

@@ -7,42 +7,42 @@ import (
 )
 
 // A requestOrResponse selects the request or the response.
-type requestOrResponse uint8
+type httpDirection uint8
 
 const (
-	dirRequest requestOrResponse = iota
+	dirRequest httpDirection = iota
 	dirResponse
 )
 
 // A processingMode selects the parts of the request and of the response that
 // are sent to the processor. It is indexed by direction.
-type processingMode [2]directionProcessingMode
+type processingMode [2]httpMessageSendModes
 
 // A directionProcessingMode specifies whether and how the headers, body and
 // trailers are sent to the external processor, for either the HTTP request or
 // the HTTP response.
-type directionProcessingMode struct {
+type httpMessageSendModes struct {
 	sendHeaders, sendTrailers bool
 	bodyMode                  extprocv3.ProcessingMode_BodySendMode
 }
 
 // isDuplex reports whether the body mode is FULL_DUPLEX_STREAMED, in which the
 // processor returns the body at its own pace.
-func (p directionProcessingMode) isDuplex() bool {
+func (p httpMessageSendModes) isDuplex() bool {
 	return p.bodyMode == extprocv3.ProcessingMode_FULL_DUPLEX_STREAMED
 }
 
-func (p directionProcessingMode) isStreamed() bool {
+func (p httpMessageSendModes) isStreamed() bool {
 	return p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.isDuplex()
 }
 
 // sendsNothingToProcessor reports whether no part of the message is sent to the
 // processor.
-func (p directionProcessingMode) sendsNothingToProcessor() bool {
+func (p httpMessageSendModes) sendsNothingToProcessor() bool {
 	return !p.sendHeaders && !p.sendTrailers && p.bodyMode == extprocv3.ProcessingMode_NONE
 }
 
-func (m processingMode) sendsNothingToProcessor() bool {
+func (m processingMode) isProcessingDisabled() bool {
 	return m[dirRequest].sendsNothingToProcessor() && m[dirResponse].sendsNothingToProcessor()
 }
 

@@ -40,7 +40,7 @@ type (
 // response body.
 type processorSession struct {
 	parentFilter *httpFilter
-	*processorSettings
+	*routeOverridableSettings
 	// exchange and mode may be used only on the request's goroutine.
 	exchange *filter.Exchange
 	// mode is the configured mode, unless the processor has overridden it.
@@ -54,8 +54,8 @@ type processorSession struct {
 	// metadataContext and unsentCELAttributes are sent to the processor with
 	// the messages of each direction. unsentCELAttributes is cleared once it
 	// has been sent.
-	metadataContext     [2]*corev3.Metadata
-	unsentCELAttributes [2]map[string]*structpb.Struct
+	metadataContext             [2]*corev3.Metadata
+	attributesToSendByDirection [2]map[string]*structpb.Struct
 
 	sendMu sync.Mutex // held while sending
 	stream *rpc.Stream
@@ -81,17 +81,17 @@ type processorSession struct {
 	// Too slow, so later messages are dropped.
 	observabilityQueueOverflowed atomic.Bool
 
-	mu                          sync.Mutex
-	stateChanged                sync.Cond
-	queuedResponses             [2][]*procResponse // received but not yet consumed
-	queuedResponseBytes         int                // memory used by responses
-	processorReplyWaiters       [2]*processorReplyWaiter
-	hasSentToProcessor          [2]bool // the processor has been sent a part
-	bodyReaderClosedByDirection [2]bool // the message's reader has been closed
-	ignoreProcessorReplies      [2]bool // responses about the message are dropped
-	immediateResponse           *servicev3.ImmediateResponse
-	err                         error // why the stream ended; io.EOF if cleanly
-	processingStopped           bool  // further responses are ignored
+	mu                        sync.Mutex
+	stateChanged              sync.Cond
+	queuedResponses           [2][]*procResponse // received but not yet consumed
+	queuedResponseBytes       int                // memory used by responses
+	replyWaiterByDirection    [2]*processorReplyWaiter
+	startedSendingByDirection [2]bool // the processor has been sent a part
+	isBodyReaderClosed        [2]bool // the message's reader has been closed
+	discardRepliesByDirection [2]bool // responses about the message are dropped
+	immediateResponse         *servicev3.ImmediateResponse
+	err                       error // why the stream ended; io.EOF if cleanly
+	processingStopped         bool  // further responses are ignored
 }
 
 // A processorReplyWaiter is a pending wait for a response from the processor.
@@ -113,8 +113,8 @@ const maxQueuedResponseBytes = 1 << 20
 // any body that it was sent.
 const defaultMaxMessageBytes = 4 << 20
 
-func newProcessorSession(f *httpFilter, s *processorSettings, x *filter.Exchange) *processorSession {
-	c := &processorSession{parentFilter: f, processorSettings: s, exchange: x, mode: s.processingMode,
+func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *processorSession {
+	c := &processorSession{parentFilter: f, routeOverridableSettings: s, exchange: x, mode: s.processingMode,
 		protocolConfig: &servicev3.ProtocolConfiguration{
 			RequestBodyMode:                         s.processingMode[dirRequest].bodyMode,
 			ResponseBodyMode:                        s.processingMode[dirResponse].bodyMode,
@@ -244,7 +244,7 @@ func (c *processorSession) receiveLoop(s *rpc.Stream) {
 	}}
 	for {
 		a := &procResponse{}
-		s.MessageLimit = limit
+		s.ReceivedMessageSizeLimit = limit
 		err := s.Receive(a)
 		c.responseMemory.Grow(-receiving)
 		receiving = 0
@@ -328,10 +328,10 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 		s = dirResponse
 	}
 	// The waiter will reject it as spurious.
-	if !c.hasSentToProcessor[s] || a.GetResponse() == nil && c.processorReplyWaiters[s] == nil {
+	if !c.startedSendingByDirection[s] || a.GetResponse() == nil && c.replyWaiterByDirection[s] == nil {
 		s = 1 - s
 	}
-	if c.ignoreProcessorReplies[s] {
+	if c.discardRepliesByDirection[s] {
 		return
 	}
 	size := estimateQueuedResponseBytes(a)
@@ -345,8 +345,8 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 	c.stateChanged.Broadcast()
 	// Do not block if the other direction is waiting, because it needs
 	// responses from the same stream.
-	for c.queuedResponseBytes > maxQueuedResponseBytes && c.processorReplyWaiters[1-s] == nil && !c.processingStopped &&
-		!c.ignoreProcessorReplies[s] {
+	for c.queuedResponseBytes > maxQueuedResponseBytes && c.replyWaiterByDirection[1-s] == nil && !c.processingStopped &&
+		!c.discardRepliesByDirection[s] {
 		c.stateChanged.Wait()
 	}
 }
@@ -354,7 +354,7 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 // extendTimeout handles override_message_timeout by resetting the timeout of a
 // pending wait to d.
 func (c *processorSession) extendTimeout(d time.Duration) {
-	for _, w := range c.processorReplyWaiters {
+	for _, w := range c.replyWaiterByDirection {
 		if w != nil && w.timer != nil && !w.timeoutExtended && d >= time.Millisecond &&
 			d <= c.parentFilter.maxMessageTimeout {
 			w.timeoutExtended = true
@@ -379,13 +379,13 @@ func (immediateResponseError) Error() string { return "external processor sent a
 // nextResponse waits for the external processor's next ProcessingResponse. The
 // argument s selects whether the response must concern the HTTP request or the
 // HTTP response. The argument limit is the timeout, and 0 means no timeout.
-func (c *processorSession) nextResponse(s requestOrResponse, limit time.Duration) (*procResponse, error) {
+func (c *processorSession) nextResponse(s httpDirection, limit time.Duration) (*procResponse, error) {
 	return c.awaitResponse(s, c.startResponseWait(s, limit, false))
 }
 
 // sendWithTimeout sends q and returns the waiter for its response. The timeout
 // includes the time for sending, which blocks if the processor stops reading.
-func (c *processorSession) sendWithTimeout(s requestOrResponse, q *procRequest) (*processorReplyWaiter, error) {
+func (c *processorSession) sendWithTimeout(s httpDirection, q *procRequest) (*processorReplyWaiter, error) {
 	w := c.startResponseWait(s, c.messageTimeout(s), true)
 	err := c.send(q)
 	c.mu.Lock()
@@ -402,7 +402,7 @@ func (c *processorSession) sendWithTimeout(s requestOrResponse, q *procRequest) 
 // processor may take to respond. A limit of 0 means no timeout. The caller must
 // pass the result to awaitResponse, which does the actual waiting.
 func (c *processorSession) startResponseWait(
-	s requestOrResponse, limit time.Duration, sending bool,
+	s httpDirection, limit time.Duration, sending bool,
 ) *processorReplyWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -417,7 +417,7 @@ func (c *processorSession) startResponseWait(
 			c.stateChanged.Broadcast()
 		})
 	}
-	c.processorReplyWaiters[s] = w
+	c.replyWaiterByDirection[s] = w
 	c.stateChanged.Broadcast() // enqueueResponse may have to continue
 	return w
 }
@@ -425,22 +425,22 @@ func (c *processorSession) startResponseWait(
 // endResponseWait stops waiting for a response from the external processor, and
 // releases the waiter w that startResponseWait returned. The caller must hold
 // c.mu.
-func (c *processorSession) endResponseWait(s requestOrResponse, w *processorReplyWaiter) {
+func (c *processorSession) endResponseWait(s httpDirection, w *processorReplyWaiter) {
 	if w.timer != nil {
 		w.timer.Stop()
 	}
-	c.processorReplyWaiters[s] = nil
+	c.replyWaiterByDirection[s] = nil
 }
 
 // awaitResponse blocks until the processor's response for the waiter w arrives,
 // and returns the response. After an error, the session cannot be used further.
-func (c *processorSession) awaitResponse(s requestOrResponse, w *processorReplyWaiter) (*procResponse, error) {
+func (c *processorSession) awaitResponse(s httpDirection, w *processorReplyWaiter) (*procResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.endResponseWait(s, w)
 	for len(c.queuedResponses[s]) == 0 {
 		switch {
-		case c.processingStopped, c.bodyReaderClosedByDirection[s]:
+		case c.processingStopped, c.isBodyReaderClosed[s]:
 			return nil, errRequestEnded
 		case c.immediateResponse != nil:
 			c.processingStopped = true

@@ -23,21 +23,21 @@ import (
 // trailers are sent.
 type streamedBody struct {
 	session   *processorSession
-	direction requestOrResponse
-	directionProcessingMode
+	direction httpDirection
+	httpMessageSendModes
 	source            filter.BodySource
 	memoryReservation *filter.MemoryReservation // reserves chunks
 	sendingChunk      atomic.Bool               // sendLoop is sending a chunk
 
 	// The following fields are guarded by session.mu.
-	queuedChunks             []bodyChunk // read but not yet forwarded
-	queuedBytes              int         // total size of chunks
-	copyBytes                int         // reserved for the copies of the last chunk
-	onlyProcessorHasSentData bool        // only the processor has part of the body
-	sourceEnded              bool        // source has returned io.EOF
-	sourceTrailers           *header.Fields
-	sourceErr                error
-	closed                   bool
+	queuedChunks                []bodyChunk // read but not yet forwarded
+	queuedBytes                 int         // total size of chunks
+	bytesReservedForChunkCopies int         // reserved for the copies of the last chunk
+	hasUnrecoverableBodyData    bool        // only the processor has part of the body
+	sourceEnded                 bool        // source has returned io.EOF
+	sourceTrailers              *header.Fields
+	sourceErr                   error
+	closed                      bool
 	// processorBypassed is written before the first Read, so the reader needs
 	// no lock.
 	processorBypassed bool
@@ -66,13 +66,13 @@ const maxChunkBytes = 32 << 10
 // copiesPerChunk is the number of copies of a chunk that exist outside the
 // queue while it is being sent: in the read buffer, in the request to the
 // processor, and in that request's encoding.
-const copiesPerChunk = 3
+const memoryCopiesPerBodyChunk = 3
 
 // newStreamedBody detaches the body of the current message, which must have
 // one, and starts streaming it to the processor.
-func (c *processorSession) newStreamedBody(s requestOrResponse) *streamedBody {
+func (c *processorSession) newStreamedBody(s httpDirection) *streamedBody {
 	f := &streamedBody{
-		session: c, direction: s, directionProcessingMode: c.mode[s], source: c.exchange.TakeBody(),
+		session: c, direction: s, httpMessageSendModes: c.mode[s], source: c.exchange.TakeBody(),
 		memoryReservation: c.exchange.NewReservation(),
 	}
 	c.exchange.OnEnd(f.Close) // a local reply may replace the message
@@ -97,7 +97,7 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.processorBypassed, c.ignoreProcessorReplies[f.direction] = true, true
+	f.processorBypassed, c.discardRepliesByDirection[f.direction] = true, true
 	for _, a := range c.queuedResponses[f.direction] {
 		c.queuedResponseBytes -= estimateQueuedResponseBytes(a)
 		c.responseMemory.Grow(-estimateQueuedResponseBytes(a))
@@ -111,16 +111,16 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 		}
 	})
 	c.stateChanged.Broadcast()
-	return f.onlyProcessorHasSentData
+	return f.hasUnrecoverableBodyData
 }
 
 // sentDataWithoutKeepingCopy reports whether the proxy has sent part of the
 // body to the external processor without keeping a copy. That part would be
 // lost if the processor stopped responding.
-func (f *streamedBody) sentDataWithoutKeepingCopy() bool {
+func (f *streamedBody) wouldLoseDataIfProcessorFails() bool {
 	f.session.mu.Lock()
 	defer f.session.mu.Unlock()
-	return f.onlyProcessorHasSentData
+	return f.hasUnrecoverableBodyData
 }
 
 // replaceWholeBody discards the original body and makes b the whole body that
@@ -172,10 +172,10 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	// A small body stays exempt from the budget, so its copies are not counted.
 	copies := 0
 	if f.queuedBytes+len(b) > maxChunkBytes {
-		copies = copiesPerChunk * len(b)
+		copies = memoryCopiesPerBodyChunk * len(b)
 	}
 	if f.memoryReservation.Resize(f.queuedBytes + len(b) + copies) {
-		f.copyBytes = copies
+		f.bytesReservedForChunkCopies = copies
 	} else {
 		b, tail, err = nil, nil,
 			new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
@@ -184,7 +184,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	last := err == io.EOF && tail == nil
 	sends := processing && (len(b) > 0 || last)
 	if f.isDuplex() && processing {
-		f.onlyProcessorHasSentData = f.onlyProcessorHasSentData || sends
+		f.hasUnrecoverableBodyData = f.hasUnrecoverableBodyData || sends
 	} else if len(b) > 0 || sends {
 		f.queuedChunks = append(f.queuedChunks,
 			bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
@@ -194,7 +194,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	if err != nil && err != io.EOF {
 		f.sourceErr = err
 		// The reader waits for the processor without a timeout.
-		c.bodyReaderClosedByDirection[f.direction] = c.bodyReaderClosedByDirection[f.direction] || f.isDuplex()
+		c.isBodyReaderClosed[f.direction] = c.isBodyReaderClosed[f.direction] || f.isDuplex()
 	}
 	stopped := c.processingStopped || f.processorBypassed
 	f.sendingChunk.Store(sends)
@@ -232,7 +232,7 @@ func (f *streamedBody) Read(p []byte) (int, error) {
 // nextChunk waits for the next part of the processed body and stores it in
 // f.unreadBytes.
 func (f *streamedBody) nextChunk() error {
-	if f.isDuplex() && !f.processorBypassed && (f.sentDataWithoutKeepingCopy() || !f.session.isStopped()) {
+	if f.isDuplex() && !f.processorBypassed && (f.wouldLoseDataIfProcessorFails() || !f.session.isStopped()) {
 		return f.nextDuplexChunk()
 	}
 	c := f.session
@@ -265,7 +265,7 @@ func (f *streamedBody) nextChunk() error {
 	f.queuedChunks[0] = bodyChunk{}
 	f.queuedChunks = f.queuedChunks[1:]
 	f.queuedBytes -= len(p.bytes)
-	f.memoryReservation.Resize(f.queuedBytes + f.copyBytes)
+	f.memoryReservation.Resize(f.queuedBytes + f.bytesReservedForChunkCopies)
 	c.stateChanged.Broadcast()
 	c.mu.Unlock()
 	f.unreadBytes = b
@@ -349,7 +349,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 	}
 	if f.done {
 		f.session.mu.Lock()
-		f.onlyProcessorHasSentData = false
+		f.hasUnrecoverableBodyData = false
 		f.session.mu.Unlock()
 	}
 	return nil
@@ -359,7 +359,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 // with err during a streamed body. It returns the local reply that aborts the
 // body, or nil if the rest of the body is forwarded without the processor.
 func (f *streamedBody) handleError(err error) error {
-	if r := f.session.replyForError(err, f.sentDataWithoutKeepingCopy()); r != nil {
+	if r := f.session.replyForError(err, f.wouldLoseDataIfProcessorFails()); r != nil {
 		return r
 	}
 	return nil
@@ -379,8 +379,8 @@ func (f *streamedBody) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f.closed = true
-	if w := c.processorReplyWaiters[f.direction]; w != nil { // only the reader can be waiting now
-		c.bodyReaderClosedByDirection[f.direction] = true
+	if w := c.replyWaiterByDirection[f.direction]; w != nil { // only the reader can be waiting now
+		c.isBodyReaderClosed[f.direction] = true
 	}
 	c.stateChanged.Broadcast()
 }

@@ -54,13 +54,13 @@ func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HT
 }
 
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.InstanceName, c *faultv3.HTTPFault) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *faultv3.HTTPFault) (filter.HTTPFilter, error) {
 		s, err := compile(c)
 		if err != nil {
 			return nil, err
 		}
 		return &httpFilter{
-			InstanceName: name, faultSettings: s, randN: randN,
+			ConfiguredFilterName: name, faultSettings: s, randN: randN,
 			injectedDelayCount: stats.Counter("http.fault.delays_injected"),
 			injectedAbortCount: stats.Counter("http.fault.aborts_injected"),
 			faultOverflows:     stats.Counter("http.fault.faults_overflow"),
@@ -220,7 +220,7 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	*faultSettings
 	randN func(n uint64) uint64
 	// Unfinished requests with a fault.

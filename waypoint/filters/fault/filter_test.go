@@ -49,9 +49,9 @@ func (r *faultFixture) sendRequest(
 	}
 	x := New("GET", "/", headers...)
 	SetPerRouteConfig(x, route)
-	FakeCallbacksOf(x).ClientAborted = r.clientDisconnected
+	GetFakeCallbacks(x).ClientAborted = r.clientDisconnected
 	a := r.faultFilter.Request(x)
-	r.totalDelay = FakeCallbacksOf(x).TotalWait
+	r.totalDelay = GetFakeCallbacks(x).TotalWait
 	return x, a
 }
 

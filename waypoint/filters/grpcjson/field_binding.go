@@ -99,8 +99,8 @@ func (t *transcoder) parseURLFieldBindings(r *httpRule, path []string, query str
 		if v.endSegment-v.startSegment > 1 || v.startSegment == r.multiWildcardIndex {
 			keep = charsKeptEscaped(o.GetUrlUnescapeSpec())
 		}
-		text := strings.Join(path[r.requestPathSegmentIndex(v.startSegment,
-			len(path)):r.requestPathSegmentIndex(v.endSegment, len(path))], "/")
+		text := strings.Join(path[r.mapSegmentIndexToRequestPath(v.startSegment,
+			len(path)):r.mapSegmentIndexToRequestPath(v.endSegment, len(path))], "/")
 		if field, err := parseFieldPath(r.method.Input(), v.field); err == nil {
 			all = append(all, fieldBinding{field, unescape(text, keep), true})
 		} else if !lenient {

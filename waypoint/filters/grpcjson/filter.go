@@ -56,9 +56,9 @@ const defaultMaxMessageBytes = 4 << 20
 // filter.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompiler(
-		func(name filter.InstanceName, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTPFilter, error) {
+		func(name filter.ConfiguredFilterName, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTPFilter, error) {
 			t, err := compile(c)
-			return &httpFilter{InstanceName: name, transcoder: t}, err
+			return &httpFilter{ConfiguredFilterName: name, transcoder: t}, err
 		})
 	return filter.WithPerRouteConfig(out, compile)
 }
@@ -101,7 +101,7 @@ func (t *transcoder) ConfigWarnings() []string {
 
 type httpFilter struct {
 	*transcoder
-	filter.InstanceName
+	filter.ConfiguredFilterName
 }
 
 // A transcodedCall is an HTTP request that has matched a gRPC method and is

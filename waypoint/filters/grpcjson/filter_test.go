@@ -83,7 +83,7 @@ func newTestServiceFilter(t testing.TB, options string) filter.HTTPFilter {
 // processed it. If the filter streams the body, it is passed one byte at a
 // time.
 func filteredBody(x *filter.Exchange) (string, error) {
-	l := FakeCallbacksOf(x)
+	l := GetFakeCallbacks(x)
 	if len(l.BodyFilters) == 0 {
 		return string(l.Body), nil
 	}
@@ -98,7 +98,7 @@ func filteredBody(x *filter.Exchange) (string, error) {
 // description of the result. fields holds alternating names and values. They
 // are trailers, or headers if body is nil.
 func simulateResponse(f filter.HTTPFilter, x *filter.Exchange, body []byte, fields ...string) string {
-	l := FakeCallbacksOf(x)
+	l := GetFakeCallbacks(x)
 	x.Response, l.Body, l.Trailers = &message.Head{Status: 200}, body, &header.Fields{}
 	x.Response.Fields.Append("content-type", "application/grpc")
 	into := l.Trailers
@@ -126,7 +126,7 @@ func callEchoService(f filter.HTTPFilter, request string) string {
 	words := append(strings.SplitN(request, " ", 3), "", "")
 	x := New(words[0], words[1], "content-type: text/csv")
 	if words[2] != "" {
-		FakeCallbacksOf(x).Body = []byte(words[2])
+		GetFakeCallbacks(x).Body = []byte(words[2])
 	}
 	if f.Request(x) == filter.Stop {
 		return fmt.Sprint(x.TakePendingLocalReply().Status)

@@ -68,7 +68,7 @@ func (c *transcodedCall) encodeLargeBody(
 	if len(paths) == 0 {
 		return e.protoOutput, nil
 	}
-	rest, bound := splitProtoByFieldPaths(e.protoOutput, paths)
+	rest, bound := extractFieldsFromProtoBytes(e.protoOutput, paths)
 	return rest, withReservedMemory(memory, structureMemoryPerInputByte*len(bound), func() error {
 		return proto.UnmarshalOptions{AllowPartial: true}.Unmarshal(bound, m)
 	})
@@ -77,7 +77,7 @@ func (c *transcodedCall) encodeLargeBody(
 // splitProtoByFieldPaths divides a serialized protobuf message into two
 // serialized messages. The result extracted holds the fields that the given
 // field paths select, and rest holds all other fields.
-func splitProtoByFieldPaths(wire []byte, paths []fieldPath) (rest, extracted []byte) {
+func extractFieldsFromProtoBytes(wire []byte, paths []fieldPath) (rest, extracted []byte) {
 	rest = make([]byte, 0, len(wire))
 	for f := range wireFields(wire) {
 		var below []fieldPath
@@ -91,7 +91,7 @@ func splitProtoByFieldPaths(wire []byte, paths []fieldPath) (rest, extracted []b
 		case whole:
 			extracted = append(extracted, f.bytesWithTag...)
 		case below != nil:
-			r, x := splitProtoByFieldPaths(f.payload, below)
+			r, x := extractFieldsFromProtoBytes(f.payload, below)
 			rest, extracted = appendField(rest, f.number, r), appendField(extracted, f.number, x)
 		default:
 			rest = append(rest, f.bytesWithTag...)

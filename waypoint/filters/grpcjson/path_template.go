@@ -73,7 +73,7 @@ func parseTemplate(text string) (pathTemplate, error) {
 // segments in the request path. The index differs from i only after a "**"
 // wildcard. For example, segment 2 of "/a/**/b" matches segment 3 of
 // "/a/x/y/b".
-func (t *pathTemplate) requestPathSegmentIndex(i, segments int) int {
+func (t *pathTemplate) mapSegmentIndexToRequestPath(i, segments int) int {
 	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
 		return i + segments - len(t.segments)
 	}
@@ -86,7 +86,7 @@ func (t *pathTemplate) matches(path []string) bool {
 	}
 	for i, s := range t.segments {
 		if s != singleSegmentWildcard && s != multiSegmentWildcard &&
-			s != path[t.requestPathSegmentIndex(i, len(path))] {
+			s != path[t.mapSegmentIndexToRequestPath(i, len(path))] {
 			return false
 		}
 	}

@@ -18,7 +18,7 @@ func TestCountingMessagesDoesNotAllocate(t *testing.T) {
 	b := grpcFrames(10)
 	if n := testing.AllocsPerRun(1000, func() {
 		f.Request(x)
-		callbacks := FakeCallbacksOf(x)
+		callbacks := GetFakeCallbacks(x)
 		if _, err := callbacks.BodyFilters[0].Data(b, nil); err != nil {
 			t.Error(err)
 		}

@@ -10,7 +10,7 @@ import (
 // TestPooledCallStateIsReset verifies that a recycled callState starts from
 // zero, even if the previous call ended in the middle of a message.
 func TestPooledCallStateIsReset(t *testing.T) {
-	f := &httpFilter{InstanceName: "stats"}
+	f := &httpFilter{ConfiguredFilterName: "stats"}
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
 	c := x.FilterPrivateData(f).(*callState)
@@ -29,14 +29,14 @@ func TestPooledCallStateIsReset(t *testing.T) {
 		t.Errorf("%d messages; left in the exchange: %v, %v", x.Record.RequestMessages, x.GRPCMessages,
 			x.FilterPrivateData(f))
 	}
-	c.messageCounts.PoolReuseCount.Store(0) // changes with each reuse, by design
+	c.messageCounts.ReuseGeneration.Store(0) // changes with each reuse, by design
 	for _, direction := range []*frameCounter{&c.requestFrames, &c.responseFrames} {
 		// With prefixLen 0, stale bytes are unused.
-		if dirty := FieldsNotResetForReuse(direction, "startedFrameCount", "framePrefix"); len(dirty) > 0 {
+		if dirty := FindUnclearedStructFields(direction, "startedFrameCount", "framePrefix"); len(dirty) > 0 {
 			t.Errorf("the next request finds %v", dirty)
 		}
 	}
-	if dirty := FieldsNotResetForReuse(&c.messageCounts); len(dirty) > 0 {
+	if dirty := FindUnclearedStructFields(&c.messageCounts); len(dirty) > 0 {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }

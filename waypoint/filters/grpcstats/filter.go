@@ -34,8 +34,8 @@ import (
 // NewHTTPFilterCompiler returns the compiler that builds the grpc_stats HTTP
 // filter from its xDS configuration.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *grpcstatsv3.FilterConfig) (filter.HTTPFilter, error) {
-		f := &httpFilter{InstanceName: name}
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *grpcstatsv3.FilterConfig) (filter.HTTPFilter, error) {
+		f := &httpFilter{ConfiguredFilterName: name}
 		for _, field := range []struct {
 			name  string
 			isSet bool
@@ -51,14 +51,14 @@ func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 		}
 		if !c.GetEmitFilterState() {
 			// The counts would be unused.
-			return &filter.Noop{InstanceName: name, ConfigWarningList: f.ConfigWarningList}, nil
+			return &filter.Noop{ConfiguredFilterName: name, ConfigWarningList: f.ConfigWarningList}, nil
 		}
 		return f, nil
 	})
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 }
 
@@ -71,7 +71,7 @@ type callState struct {
 
 var callStatePool = sync.Pool{New: func() any {
 	c := &callState{}
-	c.requestFrames.startedFrameCount, c.responseFrames.startedFrameCount = &c.messageCounts.Requests,
+	c.requestFrames.grpcMessageCount, c.responseFrames.grpcMessageCount = &c.messageCounts.Requests,
 		&c.messageCounts.Responses
 	return c
 }}
@@ -107,7 +107,7 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 		c.messageCounts.Responses.Load()
 	x.SetFilterPrivateData(f, nil)
 	x.GRPCMessages = nil
-	c.messageCounts.PoolReuseCount.Add(1)
+	c.messageCounts.ReuseGeneration.Add(1)
 	c.messageCounts.Requests.Store(0)
 	c.messageCounts.Responses.Store(0)
 	c.requestFrames.reset()
@@ -118,7 +118,7 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 // A frameCounter is a [filter.BodyFilter] that counts the gRPC frames that
 // start in a body.
 type frameCounter struct {
-	startedFrameCount     *atomic.Uint64
+	grpcMessageCount      *atomic.Uint64
 	framePrefix           [5]byte
 	prefixLen             int    // bytes received of the frame prefix
 	remainingMessageBytes uint32 // unread bytes of the current message
@@ -147,7 +147,7 @@ func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 		}
 	}
 	if begun > 0 {
-		f.startedFrameCount.Add(begun)
+		f.grpcMessageCount.Add(begun)
 	}
 	return body, nil
 }

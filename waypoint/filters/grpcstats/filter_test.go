@@ -62,7 +62,7 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 // addedBodyFilters returns the body filters that f has added for the request x,
 // and those that it adds for the response.
 func addedBodyFilters(f filter.HTTPFilter, x *filter.Exchange) (request, response []filter.BodyFilter) {
-	callbacks := FakeCallbacksOf(x)
+	callbacks := GetFakeCallbacks(x)
 	request, callbacks.BodyFilters = callbacks.BodyFilters, nil
 	if x.Response == nil {
 		x.Response = &message.Head{}
@@ -115,7 +115,7 @@ func TestNonGRPCResponseIsNotCounted(t *testing.T) {
 	}
 }
 
-func TestCountingRequiresGRPCAndFilterState(t *testing.T) {
+func TestMessagesCountedOnlyForGRPCWithEmitFilterState(t *testing.T) {
 	f := compileFilter(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/json")
 	f.Request(x)
@@ -128,8 +128,8 @@ func TestCountingRequiresGRPCAndFilterState(t *testing.T) {
 	}
 	f = compileFilter(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")
-	if f.Request(x); len(FakeCallbacksOf(x).BodyFilters) > 0 || len(IgnoredSettingWarnings(f)) != 1 {
-		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(FakeCallbacksOf(x).BodyFilters),
+	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || len(IgnoredSettingWarnings(f)) != 1 {
+		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(GetFakeCallbacks(x).BodyFilters),
 			IgnoredSettingWarnings(f))
 	}
 }

@@ -32,7 +32,7 @@ import (
 // NewHTTPFilterCompiler returns the compiler that builds the grpc_web HTTP
 // filter from its xDS configuration.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, _ *grpcwebv3.GrpcWeb) (filter.HTTPFilter, error) {
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, _ *grpcwebv3.GrpcWeb) (filter.HTTPFilter, error) {
 		return &httpFilter{name}, nil
 	})
 }
@@ -54,7 +54,7 @@ func classifyContentType(contentType string) (web, text bool) {
 	return false, false
 }
 
-type httpFilter struct{ filter.InstanceName }
+type httpFilter struct{ filter.ConfiguredFilterName }
 
 // A responseFormat records the response encoding that the client requested in
 // its Accept header.

@@ -14,14 +14,14 @@ import (
 	grpcwebv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_web/v3"
 )
 
-const grpcFrameContainingOne, emptyFrame = "\x00\x00\x00\x00\x03one", "\x00\x00\x00\x00\x00"
+const sampleGRPCFrame, emptyFrame = "\x00\x00\x00\x00\x03one", "\x00\x00\x00\x00\x00"
 
 func encodeBase64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 
 func startCall(t *testing.T, contentType string) (filter.HTTPFilter, *filter.Exchange) {
 	f := MustCompile(t, NewHTTPFilterCompiler(), "web", &grpcwebv3.GrpcWeb{})
 	x := New("POST", "/s/m", "content-type: "+contentType, "accept: "+contentType, "content-length: 8")
-	FakeCallbacksOf(x).Body = []byte("some")
+	GetFakeCallbacks(x).Body = []byte("some")
 	if f.Request(x) != filter.Continue {
 		t.Error("the request ends")
 	}
@@ -41,20 +41,20 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 	trailer := "\x80\x00\x00\x00\x22grpc-status:0\r\ngrpc-message:fine\r\n"
 	for contentType, body := range map[string]struct{ sent, want string }{
 		"application/grpc-web+proto": {
-			grpcFrameContainingOne + emptyFrame, grpcFrameContainingOne + emptyFrame + trailer,
+			sampleGRPCFrame + emptyFrame, sampleGRPCFrame + emptyFrame + trailer,
 		},
 		"application/grpc-web-text": {
-			encodeBase64(grpcFrameContainingOne) + encodeBase64(emptyFrame),
-			encodeBase64(grpcFrameContainingOne) + encodeBase64(emptyFrame) + encodeBase64(trailer),
+			encodeBase64(sampleGRPCFrame) + encodeBase64(emptyFrame),
+			encodeBase64(sampleGRPCFrame) + encodeBase64(emptyFrame) + encodeBase64(trailer),
 		},
 		"application/grpc-web-text+proto": {
-			encodeBase64(grpcFrameContainingOne + emptyFrame),
-			encodeBase64(grpcFrameContainingOne) + encodeBase64(emptyFrame) + encodeBase64(trailer),
+			encodeBase64(sampleGRPCFrame + emptyFrame),
+			encodeBase64(sampleGRPCFrame) + encodeBase64(emptyFrame) + encodeBase64(trailer),
 		},
 	} {
 		for _, n := range []int{1, 3, 7, 100} {
 			f, x := startCall(t, contentType)
-			if got, _ := RunBodyFilters(x, nil, splitChunks(body.sent, n)...); got != grpcFrameContainingOne+
+			if got, _ := RunBodyFilters(x, nil, splitChunks(body.sent, n)...); got != sampleGRPCFrame+
 				emptyFrame {
 				t.Errorf("%s in pieces of %d: the endpoint gets %q", contentType, n, got)
 			}
@@ -70,7 +70,7 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 			trailers := &header.Fields{}
 			trailers.Append("grpc-status", "0")
 			trailers.Append("grpc-message", "fine")
-			got, err := RunBodyFilters(x, trailers, splitChunks(grpcFrameContainingOne+emptyFrame, n)...)
+			got, err := RunBodyFilters(x, trailers, splitChunks(sampleGRPCFrame+emptyFrame, n)...)
 			if got != body.want || err != nil || trailers.Len() > 0 {
 				t.Errorf("%s in pieces of %d: the client gets\n%q, want\n%q (%v)", contentType, n, got, body.want, err)
 			}
@@ -109,7 +109,7 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 // body.
 func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	f, x := startCall(t, "application/grpc-web")
-	FakeCallbacksOf(x).BodyFilters, FakeCallbacksOf(x).Body = nil, []byte("100 % überlastet")
+	GetFakeCallbacks(x).BodyFilters, GetFakeCallbacks(x).Body = nil, []byte("100 % überlastet")
 	h := runResponseFilter(f, x, 503, "text/plain")
 	for name, want := range map[string]string{
 		"grpc-status": "14", "grpc-message": "100 %25 %C3%BCberlastet", "content-length": "0",
@@ -122,7 +122,7 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	if got, err := RunBodyFilters(x, nil, "100 % überlastet"); got != "" || err != nil {
 		t.Errorf("the body is %q (%v)", got, err)
 	}
-	FakeCallbacksOf(x).Body = nil
+	GetFakeCallbacks(x).Body = nil
 	if h = runResponseFilter(f, x, 200, "application/grpc"); h.Len() != 1 {
 		t.Errorf("%v", h.All())
 	}
@@ -133,7 +133,7 @@ func TestOtherContentTypesPassUnchanged(t *testing.T) {
 		f, x := startCall(t, contentType)
 		h := runResponseFilter(f, x, 200, "text/plain")
 		if got, _ := x.Request.Get("content-type"); got != contentType || h.Len() != 1 ||
-			len(FakeCallbacksOf(x).BodyFilters) > 0 {
+			len(GetFakeCallbacks(x).BodyFilters) > 0 {
 			t.Errorf("%s becomes %s, the answer %v", contentType, got, h.All())
 		}
 		x.ClearFilterPrivateData()

@@ -54,10 +54,10 @@ func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFi
 	// An unknown format operator must be an error, because failing closed is
 	// better than silently sending an empty identity.
 	o.Report = nil
-	out := filter.NewCompiler(func(name filter.InstanceName, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
 		compiled, err := compileMutations(c.GetMutations(), o)
 		return &httpFilter{
-			InstanceName: name, filterLevelMutations: compiled,
+			ConfiguredFilterName: name, filterLevelMutations: compiled,
 			mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
 		}, err
 	})
@@ -184,7 +184,7 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filterLevelMutations     *mutationLists
 	mostSpecificMutationsWin bool // most_specific_header_mutations_wins
 }

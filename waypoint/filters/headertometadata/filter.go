@@ -48,9 +48,9 @@ const maxValueLen = 8 << 10
 // NewHTTPFilterCompiler returns the compiler that builds the header_to_metadata
 // HTTP filter from its xDS configuration.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.InstanceName, c *configv3.Config) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *configv3.Config) (filter.HTTPFilter, error) {
 		r, err := compileRuleLists(c) // the rules may all be per route
-		return &httpFilter{InstanceName: name, rules: r}, err
+		return &httpFilter{ConfiguredFilterName: name, rules: r}, err
 	})
 	return filter.WithPerRouteConfig(out, func(c *configv3.Config) (any, error) {
 		if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
@@ -135,7 +135,7 @@ func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, erro
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	rules *requestAndResponseHeaderRules
 }
 

@@ -29,13 +29,13 @@ import (
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *tagv3.IPTagging) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *tagv3.IPTagging) (filter.HTTPFilter, error) {
 			if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
 				return nil, errors.New("ip_tags: must not be empty; reading tags from a file is not supported")
 			}
 			base += "ip_tagging."
 			f := &httpFilter{
-				InstanceName: name, requestType: c.GetRequestType(), tagHeaderName: "x-envoy-ip-tags", appendTags: true,
+				ConfiguredFilterName: name, requestType: c.GetRequestType(), tagHeaderName: "x-envoy-ip-tags", appendTags: true,
 				untaggedRequests: stats.EnvoyCounter(base + "no_hit"),
 				totalRequests:    stats.EnvoyCounter(base + "total"),
 			}
@@ -72,7 +72,7 @@ type ipTag struct {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	requestType                     tagv3.IPTagging_RequestType
 	tagHeaderName                   string
 	appendTags                      bool // keep the header's existing value
@@ -102,7 +102,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		f.untaggedRequests.Inc()
 	}
 	fields := &x.Request.Fields
-	existing, present := fields.Joined(f.tagHeaderName)
+	existing, present := fields.GetCommaJoinedValues(f.tagHeaderName)
 	switch {
 	case len(found) == 0 && (f.appendTags || !present):
 		return filter.Continue

@@ -45,8 +45,8 @@ const defaultNamespace = "envoy.filters.http.json_to_metadata"
 // NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *jsonv3.JsonToMetadata) (filter.HTTPFilter, error) {
-		f := &httpFilter{InstanceName: name}
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *jsonv3.JsonToMetadata) (filter.HTTPFilter, error) {
+		f := &httpFilter{ConfiguredFilterName: name}
 		var err error
 		if f.requestRules, err = compileRuleSet(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
 			return nil, fmt.Errorf("request_rules.%w", err)
@@ -121,7 +121,7 @@ func compileRuleSet(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, b
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	requestRules, responseRules *ruleSet
 }
 
@@ -151,7 +151,7 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 	if t == "" && !s.allowEmptyContentType ||
 		t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
 		s.contentTypeMismatches.Inc()
-		w.addValueFromEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
+		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
 		return nil
 	}
 	var body []byte
@@ -166,10 +166,10 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 	switch {
 	case len(body) == 0:
 		s.noBodyCount.Inc()
-		w.addValueFromEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryIfMissing })
+		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryIfMissing })
 	case !complete || protojson.Unmarshal(body, root) != nil:
 		s.invalidJSONCount.Inc()
-		w.addValueFromEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
+		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
 	default:
 		s.successCount.Inc()
 		for i := range s.rules {
@@ -199,7 +199,7 @@ func (w *pendingMetadataWrites) commit() {
 	}
 }
 
-func (w *pendingMetadataWrites) addValueFromEachRule(
+func (w *pendingMetadataWrites) queueWriteForEachRule(
 	rules []rule, selectEntry func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair,
 ) {
 	for i := range rules {

@@ -77,7 +77,7 @@ func newClaimForwarding(c *jwtv3.JwtProvider) (o claimForwarding, notes []string
 // upstream, as alternating names and values. If a claim is not a legal header
 // value, the second result is the name of the first affected header, and the
 // request must be rejected.
-func (o *claimForwarding) buildHeaders(t *parsedToken) (list []string, invalid string) {
+func (o *claimForwarding) convertClaimsToHeaders(t *parsedToken) (list []string, invalid string) {
 	if o.payloadHeader != "" {
 		v := t.encodedPayload
 		if o.padPayloadBase64 {

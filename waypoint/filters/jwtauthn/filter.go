@@ -64,23 +64,23 @@ const metadataNamespace = "envoy.filters.http.jwt_authn"
 // All filters that it creates share fetched keys and the cache of verified
 // tokens.
 func NewHTTPFilterCompiler(o deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
-	m := &sharedJWKSAndTokenCaches{clusters: o.Clusters, outages: o.ExternalServiceOutages}
+	m := &sharedJWTCaches{clusterManager: o.Clusters, outages: o.ExternalServiceOutages}
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *jwtv3.JwtAuthentication) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *jwtv3.JwtAuthentication) (filter.HTTPFilter, error) {
 			return compileFilter(base, name, c, o.Stats, m)
 		})
 	return filter.WithPerRouteConfig(out, func(c *jwtv3.PerRouteConfig) (any, error) {
 		if c.GetDisabled() {
-			return routeRequirementName(""), nil
+			return perRouteJWTRequirementName(""), nil
 		}
-		return routeRequirementName(c.GetRequirementName()), nil
+		return perRouteJWTRequirementName(c.GetRequirementName()), nil
 	})
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
-	keyAndTokenCaches *sharedJWKSAndTokenCaches
+	keyAndTokenCaches *sharedJWTCaches
 	counters          *filterCounters
 
 	providers           map[string]*provider
@@ -91,8 +91,8 @@ type httpFilter struct {
 	rules              []requirementRule
 	requirementsByName map[string]*jwtRequirement // requirement_map
 	// Sorted and comma-separated, for errors.
-	commaSeparatedRequirementNames string
-	requirementsByFilterState      map[string]*jwtRequirement // filter_state_rules
+	requirementNamesForErrors string
+	filterStateRules          map[string]*jwtRequirement // filter_state_rules
 	// Selects an entry of requirementsByFilterState.
 	filterStateKey       string
 	bypassCORSPreflight  bool
@@ -107,20 +107,20 @@ type requirementRule struct {
 
 // A routeRequirementName is a compiled PerRouteConfig. It is the name of a
 // requirement, or empty if the route requires no token.
-type routeRequirementName string
+type perRouteJWTRequirementName string
 
 func compileFilter(
-	base string, name filter.InstanceName, c *jwtv3.JwtAuthentication, stats *metrics.Stats,
-	m *sharedJWKSAndTokenCaches,
+	base string, name filter.ConfiguredFilterName, c *jwtv3.JwtAuthentication, stats *metrics.Stats,
+	m *sharedJWTCaches,
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		InstanceName: name, keyAndTokenCaches: m,
+		ConfiguredFilterName: name, keyAndTokenCaches: m,
 		counters:           newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
 		providers:          map[string]*provider{},
-		requirementsByName: map[string]*jwtRequirement{}, requirementsByFilterState: map[string]*jwtRequirement{},
-		filterStateKey:                 c.GetFilterStateRules().GetName(),
-		commaSeparatedRequirementNames: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
-		bypassCORSPreflight:            c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
+		requirementsByName: map[string]*jwtRequirement{}, filterStateRules: map[string]*jwtRequirement{},
+		filterStateKey:            c.GetFilterStateRules().GetName(),
+		requirementNamesForErrors: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
+		bypassCORSPreflight:       c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
 	}
 	if err := f.compileProviders(c.GetProviders()); err != nil {
 		return nil, err
@@ -130,7 +130,7 @@ func compileFilter(
 		all  map[string]*jwtv3.JwtRequirement
 	}{
 		"requirement_map":             {f.requirementsByName, c.GetRequirementMap()},
-		"filter_state_rules.requires": {f.requirementsByFilterState, c.GetFilterStateRules().GetRequires()},
+		"filter_state_rules.requires": {f.filterStateRules, c.GetFilterStateRules().GetRequires()},
 	} {
 		for name, r := range from.all {
 			compiled, err := f.compileRequirement(r)
@@ -197,10 +197,10 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 // A jwtVerificationState holds the state of the JWT verification of one
 // request.
 type jwtVerificationState struct {
-	exchange      *filter.Exchange
-	filter        *httpFilter
-	now           time.Time
-	clientAborted bool // the client disconnected during a JWKS fetch
+	exchange            *filter.Exchange
+	filter              *httpFilter
+	now                 time.Time
+	didClientDisconnect bool // the client disconnected during a JWKS fetch
 	// lastTokenClaims holds the unverified claims of the most recently checked
 	// token. It is nil if no token could be parsed.
 	lastTokenClaims *registeredClaims
@@ -210,7 +210,7 @@ type jwtVerificationState struct {
 	// invalidClaimHeaderName is the name of a header that cannot be set because
 	// a claim of a valid token is not a legal header value. It is empty if
 	// there is no such header.
-	invalidClaimHeaderName string
+	headerWithInvalidClaimValue string
 }
 
 // Request verifies the tokens that the request is required to have, and sends a
@@ -243,7 +243,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	// Saved before tokens are removed from it.
 	path := x.Request.Path
 	switch s := r.evaluate(c); {
-	case c.clientAborted:
+	case c.didClientDisconnect:
 		return filter.Abandon
 	case s != statusValid:
 		f.counters.denied.Inc()
@@ -252,8 +252,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		return x.SendLocalReply(reply)
 	}
 	f.counters.allowed.Inc()
-	if c.invalidClaimHeaderName != "" {
-		return x.SendLocalReply(invalidClaimHeaderReply(c.invalidClaimHeaderName))
+	if c.headerWithInvalidClaimValue != "" {
+		return x.SendLocalReply(invalidClaimHeaderReply(c.headerWithInvalidClaimValue))
 	}
 	return filter.Continue
 }
@@ -263,7 +263,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 // the filter state. It returns an error if the route names an unknown
 // requirement.
 func (f *httpFilter) findRequirement(x *filter.Exchange) (*jwtRequirement, error) {
-	if name, ok := x.PerRouteFilterConfig(f.Name()).(routeRequirementName); ok {
+	if name, ok := x.PerRouteFilterConfig(f.Name()).(perRouteJWTRequirementName); ok {
 		if name == "" {
 			return nil, nil
 		}
@@ -271,7 +271,7 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*jwtRequirement, error
 		if r == nil {
 			//nolint:staticcheck // same message as Envoy
 			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name,
-				f.commaSeparatedRequirementNames)
+				f.requirementNamesForErrors)
 		}
 		return r, nil
 	}
@@ -282,7 +282,7 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*jwtRequirement, error
 	}
 	if f.filterStateKey != "" {
 		if v, ok := x.FilterState(f.filterStateKey); ok {
-			return f.requirementsByFilterState[v], nil
+			return f.filterStateRules[v], nil
 		}
 	}
 	return nil, nil

@@ -51,7 +51,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 			t.Errorf("the endpoint sees %s: %q, want %q", name, got, want)
 		}
 	}
-	if FakeCallbacksOf(x).ClearRouteCalls != 1 {
+	if GetFakeCallbacks(x).ClearRouteCalls != 1 {
 		t.Error("routes don't see the claims")
 	}
 

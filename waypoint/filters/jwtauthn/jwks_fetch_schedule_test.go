@@ -172,7 +172,7 @@ func TestKeysAreRenewedBeforeExpiry(t *testing.T) {
 
 // TestRequestsWaitOnlyForExpiredKeys verifies that requests do not wait for a
 // renewal, and wait at most five seconds once the keys have expired.
-func TestRequestsWaitOnlyForExpiredKeys(t *testing.T) {
+func TestRequestsWaitForJWKSOnlyAfterCacheExpires(t *testing.T) {
 	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		f := s.buildFilter(t, strings.Replace(remoteProviderJSON(`,"cache_duration":"100s"`), `"5s"`, `"0s"`, 1), "")
 		checkFilterOutcome(t, f, s.authHeader, "")
@@ -371,7 +371,7 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 				token := s.sign(t, "HS384", `{"iss":"me"}`)
 				x := New("GET", "/?access_token="+token, bearerHeader(token))
 				leaves := make(chan struct{})
-				FakeCallbacksOf(x).ClientAbortSignal = leaves
+				GetFakeCallbacks(x).ClientAbortSignal = leaves
 				time.AfterFunc(time.Second, func() { close(leaves) })
 				if a := f.Request(x); a != filter.Abandon {
 					t.Errorf("%s: %v", requires, a)

@@ -85,7 +85,7 @@ func remoteProviderJSON(fields string) string {
 }
 
 // fetcherOfSoleProvider returns the JWKS fetcher of the filter's only provider.
-func fetcherOfSoleProvider(f filter.HTTPFilter) *jwksFetcher {
+func getJWKSFetcherFromFilter(f filter.HTTPFilter) *jwksFetcher {
 	return f.(*httpFilter).soleJWTProvider.jwksFetcher
 }
 
@@ -128,7 +128,7 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 		}
 	}
 	s.setBody(w.jwksJSON(t, "RS256", "ES256"))
-	fetcherOfSoleProvider(f).latestJWKS.Load().fetchedAt = time.Now().Add(-minJWKSAgeForRefetch)
+	getJWKSFetcherFromFilter(f).latestJWKS.Load().fetchedAt = time.Now().Add(-minJWKSAgeForRefetch)
 	if got := runFilter(f, New("GET", "/", rotated)); got != "" || s.requestCount.Load() != 2 {
 		t.Errorf("after the rotation: %q after %d fetches", got, s.requestCount.Load())
 	}
@@ -145,7 +145,7 @@ func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
 		t.Fatal(got)
 	}
 	s.setBody(w.jwksJSON(t, "ES256"))
-	fetcherOfSoleProvider(f).latestJWKS.Load().expiresAt = time.Now()
+	getJWKSFetcherFromFilter(f).latestJWKS.Load().expiresAt = time.Now()
 	if got := runFilter(f, New("GET", "/", token)); got != "401 "+statusUnknownKey.String() {
 		t.Errorf("%q", got)
 	}
@@ -160,7 +160,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 		w := newJWTFilterFixture(clusters)
 		f := w.buildFilter(t, remoteProviderJSON(""),
 			`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
-		fetcherOfSoleProvider(f).refetchDelay = time.Hour // no refetch until the test allows it
+		getJWKSFetcherFromFilter(f).refetchDelay = time.Hour // no refetch until the test allows it
 		token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 		for range 3 {
 			if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
@@ -171,7 +171,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 			t.Errorf("%.10q: %q after %d fetches", body, got, s.requestCount.Load())
 		}
 		s.setBody(w0.jwksJSON(t, "RS256"))
-		fetcherOfSoleProvider(f).earliestNextFetch = time.Now()
+		getJWKSFetcherFromFilter(f).earliestNextFetch = time.Now()
 		if got := runFilter(f, New("GET", "/", token)); got != "" {
 			t.Errorf("%.10q: afterwards %q", body, got)
 		}
@@ -189,7 +189,7 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	if got := send(); got != "" {
 		t.Fatal(got)
 	}
-	r := fetcherOfSoleProvider(f)
+	r := getJWKSFetcherFromFilter(f)
 	r.latestJWKS.Load().renewAt = time.Now()
 	old := r.latestJWKS.Load()
 	if got := send(); got != "" {
@@ -224,8 +224,8 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	}
 	f = w.buildFilter(t, remoteProviderJSON(`,"cache_duration":"60s"`), "")
 	x := New("GET", "/", token)
-	FakeCallbacksOf(x).ClientAbortSignal = make(chan struct{})
-	close(FakeCallbacksOf(x).ClientAbortSignal)
+	GetFakeCallbacks(x).ClientAbortSignal = make(chan struct{})
+	close(GetFakeCallbacks(x).ClientAbortSignal)
 	if a := f.Request(x); a != filter.Abandon {
 		t.Errorf("a client that left: %v", a)
 	}
@@ -239,7 +239,7 @@ func TestAsyncFetchLoadsKeysBeforeRequests(t *testing.T) {
 	f := w.buildFilter(t,
 		remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
 	testutil.WaitFor(t, "three fetches", func() bool { return s.requestCount.Load() >= 3 })
-	if fetcherOfSoleProvider(f).latestJWKS.Load() == nil {
+	if getJWKSFetcherFromFilter(f).latestJWKS.Load() == nil {
 		t.Error("no keys")
 	}
 }

@@ -237,7 +237,7 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 				"header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
 				t.Errorf("the token's header: %q", got)
 			}
-			if n := FakeCallbacksOf(x).ClearRouteCalls; n != cleared {
+			if n := GetFakeCallbacks(x).ClearRouteCalls; n != cleared {
 				t.Errorf("%s: the route is chosen anew %d times", fields, n)
 			}
 			if p := x.Metadata.Get(metadataNamespace, "payload"); p != nil &&

@@ -72,9 +72,9 @@ func normalizeAudience(s string) string {
 	return strings.TrimSuffix(s, "/")
 }
 
-func newProvider(c *jwtv3.JwtProvider, m *sharedJWKSAndTokenCaches) (p *provider, notes []string, err error) {
+func newProvider(c *jwtv3.JwtProvider, m *sharedJWTCaches) (p *provider, notes []string, err error) {
 	p = &provider{
-		id: m.lastProviderID.Add(1), issuer: c.GetIssuer(), audiences: newAudienceList(c.GetAudiences()),
+		id: m.providerIDCounter.Add(1), issuer: c.GetIssuer(), audiences: newAudienceList(c.GetAudiences()),
 		clockSkewSeconds:  cmp.Or(uint64(c.GetClockSkewSeconds()), defaultClockSkewSeconds),
 		requireExpiration: c.GetRequireExpiration() || c.GetMaxLifetime() != nil,
 		maxTokenLifetime:  c.GetMaxLifetime().AsDuration(),
@@ -98,7 +98,7 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedJWKSAndTokenCaches) (p *provider
 		}
 		p.jwksFetcher = m.fetcherFor(s)
 	case *jwtv3.JwtProvider_LocalJwks:
-		text, err := callout.InlineData(keys.LocalJwks)
+		text, err := callout.ReadInlineDataSource(keys.LocalJwks)
 		if err != nil {
 			return nil, nil, fmt.Errorf("local_jwks: %w", err)
 		}
@@ -106,7 +106,7 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedJWKSAndTokenCaches) (p *provider
 		// a token still pass.
 		if p.localKeys, err = parseJWKS(text); err != nil {
 			notes = append(notes, "local_jwks: all tokens will be rejected: "+err.Error())
-		} else if reason := p.localKeys.explainIstiodPlaceholderKey(); reason != "" {
+		} else if reason := p.localKeys.describeIstiodFetchFailure(); reason != "" {
 			notes = append(notes,
 				"local_jwks: all tokens from issuer "+strconv.Quote(p.issuer)+" will be rejected: "+reason)
 		}
@@ -171,7 +171,7 @@ func (p *provider) verifyToken(
 	}
 	if s != statusValid {
 		if set != nil {
-			c.jwksFailureReason = cmp.Or(set.explainIstiodPlaceholderKey(), c.jwksFailureReason)
+			c.jwksFailureReason = cmp.Or(set.describeIstiodFetchFailure(), c.jwksFailureReason)
 		}
 		return nil, s
 	}
@@ -244,7 +244,7 @@ func (c *jwtVerificationState) recordFetchResult(err error) verifyStatus {
 	if err == nil {
 		return statusValid
 	}
-	c.clientAborted = c.clientAborted || errors.Is(err, callout.ErrAborted)
+	c.didClientDisconnect = c.didClientDisconnect || errors.Is(err, callout.ErrAborted)
 	return statusJWKSFetchFailed
 }
 
@@ -254,7 +254,7 @@ func (c *jwtVerificationState) recordFetchResult(err error) verifyStatus {
 // of its own size.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
 	a := &verifiedToken{registeredClaims: t.registeredClaims, rawToken: t.rawToken, verifyingJWKS: set}
-	a.claimHeaderPairs, a.invalidClaimHeaderName = p.claimForwarding.buildHeaders(t)
+	a.claimHeaderPairs, a.invalidClaimHeaderName = p.claimForwarding.convertClaimsToHeaders(t)
 	a.sizeBytes = tokenOverheadBytes + len(t.rawToken)
 	for _, h := range a.claimHeaderPairs {
 		a.sizeBytes += len(h)
@@ -276,7 +276,7 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 // request the JWT was found.
 func (p *provider) addClaimsToRequest(c *jwtVerificationState, f *extractedToken, a *verifiedToken) {
 	h := c.exchange.Request
-	c.invalidClaimHeaderName = cmp.Or(c.invalidClaimHeaderName, a.invalidClaimHeaderName)
+	c.headerWithInvalidClaimValue = cmp.Or(c.headerWithInvalidClaimValue, a.invalidClaimHeaderName)
 	for i := 0; i < len(a.claimHeaderPairs); i += 2 {
 		h.Fields.Append(a.claimHeaderPairs[i], a.claimHeaderPairs[i+1])
 	}

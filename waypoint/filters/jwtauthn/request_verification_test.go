@@ -96,8 +96,8 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 		x := New("GET", "/", name+": 1")
 		got := runFilter(f, x)
 		if _, there := x.Request.Get(name); got != "" || there == forged ||
-			(FakeCallbacksOf(x).ClearRouteCalls == 1) != forged {
-			t.Errorf("%s: %q, there %t, route chosen anew %d times", name, got, there, FakeCallbacksOf(x).ClearRouteCalls)
+			(GetFakeCallbacks(x).ClearRouteCalls == 1) != forged {
+			t.Errorf("%s: %q, there %t, route chosen anew %d times", name, got, there, GetFakeCallbacks(x).ClearRouteCalls)
 		}
 	}
 }

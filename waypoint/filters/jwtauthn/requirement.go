@@ -130,7 +130,7 @@ func (r *jwtRequirement) evaluateRequiresAny(c *jwtVerificationState) verifyStat
 	worst := statusTokenMissing
 	for i := range r.children {
 		s := r.children[i].evaluate(c)
-		if s == statusValid || c.clientAborted {
+		if s == statusValid || c.didClientDisconnect {
 			return s
 		}
 		if s != statusTokenMissing && s != statusUnknownIssuer || worst == statusTokenMissing {
@@ -189,7 +189,7 @@ func (r *jwtRequirement) verifyPresentTokens(c *jwtVerificationState) verifyStat
 		if c.recordFailure(p, s); first == statusValid {
 			first = s
 		}
-		if c.clientAborted {
+		if c.didClientDisconnect {
 			return s
 		}
 	}

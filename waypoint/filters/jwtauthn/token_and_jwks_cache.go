@@ -13,22 +13,22 @@ import (
 
 // sharedJWKSAndTokenCaches holds the state that all JWT filters share and that
 // outlives a configuration: fetched keys and verified tokens.
-type sharedJWKSAndTokenCaches struct {
-	clusters   *cluster.Manager
-	outages    *callout.OutageTracker
-	tokenCache tokenCache
+type sharedJWTCaches struct {
+	clusterManager *cluster.Manager
+	outages        *callout.OutageTracker
+	tokenCache     tokenCache
 	// lastProviderID counts the compiled providers, and so gives each one a
 	// unique ID.
-	lastProviderID atomic.Uint64
+	providerIDCounter atomic.Uint64
 
-	jwksFetchers filter.WeakValueCache[jwksSource, jwksFetcher]
+	fetchersByJWKSSource filter.WeakPointerMap[jwksSource, jwksFetcher]
 }
 
 // fetcherFor returns the shared JWKS fetcher for s, creating it if necessary.
 // With async_fetch, a new fetcher starts fetching immediately.
-func (m *sharedJWKSAndTokenCaches) fetcherFor(s jwksSource) *jwksFetcher {
-	r, _ := m.jwksFetchers.GetOrCreate(s, func() (*jwksFetcher, error) {
-		r := &jwksFetcher{jwksSource: s, clusters: m.clusters, outages: m.outages}
+func (m *sharedJWTCaches) fetcherFor(s jwksSource) *jwksFetcher {
+	r, _ := m.fetchersByJWKSSource.GetOrCreate(s, func() (*jwksFetcher, error) {
+		r := &jwksFetcher{jwksSource: s, clusters: m.clusterManager, outages: m.outages}
 		if s.asyncFetch {
 			r.scheduleFetch(0)
 		}

@@ -170,7 +170,7 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 // TestTokenCacheStartsNewMapAtHalfItsSizeLimit verifies that each of the token
 // cache's two maps, current and previous, holds 4 MiB. It also verifies that a
 // token that is verified again replaces its earlier entry.
-func TestTokenCacheStartsNewMapAtHalfItsSizeLimit(t *testing.T) {
+func TestTokenCacheRotatesWhenHalfFull(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {
 		a := &verifiedToken{rawToken: fmt.Sprint(n), sizeBytes: 1 << 20}

@@ -73,7 +73,7 @@ func (b *bucket) refill(now time.Duration) {
 
 // tokensAndSecondsToWait returns the number of whole tokens in the bucket, and
 // the number of seconds until a token is available.
-func (b *bucket) tokensAndSecondsToWait(now time.Duration) (remaining uint64, seconds int64) {
+func (b *bucket) remainingTokensAndRetryAfter(now time.Duration) (remaining uint64, seconds int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.refill(now)

@@ -76,9 +76,9 @@ func newCompiler(
 ) filter.ConfigCompiler[filter.HTTPFilter] {
 	s := &filterFactory{FilterDependencies: o, limitersByConfig: &limiterCache{}, now: now, randN: randN}
 	out := filter.NewCompiler(
-		func(name filter.InstanceName, config *localv3.LocalRateLimit) (filter.HTTPFilter, error) {
+		func(name filter.ConfiguredFilterName, config *localv3.LocalRateLimit) (filter.HTTPFilter, error) {
 			c, err := s.compileSettings(string(name), config)
-			return &httpFilter{InstanceName: name, filterFactory: s, rateLimitSettings: c}, err
+			return &httpFilter{ConfiguredFilterName: name, filterFactory: s, rateLimitSettings: c}, err
 		})
 	out.NewPerRouteConfigAtLocation = func(location string, config proto.Message) (any, error) {
 		c, err := filter.CastAndValidateConfig[*localv3.LocalRateLimit](config)
@@ -130,8 +130,8 @@ func (s *filterFactory) compileSettings(location string, c *localv3.LocalRateLim
 		return s.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
 	}
 	out := &rateLimitSettings{
-		enabledFraction:  callout.RuntimeFraction(c.GetFilterEnabled(), callout.RequestFraction{}),
-		enforcedFraction: callout.RuntimeFraction(c.GetFilterEnforced(), callout.RequestFraction{}),
+		enabledFraction:  callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.RequestFraction{}),
+		enforcedFraction: callout.ParseRuntimeFractionalPercent(c.GetFilterEnforced(), callout.RequestFraction{}),
 		perConnection:    c.GetLocalRateLimitPerDownstreamConnection(),
 		rateLimitStage:   c.GetStage(), rejectionStatus: http.StatusTooManyRequests,
 		sendXRateLimitHeaders: c.GetEnableXRatelimitHeaders() ==
@@ -223,12 +223,12 @@ func (s *filterFactory) getOrCreateLimitersForConfig(
 	if err != nil {
 		return nil, err
 	}
-	return s.limitersByConfig.getOrCreateSet(location + "\x00" + string(b)), nil
+	return s.limitersByConfig.getOrCreateLimiterGroup(location + "\x00" + string(b)), nil
 }
 
 type httpFilter struct {
 	*filterFactory
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	*rateLimitSettings
 }
 
@@ -241,7 +241,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	}
 	s.enabledCount.Inc()
 	now := f.now()
-	w := limiterKey{filterChain: x.Record.FilterChain}
+	w := rateLimiterScope{filterChain: x.Record.FilterChain}
 	if s.perConnection {
 		w.connID = x.Conn.ID
 	}
@@ -309,7 +309,7 @@ func (s *rateLimitSettings) rejectionHeaders(x *filter.Exchange, b *bucket, now 
 	if !s.sendRetryAfter || s.rejectionStatus != http.StatusTooManyRequests || b == nil {
 		return list
 	}
-	_, seconds := b.tokensAndSecondsToWait(now)
+	_, seconds := b.remainingTokensAndRetryAfter(now)
 	return callout.AppendRetryAfter(list, max(seconds, 1))
 }
 
@@ -319,7 +319,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if !ok {
 		return
 	}
-	remaining, seconds := b.tokensAndSecondsToWait(f.now())
+	remaining, seconds := b.remainingTokensAndRetryAfter(f.now())
 	h := &x.Response.Fields
 	h.Append("x-ratelimit-limit", strconv.FormatUint(uint64(b.maxTokens), 10))
 	h.Append("x-ratelimit-remaining", strconv.FormatUint(remaining, 10))

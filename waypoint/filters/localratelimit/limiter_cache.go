@@ -14,12 +14,12 @@ import (
 // configure the buckets. A recompiled configuration with the same key reuses
 // the existing limiters.
 type limiterCache struct {
-	filter.WeakValueCache[string, limitersByFilterChain]
+	filter.WeakPointerMap[string, limitersByFilterChain]
 }
 
-func (m *limiterCache) getOrCreateSet(key string) *limitersByFilterChain {
+func (m *limiterCache) getOrCreateLimiterGroup(key string) *limitersByFilterChain {
 	p, _ := m.GetOrCreate(key, func() (*limitersByFilterChain, error) {
-		return &limitersByFilterChain{limitersByKey: map[limiterKey]*limiter{}}, nil
+		return &limitersByFilterChain{limitersByKey: map[rateLimiterScope]*limiter{}}, nil
 	})
 	return p
 }
@@ -30,11 +30,11 @@ func (m *limiterCache) getOrCreateSet(key string) *limitersByFilterChain {
 // shares one filter instance among identical chains, so it needs a limiter per
 // chain for the same behavior.
 type limitersByFilterChain struct {
-	mu                    sync.RWMutex
-	limitersByKey         map[limiterKey]*limiter
-	cleanupAtLimiterCount int // size that triggers the next sweep
+	mu                      sync.RWMutex
+	limitersByKey           map[rateLimiterScope]*limiter
+	sizeThatTriggersCleanup int // size that triggers the next sweep
 
-	perConnLimiterMemoryBytes atomic.Int64 // memory used by per-connection limiters
+	bytesUsedByPerConnLimiters atomic.Int64 // memory used by per-connection limiters
 	// maxBytesBeforeEviction is the value of perConnLimiterMemoryBytes above
 	// which limiters are evicted. Zero means maxConnLimiterBytes.
 	maxBytesBeforeEviction atomic.Int64
@@ -42,7 +42,7 @@ type limitersByFilterChain struct {
 
 // A limiterKey identifies the filter chain, and optionally the connection,
 // whose requests a limiter counts.
-type limiterKey struct {
+type rateLimiterScope struct {
 	filterChain string
 	connID      uint64 // 0 for all connections
 }
@@ -62,7 +62,7 @@ const (
 	maxConnLimiterBytes = 16 << 20
 )
 
-func (p *limitersByFilterChain) limiterFor(w limiterKey, config *limitConfig, now time.Duration) *limiter {
+func (p *limitersByFilterChain) limiterFor(w rateLimiterScope, config *limitConfig, now time.Duration) *limiter {
 	p.mu.RLock()
 	l := p.limitersByKey[w]
 	p.mu.RUnlock()
@@ -71,7 +71,7 @@ func (p *limitersByFilterChain) limiterFor(w limiterKey, config *limitConfig, no
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.limitersByKey) >= max(p.cleanupAtLimiterCount, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
+	if len(p.limitersByKey) >= max(p.sizeThatTriggersCleanup, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
 		p.removeIdleLimiters(now, w)
 	}
 	if l = p.limitersByKey[w]; l != nil {
@@ -79,7 +79,7 @@ func (p *limitersByFilterChain) limiterFor(w limiterKey, config *limitConfig, no
 	}
 	var total *atomic.Int64
 	if w.connID != 0 {
-		total = &p.perConnLimiterMemoryBytes
+		total = &p.bytesUsedByPerConnLimiters
 	}
 	l = newLimiter(config, now, total)
 	p.limitersByKey[w] = l
@@ -90,10 +90,10 @@ func (p *limitersByFilterChain) limiterFor(w limiterKey, config *limitConfig, no
 // remaining limiters use too much memory, it also evicts some per-connection
 // limiters. The argument keep identifies a limiter that must not be evicted.
 // The caller must hold p.mu.
-func (p *limitersByFilterChain) removeIdleLimiters(now time.Duration, keep limiterKey) {
-	drop := func(w limiterKey, l *limiter) {
+func (p *limitersByFilterChain) removeIdleLimiters(now time.Duration, keep rateLimiterScope) {
+	drop := func(w rateLimiterScope, l *limiter) {
 		delete(p.limitersByKey, w)
-		l.untrackMemory()
+		l.removeFromMemoryAccounting()
 	}
 	for w, l := range p.limitersByKey {
 		if l.isIdleSince(now - limiterIdleTimeout) {
@@ -105,17 +105,17 @@ func (p *limitersByFilterChain) removeIdleLimiters(now time.Duration, keep limit
 			if w.connID != 0 && w != keep {
 				drop(w, l)
 			}
-			if p.perConnLimiterMemoryBytes.Load() <= maxConnLimiterBytes/4*3 {
+			if p.bytesUsedByPerConnLimiters.Load() <= maxConnLimiterBytes/4*3 {
 				break
 			}
 		}
 	}
-	p.cleanupAtLimiterCount = 2 * len(p.limitersByKey)
+	p.sizeThatTriggersCleanup = 2 * len(p.limitersByKey)
 	// A single connection can exceed maxConnLimiterBytes. Raising the limit
 	// avoids a sweep on each of its requests.
-	p.maxBytesBeforeEviction.Store(max(maxConnLimiterBytes, p.perConnLimiterMemoryBytes.Load()/4*5))
+	p.maxBytesBeforeEviction.Store(max(maxConnLimiterBytes, p.bytesUsedByPerConnLimiters.Load()/4*5))
 }
 
 func (p *limitersByFilterChain) exceedsMemoryLimit() bool {
-	return p.perConnLimiterMemoryBytes.Load() > max(p.maxBytesBeforeEviction.Load(), maxConnLimiterBytes)
+	return p.bytesUsedByPerConnLimiters.Load() > max(p.maxBytesBeforeEviction.Load(), maxConnLimiterBytes)
 }

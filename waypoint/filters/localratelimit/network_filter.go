@@ -22,15 +22,15 @@ import (
 // details local_ratelimit_close_over_limit and is counted in
 // local_rate_limit.<stat_prefix>.rate_limited.
 func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.NetworkFilter] {
-	shared := &filter.WeakValueCache[string, bucket]{} // by share_key and token_bucket
+	shared := &filter.WeakPointerMap[string, bucket]{} // by share_key and token_bucket
 	return filter.NewCompiler(
-		func(name filter.InstanceName, c *networkv3.LocalRateLimit) (filter.NetworkFilter, error) {
+		func(name filter.ConfiguredFilterName, c *networkv3.LocalRateLimit) (filter.NetworkFilter, error) {
 			s, err := newBucketConfig(c.GetTokenBucket())
 			if err != nil {
 				return nil, err
 			}
 			return &networkFilter{
-				InstanceName: name, bucket: getOrCreateSharedTokenBucket(shared, c.GetShareKey(), s),
+				ConfiguredFilterName: name, bucket: getOrCreateSharedTokenBucket(shared, c.GetShareKey(), s),
 				disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
 				limitedConns: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 			}, nil
@@ -40,7 +40,7 @@ func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter
 // getOrCreateSharedTokenBucket returns the bucket shared by all filters with
 // the given share_key and bucket configuration. If key is empty, it returns a
 // new, unshared bucket.
-func getOrCreateSharedTokenBucket(shared *filter.WeakValueCache[string, bucket], key string, z bucketConfig) *bucket {
+func getOrCreateSharedTokenBucket(shared *filter.WeakPointerMap[string, bucket], key string, z bucketConfig) *bucket {
 	create := func() (*bucket, error) { return newBucket(z, monotonicNow()), nil }
 	if key == "" {
 		b, _ := create()
@@ -55,14 +55,14 @@ var processStart = time.Now()
 func monotonicNow() time.Duration { return time.Since(processStart) }
 
 type networkFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	bucket       *bucket
 	disabled     bool
 	limitedConns *metrics.Counter
 }
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.disabled || !c.CountOncePerFilter(f) || f.bucket.tryTakeTokens(1, monotonicNow()) {
+	if f.disabled || !c.TryMarkCountedByFilter(f) || f.bucket.tryTakeTokens(1, monotonicNow()) {
 		return nil
 	}
 	f.limitedConns.Inc()

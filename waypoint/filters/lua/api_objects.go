@@ -14,10 +14,10 @@ import (
 )
 
 // An objectClass is a type of object in Envoy's Lua API.
-type objectClass uint8
+type envoyAPIObjectType uint8
 
 const (
-	streamHandleClass objectClass = iota
+	streamHandleClass envoyAPIObjectType = iota
 	headersClass
 	bufferClass
 	streamInfoClass
@@ -38,7 +38,7 @@ const (
 
 // methods returns the Lua methods of the class, including __pairs if it has
 // one.
-func (c objectClass) methods() vm.NativeFuncsByName {
+func (c envoyAPIObjectType) methods() vm.NativeFuncsByName {
 	return [objectClassCount]func() vm.NativeFuncsByName{
 		streamHandleClass: streamHandleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
 		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
@@ -57,7 +57,7 @@ const (
 
 // metatableFor returns the metatable of class c, which it creates on first use.
 // As in Envoy, every object has the logging methods.
-func (s *luaStateWithScript) metatableFor(c objectClass) *vm.Table {
+func (s *luaStateWithScript) getOrCreateMetatable(c envoyAPIObjectType) *vm.Table {
 	if s.classMetatables[c] != nil {
 		return s.classMetatables[c]
 	}
@@ -84,8 +84,8 @@ func (s *luaStateWithScript) metatableFor(c objectClass) *vm.Table {
 // as headers, and pushes the object onto the Lua stack. It returns 1, the
 // number of values pushed. The object may reference c, so a script that stores
 // the object can keep c from being garbage collected.
-func (c *scriptInvocation) pushObject(t *vm.Thread, of objectClass, data any) int {
-	return t.Return(t.NewUserdata(data, c.luaState.metatableFor(of), scriptInvocationSizeBytes).AsLuaValue())
+func (c *scriptInvocation) pushObject(t *vm.Thread, of envoyAPIObjectType, data any) int {
+	return t.Return(t.NewUserdata(data, c.luaState.getOrCreateMetatable(of), scriptInvocationSizeBytes).AsLuaValue())
 }
 
 // runningScriptCall returns the script call that the Lua thread t is running.
@@ -94,7 +94,7 @@ func runningScriptCall(t *vm.Thread) *scriptInvocation { return t.HostData().(*s
 
 // selfUserdata returns the data of the Lua object whose method is being called.
 // It raises an error if the data is not a T.
-func selfUserdata[T any](t *vm.Thread) T {
+func getUserdataFromSelfArg[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
 			return data
@@ -109,17 +109,17 @@ func selfUserdata[T any](t *vm.Thread) T {
 // For example, in handle:headers(), it returns the invocation that handle was
 // passed to. It raises a Lua error if that is not the invocation currently
 // running.
-func invocationFromLuaReceiver(t *vm.Thread) *scriptInvocation {
-	return selfUserdata[*scriptInvocation](t).requireRunningOnLuaThread(t)
+func getInvocationFromSelfArg(t *vm.Thread) *scriptInvocation {
+	return getUserdataFromSelfArg[*scriptInvocation](t).raiseErrorIfOutOfScope(t)
 }
 
 // newLuaGetterForClass returns the Go implementation of a Lua method that just
 // returns another API object, such as connection:ssl(). The argument is the
 // class of the returned object. The new object refers to the same request as
 // the object on which the method was called.
-func newLuaGetterForClass(of objectClass) vm.NativeFunc {
+func newMethodReturningAPIObject(of envoyAPIObjectType) vm.NativeFunc {
 	return func(t *vm.Thread) int {
-		c := invocationFromLuaReceiver(t)
+		c := getInvocationFromSelfArg(t)
 		return c.pushObject(t, of, c)
 	}
 }
@@ -142,26 +142,26 @@ func noopMethod(*vm.Thread) int { return 0 }
 func streamHandleMethods() vm.NativeFuncsByName {
 	// configured returns a Lua method whose result is an object that wraps a
 	// part of the configuration.
-	configured := func(of objectClass, part func(*scriptInvocation) *structpb.Struct) vm.NativeFunc {
+	configured := func(of envoyAPIObjectType, part func(*scriptInvocation) *structpb.Struct) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			c := invocationFromLuaReceiver(t)
+			c := getInvocationFromSelfArg(t)
 			return c.pushObject(t, of, part(c))
 		}
 	}
 	return vm.NativeFuncsByName{
 		"headers": func(t *vm.Thread) int {
-			c := invocationFromLuaReceiver(t)
+			c := getInvocationFromSelfArg(t)
 			if c.headersObject.Metatable == nil {
-				c.headerView.call = c
+				c.headersVisibleToScript.call = c
 				c.headersObject = vm.Userdata{
-					Data: &c.headerView, Metatable: c.luaState.metatableFor(headersClass),
+					Data: &c.headersVisibleToScript, Metatable: c.luaState.getOrCreateMetatable(headersClass),
 					DataBytes: scriptInvocationSizeBytes,
 				}
 			}
 			return t.Return(c.headersObject.AsLuaValue())
 		},
 		"requestHeaders": func(t *vm.Thread) int {
-			c := invocationFromLuaReceiver(t)
+			c := getInvocationFromSelfArg(t)
 			return c.pushObject(t, headersClass, &headerView{call: c, isRequest: c.isResponse})
 		},
 		"body": readWholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
@@ -172,16 +172,16 @@ func streamHandleMethods() vm.NativeFuncsByName {
 		"virtualHost": configured(routeClass, (*scriptInvocation).virtualHostMetadata),
 		"filterContext": configured(metadataClass,
 			func(c *scriptInvocation) *structpb.Struct { return c.filterContext }),
-		"streamInfo":           newLuaGetterForClass(streamInfoClass),
-		"connection":           newLuaGetterForClass(connectionClass),
-		"connectionStreamInfo": newLuaGetterForClass(connectionInfoClass),
+		"streamInfo":           newMethodReturningAPIObject(streamInfoClass),
+		"connection":           newMethodReturningAPIObject(connectionClass),
+		"connectionStreamInfo": newMethodReturningAPIObject(connectionInfoClass),
 		"stats": func(t *vm.Thread) int {
-			c := invocationFromLuaReceiver(t)
+			c := getInvocationFromSelfArg(t)
 			return c.pushObject(t, statsClass, c.luaFilter.stats)
 		},
 		"clearRouteCache": func(t *vm.Thread) int {
 			t.ChargeExecutionSteps(500) // for matching the routes again
-			invocationFromLuaReceiver(t).exchange.ClearRoute()
+			getInvocationFromSelfArg(t).exchange.ClearRoute()
 			return 0
 		},
 		"timestamp": func(t *vm.Thread) int { return t.Return(vm.NumberValue(float64(currentTimestamp(t)))) },

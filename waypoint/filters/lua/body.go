@@ -16,7 +16,7 @@ type bodyBuffer struct {
 
 // readWholeBody implements handle:body(alwaysWrap).
 func readWholeBody(t *vm.Thread) int {
-	c := invocationFromLuaReceiver(t)
+	c := getInvocationFromSelfArg(t)
 	c.checkHeadersUnsent(t, "call body()")
 	if c.body == nil {
 		var bytes []byte
@@ -34,9 +34,9 @@ func readWholeBody(t *vm.Thread) int {
 	return c.pushObject(t, bufferClass, c.body)
 }
 
-func bodyBufferFromLuaReceiver(t *vm.Thread) *bodyBuffer {
-	b := selfUserdata[*bodyBuffer](t)
-	if b.call.requireRunningOnLuaThread(t); b.alreadyForwarded {
+func getBodyBufferFromSelfArg(t *vm.Thread) *bodyBuffer {
+	b := getUserdataFromSelfArg[*bodyBuffer](t)
+	if b.call.raiseErrorIfOutOfScope(t); b.alreadyForwarded {
 		t.Errorf("object used outside of proper scope")
 	}
 	return b
@@ -44,18 +44,18 @@ func bodyBufferFromLuaReceiver(t *vm.Thread) *bodyBuffer {
 
 func bufferMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
-		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(bodyBufferFromLuaReceiver(t).bytes))) },
+		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(getBodyBufferFromSelfArg(t).bytes))) },
 		"getBytes": func(t *vm.Thread) int {
-			b, from, n := bodyBufferFromLuaReceiver(t), t.CheckInt(2), t.CheckInt(3)
+			b, from, n := getBodyBufferFromSelfArg(t), t.CheckInt(2), t.CheckInt(3)
 			if from < 0 || n < 0 || from+n > len(b.bytes) {
 				t.Errorf("index/length must be >= 0 and (index + length) must be <= buffer size")
 			}
 			return t.Return(t.Bytes(b.bytes[from : from+n]))
 		},
 		"setBytes": func(t *vm.Thread) int {
-			b, text := bodyBufferFromLuaReceiver(t), t.CheckString(2)
+			b, text := getBodyBufferFromSelfArg(t), t.CheckString(2)
 			t.ChargeStepsForBytes(len(text))
-			b.call.chargeMemory(t, len(text)-b.sizeIfReplacedByScript())
+			b.call.chargeMemory(t, len(text)-b.replacementSizeOrZero())
 			b.bytes, b.changedByScript = []byte(text), true
 			return t.Return(vm.Int(len(text)))
 		},
@@ -64,7 +64,7 @@ func bufferMethods() vm.NativeFuncsByName {
 
 // sizeIfReplacedByScript returns the size of the buffer if the script has
 // replaced its contents, and 0 otherwise.
-func (b *bodyBuffer) sizeIfReplacedByScript() int {
+func (b *bodyBuffer) replacementSizeOrZero() int {
 	if b.changedByScript {
 		return len(b.bytes)
 	}

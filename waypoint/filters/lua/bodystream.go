@@ -20,8 +20,8 @@ type bodyStream struct {
 	trailers       *header.Fields // set together with ended
 	// replacedChunkBytes is the size of the last chunk if the script replaced
 	// it.
-	replacedChunkBytes int
-	err                error // the script's error, if it failed
+	lastReplacementChunkSize int
+	err                      error // the script's error, if it failed
 }
 
 type scriptWaitReason uint8
@@ -35,7 +35,7 @@ const (
 // startBodyStream arranges for the suspended script to receive the request or
 // response body chunk by chunk as it arrives.
 func (c *scriptInvocation) startBodyStream() {
-	if c.luaState.script.mayChangeBodies {
+	if c.luaState.script.mayModifyHTTPBody {
 		c.head.Fields.Del(header.ContentLength)
 	}
 	c.exchange.AddBodyFilter(c.bodyStream)
@@ -61,14 +61,14 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	_, s.err = c.resume(c.luaState.script.stepLimit+executionStepsPerBodyByte*len(p), func(t *vm.Thread) {
 		awaited := s.scriptWaitsFor
 		s.scriptWaitsFor = awaitsNothing
-		c.chargeMemory(t, -s.replacedChunkBytes)
+		c.chargeMemory(t, -s.lastReplacementChunkSize)
 		if awaited == awaitsChunk {
 			c.pushObject(t, bufferClass, chunk)
 		} else {
 			c.pushTrailers(t, trailers)
 		}
 	})
-	p, s.replacedChunkBytes = chunk.bytes, chunk.sizeIfReplacedByScript()
+	p, s.lastReplacementChunkSize = chunk.bytes, chunk.replacementSizeOrZero()
 	chunk.bytes, chunk.alreadyForwarded = nil, true
 	if s.err != nil {
 		if reply := c.luaFilter.handleError(s.err); reply != nil {
@@ -119,10 +119,10 @@ func (c *scriptInvocation) awaitBodyPart(t *vm.Thread, kind scriptWaitReason) in
 
 // bodyChunks implements handle:bodyChunks().
 func bodyChunks(t *vm.Thread) int {
-	c := invocationFromLuaReceiver(t)
+	c := getInvocationFromSelfArg(t)
 	c.checkHeadersUnsent(t, "call bodyChunks()")
 	return t.Return(t.NewFunction(func(t *vm.Thread) int {
-		if _, ended := c.requireRunningOnLuaThread(t).trailersIfBodyEnded(); ended {
+		if _, ended := c.raiseErrorIfOutOfScope(t).trailersIfBodyEnded(); ended {
 			return t.Return(vm.Value{})
 		}
 		return c.awaitBodyPart(t, awaitsChunk)
@@ -131,7 +131,7 @@ func bodyChunks(t *vm.Thread) int {
 
 // awaitTrailers implements handle:trailers().
 func awaitTrailers(t *vm.Thread) int {
-	c := invocationFromLuaReceiver(t)
+	c := getInvocationFromSelfArg(t)
 	if trailers, ended := c.trailersIfBodyEnded(); ended {
 		return c.pushTrailers(t, trailers)
 	}

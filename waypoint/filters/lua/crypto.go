@@ -39,7 +39,7 @@ func importPublicKey(t *vm.Thread) int {
 			imported.key, imported.sizeBytes = key, len(der)
 		}
 	}
-	return t.Return(t.NewUserdata(imported, invocationFromLuaReceiver(t).luaState.metatableFor(publicKeyClass),
+	return t.Return(t.NewUserdata(imported, getInvocationFromSelfArg(t).luaState.getOrCreateMetatable(publicKeyClass),
 		256+imported.sizeBytes).AsLuaValue())
 }
 

@@ -47,9 +47,9 @@ func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[
 	o := parts.WithDefaults()
 	scripts := &scriptCache{filterDeps: o}
 	stats := newScriptStats(o.Stats)
-	out := filter.NewCompiler(func(name filter.InstanceName, c *luav3.Lua) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *luav3.Lua) (filter.HTTPFilter, error) {
 		f := &httpFilter{
-			InstanceName: name, deps: o, stats: stats, namedScripts: map[string]*loadedScript{},
+			ConfiguredFilterName: name, deps: o, stats: stats, namedScripts: map[string]*loadedScript{},
 			filterContext: c.GetFilterContext(), clearRouteCache: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
@@ -85,7 +85,7 @@ func (r *routeConfig) ConfigWarnings() []string {
 // separate globals.
 type scriptCache struct {
 	filterDeps *deps.FilterDependencies
-	scripts    filter.WeakValueCache[scriptKey, loadedScript]
+	scripts    filter.WeakPointerMap[scriptKey, loadedScript]
 }
 
 // A scriptKey identifies a loaded Lua script in a [scriptCache] by filter name
@@ -99,7 +99,7 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, err
 	if d == nil {
 		return nil, nil
 	}
-	text, err := callout.InlineData(d)
+	text, err := callout.ReadInlineDataSource(d)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, err
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	deps               *deps.FilterDependencies
 	stats              *scriptStats
 	defaultScript      *loadedScript // nil if only routes have a script

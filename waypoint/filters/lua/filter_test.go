@@ -110,7 +110,7 @@ func TestRequestHandleMethods(t *testing.T) {
 			f, log := buildFilter(t, config)
 			for range 2 { // the second request reuses the state
 				x := filtertest.New("POST", "/shop/cart?id=7", "x-a: 1", "x-a: 2")
-				filtertest.FakeCallbacksOf(x).Body = []byte("hello")
+				filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 				if action := f.Request(x); action != filter.Continue {
 					t.Errorf("action %v", action)
 				}
@@ -177,7 +177,7 @@ func TestMetadataFromStreamingBody(t *testing.T) {
 			h:streamInfo():dynamicMetadata():set("audit", "body", h:headers():get(":path") .. all)
 		end`))
 	x := filtertest.New("POST", "/")
-	filtertest.FakeCallbacksOf(x).Body = []byte{}
+	filtertest.GetFakeCallbacks(x).Body = []byte{}
 	f.Request(x)
 	if _, err := filtertest.RunBodyFilters(x, nil, "ab", "cd"); err != nil || x.Metadata.Get("audit", "body") != nil {
 		t.Errorf("%v, or the request is changed from its body's goroutine", err)
@@ -199,9 +199,9 @@ func TestScriptModifiesResponse(t *testing.T) {
 	x.Response = &message.Head{Status: 404}
 	x.Response.Fields.Append("server", "a")
 	x.Response.Fields.Append("content-length", "9")
-	filtertest.FakeCallbacksOf(x).Body = []byte("not found")
+	filtertest.GetFakeCallbacks(x).Body = []byte("not found")
 	f.Response(x)
-	body := string(filtertest.FakeCallbacksOf(x).ReplacedBody)
+	body := string(filtertest.GetFakeCallbacks(x).ReplacedBody)
 	length, _ := x.Response.Get("content-length")
 	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" ||
 		length != "4" || log.Len() > 0 {
@@ -227,7 +227,7 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	x.Response = &message.Head{Status: 200}
 	x.Response.Fields.Append("content-length", "6")
-	filtertest.FakeCallbacksOf(x).Body = []byte{}
+	filtertest.GetFakeCallbacks(x).Body = []byte{}
 	f.Response(x)
 	body, err := filtertest.RunBodyFilters(x, nil, "ab", "cd", "ef")
 	if _, length := x.Response.Get("content-length"); length || body != "ABCDEF(6)" || err != nil ||

@@ -24,8 +24,8 @@ const headerOverheadBytes = 96
 // headers:get() operates on, and the script invocation that they belong to. It
 // also charges the script's CPU budget for one search of the headers.
 func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
-	f := selfUserdata[*headerView](t)
-	c := f.call.requireRunningOnLuaThread(t)
+	f := getUserdataFromSelfArg[*headerView](t)
+	c := f.call.raiseErrorIfOutOfScope(t)
 	h := callout.NewHeaderView(c.head)
 	if f.trailers != nil {
 		h = callout.HeaderView{Fields: f.trailers}
@@ -38,7 +38,7 @@ func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 
 // mutableHeadersFromSelfArg is like headersFromSelfArg, for methods that modify
 // the headers. It raises an error if the headers have already been forwarded.
-func mutableHeadersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
+func getHeadersForModification(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 	c, h := headersFromSelfArg(t)
 	if h.Head != nil {
 		c.checkHeadersUnsent(t, "modify the headers")
@@ -77,7 +77,7 @@ func headerMethods() vm.NativeFuncsByName {
 		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
 		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
 		"remove": func(t *vm.Thread) int {
-			_, h := mutableHeadersFromSelfArg(t)
+			_, h := getHeadersForModification(t)
 			h.Del(headerNameArg(t))
 			return 0
 		},
@@ -92,7 +92,7 @@ func headerMethods() vm.NativeFuncsByName {
 // bypass the script's access checks. Envoy accepts the header and runs the rest
 // of the script.
 func setHeader(t *vm.Thread, add bool) int {
-	c, h := mutableHeadersFromSelfArg(t)
+	c, h := getHeadersForModification(t)
 	name, value := headerNameArg(t), t.CheckString(3)
 	t.ChargeExecutionSteps(len(value) / 4)
 	if old, ok := h.Get(name, 0); ok && !add {
@@ -151,13 +151,13 @@ func forEachTableHeader(t *vm.Thread, headers *vm.Table, yield func(name, value 
 		size += n
 		yield(strings.ToLower(name), text)
 	}
-	for key, value := t.Next(headers, vm.Value{}); !key.IsNil(); key, value = t.Next(headers, key) {
+	for key, value := t.NextTableEntry(headers, vm.Value{}); !key.IsNil(); key, value = t.NextTableEntry(headers, key) {
 		list := value.Table()
 		if list == nil {
 			line(key, value)
 			continue
 		}
-		for i, element := t.Next(list, vm.Value{}); !i.IsNil(); i, element = t.Next(list, i) {
+		for i, element := t.NextTableEntry(list, vm.Value{}); !i.IsNil(); i, element = t.NextTableEntry(list, i) {
 			line(key, element)
 		}
 	}

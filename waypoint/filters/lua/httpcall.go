@@ -42,14 +42,14 @@ type outboundCall struct {
 	async                bool
 	keepDuplicateHeaders bool // return repeated headers as lists
 
-	script        *loadedScript // its account must outlive the call
-	reservedBytes int
+	script              *loadedScript // its account must outlive the call
+	reservedMemoryBytes int
 }
 
 // httpCall implements handle:httpCall(cluster, headers, body, timeout,
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
-	c := invocationFromLuaReceiver(t)
+	c := getInvocationFromSelfArg(t)
 	t.ChargeExecutionSteps(5000)
 	o := &outboundCall{clusters: c.luaFilter.deps.Clusters, cluster: t.CheckString(2), script: c.luaState.script}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
@@ -126,12 +126,12 @@ func (o *outboundCall) readOptions(t *vm.Thread) {
 func (o *outboundCall) reserveMemory(n int) bool {
 	ok := o.script.memoryBudget.Reserve(n)
 	if ok {
-		o.reservedBytes += n
+		o.reservedMemoryBytes += n
 	}
 	return ok
 }
 
-func (o *outboundCall) releaseMemory() { o.script.memoryBudget.Release(o.reservedBytes) }
+func (o *outboundCall) releaseMemory() { o.script.memoryBudget.Release(o.reservedMemoryBytes) }
 
 // send sends the request and returns the response. The size of the response is
 // limited only by the script's memory limit.

@@ -41,16 +41,16 @@ type loadedScript struct {
 	source                      string
 	filterDeps                  *deps.FilterDependencies
 	hasOnRequest, hasOnResponse bool // the script defines these functions
-	mayChangeBodies             bool // the source mentions setBytes
+	mayModifyHTTPBody           bool // the source mentions setBytes
 	unsupportedFeatureWarnings  []string
 	stepLimit                   int // baseExecutionStepLimit, except in tests
 	// metricsMemoryBytes is the memory of the script's metrics, limited by
 	// maxStatBytes. It is guarded by scriptStats.mu.
 	metricsMemoryBytes int
 
-	memoryBudget *scriptMemoryBudget
-	connHashSeed maphash.Seed
-	luaStates    []lazyLuaState
+	memoryBudget           *scriptMemoryBudget
+	seedForPickingLuaState maphash.Seed
+	luaStates              []lazyLuaState
 }
 
 // A lazyLuaState holds a Lua state, which is created when a request first needs
@@ -67,13 +67,13 @@ func loadScript(source string, o *deps.FilterDependencies) (*loadedScript, error
 		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
 	}
 	p := &loadedScript{
-		source: source, filterDeps: o, mayChangeBodies: strings.Contains(source, "setBytes"),
+		source: source, filterDeps: o, mayModifyHTTPBody: strings.Contains(source, "setBytes"),
 		stepLimit:    baseExecutionStepLimit,
-		memoryBudget: &scriptMemoryBudget{budget: o.MemoryBudget}, connHashSeed: maphash.MakeSeed(),
+		memoryBudget: &scriptMemoryBudget{budget: o.MemoryBudget}, seedForPickingLuaState: maphash.MakeSeed(),
 		luaStates: make([]lazyLuaState, min(runtime.GOMAXPROCS(0), maxLuaStates)),
 	}
 	// Whether a script is valid must not depend on the current load.
-	s, err := p.newState(&scriptMemoryBudget{budget: o.MemoryBudget, dryRun: true}, p.recordUnsupportedFeature)
+	s, err := p.newState(&scriptMemoryBudget{budget: o.MemoryBudget, checkLimitsWithoutReserving: true}, p.recordUnsupportedFeature)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func loadScript(source string, o *deps.FilterDependencies) (*loadedScript, error
 func (p *loadedScript) lockLuaState(conn *filter.Conn) (*luaStateWithScript, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
-	slot := &p.luaStates[maphash.Comparable(p.connHashSeed, conn.RemoteAddr)%uint64(len(p.luaStates))]
+	slot := &p.luaStates[maphash.Comparable(p.seedForPickingLuaState, conn.RemoteAddr)%uint64(len(p.luaStates))]
 	for {
 		s := slot.state.Load()
 		if s == nil {
@@ -96,7 +96,7 @@ func (p *loadedScript) lockLuaState(conn *filter.Conn) (*luaStateWithScript, err
 			continue
 		}
 		s.Lock()
-		if !s.rejectsNewCalls {
+		if !s.isClosedToNewCalls {
 			return s, nil
 		}
 		s.Unlock()

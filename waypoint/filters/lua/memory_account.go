@@ -11,8 +11,8 @@ import (
 type scriptMemoryBudget struct {
 	budget *h2.MemoryBudget // may be nil
 	// If dryRun is true, the limits apply but nothing is reserved from budget.
-	dryRun        bool
-	reservedBytes atomic.Int64
+	checkLimitsWithoutReserving bool
+	reservedBytes               atomic.Int64
 }
 
 // defaultMemoryCapacity is the number of bytes that filters may hold if the
@@ -41,7 +41,7 @@ func (a *scriptMemoryBudget) maxGlobalsBytes(states int) int {
 }
 
 func (a *scriptMemoryBudget) Reserve(n int) bool {
-	if a.reservedBytes.Add(int64(n)) > a.maxScriptBytes() || !a.dryRun && !a.budget.TryReserve(int64(n)) {
+	if a.reservedBytes.Add(int64(n)) > a.maxScriptBytes() || !a.checkLimitsWithoutReserving && !a.budget.TryReserve(int64(n)) {
 		a.reservedBytes.Add(-int64(n))
 		return false
 	}
@@ -50,7 +50,7 @@ func (a *scriptMemoryBudget) Reserve(n int) bool {
 
 func (a *scriptMemoryBudget) Release(n int) {
 	a.reservedBytes.Add(-int64(n))
-	if !a.dryRun {
+	if !a.checkLimitsWithoutReserving {
 		a.budget.Release(int64(n))
 	}
 }

@@ -62,7 +62,7 @@ func (c *metadataConverter) convert(v vm.Value, depth int) *structpb.Value {
 	if depth > maxMetadataNesting {
 		abortScriptf("metadata is nested more than %d levels deep", maxMetadataNesting)
 	}
-	c.chargeConvertedBytes(valueOverheadBytes)
+	c.countAgainstScriptLimits(valueOverheadBytes)
 	switch v.Kind() {
 	case vm.KindNil:
 		return structpb.NewNullValue()
@@ -89,8 +89,8 @@ func (c *metadataConverter) convertTable(table *vm.Table, depth int) *structpb.V
 		return structpb.NewListValue(list)
 	}
 	out := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-	c.chargeConvertedBytes(2 * valueOverheadBytes) // the map
-	for key, v := c.thread.Next(table, vm.Value{}); !key.IsNil(); key, v = c.thread.Next(table, key) {
+	c.countAgainstScriptLimits(2 * valueOverheadBytes) // the map
+	for key, v := c.thread.NextTableEntry(table, vm.Value{}); !key.IsNil(); key, v = c.thread.NextTableEntry(table, key) {
 		out.Fields[c.convertString(key)] = c.convert(v, depth)
 	}
 	return structpb.NewStructValue(out)
@@ -101,11 +101,11 @@ func (c *metadataConverter) convertString(v vm.Value) string {
 	if !ok {
 		c.thread.Errorf("unexpected type %s in table key (only string keys are supported)", v.Kind())
 	}
-	c.chargeConvertedBytes(len(text))
+	c.countAgainstScriptLimits(len(text))
 	return text
 }
 
-func (c *metadataConverter) chargeConvertedBytes(bytes int) {
+func (c *metadataConverter) countAgainstScriptLimits(bytes int) {
 	c.thread.ChargeExecutionSteps(bytes / 8)
 	c.thread.ChargeTemporaryMemory(bytes)
 	c.resultBytes += bytes

@@ -37,7 +37,7 @@ const maxIdleLuaStateBytes = 150 << 10
 
 func newPOST(body []byte) *filter.Exchange {
 	x := filtertest.New("POST", "/")
-	filtertest.FakeCallbacksOf(x).Body = body
+	filtertest.GetFakeCallbacks(x).Body = body
 	return x
 }
 
@@ -88,7 +88,7 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
 				t.Errorf("stream: passed %q, error %v", passed, err)
 			}
-			if filtertest.FakeCallbacksOf(x).EndRequest(); budget.HeldBytes() > maxIdleLuaStateBytes {
+			if filtertest.GetFakeCallbacks(x).EndRequest(); budget.HeldBytes() > maxIdleLuaStateBytes {
 				t.Errorf("%d bytes are still reserved", budget.HeldBytes())
 			}
 		})
@@ -143,12 +143,12 @@ func TestSparseLuaTablesFitInSmallMemoryBudget(t *testing.T) {
 func TestReplacedBodyCountsAgainstMemoryBudget(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
 	x := newPOST([]byte("a"))
-	if life := filtertest.FakeCallbacksOf(x); f.Request(x) != filter.Continue || life.ReservedMemoryBytes < 1e6 ||
+	if life := filtertest.GetFakeCallbacks(x); f.Request(x) != filter.Continue || life.ReservedMemoryBytes < 1e6 ||
 		len(life.ReplacedBody) != 1e6 {
 		t.Errorf("%d bytes are reserved for a body of %d", life.ReservedMemoryBytes, len(life.ReplacedBody))
 	}
 	x = newPOST([]byte("a"))
-	filtertest.FakeCallbacksOf(x).MemoryBudgetExhausted = true
+	filtertest.GetFakeCallbacks(x).MemoryBudgetExhausted = true
 	if f.Request(x); x.TakePendingLocalReply().Status != 503 {
 		t.Error("the body was accepted without memory")
 	}
@@ -157,7 +157,7 @@ func TestReplacedBodyCountsAgainstMemoryBudget(t *testing.T) {
 // TestWaitingScriptsShareTheBudget verifies that all slow uploads that one
 // script buffers count against the same memory limit. Uploads that do not fit
 // fail, and all memory is released in the end.
-func TestWaitingScriptsShareTheBudget(t *testing.T) {
+func TestBufferedUploadsShareScriptMemoryLimit(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local chunks = {}
 		for chunk in h:bodyChunks() do chunks[#chunks + 1] = chunk:getBytes(0, chunk:length()) end
@@ -167,7 +167,7 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	for range 100 {
 		x := newPOST([]byte{})
 		f.Request(x)
-		life := filtertest.FakeCallbacksOf(x)
+		life := filtertest.GetFakeCallbacks(x)
 		var err error
 		for i := 0; i < 8 && err == nil; i++ {
 			_, err = life.BodyFilters[0].Data(chunk, nil)
@@ -249,12 +249,12 @@ func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 
 // blockingReadBodyCallbacks is a fake [filter.Callbacks] whose ReadBody blocks
 // until the test closes unblockRead.
-type blockingReadBodyCallbacks struct {
+type fakeCallbacksWithBlockingRead struct {
 	*filtertest.FakeCallbacks
 	readStarted, unblockRead chan struct{}
 }
 
-func (l *blockingReadBodyCallbacks) ReadBody(limit int) ([]byte, bool, error) {
+func (l *fakeCallbacksWithBlockingRead) ReadBody(limit int) ([]byte, bool, error) {
 	close(l.readStarted)
 	<-l.unblockRead
 	return l.FakeCallbacks.ReadBody(limit)
@@ -275,7 +275,7 @@ func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 		end
 	end`)
 	x := newPOST([]byte("a"))
-	life := &blockingReadBodyCallbacks{filtertest.FakeCallbacksOf(x), make(chan struct{}), make(chan struct{})}
+	life := &fakeCallbacksWithBlockingRead{filtertest.GetFakeCallbacks(x), make(chan struct{}), make(chan struct{})}
 	x.Callbacks = life
 	var wg sync.WaitGroup
 	wg.Go(func() { f.Request(x) })
@@ -309,7 +309,7 @@ func TestConnectionAlwaysUsesSameLuaState(t *testing.T) {
 				_, err := filtertest.RunBodyFilters(x, nil, "a") // one chunk and the empty last one
 				x.Response = &message.Head{Status: 200}
 				f.Response(x)
-				filtertest.FakeCallbacksOf(x).EndRequest()
+				filtertest.GetFakeCallbacks(x).EndRequest()
 				if got, _ := x.Response.Get("seen"); got != fmt.Sprint(i) || err != nil {
 					t.Errorf("client %d, request %d: the counter is %q (%v)", port, i, got, err)
 					return

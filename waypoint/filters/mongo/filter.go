@@ -21,8 +21,8 @@ import (
 // NewNetworkFilterCompiler returns the compiler that builds the mongo_proxy
 // network filter from its xDS configuration.
 func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *mongov3.MongoProxy) (filter.NetworkFilter, error) {
-		f := &filter.Noop{InstanceName: name, ConfigWarningList: []string{"stat_prefix: MongoDB commands are not counted"}}
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *mongov3.MongoProxy) (filter.NetworkFilter, error) {
+		f := &filter.Noop{ConfiguredFilterName: name, ConfigWarningList: []string{"stat_prefix: MongoDB commands are not counted"}}
 		for field, isSet := range map[string]bool{
 			"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,
 			"commands": len(c.GetCommands()) > 0, "emit_dynamic_metadata": c.GetEmitDynamicMetadata(),

@@ -64,8 +64,8 @@ type Options struct {
 // NewHTTPFilterCompiler returns the compiler of the HTTP filter.
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	cache := &baggageCache{}
-	return filter.NewCompiler(func(name filter.InstanceName, c *structpb.Struct) (filter.HTTPFilter, error) {
-		f := &httpFilter{InstanceName: name, options: o, baggageCache: cache}
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *structpb.Struct) (filter.HTTPFilter, error) {
+		f := &httpFilter{ConfiguredFilterName: name, options: o, baggageCache: cache}
 		r := configReader{fields: c.GetFields()}
 		f.discoveryMethods = r.readPeerExchangeMethods("downstream_discovery", peerMethodWorkloadDiscovery,
 			peerMethodBaggage)
@@ -77,7 +77,7 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 		f.sharePeerWithUpstream = r.getFieldAndMarkUsed("shared_with_upstream").GetBoolValue()
 		f.ConfigWarningList = r.collectWarnings()
 		if f.propagateDownstream {
-			return addBaggageToResponseFilter{f}, nil
+			return filterWithResponseBaggage{f}, nil
 		}
 		return f, nil
 	})
@@ -86,12 +86,12 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 // NewMetadataExchangeCompiler returns the compiler of the network filter
 // istio.metadata_exchange.
 func NewMetadataExchangeCompiler(o Options) filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *structpb.Struct) (filter.NetworkFilter, error) {
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *structpb.Struct) (filter.NetworkFilter, error) {
 		r := configReader{fields: c.GetFields()}
 		r.getFieldAndMarkUsed("protocol")
 		enabled := r.getFieldAndMarkUsed("enable_discovery").GetBoolValue()
 		return &networkFilter{
-			InstanceName: name, options: o, discoveryEnabled: enabled, ConfigWarningList: r.collectWarnings(),
+			ConfiguredFilterName: name, options: o, isWorkloadDiscoveryEnabled: enabled, ConfigWarningList: r.collectWarnings(),
 		}, nil
 	})
 }
@@ -160,7 +160,7 @@ func camelCase(name string) string {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 	options                                Options
 	baggageCache                           *baggageCache
@@ -210,23 +210,23 @@ func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 
 // An addBaggageToResponseFilter is an httpFilter that also advertises this
 // proxy's workload in responses.
-type addBaggageToResponseFilter struct{ *httpFilter }
+type filterWithResponseBaggage struct{ *httpFilter }
 
 // Response sets the baggage header that describes this proxy.
-func (f addBaggageToResponseFilter) Response(x *filter.Exchange) {
+func (f filterWithResponseBaggage) Response(x *filter.Exchange) {
 	x.Response.Fields.Set(header.Baggage, f.options.LocalBaggageHeader)
 }
 
 type networkFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
-	options          Options
-	discoveryEnabled bool
+	options                    Options
+	isWorkloadDiscoveryEnabled bool
 }
 
 // Connect identifies the client's workload. It never denies the connection.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.discoveryEnabled && c.ClientWorkload == nil {
+	if f.isWorkloadDiscoveryEnabled && c.ClientWorkload == nil {
 		c.ClientWorkload = f.options.LookupPeer(c.RemoteAddr.Addr().Unmap())
 	}
 	return nil

@@ -77,7 +77,7 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 // workload metadata that the peer_metadata filter looks up for a CONNECT
 // request. Traffic inside the tunnel must inherit that metadata only if
 // shared_with_upstream is set.
-func TestTunnelInheritsClientMetadataOnlyIfSharedWithUpstream(t *testing.T) {
+func TestSharedWithUpstreamPassesPeerMetadataIntoTunnel(t *testing.T) {
 	for config, want := range map[string]*telemetry.Peer{
 		downstreamConfig: webWorkloadPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil,
 	} {

@@ -56,7 +56,7 @@ import (
 // HTTP filter from its xDS configuration.
 func NewHTTPFilterCompiler(deps deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := deps.WithDefaults()
-	out := filter.NewCompiler(func(name filter.InstanceName, c *limitv3.RateLimit) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *limitv3.RateLimit) (filter.HTTPFilter, error) {
 		return compileFilter(name, c, o)
 	})
 	return filter.WithPerRouteConfig(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
@@ -67,14 +67,14 @@ func NewHTTPFilterCompiler(deps deps.FilterDependencies) filter.ConfigCompiler[f
 const defaultTimeout = 20 * time.Millisecond
 
 func compileFilter(
-	name filter.InstanceName, c *limitv3.RateLimit, o *deps.FilterDependencies,
+	name filter.ConfiguredFilterName, c *limitv3.RateLimit, o *deps.FilterDependencies,
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		FilterDependencies: o, InstanceName: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(),
+		FilterDependencies: o, ConfiguredFilterName: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(),
 		requestType:                c.GetRequestType(),
 		timeout:                    xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
-		enabledFraction:            callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
-		enforcedFraction:           callout.RuntimeFraction(c.GetFilterEnforced(), callout.HundredPercent),
+		enabledFraction:            callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.HundredPercent),
+		enforcedFraction:           callout.ParseRuntimeFractionalPercent(c.GetFilterEnforced(), callout.HundredPercent),
 		overLimitStatus:            http.StatusTooManyRequests,
 		errorStatus:                cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		sendXRateLimitHeaders:      c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03,
@@ -86,7 +86,7 @@ func compileFilter(
 	if c.GetFailureModeDeny() {
 		f.failureModeDeny = callout.HundredPercent
 	}
-	f.failureModeDeny = callout.RuntimeFraction(c.GetFailureModeDenyPercent(), f.failureModeDeny)
+	f.failureModeDeny = callout.ParseRuntimeFractionalPercent(c.GetFailureModeDenyPercent(), f.failureModeDeny)
 	if code := c.GetRateLimitedStatus().GetCode(); code >= http.StatusBadRequest {
 		f.overLimitStatus = int(code)
 	}
@@ -136,7 +136,7 @@ func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.FilterDependencies) (any
 
 type httpFilter struct {
 	*deps.FilterDependencies
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 	service *rpc.GRPCService
 	timeout time.Duration // 0 for no timeout
@@ -155,7 +155,7 @@ type httpFilter struct {
 	sendEnvoyRateLimitedHeader, sendXRateLimitHeaders, sendRetryAfter bool
 	metadataNamespace, statPrefix                                     string
 
-	inFlightStreamDoneCalls atomic.Int64 // in-flight calls for finished requests
+	pendingPostRequestRPCs atomic.Int64 // in-flight calls for finished requests
 }
 
 // A requestState holds the data that the filter keeps for a request until it
@@ -167,11 +167,11 @@ type requestState struct {
 
 // Request calls the rate limit service and applies its decision to the request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
-	if !f.enabledFraction.SelectsRandomly() || !f.matchesRequestType(x) {
+	if !f.enabledFraction.ShouldSampleRequest() || !f.matchesRequestType(x) {
 		return filter.Continue
 	}
 	q := f.buildQuery(x, false)
-	if q.skippedLimitsOfOtherPhase {
+	if q.hasSkippedLimits {
 		x.SetFilterPrivateData(f, &requestState{hasLimitsAppliedAtRequestEnd: true})
 	}
 	if len(q.descriptors) == 0 {
@@ -185,7 +185,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	f.recordCallResult(err)
 	if err != nil {
 		f.incCounter("error", q.upstreamCluster)
-		if f.failureModeDeny.SelectsRandomly() {
+		if f.failureModeDeny.ShouldSampleRequest() {
 			return x.SendLocalReply(filter.Reply{Status: f.errorStatus, ResponseCodeDetails: "rate_limiter_error",
 				ResponseFlag: telemetry.FlagRateLimitServiceError,
 				Cause:        failures.RateLimitService, Reason: err.Error()})
@@ -200,7 +200,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		f.incCounter("ok", q.upstreamCluster)
 	} else {
 		f.incCounter("over_limit", q.upstreamCluster)
-		if f.enforcedFraction.SelectsRandomly() {
+		if f.enforcedFraction.ShouldSampleRequest() {
 			return f.replyOverLimit(x, a, headers)
 		}
 	}
@@ -210,7 +210,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		}
 	}
 	if len(headers) > 0 {
-		x.SetFilterPrivateData(f, &requestState{headers, q.skippedLimitsOfOtherPhase})
+		x.SetFilterPrivateData(f, &requestState{headers, q.hasSkippedLimits})
 	}
 	return filter.Continue
 }

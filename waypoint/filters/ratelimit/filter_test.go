@@ -69,19 +69,19 @@ func (s *fakeService) ShouldRateLimit(
 }
 
 // updateWithLock calls change with the service's lock held.
-func (s *fakeService) updateWithLock(change func(s *fakeService)) {
+func (s *fakeService) mutateUnderLock(change func(s *fakeService)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(s)
 }
 
 func (s *fakeService) setResponse(response string) {
-	s.updateWithLock(func(s *fakeService) { s.responseJSON, s.err = response, nil })
+	s.mutateUnderLock(func(s *fakeService) { s.responseJSON, s.err = response, nil })
 }
 
 // requestCount returns the number of requests that the service has received.
 func (s *fakeService) requestCount() (n int) {
-	s.updateWithLock(func(s *fakeService) { n = len(s.requests) })
+	s.mutateUnderLock(func(s *fakeService) { n = len(s.requests) })
 	return n
 }
 
@@ -182,7 +182,7 @@ func (w *rateLimitFixture) newRequest(rateLimits string, headers ...string) *fil
 		w.t.Fatal(err, notes)
 	}
 	x := New("GET", "/", headers...)
-	FakeCallbacksOf(x).MatchedRoute, FakeCallbacksOf(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
+	GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
 	return x
 }
 
@@ -232,7 +232,7 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 		t.Errorf("asked %s", got)
 	}
 	var head metadata.MD
-	w.service.updateWithLock(func(s *fakeService) { head = s.lastMetadata })
+	w.service.mutateUnderLock(func(s *fakeService) { head = s.lastMetadata })
 	if a, m := head[":authority"], head["x-token"]; a[0] != "limits.shop" || m[0] != "t" {
 		t.Errorf("authority %q, metadata %q", a, m)
 	}
@@ -247,7 +247,7 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 		t.Error("the service was asked about a request that no limit describes")
 	}
 	x = w.newRequest(perUserLimits, "x-user: joe")
-	FakeCallbacksOf(x).MatchedRoute, FakeCallbacksOf(x).Cluster = nil, ""
+	GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster = nil, ""
 	if r, _ := runFilter(f, x); r != nil || w.service.requestCount() != 1 {
 		t.Error("the service was asked about a request without a route")
 	}
@@ -304,7 +304,7 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 
 func TestServiceErrorFollowsFailureMode(t *testing.T) {
 	w := newFixture(t)
-	w.service.updateWithLock(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
+	w.service.mutateUnderLock(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
 	for _, to := range []string{serviceCluster, "closed", "http1", "not there"} {
 		if r, _ := runFilter(w.buildFilter(to, ""), w.newRequest(perUserLimits, "x-user: joe")); r != nil {
 			t.Errorf("%s: %+v", to, r)
@@ -332,7 +332,7 @@ func TestServiceErrorFollowsFailureMode(t *testing.T) {
 
 func TestCallToHangingServiceTimesOut(t *testing.T) {
 	w := newFixture(t)
-	w.service.updateWithLock(func(s *fakeService) { s.callBlockedSignal = make(chan struct{}) })
+	w.service.mutateUnderLock(func(s *fakeService) { s.callBlockedSignal = make(chan struct{}) })
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`).(*httpFilter)
 	f.timeout = time.Millisecond // the call may not even reach the service
 	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil ||
@@ -344,15 +344,15 @@ func TestCallToHangingServiceTimesOut(t *testing.T) {
 func TestClientDisconnectsDuringCall(t *testing.T) {
 	w := newFixture(t)
 	hang := make(chan struct{})
-	w.service.updateWithLock(func(s *fakeService) { s.callBlockedSignal = hang })
+	w.service.mutateUnderLock(func(s *fakeService) { s.callBlockedSignal = hang })
 	x := w.newRequest(perUserLimits, "x-user: joe")
-	FakeCallbacksOf(x).ClientAbortSignal = hang
+	GetFakeCallbacks(x).ClientAbortSignal = hang
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`)
 	if r, _ := runFilter(f, x); r != nil {
 		t.Errorf("%+v", r)
 	}
 	w.expectCounters(map[string]uint64{"error": 0})
-	FakeCallbacksOf(x).ClientAborted = true
+	GetFakeCallbacks(x).ClientAborted = true
 	if _, err := f.(*httpFilter).callService(x, &servicev3.RateLimitRequest{}); !errors.Is(err, callout.ErrAborted) {
 		t.Error(err)
 	}
@@ -371,7 +371,7 @@ func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 		{filterLimits, ``, staged, "shop generic_key=filter"},
 		{filterLimits, `{"rate_limits":[{"actions":[{"remote_address":{}}]}]}`, staged, "shop remote_address=10.0.0.1"},
 	} {
-		w.service.updateWithLock(func(s *fakeService) { s.requests = nil })
+		w.service.mutateUnderLock(func(s *fakeService) { s.requests = nil })
 		x := w.newRequest(c.limits)
 		if c.route != "" {
 			r, err := w.compiler.NewPerRouteConfig(ParseJSON(t, &limitv3.RateLimitPerRoute{}, c.route))
@@ -390,7 +390,7 @@ func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 // TestStreamDoneLimitsAreReportedAfterRequest verifies that a limit with
 // apply_on_stream_done does not block the request and is reported when the
 // request finishes.
-func TestStreamDoneLimitsAreReportedAfterRequest(t *testing.T) {
+func TestApplyOnStreamDoneCallsServiceAfterRequest(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)
 	x := w.newRequest(`[]`)

@@ -30,7 +30,7 @@ type rateLimitServiceRequest struct {
 	// skippedLimitsOfOtherPhase is true if some limits were skipped because
 	// they apply in the other phase. The two phases are the start of the
 	// request and, with apply_on_stream_done, its end.
-	skippedLimitsOfOtherPhase bool
+	hasSkippedLimits bool
 }
 
 // buildQuery generates the descriptors to send to the rate limit service for
@@ -71,7 +71,7 @@ func (q *rateLimitServiceRequest) addDescriptors(
 			continue
 		}
 		if l.OnStreamDone != done {
-			q.skippedLimitsOfOtherPhase = true
+			q.hasSkippedLimits = true
 			continue
 		}
 		q.descriptors = l.AppendDescriptor(q.descriptors, x)
@@ -141,13 +141,13 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 	if len(query.descriptors) == 0 {
 		return
 	}
-	if f.inFlightStreamDoneCalls.Add(1) > maxStreamDoneCalls {
-		f.inFlightStreamDoneCalls.Add(-1)
+	if f.pendingPostRequestRPCs.Add(1) > maxStreamDoneCalls {
+		f.pendingPostRequestRPCs.Add(-1)
 		return
 	}
 	q, timeout := query.toProto(x), cmp.Or(f.timeout, streamDoneTimeout)
 	go func() {
-		defer f.inFlightStreamDoneCalls.Add(-1)
+		defer f.pendingPostRequestRPCs.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		f.recordCallResult(f.service.Call(ctx, f.Clusters, shouldRateLimitMethod, q,

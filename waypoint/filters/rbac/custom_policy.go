@@ -20,8 +20,8 @@ const extAuthzStatPrefix = "istio_ext_authz_"
 // reported but not enforced.
 //
 // Call NewExtAuthzDecision once per policy and decision, and reuse the result.
-func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *ReportableDecision {
-	v := &ReportableDecision{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
+func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *DecisionTelemetry {
+	v := &DecisionTelemetry{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
 	if decisions == nil {
 		return v
 	}
@@ -37,7 +37,7 @@ func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics
 // increments the decision metric, logs a denial, and stores the outcome in the
 // request's telemetry record. A dry-run outcome is not stored there, because
 // that record describes only enforced decisions.
-func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *ReportableDecision, reason string) {
+func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *DecisionTelemetry, reason string) {
 	if v.record(&x.Record.Authz, reason); !v.Allowed {
 		q := newHTTPRequestAttributes(x)
 		defer q.release()
@@ -46,7 +46,7 @@ func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *ReportableDecision, 
 }
 
 // RecordConn is like [DenialLogger.RecordRequest], but for a connection.
-func (d *DenialLogger) RecordConn(c *filter.Conn, v *ReportableDecision, reason string) {
+func (d *DenialLogger) RecordConn(c *filter.Conn, v *DecisionTelemetry, reason string) {
 	if v.record(&c.LastAuthzDecision, reason); !v.Allowed {
 		q := newConnQuery(c)
 		defer q.release()
@@ -58,7 +58,7 @@ func (d *DenialLogger) RecordConn(c *filter.Conn, v *ReportableDecision, reason 
 // connection. It increments the decision's counter. Unless v is a dry run, it
 // also stores v and reason in the given [telemetry.Authz], for access logs and
 // metrics.
-func (v *ReportableDecision) record(to *telemetry.Authz, reason string) {
+func (v *DecisionTelemetry) record(to *telemetry.Authz, reason string) {
 	v.counter.Inc()
 	if !v.dryRun {
 		*to = telemetry.Authz{Verdict: &v.Verdict, Detail: reason}

@@ -145,7 +145,7 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 			if lines := l.flushLines(t); (lines[0] != "") != c.logged {
 				t.Errorf("%s %s: log %q", namespace, config, lines)
 			}
-			if got := f.(filter.AuthzPolicyNameLister).AuthzPolicyNames(); !slices.Equal(got, []string{"p"}) {
+			if got := f.(filter.FilterWithAuthzPolicies).AuthzPolicyNames(); !slices.Equal(got, []string{"p"}) {
 				t.Errorf("%s %s: policies %q", namespace, config, got)
 			}
 		}
@@ -168,7 +168,7 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 // TestTelemetryNamesAllowingPolicyWithSeveralRBACFilters verifies that the
 // telemetry record names the policy that allowed a request that passes several
 // filters. LOG rules do not affect the record.
-func TestTelemetryNamesAllowingPolicyWithSeveralRBACFilters(t *testing.T) {
+func TestAllowingPolicyIsRecordedAcrossRBACFilters(t *testing.T) {
 	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON),
 		singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON),
 		singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)

@@ -27,8 +27,8 @@ import (
 type DenialLogger struct {
 	events *eventlog.RateLimitedLog
 
-	mu                      sync.Mutex
-	denialReasonCostLimiter tokenBucket // limits the clauses evaluated for reasons
+	mu                        sync.Mutex
+	cpuLimiterForExplanations tokenBucket // limits the clauses evaluated for reasons
 }
 
 const (
@@ -57,7 +57,7 @@ func NewDenialLogger(events *eventlog.RateLimitedLog) *DenialLogger {
 // to save CPU time, and it returns "" if that limit has been reached.
 func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *requestAttributes, now time.Time) string {
 	d.mu.Lock()
-	clauses := d.denialReasonCostLimiter.take(now, explainedConditionsPerSecond,
+	clauses := d.cpuLimiterForExplanations.take(now, explainedConditionsPerSecond,
 		maxConditionsPerExplanation+explanationBaseTokenCost) - explanationBaseTokenCost
 	d.mu.Unlock()
 	if clauses <= 0 {
@@ -65,7 +65,7 @@ func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *requestAttribute
 	}
 	w := set.Why(&q.authzRequest, clauses)
 	d.mu.Lock()
-	d.denialReasonCostLimiter.refund(clauses - w.Spent)
+	d.cpuLimiterForExplanations.refund(clauses - w.Spent)
 	d.mu.Unlock()
 	return reasontext.Explain(w)
 }
@@ -96,13 +96,13 @@ var denialMessages = [2][2]string{
 // v names. If reason is empty and set is non-nil, logDenial derives the reason
 // by evaluating the policies in set. Similar denials are merged into one log
 // line with a count, and the reason is derived only once per line.
-func (d *DenialLogger) logDenial(q *requestAttributes, v *ReportableDecision, reason string, set *authz.PolicySet) {
+func (d *DenialLogger) logDenial(q *requestAttributes, v *DecisionTelemetry, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return
 	}
 	message := denialMessages[boolToIndex(q.exchange != nil)][boolToIndex(v.dryRun)]
 	source, ok := q.FilterState(authz.PeerPrincipal)
-	kind := eventlog.EventGroupKey{Cause: v.Policy, ClusterChainOrClient: source, Route: message}
+	kind := eventlog.EventGroupKey{Cause: v.Policy, AffectedResourceOrClient: source, Route: message}
 	// An external service decided. One CUSTOM policy can have many reasons, so
 	// group by reason too.
 	if v.policyNameValue == nil {
@@ -141,7 +141,7 @@ func (d *DenialLogger) logDenial(q *requestAttributes, v *ReportableDecision, re
 		id, _ := q.exchange.Request.Get("x-request-id")
 		l.requestID = truncateAndClone(id)
 	}
-	example.SetExampleAndQueueLogLine(l)
+	example.EnqueueEventForLogging(l)
 }
 
 // LogLine implements [eventlog.LoggableEvent].

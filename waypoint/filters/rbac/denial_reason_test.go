@@ -57,7 +57,7 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 		{990, explainedConditionsPerSecond, explained},
 		{1000, explainedConditionsPerSecond, named},
 	} {
-		d := &DenialLogger{denialReasonCostLimiter: tokenBucket{tokens: c.left, lastRefill: at}}
+		d := &DenialLogger{cpuLimiterForExplanations: tokenBucket{tokens: c.left, lastRefill: at}}
 		if got := d.explainDecision(newDenyGetPolicySet(t, c.headers), q, at); got != c.want {
 			t.Errorf("%d headers, time for %v clauses: %q, want %q", c.headers, c.left, got, c.want)
 		}
@@ -68,15 +68,15 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 // limits the CPU time spent on explaining denials. Each explanation must take a
 // fixed number of tokens, plus one token for each policy condition that it
 // evaluates.
-func TestExplainingDenialCostsOneTokenPerCondition(t *testing.T) {
+func TestDenialExplanationsAreRateLimitedByPolicySize(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
 	q := newHTTPRequestAttributes(filtertest.New("GET", "/"))
 	defer q.release()
-	d := &DenialLogger{denialReasonCostLimiter: tokenBucket{tokens: 5000, lastRefill: at}}
+	d := &DenialLogger{cpuLimiterForExplanations: tokenBucket{tokens: 5000, lastRefill: at}}
 	d.explainDecision(set, q, at)
 	if want := 5000 - explanationBaseTokenCost - set.Why(&q.authzRequest,
-		maxConditionsPerExplanation).Spent; d.denialReasonCostLimiter.tokens != float64(want) {
-		t.Errorf("%v clauses are left, want %d", d.denialReasonCostLimiter.tokens, want)
+		maxConditionsPerExplanation).Spent; d.cpuLimiterForExplanations.tokens != float64(want) {
+		t.Errorf("%v clauses are left, want %d", d.cpuLimiterForExplanations.tokens, want)
 	}
 }
 

@@ -113,13 +113,13 @@ func (o Options) withDefaults() Options {
 func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	o = o.withDefaults()
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *httpv3.RBAC) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *httpv3.RBAC) (filter.HTTPFilter, error) {
 			return newHTTPFilter(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRouteConfig(c, o) })
 }
 
-func newHTTPFilter(base string, name filter.InstanceName, c *httpv3.RBAC, o Options) (filter.HTTPFilter, error) {
+func newHTTPFilter(base string, name filter.ConfiguredFilterName, c *httpv3.RBAC, o Options) (filter.HTTPFilter, error) {
 	compiled, err := rules.FromHTTP(c)
 	if err != nil {
 		return nil, err
@@ -184,7 +184,7 @@ var decisionMetadataValues = [2]*structpb.Value{
 // and the name of the matching policy. If no policy matched, it does not
 // overwrite a policy name from an earlier RBAC filter, as in Envoy.
 func setDecisionMetadata(
-	m *filter.DynamicMetadata, namespace string, keys rules.Keys, d *authz.Decision, v *ReportableDecision,
+	m *filter.DynamicMetadata, namespace string, keys rules.Keys, d *authz.Decision, v *DecisionTelemetry,
 ) {
 	if d.Policy != "" {
 		m.Set(namespace, keys.Policy, v.policyNameValue)
@@ -203,7 +203,7 @@ func boolToIndex(b bool) int {
 // It counts, logs and audits authorization decisions.
 type commonRBACFilter struct {
 	policySets
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	enforcedCounters, shadowCounters *decisionCounters
 	auditWriter                      io.Writer
 	denialLogger                     *DenialLogger
@@ -212,10 +212,10 @@ type commonRBACFilter struct {
 // newRBACFilterCore returns the state that the HTTP and network RBAC filters
 // have in common, for the compiled rules f. The argument base is the prefix of
 // the filter's counter names.
-func newRBACFilterCore(base string, name filter.InstanceName, f *rules.Filter, o Options) commonRBACFilter {
+func newRBACFilterCore(base string, name filter.ConfiguredFilterName, f *rules.Filter, o Options) commonRBACFilter {
 	base += "rbac."
 	return commonRBACFilter{
-		InstanceName: name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
+		ConfiguredFilterName: name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
 		denialLogger:     o.DenialLogger,
 		enforcedCounters: newDecisionCounters(o.Stats, base, f.RulesStatPrefix, ""),
 		shadowCounters:   newDecisionCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
@@ -233,7 +233,7 @@ func newRBACFilterCore(base string, name filter.InstanceName, f *rules.Filter, o
 func (j *commonRBACFilter) evaluateAndRecordShadowRules(
 	q *requestAttributes, p *policySets, m *filter.DynamicMetadata, namespace string, keys rules.Keys,
 ) {
-	d := authorizeCheckingSNITrailingDot(p.Shadow, &q.authzRequest)
+	d := authorizeWithAndWithoutSNIDot(p.Shadow, &q.authzRequest)
 	v := p.shadowOutcomes.lookup(&d)
 	j.shadowCounters.countDecision(&d, p.PerRuleStats)
 	setDecisionMetadata(m, namespace, keys, &d, v)
@@ -256,7 +256,7 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *aut
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
 	}
-	d := authorizeCheckingSNITrailingDot(p.Enforced, &q.authzRequest)
+	d := authorizeWithAndWithoutSNIDot(p.Enforced, &q.authzRequest)
 	return d.Action == authz.Allow && d.Allowed
 }
 
@@ -267,11 +267,11 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *aut
 // A stored denial always includes an explanation. A request that a policy
 // allowed gets an explanation only if wanted includes telemetry.WantReasons.
 func (j *commonRBACFilter) recordDecision(
-	q *requestAttributes, p *policySets, d *authz.Decision, v *ReportableDecision, record *telemetry.Authz,
+	q *requestAttributes, p *policySets, d *authz.Decision, v *DecisionTelemetry, record *telemetry.Authz,
 	wanted telemetry.Details,
 ) {
 	j.enforcedCounters.countDecision(d, p.PerRuleStats)
-	if v.overridesEarlierFilterDecision(record, d.Action) {
+	if v.shouldReplaceRecordedDecision(record, d.Action) {
 		*record = telemetry.Authz{Verdict: &v.Verdict}
 		if !d.Allowed || d.Policy != "" && wanted&telemetry.WantReasons != 0 {
 			record.Detail = j.denialLogger.explainDecision(p.Enforced, q, q.startTime())

@@ -199,7 +199,7 @@ func TestShadowRulesReportOnly(t *testing.T) {
 	})
 }
 
-func TestLogActionOnlySetsHint(t *testing.T) {
+func TestLogActionSetsAccessLogHintWithoutDenying(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(),
 		`{"rules":`+singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	for m, want := range map[string]bool{"GET": true, "PUT": false} {

@@ -32,7 +32,7 @@ func NewNetworkFilterCompiler(o Options) filter.ConfigCompiler[filter.NetworkFil
 				return nil, err
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
-			return &networkFilter{newRBACFilterCore(base, filter.InstanceName(name), compiled, o), readsServerName(c)},
+			return &networkFilter{newRBACFilterCore(base, filter.ConfiguredFilterName(name), compiled, o), readsServerName(c)},
 				nil
 		},
 	}
@@ -76,7 +76,7 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		return nil
 	}
 	d, v := f.enforcedOutcomes.evaluateAndUpdateMetric(q)
-	f.recordDecision(q, &f.policySets, &d, v, &c.LastAuthzDecision, c.NeededLogDetails)
+	f.recordDecision(q, &f.policySets, &d, v, &c.LastAuthzDecision, c.LogFieldsToCollect)
 	if d.Allowed {
 		return nil
 	}

@@ -13,8 +13,8 @@ import (
 const dryRunStatPrefix = "istio_dry_run_"
 
 var (
-	_ filter.ReevaluablePolicy = (*httpFilter)(nil)
-	_ filter.ReevaluablePolicy = (*networkFilter)(nil)
+	_ filter.StatelessAuthzFilter = (*httpFilter)(nil)
+	_ filter.StatelessAuthzFilter = (*networkFilter)(nil)
 )
 
 // WritesRequestMetadata implements [filter.ReevaluablePolicy]. It reports
@@ -39,8 +39,8 @@ func (j *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 		q = newConnQuery(x.Conn)
 	}
 	defer q.release()
-	d := authorizeCheckingSNITrailingDot(j.Enforced, &q.authzRequest)
-	if q.policyReadRouteMetadata || stale && q.policyReadMutableAttributes {
+	d := authorizeWithAndWithoutSNIDot(j.Enforced, &q.authzRequest)
+	if q.wasRouteMetadataRead || stale && q.wereMutableAttributesRead {
 		return nil, false
 	}
 	if d.Allowed {

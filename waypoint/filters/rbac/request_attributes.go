@@ -23,8 +23,8 @@ type requestAttributes struct {
 
 	// These fields record which attributes a decision depended on. See
 	// [commonRBACFilter.Reevaluate].
-	policyReadMutableAttributes bool // headers, dynamic metadata or custom filter state
-	policyReadRouteMetadata     bool // the route's metadata
+	wereMutableAttributesRead bool // headers, dynamic metadata or custom filter state
+	wasRouteMetadataRead      bool // the route's metadata
 }
 
 var queryPool = sync.Pool{New: func() any { return &requestAttributes{} }}
@@ -96,14 +96,14 @@ func (q *requestAttributes) Header(name string, i int) (string, bool) {
 	if name == ":protocol" {
 		return "", false
 	}
-	q.policyReadMutableAttributes = true
+	q.wereMutableAttributesRead = true
 	return q.exchange.Request.NthHeaderValue(name, i)
 }
 
 // FilterState implements [authz.FilterState].
 func (q *requestAttributes) FilterState(key string) (string, bool) {
 	if key != filter.PeerPrincipalKey {
-		q.policyReadMutableAttributes = true
+		q.wereMutableAttributesRead = true
 	}
 	if q.exchange != nil {
 		return q.exchange.FilterState(key)
@@ -114,10 +114,10 @@ func (q *requestAttributes) FilterState(key string) (string, bool) {
 // Metadata implements [authz.Metadata].
 func (q *requestAttributes) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
 	if source == authz.DynamicMetadata {
-		q.policyReadMutableAttributes = true
+		q.wereMutableAttributesRead = true
 		return q.exchange.Metadata.NamespaceAsStruct(namespace)
 	}
-	q.policyReadRouteMetadata = true
+	q.wasRouteMetadataRead = true
 	if q.exchange.Record.Metadata == nil {
 		return nil
 	}

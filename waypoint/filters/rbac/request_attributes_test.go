@@ -31,7 +31,7 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 		}
 	}
 	q.release()
-	if left := filtertest.FieldsNotResetForReuse(q); len(left) > 0 {
+	if left := filtertest.FindUnclearedStructFields(q); len(left) > 0 {
 		t.Errorf("the next request finds %v", left)
 	}
 }

@@ -52,18 +52,18 @@ import (
 
 // NewHTTPFilterCompiler returns the compiler of the HTTP filter.
 func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *httpv3.Config) (filter.HTTPFilter, error) {
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *httpv3.Config) (filter.HTTPFilter, error) {
 		entries, err := compileValues("on_request_headers[%d].%w", c.GetOnRequestHeaders(), o)
 		if err != nil {
 			return nil, err
 		}
-		return &httpFilter{InstanceName: name, entries: entries, clearRouteCache: c.GetClearRouteCache()}, nil
+		return &httpFilter{ConfiguredFilterName: name, entries: entries, clearRouteCache: c.GetClearRouteCache()}, nil
 	})
 }
 
 // NewNetworkFilterCompiler returns the compiler of the network filter.
 func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *networkv3.Config) (filter.NetworkFilter, error) {
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *networkv3.Config) (filter.NetworkFilter, error) {
 		if len(c.GetOnDownstreamData()) > 0 {
 			return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
 		}
@@ -82,7 +82,7 @@ func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.Net
 				return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()),
 					"REQUESTED_SERVER_NAME")
 			})
-		return &networkFilter{InstanceName: name, entries: append(entries, handshake...), readsServerName: serverName},
+		return &networkFilter{ConfiguredFilterName: name, entries: append(entries, handshake...), readsServerName: serverName},
 			nil
 	})
 }
@@ -101,7 +101,7 @@ var keysParsedAsAddress = map[string]bool{
 // In Envoy, a "hashable" string also becomes part of the upstream connection
 // pool key. This proxy does not need that distinction, because it never shares
 // one connection to an internal listener between tunnels.
-var stringValuedFactoryKeys = map[string]bool{
+var supportedStringObjectTypes = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
 }
 
@@ -135,7 +135,7 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 		e.isAddress = true
 	case factory == boolFactoryName:
 		e.isBool = true
-	case !stringValuedFactoryKeys[factory]:
+	case !supportedStringObjectTypes[factory]:
 		if v.GetFactoryKey() == "" {
 			return e, fmt.Errorf("object_key: %q has no supported factory; set factory_key", e.key)
 		}
@@ -228,7 +228,7 @@ func hasCanonicalPort(text string) bool {
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	entries         []filterStateEntry
 	clearRouteCache bool
 }
@@ -272,7 +272,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 }
 
 type networkFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	entries         []filterStateEntry
 	readsServerName bool
 }

@@ -23,7 +23,7 @@ const connectTerminateConfigJSON = `{"on_request_headers":[
 	{"object_key":"io.istio.peer_principal","factory_key":"istio.hashable_string","format_string":{"text_format_source":{"inline_string":"%DOWNSTREAM_PEER_URI_SAN%"}},"shared_with_upstream":"ONCE"},
 	{"object_key":"io.istio.local_principal","factory_key":"istio.hashable_string","format_string":{"text_format_source":{"inline_string":"%DOWNSTREAM_LOCAL_URI_SAN%"}},"shared_with_upstream":"ONCE"}]}`
 
-func hboneConn() *filter.Conn {
+func newFakeHBONEConn() *filter.Conn {
 	return &filter.Conn{
 		ID: 3, LocalAddr: netip.MustParseAddrPort("10.0.0.9:15008"),
 		RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"),
@@ -53,7 +53,7 @@ func expectFilterState(t *testing.T, s interface{ Get(string) (string, bool) }, 
 
 func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	f := compileHTTP(t, connectTerminateConfigJSON)
-	x := NewExchangeOnConn(hboneConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
+	x := NewExchangeOnConn(newFakeHBONEConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
 	if f.Request(x) != filter.Continue {
 		t.Fatal("not continued")
 	}
@@ -72,9 +72,9 @@ func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	// Values shared ONCE reach the tunnel's inner connection, but not the
 	// connection after it.
 	var tunnelState, nextState filter.FilterStateMap
-	x.State.CopySharedWithUpstream(nil, &tunnelState)
+	x.State.CopyEntriesForUpstreamConn(nil, &tunnelState)
 	expectFilterState(t, &tunnelState, want)
-	tunnelState.CopySharedWithUpstream(nil, &nextState)
+	tunnelState.CopyEntriesForUpstreamConn(nil, &nextState)
 	expectFilterState(t, &nextState, map[string]string{
 		filter.OriginalDstLocalKey: "absent", filter.PeerPrincipalKey: "absent",
 	})
@@ -88,7 +88,7 @@ func TestAuthorityIsParsedAsAddress(t *testing.T) {
 		"10.0.0.1:080":      "absent", "10.0.0.1:0": "10.0.0.1:0", "[FD00:0::1]:80": "[fd00::1]:80",
 		"[::ffff:10.0.0.1]:80": "[::ffff:10.0.0.1]:80",
 	} {
-		x := NewExchangeOnConn(hboneConn(), "CONNECT", "", ":authority: "+authority)
+		x := NewExchangeOnConn(newFakeHBONEConn(), "CONNECT", "", ":authority: "+authority)
 		f.Request(x)
 		expectFilterState(t, &x.State,
 			map[string]string{filter.OriginalDstLocalKey: address, filter.AuthorityKey: authority})
@@ -99,7 +99,7 @@ func TestAuthorityIsParsedAsAddress(t *testing.T) {
 // principal. Envoy would set "-", which matches principals ["*"].
 func TestAbsentPrincipalIsNotSet(t *testing.T) {
 	f := compileHTTP(t, connectTerminateConfigJSON)
-	c := hboneConn()
+	c := newFakeHBONEConn()
 	c.PeerURISAN = ""
 	x := NewExchangeOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
 	x.State.Set(filter.PeerPrincipalKey, "left by an earlier filter", filter.SharedWithUpstreamOnce)
@@ -122,7 +122,7 @@ func TestSkipIfEmptyAndClearRoute(t *testing.T) {
 	x := New("GET", "/", "a: 1")
 	f.Request(x)
 	expectFilterState(t, &x.State, map[string]string{"k": "1", "both": "1/-"})
-	if FakeCallbacksOf(x).ClearRouteCalls == 0 {
+	if GetFakeCallbacks(x).ClearRouteCalls == 0 {
 		t.Error("clear_route_cache had no effect")
 	}
 	x = New("GET", "/", "a: 1", "b: 2")
@@ -162,7 +162,7 @@ func TestNetworkFilterSetsConnectionFilterState(t *testing.T) {
 		}
 	}
 	var up filter.FilterStateMap
-	c.FilterState.CopySharedWithUpstream(nil, &up)
+	c.FilterState.CopyEntriesForUpstreamConn(nil, &up)
 	expectFilterState(t, &up, map[string]string{filter.OriginalDstLocalKey: "10.0.0.5:9000"})
 
 	// The multi-network configuration uses the original address, unless the

@@ -29,9 +29,9 @@ import (
 // counter in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.InstanceName, c *setv3.Config) (filter.HTTPFilter, error) {
+		func(base string, name filter.ConfiguredFilterName, c *setv3.Config) (filter.HTTPFilter, error) {
 			f := &httpFilter{
-				InstanceName: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied"),
+				ConfiguredFilterName: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied"),
 			}
 			if c.GetValue() != nil { //nolint:staticcheck // deprecated but still in use
 				f.entries = append(f.entries, &setv3.Metadata{
@@ -51,7 +51,7 @@ func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HT
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 	entries              []*setv3.Metadata
 	overwriteDeniedCount *metrics.Counter

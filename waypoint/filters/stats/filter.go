@@ -24,11 +24,11 @@ import (
 // NewHTTPFilterCompiler returns the compiler of the istio.stats HTTP filter.
 // The filter records Istio's standard metrics in the given [metrics.Mesh].
 func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
 		chain, notes := mesh.Chain(c)
 		return &httpFilter{
-			InstanceName: name, chainMetrics: chain, ConfigWarningList: notes,
-			grpcStreamTracker: streamTracker{chainMetrics: chain},
+			ConfiguredFilterName: name, chainMetrics: chain, ConfigWarningList: notes,
+			grpcStreamTracker: streamTracker{filterChainMetrics: chain},
 		}, nil
 	})
 }
@@ -37,17 +37,17 @@ func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTP
 // filter. The filter records Istio's standard TCP metrics in the given
 // [metrics.Mesh].
 func NewNetworkFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.InstanceName, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
+	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
 		chain, notes := mesh.Chain(c)
 		return &networkFilter{
-			InstanceName: name, chainMetrics: chain, ConfigWarningList: notes,
+			ConfiguredFilterName: name, chainMetrics: chain, ConfigWarningList: notes,
 			sessions: map[tcpSessionKey]*tcpSessionMetrics{},
 		}, nil
 	})
 }
 
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 	chainMetrics      *metrics.Chain
 	grpcStreamTracker streamTracker
@@ -90,7 +90,7 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 }
 
 type networkFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 	chainMetrics *metrics.Chain
 

@@ -98,7 +98,7 @@ func TestTCPSessionMetrics(t *testing.T) {
 
 // TestSessionWithoutInterval verifies that with an interval of zero, bytes are
 // reported only when the session closes.
-func TestSessionWithoutInterval(t *testing.T) {
+func TestZeroIntervalReportsTCPBytesOnlyOnClose(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()
 	c.TcpReportingDuration = durationpb.New(0)

@@ -17,13 +17,13 @@ import (
 // updates, so they also happen while a stream is idle. The timer runs only
 // while streams are open.
 type streamTracker struct {
-	chainMetrics *metrics.Chain
-	shards       [8]grpcStreamListShard
-	timerRunning atomic.Bool
-	reportTimer  atomic.Pointer[time.Timer]
+	filterChainMetrics *metrics.Chain
+	shards             [8]shardOfActiveStreams
+	timerRunning       atomic.Bool
+	reportTimer        atomic.Pointer[time.Timer]
 }
 
-type grpcStreamListShard struct {
+type shardOfActiveStreams struct {
 	mu       sync.Mutex
 	listHead *grpcStream
 	_        [48]byte // keeps locks on separate cache lines
@@ -40,17 +40,17 @@ type grpcStream struct {
 
 	messageCounts *filter.GRPCMessageCounts
 	// Generation of messages for this request.
-	expectedCounterReuseCount                         uint64
+	messageCountsGeneration                           uint64
 	reportedRequestMessages, reportedResponseMessages uint64 // messages reported so far
 
 	// sentUpstream is set when the request starts to be sent upstream. From
 	// then on, the data that sourceAndDestinationInfo needs is known. That data
 	// does not change while the body is streaming, because a request is retried
 	// only after its body has ended.
-	sentUpstream             atomic.Bool
-	sourceAndDestinationInfo telemetry.Record // only the source and destination fields
-	labelValues              metrics.Values   // results of the label expressions
-	labelsEvaluated          bool
+	sentUpstream         atomic.Bool
+	recordWithPeerLabels telemetry.Record // only the source and destination fields
+	labelValues          metrics.Values   // results of the label expressions
+	labelsEvaluated      bool
 }
 
 var (
@@ -66,9 +66,9 @@ var (
 func (t *streamTracker) track(x *filter.Exchange) *grpcStream {
 	s := streamPool.Get().(*grpcStream)
 	s.tracker, s.exchange = t, x
-	s.messageCounts, s.expectedCounterReuseCount, s.labelsEvaluated = x.GRPCMessages,
-		x.GRPCMessages.PoolReuseCount.Load(),
-		!t.chainMetrics.Dynamic()
+	s.messageCounts, s.messageCountsGeneration, s.labelsEvaluated = x.GRPCMessages,
+		x.GRPCMessages.ReuseGeneration.Load(),
+		!t.filterChainMetrics.Dynamic()
 	sh := &t.shards[s.shardIndex]
 	sh.mu.Lock()
 	if s.next = sh.listHead; s.next != nil {
@@ -100,7 +100,7 @@ func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	sh := &s.tracker.shards[s.shardIndex]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	w := &s.sourceAndDestinationInfo
+	w := &s.recordWithPeerLabels
 	w.Start, w.Source, w.Destination, w.Service = r.Start, r.Source, r.Destination, r.Service
 	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
 	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, s.exchange.Request.Authority
@@ -117,7 +117,7 @@ func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s.labelsEvaluated {
 		return p, nil
 	}
-	v := s.tracker.chainMetrics.Values(s.exchange.Record)
+	v := s.tracker.filterChainMetrics.Values(s.exchange.Record)
 	sh := &s.tracker.shards[s.shardIndex]
 	sh.mu.Lock()
 	s.labelValues, s.labelsEvaluated = v, true
@@ -142,9 +142,9 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 	sh.mu.Unlock()
 	if requests > s.reportedRequestMessages || responses > s.reportedResponseMessages {
 		if !s.labelsEvaluated {
-			s.labelValues = t.chainMetrics.Values(r)
+			s.labelValues = t.filterChainMetrics.Values(r)
 		}
-		t.chainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequestMessages,
+		t.filterChainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequestMessages,
 			responses-s.reportedResponseMessages)
 	}
 	s.tracker, s.exchange, s.prev, s.next, s.messageCounts, s.reportedRequestMessages, s.reportedResponseMessages = nil,
@@ -152,7 +152,7 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 		nil, nil, nil, 0, 0
 	if s.sentUpstream.Load() {
 		s.sentUpstream.Store(false)
-		s.sourceAndDestinationInfo = telemetry.Record{}
+		s.recordWithPeerLabels = telemetry.Record{}
 	}
 	s.labelValues, s.labelsEvaluated = "", false
 	streamPool.Put(s)
@@ -160,7 +160,7 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 
 // startTimer starts the reporting timer if it is not running.
 func (t *streamTracker) startTimer() {
-	interval := t.chainMetrics.ReportingInterval()
+	interval := t.filterChainMetrics.ReportingInterval()
 	if interval <= 0 || t.timerRunning.Load() || !t.timerRunning.CompareAndSwap(false, true) {
 		return
 	}
@@ -174,7 +174,7 @@ func (t *streamTracker) startTimer() {
 
 func (t *streamTracker) onReportTimer() {
 	if t.reportAllStreams(time.Now()) {
-		t.reportTimer.Load().Reset(t.chainMetrics.ReportingInterval())
+		t.reportTimer.Load().Reset(t.filterChainMetrics.ReportingInterval())
 		return
 	}
 	t.timerRunning.Store(false)
@@ -210,7 +210,7 @@ func (t *streamTracker) reportAllStreams(now time.Time) (hasStreams bool) {
 func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 	requests, responses := s.messageCounts.Requests.Load(), s.messageCounts.Responses.Load()
 	switch {
-	case s.messageCounts.PoolReuseCount.Load() != s.expectedCounterReuseCount:
+	case s.messageCounts.ReuseGeneration.Load() != s.messageCountsGeneration:
 		// finished; untrack will report the rest.
 		return
 	case !s.sentUpstream.Load() || !s.labelsEvaluated:
@@ -218,8 +218,8 @@ func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 	case requests == s.reportedRequestMessages && responses == s.reportedResponseMessages:
 		return
 	}
-	s.sourceAndDestinationInfo.Duration = telemetry.MillisOf(now.Sub(s.sourceAndDestinationInfo.Start))
-	t.chainMetrics.ObserveMessages(&s.sourceAndDestinationInfo, s.labelValues, requests-s.reportedRequestMessages,
+	s.recordWithPeerLabels.Duration = telemetry.MillisOf(now.Sub(s.recordWithPeerLabels.Start))
+	t.filterChainMetrics.ObserveMessages(&s.recordWithPeerLabels, s.labelValues, requests-s.reportedRequestMessages,
 		responses-s.reportedResponseMessages)
 	s.reportedRequestMessages, s.reportedResponseMessages = requests, responses
 }

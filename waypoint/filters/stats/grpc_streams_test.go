@@ -60,7 +60,7 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 	// When the stream ends, the grpc_stats filter, which is earlier in the
 	// chain, has already written the totals and reused its counters for another
 	// request.
-	x.GRPCMessages.PoolReuseCount.Add(1)
+	x.GRPCMessages.ReuseGeneration.Add(1)
 	x.GRPCMessages.Requests.Store(100)
 	f.grpcStreamTracker.reportAllStreams(time.Now())
 	x.GRPCMessages = nil
@@ -89,7 +89,7 @@ func TestPooledStreamIsReset(t *testing.T) {
 	f.grpcStreamTracker.reportAllStreams(time.Now())
 	f.Finish(other)
 	f.Finish(x)
-	if dirty := FieldsNotResetForReuse(s, "shardIndex", "use"); len(dirty) > 0 {
+	if dirty := FindUnclearedStructFields(s, "shardIndex", "use"); len(dirty) > 0 {
 		t.Errorf("the next request finds %v", dirty)
 	}
 }
@@ -138,7 +138,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 					messages.Requests.Add(1)
 				}
 				x.Record.RequestMessages, x.GRPCMessages = messages.Requests.Load(), nil
-				messages.PoolReuseCount.Add(1)
+				messages.ReuseGeneration.Add(1)
 				messages.Requests.Store(0)
 				f.Finish(x)
 			}
@@ -192,12 +192,12 @@ func BenchmarkCall(b *testing.B) {
 		x.GRPCMessages = messages
 		s.Request(x)
 		s.Response(x)
-		for _, body := range FakeCallbacksOf(x).BodyFilters {
+		for _, body := range GetFakeCallbacks(x).BodyFilters {
 			if _, err := body.Data(nil, nil); err != nil {
 				b.Fatal(err)
 			}
 		}
-		FakeCallbacksOf(x).BodyFilters = FakeCallbacksOf(x).BodyFilters[:0]
+		GetFakeCallbacks(x).BodyFilters = GetFakeCallbacks(x).BodyFilters[:0]
 		x.Record.RequestMessages, x.Record.ResponseMessages = 1, 1
 		x.GRPCMessages = nil
 		s.Finish(x)

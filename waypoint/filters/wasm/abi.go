@@ -66,12 +66,12 @@ func hostFunctions() map[string]hostFunction {
 			},
 		}, // the time is after 1970
 		"proxy_set_tick_period_milliseconds": {"i", func(in *moduleInstance, a []uint64) abiStatus {
-			in.setTickPeriod(time.Duration(a[0]) * time.Millisecond)
+			in.setOnTickTimerPeriod(time.Duration(a[0]) * time.Millisecond)
 			return statusOK
 		}},
 		"proxy_get_configuration": {
 			"oo", func(in *moduleInstance, a []uint64) abiStatus {
-				return copyToPlugin(in, in.configVisibleToPlugin, a[0], a[1])
+				return copyToPlugin(in, in.currentConfigBuffer, a[0], a[1])
 			},
 		},
 		"proxy_get_status":            {"ooo", handleProxyGetStatus},

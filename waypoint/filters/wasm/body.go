@@ -16,13 +16,13 @@ import (
 // that the plugin has allowed to continue.
 type pluginBody struct {
 	stream                  *streamContext
-	requestOrResponse       int
+	httpDirection           int
 	source                  filter.BodySource
 	maxBufferedBytes        int                       // maximum size of paused, in bytes
 	bufferMemoryReservation *filter.MemoryReservation // reserves paused and ready
 	// headersHeldUntilBodyResumes is true while the headers wait for the plugin
 	// to release the body.
-	headersHeldUntilBodyResumes bool
+	areHeadersPaused bool
 
 	pausedBytes []byte // buffered until the plugin continues
 	// pendingRead receives the result of a background read of source. It is nil
@@ -41,7 +41,7 @@ var _ filter.BodySource = (*pluginBody)(nil)
 
 func newPluginBody(s *streamContext, direction int, from filter.BodySource) *pluginBody {
 	return &pluginBody{
-		stream: s, requestOrResponse: direction, source: from, maxBufferedBytes: s.exchange.BodyLimit(),
+		stream: s, httpDirection: direction, source: from, maxBufferedBytes: s.exchange.BodyLimit(),
 		bufferMemoryReservation: s.exchange.NewReservation(),
 		closed:                  make(chan struct{}),
 	}
@@ -82,7 +82,7 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 		n, err := b.source.Read(chunk)
 		return readResult{chunk[:n], err}
 	}
-	if b.pendingRead == nil && len(b.pausedBytes) == 0 && !b.headersHeldUntilBodyResumes {
+	if b.pendingRead == nil && len(b.pausedBytes) == 0 && !b.areHeadersPaused {
 		return read(), true
 	}
 	if b.pendingRead == nil {
@@ -95,9 +95,9 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 			b.pendingRead = nil
 			return a, true
 		case <-b.resumeSignal:
-			held := b.headersHeldUntilBodyResumes
+			held := b.areHeadersPaused
 			if b.applyPluginActions(); len(b.bytesReadyToForward) > 0 || b.err != nil ||
-				held != b.headersHeldUntilBodyResumes {
+				held != b.areHeadersPaused {
 				return a, false
 			}
 		}
@@ -114,14 +114,14 @@ func (b *pluginBody) applyPluginActions() {
 		return
 	}
 	defer s.instance.unlock()
-	d := &s.stateByDirection[b.requestOrResponse]
+	d := &s.stateByDirection[b.httpDirection]
 	switch reply := s.takeLocalReply(); {
 	case s.finished:
 		b.err = callout.ErrAborted
 	case reply != nil:
 		b.err = reply
 	case d.resumedByPlugin:
-		b.releasePausedBytes()
+		b.markPausedBytesReadyToForward()
 		d.resumedByPlugin = false
 	}
 }
@@ -151,7 +151,7 @@ func (b *pluginBody) processNextChunk(size int) {
 	}
 	if b.stream.pluginFailedOpen.Load() {
 		b.pausedBytes = append(b.pausedBytes, chunk...)
-		b.releasePausedBytes()
+		b.markPausedBytesReadyToForward()
 	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {
 		b.err, b.pausedBytes = callErr, nil
 		b.bufferMemoryReservation.Resize(cap(b.bytesReadyToForward))
@@ -162,13 +162,13 @@ func (b *pluginBody) processNextChunk(size int) {
 	}
 }
 
-func (b *pluginBody) releasePausedBytes() {
+func (b *pluginBody) markPausedBytesReadyToForward() {
 	if len(b.bytesReadyToForward) == 0 {
 		b.bytesReadyToForward = b.pausedBytes
 	} else {
 		b.bytesReadyToForward = append(b.bytesReadyToForward, b.pausedBytes...)
 	}
-	b.pausedBytes, b.headersHeldUntilBodyResumes = nil, false
+	b.pausedBytes, b.areHeadersPaused = nil, false
 }
 
 // invokeBodyCallbacks passes body data to the Wasm plugin: the bytes that were
@@ -184,11 +184,11 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	if s.finished {
 		return callout.ErrAborted
 	}
-	d := &s.stateByDirection[b.requestOrResponse]
+	d := &s.stateByDirection[b.httpDirection]
 	// A resume since the last chunk applies to the bytes that were paused then,
 	// and not to this chunk.
 	if d.resumedByPlugin {
-		b.releasePausedBytes()
+		b.markPausedBytesReadyToForward()
 		d.resumedByPlugin = false
 	}
 	if b.pausedBytes = append(b.pausedBytes,
@@ -203,17 +203,17 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	if last {
 		d.trailers = b.trailers // the plugin may add trailers
 	}
-	paused, err := s.invokePluginHTTPCallback(b.requestOrResponse,
-		requestAndResponseCallbacks[b.requestOrResponse].body, uint64(len(b.pausedBytes)),
+	paused, err := s.invokePluginHTTPCallback(b.httpDirection,
+		requestAndResponseCallbacks[b.httpDirection].body, uint64(len(b.pausedBytes)),
 		last && !hasTrailers)
 	if err == nil && hasTrailers &&
-		(!paused || s.filter.plugin.module.hasCallback[requestAndResponseCallbacks[b.requestOrResponse].trailers]) {
-		paused, err = s.invokePluginHTTPCallback(b.requestOrResponse,
-			requestAndResponseCallbacks[b.requestOrResponse].trailers,
+		(!paused || s.filter.plugin.module.hasCallback[requestAndResponseCallbacks[b.httpDirection].trailers]) {
+		paused, err = s.invokePluginHTTPCallback(b.httpDirection,
+			requestAndResponseCallbacks[b.httpDirection].trailers,
 			uint64(b.trailers.Len()), false)
 	}
 	if err == nil && paused && last {
-		err = s.waitForResume(b.requestOrResponse, func(woken <-chan struct{}) error {
+		err = s.waitForResume(b.httpDirection, func(woken <-chan struct{}) error {
 			select {
 			case <-woken:
 				return nil
@@ -231,12 +231,12 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	case reply != nil:
 		return reply
 	case paused && len(b.pausedBytes) <= b.maxBufferedBytes:
-		b.resumeSignal = s.wakeChannel(b.requestOrResponse)
+		b.resumeSignal = s.wakeChannel(b.httpDirection)
 	case paused:
-		return new(callout.BodyTooLargeReply(b.requestOrResponse == directionResponse, b.maxBufferedBytes,
+		return new(callout.BodyTooLargeReply(b.httpDirection == directionResponse, b.maxBufferedBytes,
 			"Wasm plugin "+s.filter.plugin.name))
 	default:
-		b.releasePausedBytes()
+		b.markPausedBytesReadyToForward()
 	}
 	return nil
 }
@@ -249,7 +249,7 @@ func (b *pluginBody) handleFailure(err error) error {
 	if r := b.stream.failureReply(err); r != nil {
 		return r
 	}
-	b.releasePausedBytes()
+	b.markPausedBytesReadyToForward()
 	return nil
 }
 

@@ -25,8 +25,8 @@ func findBufferByType(in *moduleInstance, bufferType uint64) (b *[]byte, body bo
 			return &in.calloutResultBeingDelivered.body, false
 		}
 	case bufferVMConfig, bufferPluginConfig:
-		if in.visibleConfigBufferType == bufferType {
-			return &in.configVisibleToPlugin, false
+		if in.currentConfigBufferType == bufferType {
+			return &in.currentConfigBuffer, false
 		}
 	}
 	return nil, false
@@ -74,7 +74,7 @@ func setBufferBytes(in *moduleInstance, a []uint64) abiStatus {
 	case !body:
 		return statusBadArgument
 	case !in.currentStream.stateByDirection[a[0]].bodyMemoryReservation.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
-		return in.failRequestOnLimit("buffered data")
+		return in.failRequestForExceededLimit("buffered data")
 	case start == 0:
 		rest := (*b)[min(length, uint64(len(*b))):]
 		in.chargeHostCopyBytes(len(rest))

@@ -54,14 +54,14 @@ func (h *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFi
 				return f, nil
 			}
 			err = fmt.Errorf("plugin %q: %w", pluginDisplayName(name, c.GetConfig()), err)
-			if !failsOpen(c.GetConfig()) {
+			if !isPluginFailOpen(c.GetConfig()) {
 				return nil, err
 			}
 			a := newNoopPluginPlaceholder(name,
 				err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
 			var waitErr *pluginNotReadyError
 			if errors.As(err, &waitErr) {
-				a.awaitedModule = waitErr.awaitedResource
+				a.moduleStillLoading = waitErr.awaitedResource
 			}
 			return a, nil
 		},
@@ -81,21 +81,21 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 	}
 	key := name + "\x00" + string(config)
 	// A running plugin no longer depends on its file or registry.
-	if f := h.runningFiltersByNameAndConfig.GetOrNil(key); f != nil {
+	if f := h.runningPluginCache.Lookup(key); f != nil {
 		return f, nil
 	}
 	source, inline, err := h.moduleSource(c.GetVmConfig())
 	if err != nil {
 		return nil, err
 	}
-	if h.CompilePluginsAsNoops {
+	if h.ReplacePluginsWithNoops {
 		return newNoopPluginPlaceholder(name), nil
 	}
 	l := h.loadModule(pluginDisplayName(name, c), source, inline, c.GetVmConfig())
-	tries, got := l.resultChangeCount.Load(), l.result.Load()
+	tries, got := l.resultVersion.Load(), l.result.Load()
 	pending := &filter.AwaitedResource{
-		DisplayName:      "the module of plugin " + pluginDisplayName(name, c),
-		IsLoadedOrFailed: func() bool { return l.resultChangeCount.Load() != tries },
+		DisplayName:   "the module of plugin " + pluginDisplayName(name, c),
+		IsDoneLoading: func() bool { return l.resultVersion.Load() != tries },
 	}
 	switch {
 	case got == nil:
@@ -104,27 +104,27 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 	case got.err != nil:
 		return nil, &pluginNotReadyError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	f, err := h.startFilter(pluginConfigAndModuleKey{key, got.module}, pluginDisplayName(name, c),
+	f, err := h.startFilter(pluginStartupKey{key, got.module}, pluginDisplayName(name, c),
 		func(s *pluginStartupState) (filter.HTTPFilter, error) {
 			p, err := newPlugin(h, got.module, pluginDisplayName(name, c), c)
 			if err != nil {
 				return nil, err
 			}
 			f := &httpFilter{
-				InstanceName: filter.InstanceName(name), plugin: p, failOpen: failsOpen(c),
-				pluginStartup: s, moduleLoad: l,
+				ConfiguredFilterName: filter.ConfiguredFilterName(name), plugin: p, failOpen: isPluginFailOpen(c),
+				pluginStartup: s, cachedModuleRef: l,
 			}
 			runtime.AddCleanup(f, (*configuredPlugin).shutDown, p)
 			return f, nil
 		})
 	if running, ok := f.(*httpFilter); ok {
-		return h.runningFiltersByNameAndConfig.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
+		return h.runningPluginCache.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}
 	if waitErr, ok := errors.AsType[*pluginNotReadyError](err); ok {
 		// The module stays loaded for as long as the chain waits for the
 		// plugin.
-		over := waitErr.awaitedResource.IsLoadedOrFailed
-		waitErr.awaitedResource.IsLoadedOrFailed = func() bool { return over() || pending.IsLoadedOrFailed() }
+		over := waitErr.awaitedResource.IsDoneLoading
+		waitErr.awaitedResource.IsDoneLoading = func() bool { return over() || pending.IsDoneLoading() }
 	}
 	return nil, err
 }
@@ -132,13 +132,13 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 // httpFilter is the HTTP filter that runs a plugin. Filter chains with the same
 // plugin configuration share it.
 type httpFilter struct {
-	filter.InstanceName
+	filter.ConfiguredFilterName
 	plugin   *configuredPlugin
 	failOpen bool
 	// moduleLoad keeps the module cached while the filter is in use, so that a
 	// new configuration of the plugin does not need the registry.
-	moduleLoad    *moduleFetchAndCompileState
-	pluginStartup *pluginStartupState
+	cachedModuleRef *moduleLoadState
+	pluginStartup   *pluginStartupState
 }
 
 // Notes lists the unimplemented host functions that the plugin has called.
@@ -153,7 +153,7 @@ func (f *httpFilter) AwaitedResource() *filter.AwaitedResource {
 	m := f.plugin.module
 	known := m.unimplementedHostFuncsCalled.Load()
 	return &filter.AwaitedResource{
-		DisplayName: "nothing", IsLoadedOrFailed: func() bool { return m.unimplementedHostFuncsCalled.Load() != known },
+		DisplayName: "nothing", IsDoneLoading: func() bool { return m.unimplementedHostFuncsCalled.Load() != known },
 	}
 }
 
@@ -188,14 +188,14 @@ func (h *pluginManager) compileExtension(
 		if e.Name() == extension {
 			// The key omits the resource version, so that only a change of
 			// pluginConfig resets the filter's state.
-			key := pluginConfigAndModuleKey{
-				config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
+			key := pluginStartupKey{
+				filterNameAndConfig: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
 			}
 			return h.startFilter(key, pluginDisplayName(name, plugin),
 				func(s *pluginStartupState) (filter.HTTPFilter, error) {
 					f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
 					if err == nil {
-						fromprogram.PreventGCWhileFilterInUse(f, s)
+						fromprogram.KeepAliveWithFilter(f, s)
 					}
 					return f, err
 				})
@@ -203,12 +203,12 @@ func (h *pluginManager) compileExtension(
 		names = append(names, e.Name())
 	}
 	if h.RateLimits != nil && extension == callerlimit.Name {
-		f, err := fromprogram.New(name, extension, h.RateLimits.NewRateLimitExtension(pluginDisplayName(name, plugin)),
+		f, err := fromprogram.New(name, extension, h.RateLimits.NewExtensionForPlugin(pluginDisplayName(name, plugin)),
 			[]byte(config.GetValue()), h.Log)
 		if err != nil {
 			return nil, err
 		}
-		return filter.NeverDeniesAccess{HTTPFilter: f}, nil
+		return filter.NonAuthzHTTPFilter{HTTPFilter: f}, nil
 	}
 	if len(names) == 0 {
 		return nil, fmt.Errorf("unknown extension %q: this binary has no compiled-in extensions", extension)
@@ -227,7 +227,7 @@ func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
 			if !ok {
 				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
 			}
-			if !failsOpen(c.GetConfig()) {
+			if !isPluginFailOpen(c.GetConfig()) {
 				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is "+
 					"not FAIL_OPEN, so connections are rejected", pluginDisplayName(name, c.GetConfig()))
 			}
@@ -245,7 +245,7 @@ func pluginDisplayName(name string, plugin *wasmv3.PluginConfig) string {
 	return name
 }
 
-func failsOpen(plugin *wasmv3.PluginConfig) bool {
+func isPluginFailOpen(plugin *wasmv3.PluginConfig) bool {
 	return plugin.GetFailurePolicy() == wasmv3.FailurePolicy_FAIL_OPEN ||
 		plugin.GetFailurePolicy() == wasmv3.FailurePolicy_UNSPECIFIED &&
 			plugin.GetFailOpen() //nolint:staticcheck // deprecated, but older istiod sends it
@@ -255,11 +255,13 @@ func failsOpen(plugin *wasmv3.PluginConfig) bool {
 // not run.
 type noopPluginPlaceholder struct {
 	filter.Noop
-	awaitedModule *filter.AwaitedResource
+	moduleStillLoading *filter.AwaitedResource
 }
 
 func newNoopPluginPlaceholder(name string, notes ...string) *noopPluginPlaceholder {
-	return &noopPluginPlaceholder{Noop: filter.Noop{InstanceName: filter.InstanceName(name), ConfigWarningList: notes}}
+	return &noopPluginPlaceholder{Noop: filter.Noop{ConfiguredFilterName: filter.ConfiguredFilterName(name), ConfigWarningList: notes}}
 }
 
-func (f *noopPluginPlaceholder) AwaitedResource() *filter.AwaitedResource { return f.awaitedModule }
+func (f *noopPluginPlaceholder) AwaitedResource() *filter.AwaitedResource {
+	return f.moduleStillLoading
+}

@@ -228,7 +228,7 @@ func (d *grpcCallState) enqueueSend(in *moduleInstance, s grpcSendItem) abiStatu
 	// Only the plugin adds to the queue, so it cannot fill up after this check.
 	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.sizeBytes > maxUnsentBytes ||
 		!d.unsentBytesMemoryReservation.Grow(int(s.sizeBytes)) {
-		return in.failRequestOnLimit("unsent gRPC messages")
+		return in.failRequestForExceededLimit("unsent gRPC messages")
 	}
 	d.unsentBytes.Add(s.sizeBytes)
 	d.sendQueue <- s

@@ -27,9 +27,9 @@ const (
 func findHeaderMap(in *moduleInstance, mapType uint64) (m callout.HeaderView, readOnly bool) {
 	switch s := in.currentStream; {
 	case mapType == mapHTTPCallResponseHeaders, mapType == mapGRPCInitialMetadata:
-		return callout.NewHeaderView(in.calloutResultOrZero().responseHead), true
+		return callout.NewHeaderView(in.currentCalloutResponse().responseHead), true
 	case mapType == mapHTTPCallResponseTrailers, mapType == mapGRPCTrailingMetadata:
-		return callout.HeaderView{Fields: in.calloutResultOrZero().trailers}, true
+		return callout.HeaderView{Fields: in.currentCalloutResponse().trailers}, true
 	case mapType >= numHeaderMaps, s == nil:
 		return m, false
 	case s.inLogPhase && mapType == mapRequestHeaders:

@@ -43,12 +43,12 @@ type calloutResult struct {
 
 // calloutResultOrZero returns the call result that is being delivered to the
 // plugin, or the zero value if there is none.
-func (in *moduleInstance) calloutResultOrZero() calloutResult {
+func (in *moduleInstance) currentCalloutResponse() calloutResult {
 	return *cmp.Or(in.calloutResultBeingDelivered, &calloutResult{})
 }
 
 func handleProxyGetStatus(in *moduleInstance, a []uint64) abiStatus {
-	now := in.calloutResultOrZero()
+	now := in.currentCalloutResponse()
 	if got := in.writeUint32(a[0], now.status); got != statusOK {
 		return got
 	}
@@ -67,14 +67,14 @@ func (in *moduleInstance) startCallout(
 ) abiStatus {
 	p := in.plugin
 	if p.calloutsInFlight.Load() >= maxConcurrentCalls {
-		return in.failRequestOnLimit("concurrent calls")
+		return in.failRequestForExceededLimit("concurrent calls")
 	}
 	token := p.lastCalloutToken.Add(1)
 	if got := in.writeUint32(tokenAt, token); got != statusOK {
 		return got
 	}
 	if !p.host.Budget.TryReserve(int64(size)) {
-		return in.failRequestOnLimit("buffered data")
+		return in.failRequestForExceededLimit("buffered data")
 	}
 	p.calloutsInFlight.Add(1)
 	var ctx context.Context
@@ -144,7 +144,7 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 			head, text, err := rpc.DoHTTPWithLimit(ctx, clusters, cluster, q, body,
 				rpc.ResponseBodyLimit{MaxBytes: maxBody, ReserveMemory: memory.Grow})
 			if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.lockIfHealthy() {
-				s.failOnLimit("the response to an HTTP call")
+				s.reply503ForExceededLimit("the response to an HTTP call")
 				in.unlock()
 			}
 			if err != nil && ctx.Err() != nil { // Envoy also synthesizes a 504 on timeout

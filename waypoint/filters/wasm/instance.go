@@ -110,7 +110,7 @@ type moduleInstance struct {
 	// The following fields are guarded by mu.
 	callbackArgsBuf         [8]uint64
 	allocFuncArgsBuf        [1]uint64 // argument and result of alloc
-	copyBytesLeftInCallback int       // see maxCopyBytesPerCallback
+	remainingCopyQuotaBytes int       // see maxCopyBytesPerCallback
 	isStartingUp            bool      // the start-up limits apply
 	// shutdownDone is closed by proxy_done. It is nil unless the host is
 	// waiting for that call.
@@ -126,8 +126,8 @@ type moduleInstance struct {
 	// configVisibleToPlugin is the configuration that the plugin may read now.
 	// visibleConfigBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
-	configVisibleToPlugin   []byte
-	visibleConfigBufferType uint64
+	currentConfigBuffer     []byte
+	currentConfigBufferType uint64
 	// stopTicker is closed when the plugin changes its tick period. It is nil
 	// if the plugin has no timer.
 	stopTicker chan struct{}
@@ -148,7 +148,7 @@ func (in *moduleInstance) Value(key any) any {
 // instance.
 func newInstance(p *configuredPlugin) (*moduleInstance, error) {
 	in := &moduleInstance{
-		Context: context.Background(), plugin: p, mu: newHeldLock(), lastContextID: rootContextID,
+		Context: context.Background(), plugin: p, mu: newAlreadyAcquiredLock(), lastContextID: rootContextID,
 		streamContextsByID: map[uint32]*streamContext{}, grpcCalls: map[uint64]*grpcCallState{},
 	}
 	err := in.instantiateModule()
@@ -166,7 +166,7 @@ func (in *moduleInstance) instantiateModule() error {
 	if in.linearMemory, err = newLinearMemory(in.plugin.host.memory, in.plugin.module.size); err != nil {
 		return err
 	}
-	in.isStartingUp, in.copyBytesLeftInCallback = true, maxCopyBytesDuringStartup
+	in.isStartingUp, in.remainingCopyQuotaBytes = true, maxCopyBytesDuringStartup
 	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linearMemory),
 		in.plugin.module.compiledModule, in.plugin.newWazeroModuleConfig().WithRandSource(pluginRandomReader{in}))
 	if err != nil {
@@ -199,7 +199,7 @@ func (in *moduleInstance) terminate() {
 	for _, d := range in.grpcCalls {
 		d.cancel()
 	}
-	in.setTickPeriod(0)
+	in.setOnTickTimerPeriod(0)
 	if in.wazeroModule != nil {
 		// The cause of the termination is already known.
 		_ = in.wazeroModule.Close(in)
@@ -274,7 +274,7 @@ func (in *moduleInstance) initialize() error {
 	}
 	for _, name := range entryPoints {
 		if f := in.wazeroModule.ExportedFunction(name); f != nil {
-			in.setCallLimits(meter.InitialCPUBudgetSlices, maxCopyBytesDuringStartup)
+			in.setCallLimits(meter.CPUTimeSlicesAtStartup, maxCopyBytesDuringStartup)
 			args := make([]uint64, len(f.Definition().ParamTypes())) // argc and argv are 0.
 			if _, err := f.Call(in, args...); err != nil {
 				return in.describeError(err)
@@ -284,13 +284,13 @@ func (in *moduleInstance) initialize() error {
 	if _, err := in.invokePluginCallback(nil, onContextCreate, rootContextID, 0); err != nil {
 		return err
 	}
-	in.configVisibleToPlugin, in.visibleConfigBufferType = in.plugin.vmConfig, bufferVMConfig
-	ok, err := in.invokePluginCallback(nil, onVMStart, rootContextID, uint64(len(in.configVisibleToPlugin)))
+	in.currentConfigBuffer, in.currentConfigBufferType = in.plugin.vmConfig, bufferVMConfig
+	ok, err := in.invokePluginCallback(nil, onVMStart, rootContextID, uint64(len(in.currentConfigBuffer)))
 	if err == nil && (ok != 0 || !in.plugin.module.hasCallback[onVMStart]) {
-		in.configVisibleToPlugin, in.visibleConfigBufferType = in.plugin.config, bufferPluginConfig
-		ok, err = in.invokePluginCallback(nil, onConfigure, rootContextID, uint64(len(in.configVisibleToPlugin)))
+		in.currentConfigBuffer, in.currentConfigBufferType = in.plugin.config, bufferPluginConfig
+		ok, err = in.invokePluginCallback(nil, onConfigure, rootContextID, uint64(len(in.currentConfigBuffer)))
 	}
-	in.configVisibleToPlugin, in.visibleConfigBufferType = nil, 0
+	in.currentConfigBuffer, in.currentConfigBufferType = nil, 0
 	if err == nil && ok == 0 && in.plugin.module.hasCallback[onConfigure] {
 		return errors.New("plugin rejected its configuration")
 	}
@@ -314,7 +314,7 @@ func (in *moduleInstance) invokePluginCallback(s *streamContext, e pluginCallbac
 	}
 	switch {
 	case in.isStartingUp:
-		in.setCallLimits(meter.InitialCPUBudgetSlices, maxCopyBytesDuringStartup)
+		in.setCallLimits(meter.CPUTimeSlicesAtStartup, maxCopyBytesDuringStartup)
 	case s != nil:
 		in.setCallLimits(maxCPUTimeSlicesPerCallback+
 			min(s.bodyBytesShownToPlugin/bodyBytesPerExtraCPUSlice, maxExtraCPUSlicesForBody),
@@ -363,7 +363,7 @@ func (in *moduleInstance) describeError(err error) error {
 // without the lock, if the instance has been terminated or a single call into
 // the plugin holds the lock for longer than busyInstanceWaitTimeout.
 func (in *moduleInstance) lockUnlessBusy() bool {
-	return in.mu.lockWithin(busyInstanceWaitTimeout) && in.keepLockIfNotTerminated()
+	return in.mu.lockWithin(busyInstanceWaitTimeout) && in.checkAliveOrUnlock()
 }
 
 // lockIfHealthy locks the Wasm instance and returns true, or returns false
@@ -372,13 +372,13 @@ func (in *moduleInstance) lockUnlessBusy() bool {
 // because every call into the plugin has an execution limit.
 func (in *moduleInstance) lockIfHealthy() bool {
 	in.mu.lock()
-	return in.keepLockIfNotTerminated()
+	return in.checkAliveOrUnlock()
 }
 
 // keepLockIfNotTerminated must be called with the Wasm instance locked. If the
 // instance is still usable, it returns true and keeps the lock. If the instance
 // has been terminated, it releases the lock and returns false.
-func (in *moduleInstance) keepLockIfNotTerminated() bool {
+func (in *moduleInstance) checkAliveOrUnlock() bool {
 	if in.terminated.Load() {
 		in.unlock()
 		return false
@@ -414,7 +414,7 @@ func (in *moduleInstance) invokeRootCallback(
 
 // setTickPeriod replaces the plugin's timer with one that calls proxy_on_tick
 // once per period. A period of 0 stops the timer.
-func (in *moduleInstance) setTickPeriod(period time.Duration) {
+func (in *moduleInstance) setOnTickTimerPeriod(period time.Duration) {
 	if in.stopTicker != nil {
 		close(in.stopTicker)
 		in.stopTicker = nil

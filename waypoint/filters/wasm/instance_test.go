@@ -101,7 +101,7 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true
 	x := filtertest.New("POST", "/", "x-do: request-body")
-	filtertest.FakeCallbacksOf(x).Body = []byte("hello")
+	filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 	f.Request(x)
 	in := lockSoleInstance(t, f)
 	time.AfterFunc(5*busyInstanceWaitTimeout, in.unlock)
@@ -113,7 +113,7 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 			f.Finish(x)
 		})
 	}
-	if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != "HELLO" {
+	if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != "HELLO" {
 		t.Errorf("%q has passed", got)
 	}
 	others.Wait()
@@ -151,7 +151,7 @@ func TestSetTickPeriodReplacesTimer(t *testing.T) {
 	before := runtime.NumGoroutine()
 	in := lockSoleInstance(t, f)
 	for range 100 {
-		in.setTickPeriod(time.Hour)
+		in.setOnTickTimerPeriod(time.Hour)
 	}
 	in.unlock()
 	for end := time.Now().Add(time.Minute); runtime.NumGoroutine() > before+50; runtime.Gosched() {

@@ -41,14 +41,14 @@ type pluginMemoryBudget struct {
 	processMemoryLimitFunc func() int64 // Options.MemoryLimit
 
 	mu                       sync.Mutex
-	transientBytesFreed      sync.Cond // signals that transient has decreased
+	memoryReleasedCond       sync.Cond // signals that transient has decreased
 	usedBytes                int64
 	temporarilyReservedBytes int64
 }
 
 func newMemoryPool(limit func() int64) *pluginMemoryBudget {
 	p := &pluginMemoryBudget{processMemoryLimitFunc: limit}
-	p.transientBytesFreed.L = &p.mu
+	p.memoryReleasedCond.L = &p.mu
 	return p
 }
 
@@ -110,7 +110,7 @@ func (p *pluginMemoryBudget) hasMemoryForAnotherInstance(n int64) bool {
 // If other calls of reserveMemoryDuring are using the needed memory, this call
 // waits for them to finish. If the pool's long-lived reservations leave less
 // than n bytes, f is not called, and the result is a *memoryError.
-func (p *pluginMemoryBudget) reserveMemoryDuring(purpose string, n int64, f func()) error {
+func (p *pluginMemoryBudget) runWithReservedMemory(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {
 		limit := p.processMemoryLimit()
@@ -122,7 +122,7 @@ func (p *pluginMemoryBudget) reserveMemoryDuring(purpose string, n int64, f func
 		if n <= free-p.temporarilyReservedBytes {
 			break
 		}
-		p.transientBytesFreed.Wait()
+		p.memoryReleasedCond.Wait()
 	}
 	p.temporarilyReservedBytes += n
 	p.mu.Unlock()
@@ -135,7 +135,7 @@ func (p *pluginMemoryBudget) reserveMemoryDuring(purpose string, n int64, f func
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.temporarilyReservedBytes -= n
-		p.transientBytesFreed.Broadcast()
+		p.memoryReleasedCond.Broadcast()
 	}()
 	f()
 	return nil

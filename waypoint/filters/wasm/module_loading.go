@@ -44,13 +44,13 @@ type module struct {
 // compileWithinMemoryLimit compiles a module and reserves its memory from pool.
 // It returns a *memoryError if the pool has too little memory.
 func compileWithinMemoryLimit(pool *pluginMemoryBudget, bytes []byte) (m *module, err error) {
-	size, err := meter.Measure(bytes)
+	size, err := meter.MeasureModuleSize(bytes)
 	if err != nil {
 		return nil, err
 	}
 	peak, retained := estimateCompileMemory(len(bytes), size)
 	purpose := fmt.Sprintf("compiling this module of %.1f MiB", float64(len(bytes))/(1<<20))
-	if memErr := pool.reserveMemoryDuring(purpose, peak, func() { m, err = compileModule(bytes) }); memErr != nil {
+	if memErr := pool.runWithReservedMemory(purpose, peak, func() { m, err = compileModule(bytes) }); memErr != nil {
 		return nil, memErr
 	}
 	if err == nil {
@@ -122,9 +122,9 @@ func compileModule(bytes []byte) (_ *module, err error) {
 
 // A moduleFetchAndCompileState holds the progress and the result of fetching
 // and compiling a Wasm module.
-type moduleFetchAndCompileState struct {
-	result            atomic.Pointer[loadResult] // nil until the first attempt ends
-	resultChangeCount atomic.Int32               // incremented when result changes
+type moduleLoadState struct {
+	result        atomic.Pointer[loadResult] // nil until the first attempt ends
+	resultVersion atomic.Int32               // incremented when result changes
 }
 
 type loadResult struct {
@@ -209,20 +209,20 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 // changed. name identifies the plugin in the log.
 func (h *pluginManager) loadModule(
 	name string, s fetch.ModuleSource, inline []byte, c *wasmv3.VmConfig,
-) *moduleFetchAndCompileState {
+) *moduleLoadState {
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	sum := sha256.Sum256(inline)
 	// The registry may respond differently to another secret.
 	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecretEnv]
-	policy := env[agentEnvPrefix+"WASM_IMAGE_PULL_POLICY"]
+	policy := env[istioAgentEnvVarPrefix+"WASM_IMAGE_PULL_POLICY"]
 	// As in Istio, the default is IfNotPresent, except for images tagged
 	// "latest".
 	latest := strings.HasPrefix(s.URL, "oci:") && strings.HasSuffix(s.URL, ":latest")
 	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
-		key += "\n" + env[agentEnvPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
+		key += "\n" + env[istioAgentEnvVarPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
 	}
-	l, _ := h.moduleFetchesBySource.GetOrCreate(key, func() (*moduleFetchAndCompileState, error) {
-		l := &moduleFetchAndCompileState{}
+	l, _ := h.moduleFetchesBySource.GetOrCreate(key, func() (*moduleLoadState, error) {
+		l := &moduleLoadState{}
 		go h.fetchWithRetry(name, s, inline, weak.Make(l))
 		return l, nil
 	})
@@ -233,7 +233,7 @@ func (h *pluginManager) loadModule(
 // given moduleLoad. After a failure it retries with backoff, until the
 // moduleLoad is no longer referenced.
 func (h *pluginManager) fetchWithRetry(
-	name string, s fetch.ModuleSource, inline []byte, to weak.Pointer[moduleFetchAndCompileState],
+	name string, s fetch.ModuleSource, inline []byte, to weak.Pointer[moduleLoadState],
 ) {
 	for pause := h.fetchRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
 		began := time.Now()
@@ -262,7 +262,7 @@ func (h *pluginManager) fetchWithRetry(
 				len(bytes), "took", time.Since(began).Round(time.Millisecond))
 		}
 		if old := l.result.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
-			l.resultChangeCount.Add(1)
+			l.resultVersion.Add(1)
 			h.notifyChange()
 		}
 		l = nil //nolint:ineffassign,wastedassign // Drop the reference, so that the load can be collected while this goroutine sleeps.

@@ -143,11 +143,11 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Fatalf("got %v, %v while the module is being fetched, want an error that makes the chain wait", next, err)
 	}
 	waits := fetching.awaitedResource
-	if !waits.DelaysConfigActivation || waits.IsLoadedOrFailed() {
+	if !waits.DelaysConfigActivation || waits.IsDoneLoading() {
 		t.Errorf("%+v", waits)
 	}
 	close(open)
-	eventually(t, "the new version", waits.IsLoadedOrFailed)
+	eventually(t, "the new version", waits.IsDoneLoading)
 	if next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three")); err != nil ||
 		requestGreetingHeader(next) != "three" {
 		t.Error(err)
@@ -165,7 +165,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Errorf("with FAIL_OPEN nobody passes: %v", err)
 	}
 	available.Store(true)
-	eventually(t, "the module is there in the end", fetchErr.awaitedResource.IsLoadedOrFailed)
+	eventually(t, "the module is there in the end", fetchErr.awaitedResource.IsDoneLoading)
 	if f, err := compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", "late")); err != nil ||
 		requestGreetingHeader(f) != "late" {
 		t.Error(err)
@@ -189,12 +189,12 @@ func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 		{"oci://" + host + "/a:1", "", false}, {"oci://" + host + "/a:latest", "", true},
 		{"oci://" + host + "/a:latest", "IfNotPresent", false},
 	} {
-		load := func(version string) *moduleFetchAndCompileState {
+		load := func(version string) *moduleLoadState {
 			return h.loadModule("p", fetch.ModuleSource{URL: c.url}, nil,
 				&wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{
 					KeyValues: map[string]string{
-						agentEnvPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
-						agentEnvPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
+						istioAgentEnvVarPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
+						istioAgentEnvVarPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
 					},
 				}})
 		}

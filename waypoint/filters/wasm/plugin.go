@@ -63,7 +63,7 @@ func newPlugin(h *pluginManager, m *module, name string, c *wasmv3.PluginConfig)
 	}
 	p.environment = map[string]string{}
 	for key, value := range c.GetVmConfig().GetEnvironmentVariables().GetKeyValues() {
-		if !strings.HasPrefix(key, agentEnvPrefix) {
+		if !strings.HasPrefix(key, istioAgentEnvVarPrefix) {
 			p.environment[key] = value
 		}
 	}

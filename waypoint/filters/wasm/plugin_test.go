@@ -71,13 +71,13 @@ func compilePlugin(
 	for end := time.Now().Add(time.Minute); ; {
 		f, err := c.New(name, config)
 		var waitErr *pluginNotReadyError
-		if a, ok := f.(*noopPluginPlaceholder); ok && a.awaitedModule != nil {
-			waitErr = &pluginNotReadyError{awaitedResource: a.awaitedModule}
+		if a, ok := f.(*noopPluginPlaceholder); ok && a.moduleStillLoading != nil {
+			waitErr = &pluginNotReadyError{awaitedResource: a.moduleStillLoading}
 		}
 		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.awaitedResource.DelaysConfigActivation {
 			return f, err
 		}
-		for !waitErr.awaitedResource.IsLoadedOrFailed() {
+		for !waitErr.awaitedResource.IsDoneLoading() {
 			if time.Now().After(end) {
 				t.Fatal("it takes too long")
 			}
@@ -171,11 +171,11 @@ func TestPluginModifiesBodies(t *testing.T) {
 		"request-body": "HELLO", "": "hello", "body-denied": "wasm_local_response",
 	} {
 		x := filtertest.New("POST", "/", "x-do: "+do)
-		filtertest.FakeCallbacksOf(x).Body = []byte("hello")
+		filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 		if f.Request(x) != filter.Continue {
 			t.Fatal("the request does not go on")
 		}
-		if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != want {
+		if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != want {
 			t.Errorf("%q: %q, want %q", do, got, want)
 		}
 	}
@@ -184,9 +184,9 @@ func TestPluginModifiesBodies(t *testing.T) {
 		f.Request(x)
 		x.Response = &message.Head{Status: 200}
 		x.Response.Fields.Set(header.ContentLength, "5")
-		filtertest.FakeCallbacksOf(x).Body = []byte("hello")
+		filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 		f.Response(x)
-		if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != want ||
+		if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != want ||
 			x.Response.Fields.Has(header.ContentLength) {
 			t.Errorf("%q: %q, want %q", do, got, want)
 		}
@@ -201,7 +201,7 @@ func TestPropertiesAreReadableInResponseCallbacks(t *testing.T) {
 	x := filtertest.New("GET", "/", "x-a: 1")
 	f.Request(x)
 	x.Response = &message.Head{Status: 404}
-	filtertest.FakeCallbacksOf(x).Body = []byte("hello")
+	filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 	f.Response(x)
 	s := x.FilterPrivateData(f).(*streamContext)
 	for _, s.runningOnRequestGoroutine = range []bool{true, false} {
@@ -221,12 +221,12 @@ func TestPluginAddsTrailer(t *testing.T) {
 	x := filtertest.New("GET", "/", "x-do: trailer")
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
-	filtertest.FakeCallbacksOf(x).Body = []byte("hello")
+	filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 	f.Response(x)
-	if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != "hello" {
+	if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != "hello" {
 		t.Errorf("%q", got)
 	}
-	trailers := filtertest.FakeCallbacksOf(x).BodySource.Trailer()
+	trailers := filtertest.GetFakeCallbacks(x).BodySource.Trailer()
 	if trailers == nil {
 		t.Fatal("there are none")
 	}
@@ -308,7 +308,7 @@ func BenchmarkPlugin(b *testing.B) {
 		x.Request.Fields.DelByName("x-a")
 		f.Request(x)
 		f.Finish(x)
-		filtertest.FakeCallbacksOf(x).EndRequest()
+		filtertest.GetFakeCallbacks(x).EndRequest()
 	}
 }
 

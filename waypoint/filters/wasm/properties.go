@@ -93,7 +93,7 @@ func setProperty(in *moduleInstance, a []uint64) abiStatus {
 	name := strings.TrimSuffix(string(path), "\x00")
 	if s.storedPropertyBytes += len(name) + len(value) + entryOverheadBytes; s.storedPropertyBytes > maxPropertyBytes {
 		s.storedPropertyBytes -= len(name) + len(value) + entryOverheadBytes
-		return in.failRequestOnLimit("properties")
+		return in.failRequestForExceededLimit("properties")
 	}
 	if s.properties == nil {
 		s.properties = map[string]string{}

@@ -57,7 +57,7 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 			"ISTIO_META_WASM_IMAGE_PULL_SECRET": secrets.store("open sesame"), "LEVEL": "info",
 		})
 		a, b := &corev3.TypedExtensionConfig{}, &corev3.TypedExtensionConfig{}
-		if proto.Unmarshal(got, a) != nil || proto.Unmarshal(want, b) != nil || !equalExtensions(t, a, b) {
+		if proto.Unmarshal(got, a) != nil || proto.Unmarshal(want, b) != nil || !areExtensionConfigsEqual(t, a, b) {
 			t.Errorf("%s: %v, want %v", name, a, b)
 		}
 		if strings.Contains(string(got), "sesame") || secrets.pullSecretByName(secrets.store("open sesame")) != "open sesame" {
@@ -72,7 +72,7 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 	}
 }
 
-func equalExtensions(t *testing.T, a, b *corev3.TypedExtensionConfig) bool {
+func areExtensionConfigsEqual(t *testing.T, a, b *corev3.TypedExtensionConfig) bool {
 	t.Helper()
 	x, errA := a.GetTypedConfig().UnmarshalNew()
 	y, errB := b.GetTypedConfig().UnmarshalNew()

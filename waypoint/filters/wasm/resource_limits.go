@@ -65,14 +65,14 @@ const copyBudgetBytesPerHostCall = 1 << 10
 func (in *moduleInstance) setCallLimits(slices, work int) {
 	in.cpuBudgetGlobal.Set(uint64(slices)) // slices is positive
 	in.stackSizeGlobal.Set(0)
-	in.copyBytesLeftInCallback = work
+	in.remainingCopyQuotaBytes = work
 }
 
 // chargeHostCopyBytes counts bytes that a host function copies or generates for
 // the plugin. If the total exceeds the current callback's limit, it panics,
 // which wazero turns into a trap.
 func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
-	if in.copyBytesLeftInCallback -= bytes; in.copyBytesLeftInCallback < 0 {
+	if in.remainingCopyQuotaBytes -= bytes; in.remainingCopyQuotaBytes < 0 {
 		panic(errTooManyHostCalls)
 	}
 }
@@ -81,15 +81,15 @@ func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
 // has exceeded a limit in a host function. The argument resource names the
 // limit, for example "concurrent calls". The plugin instance keeps running. The
 // host function should return the resulting status to the plugin.
-func (in *moduleInstance) failRequestOnLimit(resource string) abiStatus {
-	in.currentStream.failOnLimit(resource)
+func (in *moduleInstance) failRequestForExceededLimit(resource string) abiStatus {
+	in.currentStream.reply503ForExceededLimit(resource)
 	return statusInternalFailure
 }
 
 // failOnLimit ends the request with a 503 because the plugin exceeded the limit
 // for resource. It does nothing if s is nil, has ended or already has a reply.
 // The caller must hold the instance's lock.
-func (s *streamContext) failOnLimit(resource string) {
+func (s *streamContext) reply503ForExceededLimit(resource string) {
 	if s != nil && !s.finished && s.pendingLocalReply == nil {
 		s.pendingLocalReply = new(callout.NoMemoryReply("Wasm plugin " + s.filter.plugin.name +
 			" exceeded the limit for " + resource))
@@ -107,14 +107,14 @@ func (in *moduleInstance) reserveMemoryForHeadersOrReply(n int) bool {
 	}
 	// Most plugins add a few headers, which is not worth a reservation.
 	const small = 8 << 10
-	if s.headerAndLocalReplyBytesAdded += n + entryOverheadBytes; s.headerAndLocalReplyBytesAdded <= small {
+	if s.bytesAddedByPlugin += n + entryOverheadBytes; s.bytesAddedByPlugin <= small {
 		return true
 	}
 	if s.headerMemoryReservation == nil && s.runningOnRequestGoroutine {
 		s.headerMemoryReservation = s.exchange.NewReservation()
 	}
-	if s.headerMemoryReservation == nil || !s.headerMemoryReservation.Resize(s.headerAndLocalReplyBytesAdded) {
-		s.failOnLimit("buffered data")
+	if s.headerMemoryReservation == nil || !s.headerMemoryReservation.Resize(s.bytesAddedByPlugin) {
+		s.reply503ForExceededLimit("buffered data")
 		return false
 	}
 	return true

@@ -86,14 +86,14 @@ func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 // requests whose bodies the instance was inspecting must fail, even with
 // FAIL_OPEN. Otherwise a client could terminate a security plugin on purpose,
 // to get a body through without inspection.
-func TestExceedingResourceLimitFailsAllBodiesInSameInstance(t *testing.T) {
+func TestTerminatedInstanceFailsRequestsBeingInspected(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true
 	x := filtertest.New("POST", "/", "x-do: body-denied")
-	filtertest.FakeCallbacksOf(x).Body = []byte("hello")
+	filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 	f.Request(x)
 	f.Request(filtertest.New("GET", "/", "x-do: loop"))
-	if got := readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource); got != "wasm_fail_stream" {
+	if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != "wasm_fail_stream" {
 		t.Errorf("the body is %q, want it to fail", got)
 	}
 }
@@ -103,7 +103,7 @@ func TestModuleTooLargeToCompile(t *testing.T) {
 	peak, _ := estimateCompileMemory(size, meter.ModuleSize{CodeBytes: size / 4 * 3})
 	for limit, wantFit := range map[int64]bool{64: false, 128: true} {
 		ran := false
-		err := newMemoryPool(mebibytes(limit)).reserveMemoryDuring("compiling", peak, func() { ran = true })
+		err := newMemoryPool(mebibytes(limit)).runWithReservedMemory("compiling", peak, func() { ran = true })
 		if ran != wantFit || isOutOfMemory(err) == wantFit {
 			t.Errorf("with %d MiB: ran = %t, error %v", limit, ran, err)
 		}
@@ -125,7 +125,7 @@ func TestStartupIsRetried(t *testing.T) {
 	}
 	limit.Store(1 << 30)
 	eventually(t, "the plugin starts", func() bool { _, err := h.httpFilterCompiler().New("wasm", config); return err == nil })
-	if !waitErr.awaitedResource.IsLoadedOrFailed() {
+	if !waitErr.awaitedResource.IsDoneLoading() {
 		t.Error("the chain is not recompiled")
 	}
 }
@@ -139,7 +139,7 @@ func TestBufferedBodyRespectsSizeAndMemoryLimits(t *testing.T) {
 		want        string
 	}{{0, false, "request_payload_too_large"}, {4 << 20, false, body}, {4 << 20, true, "overload"}} {
 		x := filtertest.New("POST", "/", "x-do: request-body")
-		life := filtertest.FakeCallbacksOf(x)
+		life := filtertest.GetFakeCallbacks(x)
 		x.Conn.BufferLimit, life.Body, life.MemoryBudgetExhausted = c.bufferLimit, []byte(body), c.noMemory
 		f.Request(x)
 		if got := readBodyOrError(t, life.BodySource); got != c.want {
@@ -157,10 +157,10 @@ func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 	}
 	for body, want := range map[string]int{"hello": 0, "denied": 403, strings.Repeat("x", 100_000): 0} {
 		x := filtertest.New("POST", "/")
-		filtertest.FakeCallbacksOf(x).Body = []byte(body)
+		filtertest.GetFakeCallbacks(x).Body = []byte(body)
 		if got := replyStatus(f, x); got != want {
 			t.Errorf("%.10s: got status %d before the headers were forwarded, want %d", body, got, want)
-		} else if want == 0 && readBodyOrError(t, filtertest.FakeCallbacksOf(x).BodySource) != body {
+		} else if want == 0 && readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource) != body {
 			t.Errorf("%.10s: the body has changed", body)
 		}
 	}

@@ -16,7 +16,7 @@ const (
 
 // A sharedDataAndQueues holds the key-value data and the queues that plugins
 // share. Both are scoped by vm_id. It is safe for concurrent use.
-type sharedDataAndQueues struct {
+type crossPluginStore struct {
 	mu               sync.Mutex
 	valuesByVMAndKey map[[2]string]sharedValue // by vm_id and name
 	queues           []*sharedQueue
@@ -39,7 +39,7 @@ type sharedQueue struct {
 
 // notifyConsumer calls proxy_on_queue_ready in the instance that has registered
 // q, once for each message, sequentially, until no notification is pending.
-func (s *sharedDataAndQueues) notifyConsumer(q *sharedQueue, token uint64) {
+func (s *crossPluginStore) notifyConsumer(q *sharedQueue, token uint64) {
 	for more := true; more; {
 		s.mu.Lock()
 		in := q.consumer
@@ -55,7 +55,7 @@ func (s *sharedDataAndQueues) notifyConsumer(q *sharedQueue, token uint64) {
 // reserve changes the accounted size of the shared data by the given number of
 // bytes. A negative number releases memory. It returns false if the size would
 // exceed a limit.
-func (s *sharedDataAndQueues) reserve(pool *pluginMemoryBudget, more int) bool {
+func (s *crossPluginStore) reserve(pool *pluginMemoryBudget, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))
 	} else if int64(s.sizeBytes+more) > min(maxSharedDataBytes, pool.processMemoryLimit()/8) ||
@@ -97,7 +97,7 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 		more += len(name) + entryOverheadBytes
 	}
 	if !all.reserve(in.plugin.host.memory, more) {
-		return in.failRequestOnLimit("shared data")
+		return in.failRequestForExceededLimit("shared data")
 	}
 	if all.valuesByVMAndKey == nil {
 		all.valuesByVMAndKey = map[[2]string]sharedValue{}
@@ -108,7 +108,7 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 
 // sharedQueueIDByName returns the token of the queue with the given vm_id and
 // name, or 0 if there is none.
-func (s *sharedDataAndQueues) sharedQueueIDByName(vm, name string) uint32 {
+func (s *crossPluginStore) sharedQueueIDByName(vm, name string) uint32 {
 	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool {
 		return q.vmID == vm && q.name == name
 	})) // there are few queues
@@ -122,7 +122,7 @@ func registerQueue(in *moduleInstance, a []uint64) abiStatus {
 	// queue.
 	if all.sharedQueueIDByName(in.plugin.vmID, name) == 0 {
 		if !all.reserve(in.plugin.host.memory, len(name)+entryOverheadBytes) {
-			return in.failRequestOnLimit("shared data")
+			return in.failRequestForExceededLimit("shared data")
 		}
 		all.queues = append(all.queues, &sharedQueue{vmID: in.plugin.vmID, name: name})
 	}
@@ -142,7 +142,7 @@ func resolveQueue(in *moduleInstance, a []uint64) abiStatus {
 }
 
 // queueByToken returns the queue with the given token, or nil if there is none.
-func (s *sharedDataAndQueues) queueByToken(token uint64) *sharedQueue {
+func (s *crossPluginStore) queueByToken(token uint64) *sharedQueue {
 	if token > 0 && token <= uint64(len(s.queues)) {
 		return s.queues[token-1]
 	}
@@ -159,7 +159,7 @@ func enqueueSharedQueue(in *moduleInstance, a []uint64) abiStatus {
 		return statusNotFound
 	}
 	if !all.reserve(in.plugin.host.memory, len(value)+entryOverheadBytes) {
-		return in.failRequestOnLimit("shared data")
+		return in.failRequestForExceededLimit("shared data")
 	}
 	q.messages = append(q.messages, slices.Clone(value))
 	if q.pendingNotifications++; q.pendingNotifications == 1 {

@@ -41,8 +41,8 @@ type streamContext struct {
 	// headerAndLocalReplyBytesAdded is the size of the headers and local
 	// replies that the plugin has added. memory reserves these bytes, and is
 	// nil until it is needed.
-	headerAndLocalReplyBytesAdded int
-	headerMemoryReservation       *filter.MemoryReservation
+	bytesAddedByPlugin      int
+	headerMemoryReservation *filter.MemoryReservation
 	// bodyBytesShownToPlugin is the size of the bodies that the plugin has
 	// seen.
 	bodyBytesShownToPlugin int
@@ -97,7 +97,7 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 // another instance. The plugin there is shown a copy of the request headers,
 // and any changes that it makes to the copy are discarded. A body that is
 // already streaming keeps using the old context s.
-func (s *streamContext) lockInstanceReplacingIfDead() (*streamContext, error) {
+func (s *streamContext) lockHealthyInstance() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
 		s.runningOnRequestGoroutine = true
 		return s, nil
@@ -203,25 +203,25 @@ func (s *streamContext) interceptBody(direction int) *pluginBody {
 // response.
 func (s *streamContext) feedBodyToPluginUntilResumed(direction int) error {
 	b := s.interceptBody(direction)
-	b.headersHeldUntilBodyResumes, b.resumeSignal = true, s.wakeChannel(direction)
+	b.areHeadersPaused, b.resumeSignal = true, s.wakeChannel(direction)
 	if !s.exchange.OnAbort(b.Close) {
 		return callout.ErrAborted
 	}
 	defer s.exchange.OnAbort(nil)
 	s.instance.unlock()
-	for b.headersHeldUntilBodyResumes && b.err == nil {
+	for b.areHeadersPaused && b.err == nil {
 		b.processNextChunk(message.LargeChunkSize)
 	}
 	s.instance.mu.lock()
 	if reply, ok := errors.AsType[*filter.Reply](b.err); ok {
 		s.pendingLocalReply = reply
-	} else if b.headersHeldUntilBodyResumes && direction == directionResponse {
+	} else if b.areHeadersPaused && direction == directionResponse {
 		// The plugin has not approved the headers, so they must not be sent.
 		s.pendingLocalReply = &filter.Reply{
 			Status: http.StatusBadGateway, ResponseCodeDetails: "wasm_response_aborted", Cause: failures.CutOff,
 			Reason: b.err.Error(),
 		}
-	} else if b.headersHeldUntilBodyResumes {
+	} else if b.areHeadersPaused {
 		return callout.ErrAborted
 	}
 	return nil
@@ -277,7 +277,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	s := &streamContext{filter: f, exchange: x, runningOnRequestGoroutine: true}
 	in, err := f.plugin.acquireInstance()
 	if err != nil {
-		return s.actionForReplyOrError(nil, err)
+		return s.convertResultToFilterAction(nil, err)
 	}
 	if err = s.createContext(in); err == nil {
 		x.SetFilterPrivateData(f, s)
@@ -306,13 +306,13 @@ func (s *streamContext) finishHeaders(direction int, err error) filter.FilterCha
 	}
 	s.runningOnRequestGoroutine = false
 	s.instance.unlock()
-	return s.actionForReplyOrError(reply, err)
+	return s.convertResultToFilterAction(reply, err)
 }
 
 // actionForReplyOrError converts a plugin's local reply or error into the
 // [filter.FilterChainAction] for the filter chain. The reply and the error may
 // both be nil.
-func (s *streamContext) actionForReplyOrError(reply *filter.Reply, err error) filter.FilterChainAction {
+func (s *streamContext) convertResultToFilterAction(reply *filter.Reply, err error) filter.FilterChainAction {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
 	}
@@ -371,9 +371,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if s == nil || s.pluginFailedOpen.Load() {
 		return
 	}
-	s, err := s.lockInstanceReplacingIfDead()
+	s, err := s.lockHealthyInstance()
 	if err != nil {
-		s.actionForReplyOrError(nil, err)
+		s.convertResultToFilterAction(nil, err)
 		return
 	}
 	s.finishHeaders(directionResponse, s.processHeaders(directionResponse, x.Response))

@@ -40,7 +40,7 @@ type commandFlags struct {
 // costGrowthScenario is the value of the -rows flag that runs only the
 // benchmarks of how costs grow with input size. Every predefined set of
 // scenarios also includes those benchmarks.
-const costGrowthScenario = "growth"
+const scalabilityScenarioName = "growth"
 
 func main() {
 	var o commandFlags
@@ -92,7 +92,7 @@ func run(ctx context.Context, o commandFlags) error {
 	}
 	var scenarios []bench.Scenario
 	var err error
-	if o.scenarioNames != costGrowthScenario {
+	if o.scenarioNames != scalabilityScenarioName {
 		if scenarios, err = bench.SelectScenarios(o.scenarioNames, o.scenarioSet); err != nil {
 			return err
 		}

@@ -16,8 +16,8 @@ func TestRegenerateReport(t *testing.T) {
 	saved := &bench.Report{
 		Machine: bench.Machine{CPUModel: "saved model", LoadAverage: "0.10"}, Command: "make bench-full",
 		MeasureSeconds: 7, ReferenceProxy: bench.ProxyEnvoy,
-		CostScaling: []bench.CostScaling{
-			{Description: "routes", InputSizes: [3]int{1, 10, 100}, CostBySize: [3]float64{1, 2, 3}},
+		ScalabilityResults: []bench.ScalabilityResult{
+			{Description: "routes", InputSizes: [3]int{1, 10, 100}, CostPerInputSize: [3]float64{1, 2, 3}},
 		},
 		SkippedScenarios: []*bench.SkipError{{Scenario: "wrk", ProxyName: bench.ProxyEnvoy, Reason: "no wrk"}},
 	}

@@ -58,9 +58,9 @@ func measure(ctx context.Context, o commandFlags, scenarios []bench.Scenario, re
 	// The growth benchmarks run before this process is pinned, so that their
 	// builds can use all CPUs.
 	wholeSet := o.scenarioNames == ""
-	withGrowth := wholeSet || o.scenarioNames == costGrowthScenario
+	withGrowth := wholeSet || o.scenarioNames == scalabilityScenarioName
 	if withGrowth {
-		if report.CostScaling, err = bench.MeasureCostScaling(ctx, root); err != nil {
+		if report.ScalabilityResults, err = bench.MeasureCostScaling(ctx, root); err != nil {
 			return err
 		}
 	}
@@ -81,7 +81,7 @@ func measure(ctx context.Context, o commandFlags, scenarios []bench.Scenario, re
 		if err != nil {
 			return err
 		}
-		report.CostScaling = append(report.CostScaling, retained)
+		report.ScalabilityResults = append(report.ScalabilityResults, retained)
 	}
 	// Other processes on the machine may have caused a miss. More rounds make
 	// the medians of the affected scenarios more reliable.

@@ -19,8 +19,8 @@ type funcProto struct {
 
 // A sourcePos maps an instruction to its place in the source code.
 type sourcePos struct {
-	line                    int32
-	operandDebugNameIndexes [2]int32 // the operands' indexes in funcProto.operandNames
+	line                  int32
+	indexesOfOperandNames [2]int32 // the operands' indexes in funcProto.operandNames
 }
 
 // An upvalueSource identifies the register or the upvalue of the enclosing

@@ -26,9 +26,9 @@ type Thread struct {
 	nestedNativeCallCount int
 	// yieldedValueCount is the number of values that the last yield left below
 	// top.
-	yieldedValueCount      int
-	temporaryGoMemoryBytes int // see ChargeTemporaryMemory
-	gcMark                 uint32
+	yieldedValueCount  int
+	scratchMemoryBytes int // see ChargeTemporaryMemory
+	gcMark             uint32
 
 	// These fields are used only by tasks.
 	hostData                           any
@@ -57,9 +57,9 @@ type frame struct {
 	varargCount       int32 // how many extra arguments lie just below base
 	// concatResumeStackIndex is the stack slot of the last operand of a
 	// concatenation that a metamethod has interrupted, or 0 if there is none.
-	concatResumeStackIndex int32
-	resultTarget           returnValueDestination
-	catchMode              errorCatchMode
+	interruptedConcatSlot int32
+	resultTarget          returnValueDestination
+	pcallProtection       errorCatchMode
 }
 
 // A returnValueDestination describes where the results of a call are stored and
@@ -67,21 +67,21 @@ type frame struct {
 type returnValueDestination struct {
 	firstStackSlot      int32
 	expectedResultCount int32 // or allResults
-	afterReturn         callContinuationKind
+	actionAfterReturn   postReturnAction
 }
 
-const allResults = -1
+const variableResultCount = -1
 
 // A callContinuationKind identifies the work that remains in the calling
 // function when a Lua call returns, such as finishing a pcall. The interpreter
 // stores this as data instead of waiting for the call in Go code, because a
 // coroutine may yield during the call and Go code cannot be suspended.
-type callContinuationKind uint8
+type postReturnAction uint8
 
 const (
 	// afterReturnFinishPcall means that the caller is pcall, which returns true
 	// and the results. With the zero value, the caller simply continues.
-	afterReturnFinishPcall callContinuationKind = iota + 1
+	afterReturnFinishPcall postReturnAction = iota + 1
 	// afterReturnSkipJumpIfTrue means that the caller is in a comparison, and
 	// skips its jump if the result is truthy.
 	afterReturnSkipJumpIfTrue
@@ -163,7 +163,7 @@ func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
 	t.stackTop = slot + 1 + args
 	fn := t.stack[slot].function()
 	if fn == nil {
-		fn = t.insertCallMetamethod(slot)
+		fn = t.redirectToCallMetamethod(slot)
 		args++
 	}
 	if len(t.frames) == cap(t.frames) {
@@ -183,15 +183,15 @@ func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
 	t.frames = t.frames[:len(t.frames)+1]
 	f := &t.frames[len(t.frames)-1]
 	f.fn, f.functionStackSlot, f.registerBase, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
-	f.concatResumeStackIndex, f.resultTarget, f.catchMode = 0, results, notProtectedByPcall
+	f.interruptedConcatSlot, f.resultTarget, f.pcallProtection = 0, results, notProtectedByPcall
 	if p != nil {
 		return
 	}
 	t.argBase, t.argCount = base, args
-	scratch := t.temporaryGoMemoryBytes
+	scratch := t.scratchMemoryBytes
 	t.remainingSteps -= 4
 	n := fn.native(t)
-	t.temporaryGoMemoryBytes = scratch
+	t.scratchMemoryBytes = scratch
 	if n != resultCountNotYetKnown {
 		t.returnFromCall(t.stackTop-n, n)
 	}
@@ -200,7 +200,7 @@ func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
 // insertCallMetamethod prepares a call of a value that is not a function. It
 // inserts the value's __call metamethod at the given stack slot, so that the
 // value becomes the first argument, and returns the metamethod.
-func (t *Thread) insertCallMetamethod(slot int) *luaOrNativeFunction {
+func (t *Thread) redirectToCallMetamethod(slot int) *luaOrNativeFunction {
 	v := t.stack[slot]
 	handler := t.metamethod(v, eventCall)
 	if handler.function() == nil {
@@ -219,7 +219,7 @@ func (t *Thread) returnFromCall(first, n int) {
 		to := t.frames[len(t.frames)-1].resultTarget
 		t.frames = t.frames[:len(t.frames)-1]
 		at, want := int(to.firstStackSlot), int(to.expectedResultCount)
-		if want == allResults {
+		if want == variableResultCount {
 			want = n
 			t.remainingSteps -= n / 4
 		}
@@ -231,19 +231,19 @@ func (t *Thread) returnFromCall(first, n int) {
 			}
 		}
 		t.stackTop = at + want
-		switch to.afterReturn {
+		switch to.actionAfterReturn {
 		case afterReturnFinishPcall:
 			t.stack[at-1] = Bool(true)
 			first, n = at-1, n+1
 			continue
 		case afterReturnSkipJumpIfTrue, afterReturnSkipJumpIfFalse:
-			if t.stack[at].Truthy() == (to.afterReturn == afterReturnSkipJumpIfTrue) {
+			if t.stack[at].Truthy() == (to.actionAfterReturn == afterReturnSkipJumpIfTrue) {
 				t.frames[len(t.frames)-1].pc++
 			}
 		case afterReturnResumeConcat:
 			caller := &t.frames[len(t.frames)-1]
 			caller.pc--
-			caller.concatResumeStackIndex = to.firstStackSlot
+			caller.interruptedConcatSlot = to.firstStackSlot
 		}
 		return
 	}
@@ -257,17 +257,17 @@ func (t *Thread) returnFromCall(first, n int) {
 // continues after that pcall. Any other error is returned, and the call stack
 // is not unwound.
 func (t *Thread) runUntilReturnOrYield(minFrames int, start func()) *Error {
-	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes
+	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.scratchMemoryBytes
 	err := t.runAndRecoverError(minFrames, start)
 	for err != nil && err.AbortReason == nil {
 		catcher := len(t.frames) - 1
-		for catcher >= minFrames && t.frames[catcher].catchMode == notProtectedByPcall {
+		for catcher >= minFrames && t.frames[catcher].pcallProtection == notProtectedByPcall {
 			catcher--
 		}
 		if catcher < minFrames {
 			break
 		}
-		t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes = nested, depth, scratch
+		t.nestedNativeCallCount, t.goStackDepth, t.scratchMemoryBytes = nested, depth, scratch
 		value := err.value
 		err = t.runAndRecoverError(minFrames, func() { t.catchError(catcher, value) })
 	}
@@ -293,8 +293,8 @@ func (t *Thread) runAndRecoverError(minFrames int, start func()) (err *Error) {
 // catchError makes the pcall or xpcall in frame i return false and the error
 // value.
 func (t *Thread) catchError(i int, value Value) {
-	base, how := int(t.frames[i].registerBase), t.frames[i].catchMode
-	t.frames[i].catchMode = notProtectedByPcall
+	base, how := int(t.frames[i].registerBase), t.frames[i].pcallProtection
+	t.frames[i].pcallProtection = notProtectedByPcall
 	if how == protectedByXpcall {
 		// The handler runs on top of the failed calls, so that it can produce a
 		// traceback. If they have filled the stack, half of them make room.
@@ -303,13 +303,13 @@ func (t *Thread) catchError(i int, value Value) {
 			t.frames, t.stackTop = t.frames[:keep], int(t.frames[keep].functionStackSlot)
 		}
 		t.stackTop = t.usedStackSlots()
-		nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes
+		nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.scratchMemoryBytes
 		var err *Error
 		if value, err = t.tryCall(t.stack[base], value); err != nil {
 			if err.AbortReason != nil {
 				panic(err)
 			}
-			t.nestedNativeCallCount, t.goStackDepth, t.temporaryGoMemoryBytes = nested, depth, scratch
+			t.nestedNativeCallCount, t.goStackDepth, t.scratchMemoryBytes = nested, depth, scratch
 			value = t.String("error in error handling")
 		}
 	}
@@ -329,12 +329,12 @@ func (t *Thread) incGoStackDepth() {
 	if t.goStackDepth > 16 {
 		t.chargeAllocation(bytesPerGoStackLevel)
 	}
-	t.temporaryGoMemoryBytes += bytesPerGoStackLevel
+	t.scratchMemoryBytes += bytesPerGoStackLevel
 }
 
 func (t *Thread) decGoStackDepth() {
 	t.goStackDepth--
-	t.temporaryGoMemoryBytes -= bytesPerGoStackLevel
+	t.scratchMemoryBytes -= bytesPerGoStackLevel
 }
 
 // Call calls fn from a [NativeFunc] and returns its first result. The thread
@@ -389,7 +389,7 @@ func (t *Thread) resume(push func()) *Error {
 		if len(t.frames) > 0 {
 			t.returnFromCall(first, t.stackTop-first)
 		} else if t.stackTop > 0 {
-			t.enterCall(0, t.stackTop-1, returnValueDestination{expectedResultCount: allResults})
+			t.enterCall(0, t.stackTop-1, returnValueDestination{expectedResultCount: variableResultCount})
 		}
 	})
 	t.runningThread, t.goStackDepth = previous, depth

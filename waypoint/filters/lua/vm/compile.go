@@ -11,7 +11,7 @@ import (
 // observe is not nil, it is called for each name that the source uses without
 // declaring it.
 func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) Value {
-	scratch := t.temporaryGoMemoryBytes
+	scratch := t.scratchMemoryBytes
 	t.ChargeTemporaryMemory(3 * len(source)) // the contents of string literals
 	t.ChargeExecutionSteps(len(source))
 	source = strings.TrimPrefix(source, "\ufeff")
@@ -27,7 +27,7 @@ func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) V
 		chunkCompileState: &chunkCompileState{lexer: &p.lexer, stringConstants: map[string]Value{}},
 	}).compileFunction(tree)
 	fn := t.newClosure(&luaOrNativeFunction{env: t.globals}, main, nil)
-	t.temporaryGoMemoryBytes = scratch
+	t.scratchMemoryBytes = scratch
 	return fn
 }
 
@@ -108,17 +108,17 @@ func (c *compiler) emit(op opcode, a int, b, cc int32, line int, names ...string
 	for i, name := range names {
 		index, ok := c.operandNameIndexes[name]
 		if !ok {
-			index = c.addOperandName(name)
+			index = c.addVariableNameForErrors(name)
 			c.operandNameIndexes[name] = index
 		}
-		o.operandDebugNameIndexes[i] = index
+		o.indexesOfOperandNames[i] = index
 	}
 	c.proto.code = append(c.proto.code, instruction{op, uint16(a), b, cc})
 	c.proto.sourcePositions = append(c.proto.sourcePositions, o)
 	return len(c.proto.code) - 1
 }
 
-func (c *compiler) addOperandName(name string) int32 {
+func (c *compiler) addVariableNameForErrors(name string) int32 {
 	c.proto.operandNames = append(c.proto.operandNames, name)
 	c.proto.sizeBytes += len(name)
 	return int32(len(c.proto.operandNames) - 1)

@@ -80,8 +80,8 @@ func (c *compiler) pushExpr(e *expr) int {
 func (c *compiler) pushAllExprs(list []*expr) int32 {
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValue() {
-			c.evalMultiValue(e, allResults)
-			return allResults
+			c.evalMultiValue(e, variableResultCount)
+			return variableResultCount
 		}
 		c.pushExpr(e)
 	}
@@ -90,7 +90,7 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 
 // pushExactlyNValues evaluates a list of expressions into exactly n registers.
 // It drops extra values and pads with nil.
-func (c *compiler) pushExactlyNValues(list []*expr, n, line int) {
+func (c *compiler) compileExprsIntoNRegisters(list []*expr, n, line int) {
 	end := c.firstFreeRegister + n
 	c.ensureRegisterCount(end, line)
 	for i, e := range list {
@@ -131,7 +131,7 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 		name = "method '" + e.right.literalOrName + "'"
 	}
 	args := c.pushAllExprs(e.subexprs)
-	if args != allResults {
+	if args != variableResultCount {
 		args = int32(c.firstFreeRegister - slot - 1)
 	}
 	c.emit(op, slot, args, want, e.line, name)
@@ -252,7 +252,7 @@ func (c *compiler) compileConcat(e *expr) {
 	}
 	names := int32(len(c.proto.operandNames))
 	for _, part := range parts {
-		c.addOperandName(describeExpr(part, c.functionNode))
+		c.addVariableNameForErrors(describeExpr(part, c.functionNode))
 	}
 	c.emit(opConcat, first, int32(c.firstFreeRegister-1), names, line)
 }
@@ -268,7 +268,7 @@ func (c *compiler) compileTable(e *expr) {
 			c.emit(opSetIndexed, table, k, v, value.line)
 			entries++
 		case i == len(e.subexprs)-2 && value.isMultiValue():
-			c.evalMultiValue(value, allResults)
+			c.evalMultiValue(value, variableResultCount)
 			c.emit(opSetTableLiteralItems, table, items+1, 0, value.line)
 		default:
 			items++

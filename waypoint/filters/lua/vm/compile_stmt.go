@@ -32,7 +32,7 @@ func (c *compiler) compileStatement(s *stmt) {
 	first := c.firstFreeRegister
 	switch s.kind {
 	case stmtLocal:
-		c.pushExactlyNValues(s.values, len(s.variables), s.line)
+		c.compileExprsIntoNRegisters(s.values, len(s.variables), s.line)
 		c.assignVariableRegisters(s.variables, first, s.line)
 		return
 	case stmtLocalFunction:
@@ -107,7 +107,7 @@ func (c *compiler) compileLoop(s *stmt) {
 		c.emit(opForLoop, control, 0, int32(prepare+1), s.line)
 		c.patchJumps(c.nextPC(), prepare)
 	default:
-		c.pushExactlyNValues(s.values, 3, s.line)
+		c.compileExprsIntoNRegisters(s.values, 3, s.line)
 		c.ensureRegisterCount(control+6, s.line)
 		enter := c.emit(opJump, 0, 0, 0, s.line)
 		c.compileScope(s.blocks[0], s.variables, s.line)
@@ -120,8 +120,8 @@ func (c *compiler) compileReturn(s *stmt) {
 	first := c.firstFreeRegister
 	switch {
 	case len(s.values) == 1 && s.values[0].kind == exprCall:
-		c.compileCall(s.values[0], opTailCall, allResults)
-		c.emit(opReturn, first, allResults, 0, s.line)
+		c.compileCall(s.values[0], opTailCall, variableResultCount)
+		c.emit(opReturn, first, variableResultCount, 0, s.line)
 	case len(s.values) == 1 && !s.values[0].isMultiValue():
 		c.emit(opReturn, c.toRegister(c.evalOperand(s.values[0]), s.line), 1, 0, s.line)
 	default:
@@ -196,7 +196,7 @@ func (c *compiler) compileAssignment(s *stmt) {
 		}
 	}
 	first := c.firstFreeRegister
-	c.pushExactlyNValues(s.values, len(targets), s.line)
+	c.compileExprsIntoNRegisters(s.values, len(targets), s.line)
 	for i, to := range slices.Backward(targets) {
 		c.emitStore(to, int32(first+i), s.line)
 	}

@@ -48,11 +48,11 @@ func (t *Thread) executeFrame(f *frame) {
 		case opSetUpvalue:
 			fn.upvalues[a].captured = rk(in.b)
 		case opGetGlobal:
-			if !t.getIndexed(fn.env.Value(), rk(in.b), base+a) {
+			if !t.getFieldOrCallMetamethod(fn.env.Value(), rk(in.b), base+a) {
 				return
 			}
 		case opSetGlobal:
-			if !t.setIndexed(fn.env.Value(), rk(in.b), rk(in.c)) {
+			if !t.setFieldOrCallMetamethod(fn.env.Value(), rk(in.b), rk(in.c)) {
 				return
 			}
 		case opGetIndexed:
@@ -63,7 +63,7 @@ func (t *Thread) executeFrame(f *frame) {
 					continue
 				}
 			}
-			if !t.getIndexed(object, key, base+a) {
+			if !t.getFieldOrCallMetamethod(object, key, base+a) {
 				return
 			}
 		case opSetIndexed:
@@ -74,13 +74,13 @@ func (t *Thread) executeFrame(f *frame) {
 					continue
 				}
 			}
-			if !t.setIndexed(r[a], key, v) {
+			if !t.setFieldOrCallMetamethod(r[a], key, v) {
 				return
 			}
 		case opLoadMethod:
 			object := rk(in.b)
 			r[a+1] = object
-			if !t.getIndexed(object, rk(in.c), base+a) {
+			if !t.getFieldOrCallMetamethod(object, rk(in.c), base+a) {
 				return
 			}
 		case opNewTable:
@@ -109,8 +109,8 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opConcat:
 			last := base + int(in.b)
-			if f.concatResumeStackIndex != 0 {
-				last, f.concatResumeStackIndex = int(f.concatResumeStackIndex), 0
+			if f.interruptedConcatSlot != 0 {
+				last, f.interruptedConcatSlot = int(f.interruptedConcatSlot), 0
 			}
 			if !t.concat(base+a, last) {
 				return
@@ -146,14 +146,14 @@ func (t *Thread) executeFrame(f *frame) {
 				f.pc = in.c
 			}
 		case opCall:
-			t.enterCall(base+a, t.actualArgOrResultCount(in.b, base+a+1),
+			t.enterCall(base+a, t.resolveVariableValueCount(in.b, base+a+1),
 				returnValueDestination{firstStackSlot: int32(base + a), expectedResultCount: in.c})
 			return
 		case opTailCall:
-			t.tailCall(f, base+a, t.actualArgOrResultCount(in.b, base+a+1))
+			t.tailCall(f, base+a, t.resolveVariableValueCount(in.b, base+a+1))
 			return
 		case opReturn:
-			t.returnFromCall(base+a, t.actualArgOrResultCount(in.b, base+a))
+			t.returnFromCall(base+a, t.resolveVariableValueCount(in.b, base+a))
 			return
 		case opForPrepare:
 			t.checkForLoopValues(r[a : a+3])
@@ -186,8 +186,8 @@ func (t *Thread) executeFrame(f *frame) {
 // instruction operand n specifies. That is normally n itself. The special value
 // allResults means all values from the stack index first to the top of the
 // stack.
-func (t *Thread) actualArgOrResultCount(n int32, first int) int {
-	if n == allResults {
+func (t *Thread) resolveVariableValueCount(n int32, first int) int {
+	if n == variableResultCount {
 		return t.stackTop - first
 	}
 	return int(n)
@@ -238,11 +238,11 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 	t.stackTop = slot + 1 + args
 	fn := t.stack[slot].function()
 	if fn == nil {
-		fn = t.insertCallMetamethod(slot)
+		fn = t.redirectToCallMetamethod(slot)
 		args++
 	}
 	if fn.proto == nil {
-		t.enterCall(slot, args, returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: allResults})
+		t.enterCall(slot, args, returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: variableResultCount})
 		return
 	}
 	copy(t.stack[f.functionStackSlot:], t.stack[slot:t.stackTop])
@@ -267,7 +267,7 @@ func (s *State) newClosure(parent *luaOrNativeFunction, p *funcProto, r []Value)
 }
 
 func (t *Thread) copyVarargs(f *frame, to, want int) {
-	if want == allResults {
+	if want == variableResultCount {
 		want = int(f.varargCount)
 		t.ensureStack(to + want)
 		t.remainingSteps -= want / 4

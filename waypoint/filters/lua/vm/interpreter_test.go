@@ -154,7 +154,7 @@ func TestLanguageEdgeCases(t *testing.T) {
 // between a Lua table's array part and its hash part. It applies the same
 // random writes to two tables and compares them. The second table uses string
 // keys, so its entries never move.
-func TestTableMatchesModel(t *testing.T) {
+func TestTableKeepsValuesMovedBetweenArrayAndHash(t *testing.T) {
 	const source = `math.randomseed(1)
 		for round = 1, 60 do
 			local t, model, size = {}, {}, math.random(300)

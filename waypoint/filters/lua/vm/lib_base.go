@@ -8,7 +8,7 @@ import (
 
 func (s *State) openBaseLibrary() {
 	s.registerLibrary(s.globals, NativeFuncsByName{
-		"assert": builtinAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": baseSelect,
+		"assert": builtinAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": luaBuiltinSelect,
 		"unpack":   unpack,
 		"tonumber": baseToNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
 		"load": baseLoad, "loadstring": baseLoad, "getfenv": baseGetfenv, "setfenv": baseSetfenv,
@@ -16,11 +16,11 @@ func (s *State) openBaseLibrary() {
 		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.usedBytes >> 10)) },
 		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckArgPresent(1))) },
 		"rawequal": func(t *Thread) int {
-			t.chargeStepsForCompare(t.Arg(1))
+			t.addComparisonToCPUUsage(t.Arg(1))
 			return t.Return(Bool(rawEqual(t.CheckArgPresent(1), t.CheckArgPresent(2))))
 		},
 		"rawget": func(t *Thread) int {
-			t.chargeStepsForCompare(t.Arg(2))
+			t.addComparisonToCPUUsage(t.Arg(2))
 			return t.Return(t.CheckTable(1).Get(t.CheckArgPresent(2)))
 		},
 		"rawset": func(t *Thread) int {
@@ -72,7 +72,7 @@ func (s *State) newPairsFunction(e metamethodID, iterator, start Value) Value {
 
 // NextTableEntry implements Lua's next function.
 func NextTableEntry(t *Thread) int {
-	key, value := t.Next(t.CheckTable(1), t.Arg(2))
+	key, value := t.NextTableEntry(t.CheckTable(1), t.Arg(2))
 	if key.IsNil() {
 		return t.Return(key)
 	}
@@ -133,15 +133,15 @@ func xpcall(t *Thread) int {
 // function in the given stack slot.
 func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incGoStackDepth() // pcall(pcall, pcall, ...) recurses in Go.
-	t.frameAt(0).catchMode = how
+	t.frameAt(0).pcallProtection = how
 	t.enterCall(slot, t.stackTop-slot-1, returnValueDestination{
-		firstStackSlot: int32(slot), expectedResultCount: allResults, afterReturn: afterReturnFinishPcall,
+		firstStackSlot: int32(slot), expectedResultCount: variableResultCount, actionAfterReturn: afterReturnFinishPcall,
 	})
 	t.decGoStackDepth()
 	return resultCountNotYetKnown
 }
 
-func baseSelect(t *Thread) int {
+func luaBuiltinSelect(t *Thread) int {
 	if s := t.Arg(1).asLuaString(); s != nil && strings.HasPrefix(s.text, "#") {
 		return t.Return(Int(t.argCount - 1))
 	}
@@ -391,16 +391,16 @@ func collectGarbage(t *Thread) int {
 }
 
 // newproxyUserdata is the data of a userdata object that newproxy has created.
-type newproxyUserdata struct{}
+type emptyUserdataPayload struct{}
 
 func baseNewproxy(t *Thread) int {
 	var meta *Table
-	if u := t.Arg(1).Userdata(); u != nil && u.Data == (newproxyUserdata{}) {
+	if u := t.Arg(1).Userdata(); u != nil && u.Data == (emptyUserdataPayload{}) {
 		meta = u.Metatable
 	} else if t.Arg(1).Kind() == KindTrue {
 		meta = t.NewTable(0, 0)
 	} else if t.Arg(1).Truthy() {
 		t.ArgError(1, "boolean or proxy expected")
 	}
-	return t.Return(t.NewUserdata(newproxyUserdata{}, meta, 0).AsLuaValue())
+	return t.Return(t.NewUserdata(emptyUserdataPayload{}, meta, 0).AsLuaValue())
 }

@@ -181,7 +181,7 @@ func (c formatSpec) formatDecimal(n float64) string {
 		precision = 6
 	}
 	format := func(verb byte, precision int) (mantissa, exponent string) {
-		text, tie := formatTieAwayFromZero(n, verb, precision)
+		text, tie := formatRoundingHalfAwayFromZero(n, verb, precision)
 		if !tie {
 			text = strconv.FormatFloat(n, verb, precision, 64)
 		}

@@ -26,7 +26,7 @@ func tableLibrary() NativeFuncsByName {
 		},
 		"foreach": func(t *Thread) int {
 			table, fn := t.CheckTable(1), t.checkArgKind(2, KindFunction)
-			for k, v := t.Next(table, Value{}); !k.IsNil(); k, v = t.Next(table, k) {
+			for k, v := t.NextTableEntry(table, Value{}); !k.IsNil(); k, v = t.NextTableEntry(table, k) {
 				if result := t.Call(fn, k, v); !result.IsNil() {
 					return t.Return(result)
 				}

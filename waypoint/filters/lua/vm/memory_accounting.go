@@ -38,12 +38,12 @@ const (
 // memoryOverdraftBytes is the number of bytes that a Lua state may allocate in
 // addition to the memory that it has reserved from its [Budget]. It lets small
 // scripts keep running while large requests have exhausted the budget.
-const memoryOverdraftBytes = 32 << 10
+const maxBytesBeyondReservation = 32 << 10
 
 // A memoryUsageTracker tracks the memory of a State. All sizes are in bytes.
 type memoryUsageTracker struct {
 	budget                    Budget
-	reservedBytes             int
+	bytesReservedFromBudget   int
 	reachableBytes            int // reachable at the last measurement
 	bytesReachableFromGlobals int // the part of live that does not depend on a task
 	usedBytes                 int // live plus later allocations
@@ -59,14 +59,14 @@ type memoryUsageTracker struct {
 // little memory.
 func (s *State) chargeAllocation(n int) {
 	s.totalAllocatedBytes += n
-	if s.usedBytes += n; s.usedBytes > s.reservedBytes+memoryOverdraftBytes && s.runningThread != nil {
+	if s.usedBytes += n; s.usedBytes > s.bytesReservedFromBudget+maxBytesBeyondReservation && s.runningThread != nil {
 		s.measureHeapAndReserveBytes(n)
 	}
 }
 
 func (s *State) measureHeapAndReserveBytes(n int) {
 	s.measureReachableMemory()
-	if !s.reserveMemoryWithHeadroom(s.reachableBytes + n) {
+	if !s.resizeMemoryReservation(s.reachableBytes + n) {
 		AbortScript(ErrMemoryLimit)
 	}
 	s.usedBytes += n
@@ -75,18 +75,18 @@ func (s *State) measureHeapAndReserveBytes(n int) {
 // reserveMemoryWithHeadroom changes the amount of memory reserved from the
 // [Budget] to the given number of bytes plus some headroom. It returns false if
 // the memory is not available.
-func (s *State) reserveMemoryWithHeadroom(need int) bool {
-	small := need < 4*memoryOverdraftBytes && need < s.reservedBytes+memoryOverdraftBytes/2
+func (s *State) resizeMemoryReservation(need int) bool {
+	small := need < 4*maxBytesBeyondReservation && need < s.bytesReservedFromBudget+maxBytesBeyondReservation/2
 	return s.trySetReservedMemory(need+need/2) || s.trySetReservedMemory(need+need/16) || small
 }
 
 func (s *State) trySetReservedMemory(total int) bool {
-	if total <= s.reservedBytes {
-		s.budget.Release(s.reservedBytes - total)
-	} else if !s.budget.Reserve(total - s.reservedBytes) {
+	if total <= s.bytesReservedFromBudget {
+		s.budget.Release(s.bytesReservedFromBudget - total)
+	} else if !s.budget.Reserve(total - s.bytesReservedFromBudget) {
 		return false
 	}
-	s.reservedBytes = total
+	s.bytesReservedFromBudget = total
 	return true
 }
 
@@ -108,8 +108,8 @@ func (s *State) measureReachableMemory() {
 	s.gcMarkEpoch++
 	w := heapWalker{
 		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)),
-		weakTableModeKey: s.metamethodNames[eventMode],
-		grayObjects:      s.reusableHeapWalkStack,
+		modeMetafieldName: s.metamethodNames[eventMode],
+		grayObjects:       s.reusableHeapWalkStack,
 	}
 	w.markValue(s.globals.Value())
 	w.markValue(s.Registry.Value())
@@ -138,12 +138,12 @@ func (s *State) measureReachableMemory() {
 
 // A heapWalker marks the reachable Lua objects and adds up their sizes.
 type heapWalker struct {
-	markEpoch        uint32
-	weakTableModeKey Value   // the string "__mode"
-	grayObjects      []Value // marked objects whose references have not been followed
-	weakTables       []*Table
-	reachableBytes   int
-	visitedCount     int
+	markEpoch         uint32
+	modeMetafieldName Value   // the string "__mode"
+	grayObjects       []Value // marked objects whose references have not been followed
+	weakTables        []*Table
+	reachableBytes    int
+	visitedCount      int
 }
 
 // gcMarkOf returns a pointer to the field in which a [heapWalker] marks v as
@@ -210,7 +210,7 @@ func (w *heapWalker) visitTable(t *Table) {
 	var weakKeys, weakValues bool
 	if t.metatable != nil {
 		w.markTable(t.metatable)
-		if mode := t.metatable.Get(w.weakTableModeKey).asLuaString(); mode != nil && len(mode.text) < 16 {
+		if mode := t.metatable.Get(w.modeMetafieldName).asLuaString(); mode != nil && len(mode.text) < 16 {
 			weakKeys, weakValues = strings.Contains(mode.text, "k"), strings.Contains(mode.text, "v")
 			w.weakTables = append(w.weakTables, t)
 		}
@@ -261,7 +261,7 @@ func (w *heapWalker) visitProto(p *funcProto) {
 
 func (w *heapWalker) visitThread(t *Thread) {
 	w.reachableBytes += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize +
-		t.temporaryGoMemoryBytes + t.retainedBytes
+		t.scratchMemoryBytes + t.retainedBytes
 	end := min(t.usedStackSlots(), len(t.stack))
 	for _, v := range t.stack[:end] {
 		w.markValue(v)
@@ -301,7 +301,7 @@ func (w *heapWalker) clearWeakEntries() {
 // bytes stay counted until that function returns.
 func (t *Thread) ChargeTemporaryMemory(n int) {
 	t.chargeAllocation(n)
-	t.temporaryGoMemoryBytes += n
+	t.scratchMemoryBytes += n
 }
 
 // CountGoMemoryAgainstLimit counts n bytes of Go memory against the script's
@@ -323,10 +323,10 @@ func (b *stringBuilder) write(text string) {
 	if need := len(b.bytes) + len(text); need > cap(b.bytes) {
 		size := max(need, 64, cap(b.bytes)+cap(b.bytes)/2)
 		b.thread.ChargeTemporaryMemory(size)
-		b.thread.temporaryGoMemoryBytes -= cap(b.bytes)
+		b.thread.scratchMemoryBytes -= cap(b.bytes)
 		b.bytes = append(make([]byte, 0, size), b.bytes...)
 	}
-	b.thread.ChargeExecutionSteps(1 + len(text)/bytesCopiedPerInstructionCost)
+	b.thread.ChargeExecutionSteps(1 + len(text)/bytesCountedAsOneInstruction)
 	b.bytes = append(b.bytes, text...)
 }
 

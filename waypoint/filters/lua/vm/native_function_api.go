@@ -191,7 +191,7 @@ func (f *frame) currentPos() *sourcePos {
 func (t *Thread) operandName(level, operand int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil && operand != noOperand {
-		return f.fn.proto.operandNames[o.operandDebugNameIndexes[operand]]
+		return f.fn.proto.operandNames[o.indexesOfOperandNames[operand]]
 	}
 	return ""
 }

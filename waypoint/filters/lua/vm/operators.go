@@ -78,7 +78,7 @@ func (t *Thread) startMetamethod(results returnValueDestination, handler Value, 
 	t.stackTop = slot
 	t.Push(handler)
 	t.Return(args...)
-	if results.afterReturn == afterReturnSkipJumpIfTrue || results.afterReturn == afterReturnSkipJumpIfFalse ||
+	if results.actionAfterReturn == afterReturnSkipJumpIfTrue || results.actionAfterReturn == afterReturnSkipJumpIfFalse ||
 		results.expectedResultCount == 0 {
 		results.firstStackSlot = int32(slot)
 	}
@@ -96,7 +96,7 @@ func (t *Thread) startMetamethod(results returnValueDestination, handler Value, 
 // reaches an __index metamethod that is a function, handler is that function.
 // The caller must then call handler(v, key).
 func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
-	t.chargeStepsForCompare(key)
+	t.addComparisonToCPUUsage(key)
 	operand := 0
 	for range maxIndexMetamethodChain {
 		table := object.Table()
@@ -123,7 +123,7 @@ func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
 
 // getIndexed stores object[key] in the stack slot dst. It returns false if it
 // started a metamethod call instead.
-func (t *Thread) getIndexed(object, key Value, dst int) (done bool) {
+func (t *Thread) getFieldOrCallMetamethod(object, key Value, dst int) (done bool) {
 	v, handler := t.lookupValueOrMetamethod(object, key)
 	if handler.IsNil() {
 		t.stack[dst] = v
@@ -145,7 +145,7 @@ func (t *Thread) indexWithMetamethods(object, key Value) Value {
 
 // setIndexed assigns v to object[key]. It returns false if it started a
 // metamethod call instead.
-func (t *Thread) setIndexed(object, key, v Value) (done bool) {
+func (t *Thread) setFieldOrCallMetamethod(object, key, v Value) (done bool) {
 	operand := 0
 	for range maxIndexMetamethodChain {
 		t.remainingSteps -= 2
@@ -157,7 +157,7 @@ func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 		case handler.IsNil():
 			t.typeError(object, "index", operand)
 		case handler.function() != nil:
-			t.chargeStepsForCompare(key)
+			t.addComparisonToCPUUsage(key)
 			t.startMetamethod(returnValueDestination{}, handler, object, key, v)
 			return false
 		}
@@ -175,7 +175,7 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 	} else if key.isNumber() && !rawEqual(key, key) {
 		t.runtimeError("table index is NaN")
 	}
-	t.chargeStepsForCompare(key)
+	t.addComparisonToCPUUsage(key)
 	t.RawSet(table, key, v)
 }
 
@@ -261,7 +261,7 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 	if jumpIf {
 		then = afterReturnSkipJumpIfFalse
 	}
-	t.startMetamethod(returnValueDestination{expectedResultCount: 1, afterReturn: then}, handler, x, y)
+	t.startMetamethod(returnValueDestination{expectedResultCount: 1, actionAfterReturn: then}, handler, x, y)
 	return false, false
 }
 
@@ -280,7 +280,7 @@ func (t *Thread) less(x, y Value) bool {
 		return x.float() < y.float()
 	}
 	if a, b := x.asLuaString(), y.asLuaString(); a != nil && b != nil {
-		t.chargeStepsForCompare(x)
+		t.addComparisonToCPUUsage(x)
 		return a.text < b.text
 	}
 	handler := t.metamethodOfEitherOperand(x, y, eventLess)
@@ -316,7 +316,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 			t.raiseConcatError(y, last-first)
 		}
 		t.startMetamethod(returnValueDestination{
-			firstStackSlot: int32(last - 1), expectedResultCount: 1, afterReturn: afterReturnResumeConcat,
+			firstStackSlot: int32(last - 1), expectedResultCount: 1, actionAfterReturn: afterReturnResumeConcat,
 		},
 			handler, x, y)
 		return false
@@ -340,7 +340,7 @@ func (t *Thread) raiseConcatError(v Value, i int) {
 // minConcatLenForSpareCapacity is the string length, in bytes, from which the
 // result of a concatenation is allocated with spare capacity. A later
 // concatenation can then append to it without copying.
-const minConcatLenForSpareCapacity = 256
+const minStringLenToOverallocate = 256
 
 // joinStrings returns the concatenation of parts, which must be strings or
 // numbers. As a side effect, each number in parts is replaced by its string
@@ -359,7 +359,7 @@ func (s *State) joinStrings(parts []Value) Value {
 		size += len(parts[i].asLuaString().text)
 	}
 	s.ChargeExecutionSteps(10)
-	var small [minConcatLenForSpareCapacity]byte
+	var small [minStringLenToOverallocate]byte
 	if size < len(small) {
 		n := 0
 		for _, v := range parts {

@@ -36,7 +36,7 @@ func (p *parser) reportUndeclaredReference(name string) {
 }
 
 func (p *parser) chargeSyntaxNodeCost() {
-	p.thread.ChargeTemporaryMemory(syntaxNodeBytes)
+	p.thread.ChargeTemporaryMemory(estimatedBytesPerASTNode)
 	p.thread.ChargeExecutionSteps(50)
 }
 

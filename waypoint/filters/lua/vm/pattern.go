@@ -7,12 +7,12 @@ import "strings"
 // limit on execution steps, so a pattern that takes exponential time aborts the
 // script.
 type patternMatcher struct {
-	thread                   *Thread
-	text, pattern            string
-	recursionDepth           int
-	captureCount             int // how many captures have been opened
-	comparisonsNotYetCounted int // comparisons that have not been charged yet
-	captures                 [maxCaptures]captureSpan
+	thread                 *Thread
+	text, pattern          string
+	recursionDepth         int
+	captureCount           int // how many captures have been opened
+	pendingComparisonCount int // comparisons that have not been charged yet
+	captures               [maxCaptures]captureSpan
 }
 
 // These limits are the same as in LuaJIT. Exceeding them raises an error that
@@ -56,7 +56,7 @@ func (p *patternMatcher) match(s, i int) int {
 
 func (p *patternMatcher) matchItems(s, i int) int {
 	for s != noMatch && i < len(p.pattern) {
-		p.chargeComparisons(2)
+		p.addComparisonsToCPUUsage(2)
 		switch rest := p.pattern[i:]; {
 		case strings.HasPrefix(rest, "()"):
 			return p.openCapture(s, i+2, capturePosition)
@@ -74,7 +74,7 @@ func (p *patternMatcher) matchItems(s, i int) int {
 			continue
 		}
 		next := p.charClassEndIndex(i)
-		p.chargeComparisons((next - i) / 4)
+		p.addComparisonsToCPUUsage((next - i) / 4)
 		class, repeat := p.pattern[i:next], byte(0)
 		if next < len(p.pattern) {
 			repeat = p.pattern[next]
@@ -105,7 +105,7 @@ func (p *patternMatcher) matchItems(s, i int) int {
 func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool) int {
 	end := s
 	for p.matchesClassAt(end, class) {
-		p.chargeComparisons(1 + len(class)/4)
+		p.addComparisonsToCPUUsage(1 + len(class)/4)
 		end++
 	}
 	if atLeastOne {
@@ -125,7 +125,7 @@ func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool
 // where the whole match ends, or noMatch.
 func (p *patternMatcher) matchLazy(s int, class string, i int) int {
 	for ; ; s++ {
-		p.chargeComparisons(1 + len(class)/4)
+		p.addComparisonsToCPUUsage(1 + len(class)/4)
 		if all := p.match(s, i); all != noMatch || !p.matchesClassAt(s, class) {
 			return all
 		}
@@ -186,7 +186,7 @@ func (p *patternMatcher) matchSpecialEscape(s, i int) (end, next int) {
 		p.thread.Errorf("invalid capture index")
 	}
 	again := p.text[p.captures[k].from:p.captures[k].to]
-	p.chargeComparisons(len(again) / 16)
+	p.addComparisonsToCPUUsage(len(again) / 16)
 	if !strings.HasPrefix(p.text[s:], again) {
 		return noMatch, i + 2
 	}
@@ -207,7 +207,7 @@ func (p *patternMatcher) matchBalanced(s int, opens, closes byte) int {
 		return noMatch
 	}
 	for depth, end := 1, s+1; end < len(p.text); end++ {
-		p.chargeComparisons(1)
+		p.addComparisonsToCPUUsage(1)
 		switch p.text[end] {
 		case closes:
 			if depth--; depth == 0 {
@@ -347,10 +347,10 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 
 // chargeComparisons counts n character comparisons against the running script's
 // limit on execution steps. Two comparisons cost one step.
-func (p *patternMatcher) chargeComparisons(n int) {
-	p.comparisonsNotYetCounted += n
-	p.thread.ChargeExecutionSteps(p.comparisonsNotYetCounted / 2)
-	p.comparisonsNotYetCounted %= 2
+func (p *patternMatcher) addComparisonsToCPUUsage(n int) {
+	p.pendingComparisonCount += n
+	p.thread.ChargeExecutionSteps(p.pendingComparisonCount / 2)
+	p.pendingComparisonCount %= 2
 }
 
 // search finds the first match at or after position s, or only at s if anchored

@@ -25,8 +25,8 @@ type programGenerator struct {
 }
 
 type scopedVariable struct {
-	name          string
-	luaTypeLetter byte
+	name        string
+	luaTypeCode byte
 }
 
 // randomExprTemplatesByType lists the templates for random Lua expressions,
@@ -206,7 +206,7 @@ func (g *programGenerator) expandTemplate(template string, depth int) string {
 func (g *programGenerator) pickVariable(kind byte) string {
 	var name string
 	for _, v := range slices.Backward(g.visibleVariables) {
-		if v.luaTypeLetter == kind {
+		if v.luaTypeCode == kind {
 			if name = v.name; g.IntN(2) == 0 {
 				break
 			}
@@ -327,7 +327,7 @@ func (g *programGenerator) writeStatement(depth int) {
 		}
 	case 15, 16, 17, 18:
 		v := g.newVariable(pickRandom(g, []byte("NNSSBLROAA")))
-		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.luaTypeLetter))
+		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.luaTypeCode))
 		g.visibleVariables = append(g.visibleVariables, v)
 	default:
 		g.writeLine(pickRandom(g, simpleStatements))

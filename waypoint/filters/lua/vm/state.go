@@ -110,7 +110,7 @@ func (s *State) Close() { s.trySetReservedMemory(0) }
 
 // bytesCopiedPerInstructionCost is the number of bytes that can be copied or
 // compared in about the time of one instruction.
-const bytesCopiedPerInstructionCost = 32
+const bytesCountedAsOneInstruction = 32
 
 // ChargeExecutionSteps counts n execution steps against the running script's
 // step limit, which bounds its CPU time. It aborts the script if the limit is
@@ -123,11 +123,11 @@ func (s *State) ChargeExecutionSteps(n int) {
 
 // ChargeStepsForBytes counts the cost of copying or comparing n bytes against
 // the running script's limit on execution steps.
-func (s *State) ChargeStepsForBytes(n int) { s.ChargeExecutionSteps(n / bytesCopiedPerInstructionCost) }
+func (s *State) ChargeStepsForBytes(n int) { s.ChargeExecutionSteps(n / bytesCountedAsOneInstruction) }
 
 // chargeStepsForCompare counts the cost of comparing v with another value
 // against the running script's limit on execution steps.
-func (s *State) chargeStepsForCompare(v Value) {
+func (s *State) addComparisonToCPUUsage(v Value) {
 	if o := v.asLuaString(); o != nil {
 		s.ChargeStepsForBytes(len(o.text))
 	}
@@ -221,9 +221,9 @@ func (s *State) CloseRootThread(t *Thread) {
 		clear(frames)
 		t.stack, t.frames, s.reusableRootThread = stack, frames[:0], t
 	}
-	if s.bytesAllocatedByClosedThreads > max(s.reachableBytes/4, memoryOverdraftBytes) || s.reservedBytes == 0 {
+	if s.bytesAllocatedByClosedThreads > max(s.reachableBytes/4, maxBytesBeyondReservation) || s.bytesReservedFromBudget == 0 {
 		s.measureReachableMemory()
 		// If this fails, so does the next task that allocates.
-		s.reserveMemoryWithHeadroom(s.reachableBytes)
+		s.resizeMemoryReservation(s.reachableBytes)
 	}
 }

@@ -113,7 +113,7 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 	s.SetField(pkg, "path", s.String(""))
 	s.SetField(pkg, "cpath", s.String(""))
 	s.SetField(pkg, "config", s.String("/\n;\n?\n!\n-\n"))
-	s.SetField(pkg, "seeall", s.NewFunction(packageSeeAll))
+	s.SetField(pkg, "seeall", s.NewFunction(luaBuiltinPackageSeeall))
 	for name, f := range (NativeFuncsByName{"new": tableNew, "clear": tableClear}) {
 		s.SetField(preload, "table."+name, s.NewFunction(func(t *Thread) int {
 			t.Push(t.NewFunction(f))
@@ -141,13 +141,13 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 		return t.Return(loaded.Get(name))
 	}, loaded.Value(), preload.Value()))
 	s.SetField(s.globals, "module", s.NewFunction(func(t *Thread) int {
-		return defineModule(t, loaded)
+		return luaBuiltinModule(t, loaded)
 	}, loaded.Value()))
 	return pkg
 }
 
 // defineModule implements Lua 5.1's module(name, ...).
-func defineModule(t *Thread, loaded *Table) int {
+func luaBuiltinModule(t *Thread, loaded *Table) int {
 	name := t.CheckString(1)
 	m := loaded.Field(name).Table()
 	if m == nil {
@@ -176,7 +176,7 @@ func defineModule(t *Thread, loaded *Table) int {
 	return 0
 }
 
-func packageSeeAll(t *Thread) int {
+func luaBuiltinPackageSeeall(t *Thread) int {
 	m := t.CheckTable(1)
 	if m.metatable == nil {
 		m.metatable = t.NewTable(0, 1)

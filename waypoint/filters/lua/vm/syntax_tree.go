@@ -83,4 +83,4 @@ type stmt struct {
 
 // syntaxNodeBytes is the memory charged for each syntax tree node while a chunk
 // is compiled, in bytes. It includes the code that is generated for the node.
-const syntaxNodeBytes = int(max(unsafe.Sizeof(expr{}), unsafe.Sizeof(stmt{}))) + 32
+const estimatedBytesPerASTNode = int(max(unsafe.Sizeof(expr{}), unsafe.Sizeof(stmt{}))) + 32

@@ -65,7 +65,7 @@ func hashOf(key Value) uint32 {
 	if key.isNumber() && key.float() == 0 {
 		return 0 // 0 and -0 are the same key.
 	}
-	return uint32(maphash.Comparable(hashSeed, key.kindOrNumberBits^uint64(uintptr(key.objectPtr))))
+	return uint32(maphash.Comparable(hashSeed, key.typeTagOrFloatBits^uint64(uintptr(key.objectPtr))))
 }
 
 // findEntry returns the index of key in t.hashEntries, or -1 if the key is not
@@ -118,12 +118,12 @@ func (t *Table) Field(name string) Value { return t.Get((&luaString{text: name})
 // Next returns the entry that follows key in a traversal, which starts with the
 // key nil. At the end it returns a nil key. It raises an error if key is not in
 // the table.
-func (t *Thread) Next(table *Table, key Value) (next, value Value) {
+func (t *Thread) NextTableEntry(table *Table, key Value) (next, value Value) {
 	position := 0 // counts through array and then through entries
 	if i, ok := arrayIndex(key, len(table.array)); ok {
 		position = i + 1
 	} else if !key.IsNil() {
-		t.chargeStepsForCompare(key)
+		t.addComparisonToCPUUsage(key)
 		i := table.findEntry(key, hashOf(key))
 		// The array shrinks when a traversal removes its last element.
 		if _, trimmed := arrayIndex(key, cap(table.array)); i < 0 && !trimmed {

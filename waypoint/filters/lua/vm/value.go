@@ -13,13 +13,13 @@ import (
 // [Kind] and objectPtr points to the object, if there is one. Unlike an
 // interface, this layout stores a number without allocating.
 type Value struct {
-	objectPtr        unsafe.Pointer
-	kindOrNumberBits uint64
+	objectPtr          unsafe.Pointer
+	typeTagOrFloatBits uint64
 }
 
 // numberTypeTag marks a [Value] as a number: the Value's object pointer is set
 // to this variable's address. The variable itself is never read or written.
-var numberTypeTag byte
+var sentinelForNumberValues byte
 
 // Kind is the type of a Value.
 type Kind uint8
@@ -46,7 +46,9 @@ func (k Kind) String() string {
 }
 
 // NumberValue returns n as a Value.
-func NumberValue(n float64) Value { return Value{unsafe.Pointer(&numberTypeTag), math.Float64bits(n)} }
+func NumberValue(n float64) Value {
+	return Value{unsafe.Pointer(&sentinelForNumberValues), math.Float64bits(n)}
+}
 
 // Int returns n as a Value.
 func Int(n int) Value { return NumberValue(float64(n)) }
@@ -54,9 +56,9 @@ func Int(n int) Value { return NumberValue(float64(n)) }
 // Bool returns b as a Value.
 func Bool(b bool) Value {
 	if b {
-		return Value{kindOrNumberBits: uint64(KindTrue)}
+		return Value{typeTagOrFloatBits: uint64(KindTrue)}
 	}
-	return Value{kindOrNumberBits: uint64(KindFalse)}
+	return Value{typeTagOrFloatBits: uint64(KindFalse)}
 }
 
 // Kind returns the type of v.
@@ -64,23 +66,23 @@ func (v Value) Kind() Kind {
 	if v.isNumber() {
 		return KindNumber
 	}
-	return Kind(v.kindOrNumberBits)
+	return Kind(v.typeTagOrFloatBits)
 }
 
 // IsNil reports whether v is nil.
 func (v Value) IsNil() bool { return v == Value{} }
 
 // Truthy reports whether v is neither nil nor false.
-func (v Value) Truthy() bool { return v.objectPtr != nil || v.kindOrNumberBits == uint64(KindTrue) }
+func (v Value) Truthy() bool { return v.objectPtr != nil || v.typeTagOrFloatBits == uint64(KindTrue) }
 
-func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&numberTypeTag) }
-func (v Value) float() float64 { return math.Float64frombits(v.kindOrNumberBits) }
+func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&sentinelForNumberValues) }
+func (v Value) float() float64 { return math.Float64frombits(v.typeTagOrFloatBits) }
 
 // pointerIfTypeMatches returns the object pointer of v if v has kind k, and nil
 // otherwise. Every conversion of that pointer to a concrete type goes through
 // this check.
 func (v Value) pointerIfTypeMatches(k Kind) unsafe.Pointer {
-	if v.kindOrNumberBits != uint64(k) || v.isNumber() {
+	if v.typeTagOrFloatBits != uint64(k) || v.isNumber() {
 		return nil
 	}
 	return v.objectPtr
@@ -170,7 +172,7 @@ func (s *luaString) cachedHash() uint32 {
 
 // A luaStringWithInlineBytes stores a short string and its bytes in a single
 // allocation.
-type luaStringWithInlineBytes struct {
+type inlineShortString struct {
 	luaString
 	bytes [16]byte
 }
@@ -186,7 +188,7 @@ func (s *State) String(text string) Value {
 			*c = s.newShortString(text)
 		}
 		return (*c).value()
-	case len(text) <= len(luaStringWithInlineBytes{}.bytes):
+	case len(text) <= len(inlineShortString{}.bytes):
 		return s.newShortString(text).value()
 	}
 	b := s.allocBytes(len(text))
@@ -198,8 +200,8 @@ func (s *State) String(text string) Value {
 func (s *State) Bytes(b []byte) Value { return s.String(unsafeString(b)) }
 
 func (s *State) newShortString(text string) *luaString {
-	s.chargeAllocation(stringSize + len(luaStringWithInlineBytes{}.bytes))
-	o := &luaStringWithInlineBytes{}
+	s.chargeAllocation(stringSize + len(inlineShortString{}.bytes))
+	o := &inlineShortString{}
 	o.text, o.retainedBytes = unsafeString(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
 	return &o.luaString
 }

@@ -31,7 +31,7 @@ func (f *Fetcher) checkAddress(_, address string, _ syscall.RawConn) error {
 	if err != nil {
 		return err
 	}
-	if netguard.IsCloudMetadataAddr(to.Addr()) || to == f.testBlockedAddr {
+	if netguard.IsCloudMetadataAddr(to.Addr()) || to == f.blockedAddrForTests {
 		return &forbiddenAddressError{to.Addr(), "it is a link-local or cloud metadata address"}
 	}
 	for _, p := range f.BlockedRanges {

@@ -76,7 +76,7 @@ type Fetcher struct {
 
 	// testBlockedAddr is treated like a cloud metadata address. Tests run a
 	// server there, so that they never need to dial a real metadata service.
-	testBlockedAddr netip.AddrPort
+	blockedAddrForTests netip.AddrPort
 }
 
 // FetchModule downloads the module that s describes. Its errors contain no

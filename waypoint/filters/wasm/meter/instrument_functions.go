@@ -21,7 +21,7 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	set := slices.Concat([]byte{opGlobalSet}, fuel)
 	check := slices.Concat(
 		get, []byte{opConst, 1, opSub}, set, get, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opCall},
-		binary.AppendUvarint(nil, uint64(m.timeSliceExpiredFuncIndex())), []byte{opEnd},
+		binary.AppendUvarint(nil, uint64(m.indexOfTimeSliceHandler())), []byte{opEnd},
 	)
 	out := binary.AppendUvarint(nil, uint64(n)+1)
 	for i := range n {
@@ -42,7 +42,7 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	rest := slices.Concat(
 		// Growing the memory by zero pages makes wazero leave the machine code,
 		// which lets Go preempt the goroutine.
-		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst}, encodeSignedLEB128(LoopsAndCallsPerTimeSlice), set,
+		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst}, encodeUintAsSignedLEB128(OperationsPerCPUTimeSlice), set,
 		getSlices, []byte{opConst, 1, opSub, opGlobalSet}, slicesLeft,
 		getSlices, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opUnreachable, opEnd, opEnd},
 	)
@@ -104,7 +104,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 			} else if f.skipBulkOperands(r, subOpcode) {
 				f.rewrittenBody = append(f.rewrittenBody, code[from:at]...)
 				from = at
-				f.emitCPUAccountingForBulkOp()
+				f.emitMeteringForBulkMemoryOp()
 			}
 		default:
 			skipOperands(r, op)
@@ -117,10 +117,10 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	var prologue []byte
 	if calls {
 		prologue = slices.Concat(
-			[]byte{opGlobalGet}, stack, []byte{opConst}, encodeSignedLEB128(64+8*f.scratchLocal),
+			[]byte{opGlobalGet}, stack, []byte{opConst}, encodeUintAsSignedLEB128(64+8*f.scratchLocal),
 			[]byte{opAdd, opLocalTee}, frame,
-			[]byte{opConst}, encodeSignedLEB128(maxStackBytes), []byte{opGreaterUnsigned},
-			f.conditionalTrapCode(TrapStackExceeded),
+			[]byte{opConst}, encodeUintAsSignedLEB128(maxStackBytes), []byte{opGreaterUnsigned},
+			f.generateTrapIfNonZero(TrapStackExceeded),
 		)
 	}
 	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.rewrittenBody), nil
@@ -130,7 +130,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 // traps if the value is not zero. Before trapping, the bytecode writes the code
 // reason to the exported global named [CPUBudgetGlobalName]. The host reads
 // that global to find out why the module trapped.
-func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
+func (f *funcRewriter) generateTrapIfNonZero(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
 	return append(binary.AppendUvarint(code, uint64(f.cpuCounterGlobalIndex())+1), opUnreachable, opEnd)
 }
@@ -140,14 +140,14 @@ func (f *funcRewriter) conditionalTrapCode(reason int8) []byte {
 // [Instrument] has lowered. Envoy has no such limit, so a plugin that ignored
 // the failure would silently behave differently than in Envoy.
 func (f *funcRewriter) emitTableGrowCheck(table uint32) {
-	if uint64(table) >= uint64(len(f.maxSizeCappedByTableIndex)) || !f.maxSizeCappedByTableIndex[table] {
+	if uint64(table) >= uint64(len(f.isTableSizeCapped)) || !f.isTableSizeCapped[table] {
 		return
 	}
 	const minusOne = 0x7f
 	result := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
 		[]byte{opLocalTee}, result, []byte{opLocalGet}, result, []byte{opConst, minusOne, opEqual},
-		f.conditionalTrapCode(TrapTableExceeded),
+		f.generateTrapIfNonZero(TrapTableExceeded),
 	)...)
 }
 
@@ -155,7 +155,7 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 // or table instruction against the CPU budget. Every 64 bytes written cost as
 // much as one loop iteration. The code reads the instruction's length operand
 // from the top of the stack and leaves it there.
-func (f *funcRewriter) emitCPUAccountingForBulkOp() {
+func (f *funcRewriter) emitMeteringForBulkMemoryOp() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
 		[]byte{opLocalTee}, length, f.getFuelCode, []byte{opLocalGet}, length,

@@ -37,7 +37,7 @@ const StackSizeGlobalName = "gowaypoint.stack"
 // the global [CPUBudgetGlobalName]. It equals about a minute of CPU time. The
 // unit is [LoopsAndCallsPerTimeSlice] loop iterations or function calls. The
 // budget is enough for plugins that compile thousands of rules when they start.
-const InitialCPUBudgetSlices = 120_000
+const CPUTimeSlicesAtStartup = 120_000
 
 // These are the values of [CPUBudgetGlobalName] after a module has trapped on a
 // limit other than CPU time.
@@ -61,7 +61,7 @@ const (
 // that a module may execute in one CPU time slice. A slice takes a fraction of
 // a millisecond, which is the longest that other goroutines may wait for the
 // CPU.
-const LoopsAndCallsPerTimeSlice = 100_000
+const OperationsPerCPUTimeSlice = 100_000
 
 // These are the IDs of a module's sections. Sections appear in the order of
 // their IDs, except that custom sections may appear anywhere.
@@ -115,7 +115,7 @@ type moduleInfo struct {
 	hasMemory                              bool
 	// maxSizeCappedByTableIndex records for each table whether its maximum size
 	// has been lowered.
-	maxSizeCappedByTableIndex []bool
+	isTableSizeCapped []bool
 }
 
 // cpuCounterGlobalIndex returns the index of the first of three globals that
@@ -129,7 +129,7 @@ func (m *moduleInfo) cpuCounterGlobalIndex() uint32 {
 
 // timeSliceExpiredFuncIndex returns the index of the added Wasm function that
 // runs whenever the module has used up a CPU time slice.
-func (m *moduleInfo) timeSliceExpiredFuncIndex() uint32 {
+func (m *moduleInfo) indexOfTimeSliceHandler() uint32 {
 	return m.importedFuncCount + uint32(len(m.typeIndexByFunc))
 } // the function count fits in 32 bits
 
@@ -259,9 +259,9 @@ func (m *moduleInfo) appendCPUAndStackGlobals(body []byte, r *binaryReader) []by
 	if len(r.remainingBytes) > 0 {
 		m.definedGlobalCount = r.readU32()
 	}
-	for _, initial := range []uint32{LoopsAndCallsPerTimeSlice, InitialCPUBudgetSlices, 0} {
+	for _, initial := range []uint32{OperationsPerCPUTimeSlice, CPUTimeSlicesAtStartup, 0} {
 		body = appendToVector(body,
-			slices.Concat([]byte{typeI32, 1, opConst}, encodeSignedLEB128(initial), []byte{opEnd}))
+			slices.Concat([]byte{typeI32, 1, opConst}, encodeUintAsSignedLEB128(initial), []byte{opEnd}))
 	}
 	return body
 }
@@ -275,7 +275,7 @@ func (m *moduleInfo) limitTableSizes(r *binaryReader) []byte {
 		kind := r.readByte()
 		initial, declared := r.readMemoryOrTableLimits()
 		limit := min(declared, initial+maxTableGrowth)
-		m.maxSizeCappedByTableIndex = append(m.maxSizeCappedByTableIndex, limit < declared)
+		m.isTableSizeCapped = append(m.isTableSizeCapped, limit < declared)
 		out = binary.AppendUvarint(binary.AppendUvarint(append(out, kind, 1), initial), limit)
 	}
 	return out
@@ -320,7 +320,7 @@ func (m *moduleInfo) readImports(r *binaryReader) {
 
 // encodeSignedLEB128 returns the non-negative number v in signed LEB128
 // encoding.
-func encodeSignedLEB128(v uint32) (out []byte) {
+func encodeUintAsSignedLEB128(v uint32) (out []byte) {
 	for v >= 0x40 {
 		out = append(out, byte(v&0x7f|0x80)) // seven bits
 		v >>= 7

@@ -71,11 +71,11 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 			t.Errorf("%d: %d, %v", x, got, err)
 		}
 	}
-	if _, err := runModule(t, mustInstrument(t, sum), 3*LoopsAndCallsPerTimeSlice, 3); err == nil ||
+	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 3); err == nil ||
 		!strings.Contains(err.Error(), "unreachable") {
 		t.Errorf("too long: %v", err)
 	}
-	if _, err := runModule(t, mustInstrument(t, sum), 3*LoopsAndCallsPerTimeSlice, 5); err != nil {
+	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 5); err != nil {
 		t.Errorf("long enough: %v", err)
 	}
 	for name, code := range map[string][]byte{

@@ -15,7 +15,7 @@ type ModuleSize struct {
 }
 
 // Measure returns the [ModuleSize] of a module without copying or compiling it.
-func Measure(wasm []byte) (ModuleSize, error) {
+func MeasureModuleSize(wasm []byte) (ModuleSize, error) {
 	const header, pageSize, elementSize = 8, 64 << 10, 8
 	if len(wasm) < header || string(wasm[:4]) != "\x00asm" {
 		return ModuleSize{}, errors.New("not a WebAssembly module")

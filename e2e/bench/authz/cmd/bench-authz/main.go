@@ -166,7 +166,7 @@ func measureEnvoy(ctx context.Context, o *commandFlags, r *authzbench.Report) er
 		return err
 	}
 	for _, n := range authzbench.PolicyCounts {
-		for request, want := range authzbench.ExpectedAllowedByRequest(n) {
+		for request, want := range authzbench.RequestsWithExpectedDecisions(n) {
 			if got, err := e.Decide(n, request); err != nil || got != want {
 				return errors.Join(fmt.Errorf("envoy with %d policies, %+v: allowed %v, %w; want %v", n, request, got,
 					err, want), e.Stop())

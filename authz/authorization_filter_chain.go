@@ -1,0 +1,206 @@
+package authz
+
+import (
+	"fmt"
+	"math"
+	"strings"
+)
+
+// A Stage is one step of a [Chain] and corresponds to one Envoy authorization
+// filter. It holds the policies that the filter enforces and the shadow
+// policies whose decision it only reports.
+type Stage struct {
+	// Shadow holds policies whose decision is reported but not enforced. It is
+	// evaluated before Enforced. It may be nil.
+	Shadow *PolicySet
+	// Enforced holds the policies that decide the request. If it is nil, the
+	// stage enforces nothing.
+	Enforced *PolicySet
+	// Provider names the extension provider to which a CUSTOM action delegates
+	// the decision. It is empty for all other actions. If Provider is set, a
+	// request that matches Shadow must be checked with ext_authz, which is
+	// outside this package.
+	Provider string
+}
+
+// A Chain is the sequence of authorization stages that a request passes
+// through, in istiod's order: CUSTOM, AUDIT, DENY, ALLOW. A request is allowed
+// if every stage allows it. A nil or empty Chain enforces nothing. A Chain is
+// safe for concurrent use.
+type Chain []Stage
+
+// Current returns c itself. Packages httpauthz and grpcauthz call Current to
+// get the policies to enforce. The method lets you pass them a fixed Chain
+// instead of a file watcher whose chain changes.
+func (c Chain) Current() Chain { return c }
+
+// A Verdict is the result of evaluating a [Chain] for a request. The zero
+// Verdict denies.
+type Verdict struct {
+	// Decision is the first denial or, if there is none, the decision of the
+	// last enforcing stage. If no stage enforces anything, it is
+	// Decision{Allowed: true}.
+	Decision
+	// Stage is the index of the stage that produced Decision, or -1 if nothing
+	// is enforced.
+	Stage int `json:"stage"`
+	// Custom is the match that delegates the request to an extension provider,
+	// which must then also allow the request. It is nil if no provider has to
+	// be called. If several providers match, Custom is the first match, and
+	// [Chain.Explain] reports all of them.
+	Custom *Decision `json:"custom,omitempty"`
+	// Audit is the match of an enforced AUDIT (LOG) stage, or nil if no AUDIT
+	// policy matched.
+	Audit *Decision `json:"audit,omitempty"`
+	// DryRunDeny and DryRunAllow are the decisions of the dry-run policies
+	// evaluated in isolation, as in Envoy's shadow counters. Each is nil if
+	// there are no such policies. They never affect Decision. Use
+	// [Chain.DecideAsEnforced] to find out the effect of enforcing them.
+	DryRunDeny  *Decision `json:"dryRunDeny,omitempty"`
+	DryRunAllow *Decision `json:"dryRunAllow,omitempty"`
+}
+
+// String returns the decision as a sentence. The sentence also states if an
+// extension provider still has to allow the request.
+func (v Verdict) String() string {
+	if v.Allowed && v.Custom != nil {
+		return v.Decision.String() + ", provided that the extension provider of " + v.Custom.Policy + " allows it"
+	}
+	return v.Decision.String()
+}
+
+// Decide evaluates the stages in order and returns the result for r. It does
+// not allocate. As in Envoy, a denial ends the evaluation, so the dry-run
+// results of later stages are then not reported.
+func (c Chain) Decide(r *Request) Verdict {
+	v := Verdict{Decision: Decision{Allowed: true}, Stage: -1}
+	for i := range c {
+		if !v.updateFromRBACFilter(i, &c[i], r) {
+			break
+		}
+	}
+	return v
+}
+
+// evaluateAuthzFilter evaluates one RBAC filter of a [Chain] for the request r
+// and updates v with the result. The argument s holds the filter's enforced and
+// dry-run policies, and i is its index in the chain. evaluateAuthzFilter
+// returns false if the filter denies the request.
+func (v *Verdict) updateFromRBACFilter(i int, s *Stage, r *Request) bool {
+	if s.Shadow != nil {
+		d := s.Shadow.decide(r)
+		switch {
+		case s.Provider != "":
+			if d.Policy != "" && v.Custom == nil {
+				v.Custom = d
+			}
+		case s.Shadow.action == Allow:
+			v.DryRunAllow = d
+		case s.Shadow.action == Deny:
+			v.DryRunDeny = d
+		}
+	}
+	if s.Enforced == nil {
+		return true
+	}
+	d := s.Enforced.decide(r)
+	if d.Action == Log {
+		if d.Policy != "" {
+			v.Audit = d
+		}
+		return true
+	}
+	v.Decision, v.Stage = *d, i
+	return d.Allowed
+}
+
+// A ChainExplanation is a [Verdict] together with the explanation of every
+// stage.
+type ChainExplanation struct {
+	Verdict Verdict            `json:"verdict"`
+	Stages  []StageExplanation `json:"stages"`
+}
+
+// A StageExplanation explains how one RBAC filter of a [Chain] evaluated a
+// request. Enforced covers the filter's enforced policies, and Shadow covers
+// its dry-run or CUSTOM policies. Either field is nil if the filter has no such
+// policies.
+type StageExplanation struct {
+	Provider string       `json:"provider,omitempty"`
+	Shadow   *Explanation `json:"shadow,omitempty"`
+	Enforced *Explanation `json:"enforced,omitempty"`
+	// Reached is false for the stages after a denial. Such a stage does not
+	// contribute to the result, and its explanations show the decision that it
+	// would have made.
+	Reached bool `json:"reached"`
+}
+
+// Explain returns the same result as [Chain.Decide], together with its reasons.
+// It also explains the stages that the request does not reach.
+func (c Chain) Explain(r *Request) ChainExplanation { return c.ExplainTop(r, math.MaxInt) }
+
+// ExplainTop is like [Chain.Explain], but explains at most n policies of each
+// policy set in the chain. It selects the deciding policy first, then the other
+// matching policies, then the policies that were closest to matching; see
+// [PolicySet.ExplainTop].
+func (c Chain) ExplainTop(r *Request, n int) ChainExplanation {
+	x := ChainExplanation{Verdict: Verdict{Decision: Decision{Allowed: true}, Stage: -1}}
+	reached := true
+	for i := range c {
+		s := StageExplanation{Provider: c[i].Provider, Reached: reached}
+		if c[i].Shadow != nil {
+			e := c[i].Shadow.ExplainTop(r, n)
+			s.Shadow = &e
+		}
+		if c[i].Enforced != nil {
+			e := c[i].Enforced.ExplainTop(r, n)
+			s.Enforced = &e
+		}
+		x.Stages = append(x.Stages, s)
+		if reached {
+			reached = x.Verdict.updateFromRBACFilter(i, &c[i], r)
+		}
+	}
+	return x
+}
+
+// String formats the explanation as several lines: first the decision, then
+// each stage with its policies.
+func (x ChainExplanation) String() string {
+	var b strings.Builder
+	switch v := &x.Verdict; {
+	case v.Allowed && v.Custom != nil:
+		fmt.Fprintf(&b, "allowed if the extension provider of %s allows it\n", v.Custom.Policy)
+	case v.Allowed && v.Stage < 0:
+		b.WriteString("allowed: no policy is enforced\n")
+	case v.Allowed:
+		b.WriteString("allowed\n")
+	case v.Policy != "":
+		fmt.Fprintf(&b, "denied by %s\n", v.Policy)
+	default:
+		b.WriteString("denied: no ALLOW policy matched\n")
+	}
+	for i := range x.Stages {
+		s := &x.Stages[i]
+		about := ""
+		if !s.Reached {
+			about = " (not reached)"
+		}
+		if s.Shadow != nil {
+			kind := "dry run"
+			if s.Provider != "" {
+				kind = fmt.Sprintf("CUSTOM rules for provider %q", s.Provider)
+			}
+			fmt.Fprintf(&b, "stage %d%s, %s: %s", i+1, about, kind, indentContinuation(s.Shadow.String()))
+		}
+		if s.Enforced != nil {
+			fmt.Fprintf(&b, "stage %d%s: %s", i+1, about, indentContinuation(s.Enforced.String()))
+		}
+	}
+	return b.String()
+}
+
+// indentContinuation indents every line of text except the first.
+func indentContinuation(text string) string {
+	return strings.ReplaceAll(strings.TrimSuffix(text, "\n"), "\n", "\n  ") + "\n"
+}

@@ -1,0 +1,199 @@
+package istio
+
+import (
+	"maps"
+	"slices"
+)
+
+// A meshIndex is a [Mesh] with lookup tables, and with caches for results that
+// many policies need. With it, the cost of analyzing one policy depends on the
+// objects that the policy affects and not on the size of the mesh.
+type meshIndex struct {
+	*Mesh
+	gateways                 map[string]*Gateway // by namespace/name
+	gatewaysByName           map[string]*Gateway // by name only; the first one wins
+	servicesByNamespace      map[string][]*Service
+	servicesByName           map[string]*Service // by kind/name; the last one wins
+	servicesByWaypoint       map[*Gateway][]*Service
+	waypointsUsedByWorkloads map[string]bool // waypoints in use, by namespace/name
+	workloads                labelIndex[*Workload]
+	policies                 labelIndex[*Policy] // policies without targetRefs
+	servicesByWorkload       map[*Workload][]*Service
+	sliceIndexByService      map[*Service]int
+
+	workloadIsRestrictedCache        map[*Workload]bool
+	servicesReachableWithoutWaypoint map[*Gateway][]*Service
+	tcpServicesByWaypoint            map[*Gateway][]*Service
+	gatewayCanReachNamespace         map[gatewayNamespacePair]bool
+}
+
+// A gatewayAndNamespaceKey is a cache key for the question "do the
+// namespace-wide ALLOW policies of this namespace allow connections from this
+// gateway?". The results are cached in
+// meshIndex.namespaceAcceptsGatewayTraffic.
+type gatewayNamespacePair struct {
+	gateway   *Gateway
+	namespace string
+}
+
+// A labelIndex finds Kubernetes objects of type T by namespace and label. The
+// map key is the namespace. Each value indexes that namespace's objects by
+// label, and keeps a separate list of the objects without labels.
+type labelIndex[T any] map[string]*namespaceLabelIndex[T]
+
+type namespaceLabelIndex[T any] struct {
+	allObjects, unlabeled []T
+	byLabel               map[string][]T // keys have the form app=cart
+}
+
+func (b labelIndex[T]) getOrCreateNamespaceIndex(namespace string) *namespaceLabelIndex[T] {
+	if b[namespace] == nil {
+		b[namespace] = &namespaceLabelIndex[T]{byLabel: map[string][]T{}}
+	}
+	return b[namespace]
+}
+
+func (m *Mesh) buildIndex() *meshIndex {
+	x := &meshIndex{
+		Mesh: m, gateways: map[string]*Gateway{}, gatewaysByName: map[string]*Gateway{},
+		servicesByNamespace: map[string][]*Service{}, servicesByName: map[string]*Service{},
+		servicesByWaypoint: map[*Gateway][]*Service{}, waypointsUsedByWorkloads: map[string]bool{},
+		workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{},
+		servicesByWorkload: map[*Workload][]*Service{}, sliceIndexByService: map[*Service]int{},
+		workloadIsRestrictedCache: map[*Workload]bool{}, servicesReachableWithoutWaypoint: map[*Gateway][]*Service{},
+		tcpServicesByWaypoint:    map[*Gateway][]*Service{},
+		gatewayCanReachNamespace: map[gatewayNamespacePair]bool{},
+	}
+	for i := len(m.Gateways) - 1; i >= 0; i-- { // the first gateway with a name wins
+		g := &m.Gateways[i]
+		x.gateways[g.Namespace+"/"+g.Name], x.gatewaysByName[g.Name] = g, g
+	}
+	for i := range m.Workloads {
+		w := &m.Workloads[i]
+		in := x.workloads.getOrCreateNamespaceIndex(w.Namespace)
+		in.allObjects = append(in.allObjects, w)
+		for k, v := range w.Labels {
+			in.byLabel[k+"="+v] = append(in.byLabel[k+"="+v], w)
+		}
+		if w.Waypoint != nil {
+			x.waypointsUsedByWorkloads[w.Waypoint.Namespace+"/"+w.Waypoint.Name] = true
+		}
+	}
+	for i := range m.Services {
+		s := &m.Services[i]
+		x.servicesByNamespace[s.Namespace] = append(x.servicesByNamespace[s.Namespace], s)
+		x.servicesByName[s.Kind+"/"+s.Name] = s
+		x.sliceIndexByService[s] = i
+		if g := x.waypointOfService(s); g != nil {
+			x.servicesByWaypoint[g] = append(x.servicesByWaypoint[g], s)
+			if _, tcp := s.portsByProtocol(); len(tcp) > 0 {
+				x.tcpServicesByWaypoint[g] = append(x.tcpServicesByWaypoint[g], s)
+			}
+		}
+		for _, w := range x.workloadsOfService(s) {
+			x.servicesByWorkload[w] = append(x.servicesByWorkload[w], s)
+		}
+	}
+	for i := range m.Policies {
+		p := &m.Policies[i]
+		if len(targetRefs(p.Spec)) > 0 {
+			continue
+		}
+		in := x.policies.getOrCreateNamespaceIndex(p.Namespace)
+		if labels := p.Spec.GetSelector().GetMatchLabels(); len(labels) > 0 {
+			k := slices.Min(slices.Collect(maps.Keys(labels)))
+			in.byLabel[k+"="+labels[k]] = append(in.byLabel[k+"="+labels[k]], p)
+		} else {
+			in.unlabeled = append(in.unlabeled, p)
+		}
+	}
+	return x
+}
+
+func (x *meshIndex) gateway(namespace, name string) *Gateway { return x.gateways[namespace+"/"+name] }
+
+// waypointOfService returns the waypoint that handles the traffic to s, or nil
+// if there is none.
+func (x *meshIndex) waypointOfService(s *Service) *Gateway {
+	if s.Waypoint == nil {
+		return nil
+	}
+	g := x.gateway(s.Waypoint.Namespace, s.Waypoint.Name)
+	if g == nil || !g.IsWaypoint() || !g.Takes("service") {
+		return nil
+	}
+	return g
+}
+
+// workloadsOfService returns the workloads that the selector of s matches.
+func (x *meshIndex) workloadsOfService(s *Service) []*Workload {
+	if len(s.Selector) == 0 {
+		return nil
+	}
+	return x.workloadsWithLabels(s.Namespace, s.Selector)
+}
+
+// workloadsWithLabels returns the workloads in namespace that have all of the
+// given labels.
+func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]string) []*Workload {
+	in := x.workloads.getOrCreateNamespaceIndex(namespace)
+	candidates := in.allObjects
+	for k, v := range labels {
+		if some := in.byLabel[k+"="+v]; len(some) < len(candidates) {
+			candidates = some
+		}
+	}
+	var out []*Workload
+	for _, w := range candidates {
+		if matchesLabels(labels, w.Labels) {
+			out = append(out, w)
+		}
+	}
+	return out
+}
+
+// selectedWorkloads returns the workloads that the policy applies to, in the
+// order of Mesh.Workloads.
+func (e *policyEnforcementAnalyzer) selectedWorkloads() []*Workload {
+	var all []*Workload
+	if e.policy.Namespace != e.rootNamespace {
+		all = e.mesh.workloadsWithLabels(e.policy.Namespace, e.policy.Spec.GetSelector().GetMatchLabels())
+	} else {
+		for i := range e.mesh.Workloads {
+			all = append(all, &e.mesh.Workloads[i])
+		}
+	}
+	return slices.DeleteFunc(all, func(w *Workload) bool { return !e.selectsWorkload(w) })
+}
+
+// servicesInScope returns the services in the policy's namespace, or all
+// services if the policy is in the root namespace.
+func (e *policyEnforcementAnalyzer) servicesInScope() []*Service {
+	if e.policy.Namespace != e.rootNamespace {
+		return e.mesh.servicesByNamespace[e.policy.Namespace]
+	}
+	var all []*Service
+	for i := range e.mesh.Services {
+		all = append(all, &e.mesh.Services[i])
+	}
+	return all
+}
+
+// candidatePoliciesForWorkload returns the policies without targetRefs that may
+// apply to w. The first result lists the policies that select one of the
+// workload's labels. The second result lists the policies without selector
+// labels, grouped by namespace.
+func (e *policyEnforcementAnalyzer) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
+	scopes := []string{w.Namespace}
+	if w.Namespace != e.rootNamespace {
+		scopes = append(scopes, e.rootNamespace)
+	}
+	for _, namespace := range scopes {
+		in := e.mesh.policies.getOrCreateNamespaceIndex(namespace)
+		plain = append(plain, in.unlabeled)
+		for k, v := range w.Labels {
+			selecting = append(selecting, in.byLabel[k+"="+v]...)
+		}
+	}
+	return selecting, plain
+}

@@ -1,0 +1,231 @@
+package dnf
+
+import (
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// A RequestAttribute is an attribute that a [AttributeConstraint] can restrict.
+// Kind is the type of attribute. Name distinguishes attributes of the same
+// kind, such as different headers.
+type RequestAttribute struct {
+	Kind AttributeKind
+	// Name is the header name in lower case, the claim name (a][b for a nested
+	// claim), or filter[key] for metadata. It is empty for kinds that have only
+	// one attribute.
+	Name string
+}
+
+// An AttributeKind is the type of a [RequestAttribute], such as a path or a
+// header.
+type AttributeKind string
+
+// The kinds of request attributes. The values appear in reports.
+const (
+	// Source is the client's identity: its trust domain, namespace and service
+	// account.
+	Source        AttributeKind = "source"
+	SourceIP      AttributeKind = "source IP"
+	RemoteIP      AttributeKind = "remote IP"
+	Token         AttributeKind = "token" // issuer and subject of the JWT
+	Claim         AttributeKind = "claim"
+	Method        AttributeKind = "method"
+	Host          AttributeKind = "host"
+	Path          AttributeKind = "path"
+	Port          AttributeKind = "port"
+	Header        AttributeKind = "header"
+	DestinationIP AttributeKind = "destination IP"
+	ServerName    AttributeKind = "server name"
+	Metadata      AttributeKind = "metadata"
+	Unknown       AttributeKind = "unknown" // an unrecognized condition key
+)
+
+func (d RequestAttribute) String() string {
+	if d.Name == "" {
+		return string(d.Kind)
+	}
+	return string(d.Kind) + " " + strings.ReplaceAll(d.Name, "][", ".")
+}
+
+// sourceFields and operationFields list the positive and negative fields of a
+// rule's source and operation.
+var (
+	sourceFields = []policyFieldWithNotForm{
+		{"principals", "notPrincipals", Source}, {"requestPrincipals", "notRequestPrincipals", Token},
+		{"namespaces", "notNamespaces", Source}, {"serviceAccounts", "notServiceAccounts", Source},
+		{"trustDomains", "notTrustDomains", Source}, {"ipBlocks", "notIpBlocks", SourceIP},
+		{"remoteIpBlocks", "notRemoteIpBlocks", RemoteIP},
+	}
+	operationFields = []policyFieldWithNotForm{
+		{"hosts", "notHosts", Host}, {"methods", "notMethods", Method}, {"paths", "notPaths", Path},
+		{"ports", "notPorts", Port},
+	}
+)
+
+type policyFieldWithNotForm struct {
+	name, negatedName string
+	testedAttribute   AttributeKind
+}
+
+// ConstraintsOfRuleSource returns the constraints of the rule source s. The
+// argument fieldPath is the path of s in the policy.
+func ExtractSourceConstraints(fieldPath string, s *securityv1beta1.Source) []AttributeConstraint {
+	return fieldConstraints(fieldPath, s.ProtoReflect(), sourceFields)
+}
+
+// OperationConstraints returns the constraints of the rule operation o. The
+// argument fieldPath is the path of o in the policy.
+func ExtractOperationConstraints(fieldPath string, o *securityv1beta1.Operation) []AttributeConstraint {
+	return fieldConstraints(fieldPath, o.ProtoReflect(), operationFields)
+}
+
+// ConstraintsOfWhenConditions returns one constraint for each of a rule's
+// "when" conditions. The argument fieldPath is the path of the rule in the
+// policy.
+func ConstraintsOfWhenConditions(fieldPath string, when []*securityv1beta1.Condition) []AttributeConstraint {
+	var out []AttributeConstraint
+	for i, c := range when {
+		d := AttributeForConditionKey(c.GetKey())
+		out = append(out, AttributeConstraint{
+			FieldOrConditionName: c.GetKey(), Attribute: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
+			NotValues:          c.GetNotValues(),
+			FieldPath:          fmt.Sprintf("%s.when[%d].values", fieldPath, i),
+			NotValuesFieldPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
+		})
+	}
+	return out
+}
+
+func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []policyFieldWithNotForm) []AttributeConstraint {
+	var out []AttributeConstraint
+	for _, p := range pairs {
+		t := AttributeConstraint{
+			FieldOrConditionName: p.name, Attribute: RequestAttribute{Kind: p.testedAttribute},
+			FieldPath:          fieldPath + "." + p.name,
+			NotValuesFieldPath: fieldPath + "." + p.negatedName,
+			Values:             stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
+		}
+		t.HTTPOnly = t.Attribute.IsHTTPOnly()
+		if len(t.Values)+len(t.NotValues) > 0 {
+			out = append(out, t)
+		}
+	}
+	return out
+}
+
+func stringListField(m protoreflect.Message, field string) []string {
+	var out []string
+	list := m.Get(m.Descriptor().Fields().ByJSONName(field)).List()
+	for i := range list.Len() {
+		out = append(out, list.Get(i).String())
+	}
+	return out
+}
+
+// IsHTTPOnly reports whether only HTTP requests have the attribute d.
+func (d RequestAttribute) IsHTTPOnly() bool {
+	switch d.Kind {
+	case Token, Claim, Method, Host, Path, Header:
+		return true
+	}
+	return false
+}
+
+// AttributeForConditionKey returns the request attribute that the condition key
+// refers to.
+func AttributeForConditionKey(key string) RequestAttribute {
+	name, sub, _ := strings.Cut(key, "[")
+	sub = strings.TrimSuffix(sub, "]")
+	switch {
+	case key == "source.principal", key == "source.namespace", key == "source.serviceAccount",
+		key == "source.trustDomain":
+		return RequestAttribute{Kind: Source}
+	case key == "source.ip":
+		return RequestAttribute{Kind: SourceIP}
+	case key == "remote.ip":
+		return RequestAttribute{Kind: RemoteIP}
+	case key == "request.auth.principal":
+		return RequestAttribute{Kind: Token}
+	case key == "request.auth.audiences":
+		return RequestAttribute{Claim, "aud"}
+	case key == "request.auth.presenter":
+		return RequestAttribute{Claim, "azp"}
+	case name == "request.auth.claims" && (sub == "iss" || sub == "sub"):
+		return RequestAttribute{Kind: Token}
+	case name == "request.auth.claims":
+		return RequestAttribute{Claim, sub}
+	case name == "request.headers":
+		switch sub = strings.ToLower(sub); sub {
+		case ":method":
+			return RequestAttribute{Kind: Method}
+		case ":path":
+			return RequestAttribute{Kind: Path}
+		case ":authority", "host":
+			return RequestAttribute{Kind: Host}
+		}
+		return RequestAttribute{Header, sub}
+	case key == "destination.ip":
+		return RequestAttribute{Kind: DestinationIP}
+	case key == "destination.port":
+		return RequestAttribute{Kind: Port}
+	case key == "connection.sni":
+		return RequestAttribute{Kind: ServerName}
+	case strings.HasPrefix(key, "experimental.envoy.filters."):
+		return RequestAttribute{Metadata, strings.TrimPrefix(name, "experimental.") + "[" + sub + "]"}
+	}
+	return RequestAttribute{Unknown, key}
+}
+
+// CompileConstraints returns a matcher for requests that satisfy all of the
+// given constraints. The constraints are interpreted as in an ALLOW policy in
+// namespace.
+func CompileConstraints(tests []AttributeConstraint, namespace string, t istio.Target) (Matcher, error) {
+	rule := &securityv1beta1.Rule{}
+	source, operation := &securityv1beta1.Source{}, &securityv1beta1.Operation{}
+	for _, test := range tests {
+		if p, ok := policyFieldOfConstraint(sourceFields, test); ok {
+			rule.From = []*securityv1beta1.Rule_From{{Source: source}}
+			setValuesAndNotValues(source.ProtoReflect(), p, test)
+		} else if p, ok := policyFieldOfConstraint(operationFields, test); ok {
+			rule.To = []*securityv1beta1.Rule_To{{Operation: operation}}
+			setValuesAndNotValues(operation.ProtoReflect(), p, test)
+		} else {
+			rule.When = append(rule.When,
+				&securityv1beta1.Condition{
+					Key: test.FieldOrConditionName, Values: test.Values, NotValues: test.NotValues,
+				})
+		}
+	}
+	return compileRule(namespace, rule, securityv1beta1.AuthorizationPolicy_ALLOW, t)
+}
+
+func policyFieldOfConstraint(pairs []policyFieldWithNotForm, t AttributeConstraint) (policyFieldWithNotForm, bool) {
+	for _, p := range pairs {
+		if p.name == t.FieldOrConditionName {
+			return p, true
+		}
+	}
+	return policyFieldWithNotForm{}, false
+}
+
+func setValuesAndNotValues(m protoreflect.Message, p policyFieldWithNotForm, t AttributeConstraint) {
+	for field, values := range map[string][]string{p.name: t.Values, p.negatedName: t.NotValues} {
+		if len(values) == 0 {
+			continue
+		}
+		list := m.Mutable(m.Descriptor().Fields().ByJSONName(field)).List()
+		for _, v := range values {
+			list.Append(protoreflect.ValueOfString(v))
+		}
+	}
+}
+
+func serviceTargetRefs(name string) []*typev1beta1.PolicyTargetReference {
+	return []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: name}}
+}

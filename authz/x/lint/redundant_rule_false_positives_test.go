@@ -1,0 +1,110 @@
+package lint_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+const shadowingTestMeshYAML = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: waypoint, namespace: shop}
+spec: {gatewayClassName: istio-waypoint}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: other, namespace: shop}
+spec: {gatewayClassName: istio-waypoint}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: cart, namespace: shop}
+spec: {selector: {app: cart}, ports: [{name: http, port: 80}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: direct, namespace: shop, labels: {istio.io/use-waypoint: none}}
+spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
+`
+
+// TestRulesInIndependentDirectoriesAreNotRedundant verifies that, in a
+// repository of examples, lint does not advise removing a rule because of a
+// policy in another example.
+func TestRulesInIndependentDirectoriesAreNotRedundant(t *testing.T) {
+	policy := func(name string) string {
+		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
+			"}\nspec: {rules: [{to: [{operation: {methods: [GET]}}]}]}"
+	}
+	set, err := manifest.Read([]manifest.SourceFile{
+		{Name: "a/p.yaml", Data: []byte(policy("a"))}, {Name: "b/p.yaml", Data: []byte(policy("b"))},
+	}, manifest.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for several, want := range map[bool]lint.Severity{true: lint.Info, false: lint.Warning} {
+		found := lint.Check(set, lint.Options{DirsAreDeployedSeparately: several})
+		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.RuleID == "shadowed-rule" })
+		if i < 0 || found[i].Severity != want || found[i].Fix != "" {
+			t.Errorf("several %v: %v", several, found)
+		}
+	}
+}
+
+// TestShadowingPolicyMustApplyToAllTargets verifies that a rule is shadowed by
+// a rule of another policy only if that policy applies to all targets of the
+// first.
+func TestShadowingPolicyMustApplyToAllTargets(t *testing.T) {
+	service := func(name string) string { return `targetRefs: [{kind: Service, group: "", name: ` + name + `}]` }
+	gateway := func(name string) string {
+		return `targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: ` + name + `}]`
+	}
+	const class = `targetRefs: [{kind: GatewayClass, group: gateway.networking.k8s.io, name: istio-waypoint}]`
+	for _, c := range []struct {
+		narrow, namespace, wide string
+		shadowed                bool
+	}{
+		{service("cart"), "shop", service("cart"), true},
+		{service("cart"), "shop", gateway("waypoint"), true},
+		{service("cart"), "shop", gateway("other"), false},
+		{service("direct"), "shop", gateway("waypoint"), false},
+		{service("cart"), "istio-system", class, true},
+		{gateway("waypoint"), "istio-system", class, true},
+		{gateway("waypoint"), "shop", service("cart"), false},
+		{service("cart"), "shop", "", false},
+		{"selector: {matchLabels: {app: cart, tier: back}}", "shop", "selector: {matchLabels: {app: cart}}", true},
+		{"selector: {matchLabels: {app: cart}}", "shop", "selector: {matchLabels: {app: cart, tier: back}}", false},
+		{"selector: {matchLabels: {app: cart}}", "shop", "", true},
+		{"selector: {matchLabels: {app: cart}}", "istio-system", "", true},
+		{"selector: {matchLabels: {app: cart}}", "istio-system", "selector: {matchLabels: {app: cart}}", true},
+		{"", "shop", "selector: {matchLabels: {app: cart}}", false},
+		{"", "istio-system", "", true},
+		{"", "elsewhere", "", false},
+	} {
+		policy := func(name, namespace, scope, rule string) string {
+			return fmt.Sprintf("---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: "+
+				"%s, namespace: %s}\nspec:\n  %s\n  rules:\n  - %s\n", name, namespace, scope, rule)
+		}
+		text := shadowingTestMeshYAML +
+			policy("narrow", "shop", c.narrow, "from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]") +
+			policy("wide", c.namespace, c.wide, "from: [{source: {namespaces: [web]}}]")
+		set, err := manifest.Read([]manifest.SourceFile{{Name: "in.yaml", Data: []byte(text)}}, manifest.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		shadowed := slices.ContainsFunc(lint.Check(set, lint.Options{}), func(f lint.Finding) bool {
+			return f.RuleID == "shadowed-rule" && f.Object == "AuthorizationPolicy shop/narrow"
+		})
+		if shadowed != c.shadowed {
+			t.Errorf("%q beside %q of namespace %s: shadowed %v, want %v", c.narrow, c.wide, c.namespace,
+				shadowed, c.shadowed)
+		}
+	}
+}

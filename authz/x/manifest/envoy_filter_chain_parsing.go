@@ -1,0 +1,373 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/rbac"
+)
+
+// A FilterChain is a filter chain from an Envoy configuration, with its filters
+// in order.
+type FilterChain struct {
+	// ListenerName and Name identify the chain. A chain without a name is named
+	// by its index, such as "#0".
+	ListenerName, Name string
+	// IsHTTP is true if the chain has an HTTP connection manager. Filters then
+	// lists the network filters followed by the HTTP filters.
+	IsHTTP  bool
+	Filters []EnvoyFilterConfig
+	// HasPerRouteRBAC is true if routes of the chain override the RBAC
+	// configuration of the filters. [Chain.Compile] rejects such a chain.
+	HasPerRouteRBAC bool
+	// PathOptions holds the path normalization settings of the HTTP connection
+	// manager.
+	PathOptions pathnorm.Options
+	// Location is the location of the chain in the input.
+	Location SourceLocation
+}
+
+// An EnvoyFilterConfig is a network or HTTP filter of a [FilterChain].
+type EnvoyFilterConfig struct {
+	// Name is the filter's name. TypeName is its type URL without the part up
+	// to the last slash, or "" if the filter has no configuration.
+	Name, TypeName string
+	// For an RBAC filter, exactly one of HTTPRBAC and NetworkRBAC is set.
+	HTTPRBAC    *httpv3.RBAC
+	NetworkRBAC *networkv3.RBAC
+	Location    SourceLocation
+	// undecodedTypedConfig is the filter's typed configuration, not yet
+	// decoded.
+	undecodedTypedConfig *documentNode
+}
+
+// String returns the listener name and the chain name.
+func (c *FilterChain) String() string { return strings.TrimSpace(c.ListenerName + " " + c.Name) }
+
+// HasRBAC reports whether the chain has an RBAC filter.
+func (c *FilterChain) HasRBAC() bool {
+	for _, f := range c.Filters {
+		if f.HTTPRBAC != nil || f.NetworkRBAC != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// Compile compiles the chain's RBAC filters so that requests can be evaluated
+// against them. If a filter is invalid, the error names it.
+func (c *FilterChain) Compile() (authz.Chain, error) {
+	if c.HasPerRouteRBAC {
+		return nil, fmt.Errorf("%s: chain %s: per-route RBAC configuration (RBACPerRoute) is not supported by this "+
+			"command", c.Location, c)
+	}
+	var out authz.Chain
+	for i := range c.Filters {
+		f := &c.Filters[i]
+		var compiled *rbac.Filter
+		var err error
+		switch {
+		case f.HTTPRBAC != nil:
+			compiled, err = rbac.FromHTTP(f.HTTPRBAC)
+		case f.NetworkRBAC != nil:
+			compiled, err = rbac.FromNetwork(f.NetworkRBAC)
+		default:
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: chain %s: filter %s: %w", f.Location, c, f.Name, err)
+		}
+		out = append(out, authz.Stage{Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.providerName()})
+	}
+	return out, nil
+}
+
+// providerName returns the name of the extension provider to which the RBAC
+// filter f delegates requests for CUSTOM policies. The name is taken from the
+// names of the filter's shadow rules. It returns "" for any other filter.
+func (f *EnvoyFilterConfig) providerName() string {
+	rules, prefix := f.HTTPRBAC.GetShadowRules(), f.HTTPRBAC.GetShadowRulesStatPrefix()
+	if f.NetworkRBAC != nil {
+		rules, prefix = f.NetworkRBAC.GetShadowRules(), f.NetworkRBAC.GetShadowRulesStatPrefix()
+	}
+	if prefix != "istio_ext_authz_" {
+		return ""
+	}
+	for name := range rules.GetPolicies() {
+		if s, ok := authz.ParseSource(name); ok {
+			return cmp.Or(s.Provider, unnamedProvider)
+		}
+	}
+	return ""
+}
+
+// unnamedProvider is the provider name reported for rules from istiod before
+// 1.30, which do not include the name.
+const unnamedProvider = "(not named)"
+
+// isEnvoyConfig reports whether n is a config_dump, a discovery response, or a
+// listener, filter chain or filter, or a list of these.
+func isEnvoyConfig(n *documentNode) bool {
+	if n.kind == kindList {
+		return len(n.listItems) > 0 &&
+			(isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) ||
+				isStandaloneEnvoyFilterConfig(n.listItems[0]))
+	}
+	return n.memberValue("configs") != nil || n.memberValue("resources") != nil && n.memberValue("kind") == nil ||
+		isListener(n) ||
+		isFilterChain(n) || isStandaloneEnvoyFilterConfig(n)
+}
+
+// isFilterChain reports whether n is a filter chain, such as the output of
+// "waypoint authz convert".
+func isFilterChain(n *documentNode) bool {
+	return n.memberValue("kind") == nil && n.memberValue("filters") != nil
+}
+
+// isStandaloneEnvoyFilterConfig reports whether the parsed document n is a
+// single Envoy filter. It recognizes any object with a typed_config field, and
+// also the bare configuration of an HTTP or network RBAC filter, which has an
+// "@type" field.
+func isStandaloneEnvoyFilterConfig(n *documentNode) bool {
+	if n.memberValue("kind") != nil {
+		return false
+	}
+	url := n.stringField("@type")
+	return n.memberByProtoName("typed_config") != nil || strings.HasSuffix(url, "/"+typeHTTPRBAC) ||
+		strings.HasSuffix(url, "/"+typeNetworkRBAC)
+}
+
+func isListener(n *documentNode) bool {
+	return n.memberValue("kind") == nil && (n.memberByProtoName("filter_chains") != nil ||
+		strings.HasSuffix(n.stringField("@type"), "/envoy.config.listener.v3.Listener") ||
+		n.memberByProtoName("listener_filters") != nil || n.memberByProtoName("default_filter_chain") != nil)
+}
+
+// memberByProtoName returns the member with the given snake_case name or its
+// camelCase JSON equivalent. Envoy writes the former and istioctl the latter.
+func (n *documentNode) memberByProtoName(name string) *documentNode {
+	if v := n.memberValue(name); v != nil {
+		return v
+	}
+	parts := strings.Split(name, "_")
+	for i := 1; i < len(parts); i++ {
+		parts[i] = strings.ToUpper(parts[i][:1]) + parts[i][1:]
+	}
+	return n.memberValue(strings.Join(parts, ""))
+}
+
+func (n *documentNode) getListByProtoFieldName(name string) []*documentNode {
+	if v := n.memberByProtoName(name); v != nil {
+		return v.listItems
+	}
+	return nil
+}
+
+func (n *documentNode) protoJSONStringField(name string) string {
+	if v := n.memberByProtoName(name); v != nil && v.kind == kindString {
+		return v.scalarText
+	}
+	return ""
+}
+
+// containsProtobufType reports whether n contains, at any depth, a message of
+// the named protobuf type.
+func (n *documentNode) containsProtobufType(name string) bool {
+	if n == nil {
+		return false
+	}
+	if strings.HasSuffix(n.stringField("@type"), "/"+name) ||
+		strings.HasSuffix(n.protoJSONStringField("type_url"), "/"+name) {
+		return true
+	}
+	return slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return i.containsProtobufType(name) }) ||
+		slices.ContainsFunc(n.objectMembers, func(m yamlMappingEntry) bool {
+			return m.value.containsProtobufType(name)
+		})
+}
+
+// An envoyConfigReader collects the filter chains of one document.
+type envoyConfigReader struct {
+	objectDecoder
+	documentLocation SourceLocation
+	chains           []FilterChain
+}
+
+func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
+	e := &envoyConfigReader{objectDecoder: objectDecoder{root: n}, documentLocation: at}
+	switch {
+	case n.kind == kindList && isStandaloneEnvoyFilterConfig(n.listItems[0]):
+		e.readChain("", 0, &documentNode{
+			line: n.line, kind: kindObject, objectMembers: []yamlMappingEntry{{"filters", n.line, n}},
+		})
+	case n.kind == kindList:
+		for i, l := range n.listItems {
+			if isFilterChain(l) {
+				e.readChain("", i, l)
+			} else {
+				e.readListener(l)
+			}
+		}
+	case isFilterChain(n):
+		e.readChain("", 0, n)
+	case isStandaloneEnvoyFilterConfig(n):
+		e.readChain("", 0, &documentNode{
+			line: n.line, kind: kindObject,
+			objectMembers: []yamlMappingEntry{
+				{"filters", n.line, &documentNode{line: n.line, kind: kindList, listItems: []*documentNode{n}}},
+			},
+		})
+	case n.memberValue("configs") != nil:
+		for _, c := range n.getListByProtoFieldName("configs") {
+			e.readDumpSection(c)
+		}
+	case n.memberValue("resources") != nil:
+		for _, l := range n.getListByProtoFieldName("resources") {
+			if isListener(l) {
+				e.readListener(l)
+			}
+		}
+	default:
+		e.readListener(n)
+	}
+	if len(e.chains) == 0 && len(e.objectDecoder.errs) == 0 {
+		r.recordUnusedFileOrObject(at, "Envoy configuration", "has no filter chains")
+	}
+	r.collectErrors(at, "", &e.objectDecoder)
+	r.loadedManifests.FilterChains = append(r.loadedManifests.FilterChains, e.chains...)
+}
+
+// readDumpSection reads the listeners in one section of a config_dump. For a
+// dynamic listener it uses the active state, or the warming state if there is
+// no active one.
+func (e *envoyConfigReader) readDumpSection(c *documentNode) {
+	if strings.HasSuffix(c.stringField("@type"), ".ListenersConfigDump") {
+		for _, l := range c.getListByProtoFieldName("static_listeners") {
+			e.readListener(l.memberValue("listener"))
+		}
+		for _, l := range c.getListByProtoFieldName("dynamic_listeners") {
+			state := l.memberByProtoName("active_state")
+			if state == nil {
+				state = l.memberByProtoName("warming_state")
+			}
+			e.readListener(state.memberValue("listener"))
+		}
+	} else if isListener(c) {
+		e.readListener(c)
+	}
+}
+
+func (e *envoyConfigReader) readListener(l *documentNode) {
+	if l == nil {
+		return
+	}
+	all := l.getListByProtoFieldName("filter_chains")
+	if c := l.memberByProtoName("default_filter_chain"); c != nil {
+		all = append(all, c)
+	}
+	for i, c := range all {
+		e.readChain(l.protoJSONStringField("name"), i, c)
+	}
+}
+
+func (e *envoyConfigReader) readChain(listener string, i int, c *documentNode) {
+	chain := FilterChain{
+		ListenerName: listener, Name: cmp.Or(c.protoJSONStringField("name"), fmt.Sprintf("#%d", i)),
+		Location: e.locationOfNode(c),
+	}
+	e.readFilters(&chain, c.getListByProtoFieldName("filters"))
+	e.chains = append(e.chains, chain)
+}
+
+func (e *envoyConfigReader) locationOfNode(n *documentNode) SourceLocation {
+	p := e.documentLocation
+	p.Line = n.line
+	return p
+}
+
+func (e *envoyConfigReader) addError(n *documentNode, field, format string, args ...any) {
+	e.objectDecoder.errs = append(e.objectDecoder.errs, &Error{
+		SourceLocation: e.locationOfNode(n), FieldPath: field, Problem: fmt.Sprintf(format, args...),
+	})
+}
+
+const (
+	typeHTTPRBAC              = "envoy.extensions.filters.http.rbac.v3.RBAC"
+	typeNetworkRBAC           = "envoy.extensions.filters.network.rbac.v3.RBAC"
+	typeRBACPerRoute          = "envoy.extensions.filters.http.rbac.v3.RBACPerRoute"
+	typeHTTPConnectionManager = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
+)
+
+func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentNode) {
+	for _, n := range filters {
+		f := EnvoyFilterConfig{
+			Name: n.protoJSONStringField("name"), Location: e.locationOfNode(n),
+			undecodedTypedConfig: n.memberByProtoName("typed_config"),
+		}
+		if n.stringField("@type") != "" { // n is only the typed configuration
+			f.undecodedTypedConfig = n
+		}
+		if f.undecodedTypedConfig != nil {
+			url := cmp.Or(f.undecodedTypedConfig.protoJSONStringField("type_url"),
+				f.undecodedTypedConfig.stringField("@type"))
+			f.TypeName = url[strings.LastIndexByte(url, '/')+1:]
+		}
+		at := fmt.Sprintf("chain %s, filter %s", chain, f.Name)
+		switch f.TypeName {
+		case typeHTTPRBAC:
+			f.HTTPRBAC, chain.IsHTTP = &httpv3.RBAC{}, true
+			e.decodeFilterConfig(at, f.undecodedTypedConfig, f.HTTPRBAC)
+		case typeNetworkRBAC:
+			f.NetworkRBAC = &networkv3.RBAC{}
+			e.decodeFilterConfig(at, f.undecodedTypedConfig, f.NetworkRBAC)
+		case typeHTTPConnectionManager:
+			chain.IsHTTP, chain.PathOptions, chain.HasPerRouteRBAC = true,
+				pathNormalizationFromHCM(f.undecodedTypedConfig),
+				f.undecodedTypedConfig.containsProtobufType(typeRBACPerRoute)
+			chain.Filters = append(chain.Filters, f)
+			e.readFilters(chain, f.undecodedTypedConfig.getListByProtoFieldName("http_filters"))
+			continue
+		}
+		chain.Filters = append(chain.Filters, f)
+	}
+}
+
+// decodeFilterConfig decodes the filter configuration n into a message. Unknown
+// fields and extensions are errors, because they could make the filter
+// stricter.
+func (e *envoyConfigReader) decodeFilterConfig(at string, n *documentNode, into proto.Message) {
+	plain := *n
+	plain.objectMembers = nil
+	for _, m := range n.objectMembers {
+		if m.name != "@type" {
+			plain.objectMembers = append(plain.objectMembers, m)
+		}
+	}
+	if err := protojson.Unmarshal(plain.toJSON(), into); err != nil {
+		e.addError(n, at, "%s", protoErrorMessage(err))
+	}
+}
+
+func pathNormalizationFromHCM(hcm *documentNode) pathnorm.Options {
+	is := func(name string) bool {
+		v := hcm.memberByProtoName(name)
+		if v != nil && v.kind == kindObject { // a BoolValue may be written as an object
+			v = v.memberValue("value")
+		}
+		return v != nil && v.scalarText == "true"
+	}
+	escaped := hcm.protoJSONStringField("path_with_escaped_slashes_action")
+	return pathnorm.Options{
+		Normalize: is("normalize_path"), MergeSlashes: is("merge_slashes"),
+		UnescapeSlashes: strings.HasPrefix(escaped, "UNESCAPE") || strings.HasPrefix(escaped, "REJECT"),
+	}
+}

@@ -1,0 +1,258 @@
+package manifest
+
+import (
+	"errors"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// A repository can define one object differently in several overlays, examples
+// or exercises. Only one of these definitions is applied at a time, so each is
+// loaded into a separate Set, together with all objects that do not conflict
+// with it.
+
+// An OverlayManifests holds the manifests of one kustomize overlay or
+// environment in a repository. Unlike the repository as a whole, it has only
+// one definition of each object.
+type OverlayManifests struct {
+	// OverlayPath is the directory or file that identifies the variant. It is
+	// empty if the input has no conflicting definitions.
+	OverlayPath string
+	// IsKustomizeBuildOutput is true if the variant is the output of the
+	// kustomization in OverlayPath.
+	IsKustomizeBuildOutput bool
+	*Set
+}
+
+// maxLoadedOverlays limits how many overlays or environments of a repository
+// LoadPerOverlay loads. Each of them requires reading the manifests again.
+const maxLoadedOverlays = 30
+
+// LoadPerOverlay is like [Load], but returns a separate set of manifests for
+// each kustomize overlay or environment directory, such as staging and prod.
+// Use it for a repository in which those directories define the same policies,
+// Gateways or MeshConfigs differently. Every definition appears in at least one
+// result.
+//
+// If dir is not empty, only the overlay in that directory is returned.
+// LoadPerOverlay returns an error if there are more than 30 overlays, or if a
+// single file contains conflicting definitions.
+func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, error) {
+	if overlay := findOverlay(paths, dir); overlay != "" && o.BuildKustomization != nil {
+		set, err := loadOverlay(paths, o, overlay)
+		return []OverlayManifests{{overlay, true, set}}, err
+	}
+	all, err := loadEachOverlaySeparately(paths, o, dir)
+	if err != nil || !o.BuildOverlays || o.BuildKustomization == nil || dir != "" {
+		return all, err
+	}
+	done := map[string]bool{}
+	for _, v := range all {
+		for _, overlay := range v.unbuiltOverlaysPatchingPolicies {
+			// Load already builds a directory that was named explicitly, if it
+			// can.
+			if done[overlay] || slices.Contains(paths, overlay) {
+				continue
+			}
+			done[overlay] = true
+			// Otherwise the overlay stays in UnbuiltKustomizations, about which
+			// users are warned.
+			if set, err := loadOverlay(paths, o, overlay); err == nil &&
+				len(set.unbuiltOverlaysPatchingPolicies) == 0 {
+				all = append(all, OverlayManifests{overlay, true, set})
+			}
+		}
+	}
+	// The patches of a built overlay, and of its bases and components, are
+	// covered by its variant.
+	covered := map[string]bool{}
+	for _, v := range all {
+		if v.IsKustomizeBuildOutput {
+			maps.Copy(covered, loadKustomizeSources(v.OverlayPath).visitedDirs)
+		}
+	}
+	for _, v := range all {
+		v.SkippedInputs = slices.DeleteFunc(v.SkippedInputs, func(k SkippedManifest) bool {
+			return k.kustomizationDir != "" && covered[filepath.Clean(k.kustomizationDir)]
+		})
+	}
+	return all, nil
+}
+
+// findOverlay returns the path of the kustomize overlay dir, which must be
+// inside one of the input paths. The argument dir may be a full path or
+// relative to an input path. The result is "" unless the directory has a
+// kustomization that patches policies.
+func findOverlay(paths []string, dir string) string {
+	for _, path := range paths {
+		for _, overlay := range []string{filepath.Join(path, dir), dir} {
+			within, err := filepath.Rel(path, overlay)
+			if dir == "" || err != nil || !filepath.IsLocal(within) {
+				continue
+			}
+			if merged, others := readKustomizationPolicyPatches(overlay); len(merged)+len(others) > 0 {
+				return filepath.Clean(overlay)
+			}
+		}
+	}
+	return ""
+}
+
+// loadOverlay loads the output of the kustomization in overlay instead of the
+// input path that contains it. All other input paths are loaded unchanged.
+func loadOverlay(paths []string, o Options, overlay string) (*Set, error) {
+	others := slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
+		within, err := filepath.Rel(path, overlay)
+		// Standard input can be read only once.
+		return path == "-" && o.BuildOverlays || err == nil && filepath.IsLocal(within)
+	})
+	return Load(append(others, overlay), o)
+}
+
+func loadEachOverlaySeparately(paths []string, o Options, dir string) ([]OverlayManifests, error) {
+	set, err := Load(paths, o)
+	v := multiEnvironmentLoader{dirsDefiningSameObjects: map[[2]string]bool{}}
+	if err == nil { // no conflicts, so there is one variant
+		return []OverlayManifests{{Set: set}}, nil
+	}
+	if !v.recordDirsWithDuplicateObjects(err) {
+		return nil, err
+	}
+	if o.Cache == nil {
+		o.Cache = NewParseCache()
+	}
+	var out []OverlayManifests
+	done := map[string]bool{}
+	for {
+		variantDir := dir // if dir is set, the loop runs once
+		for _, f := range v.conflictingDirs {
+			if dir == "" && !done[f] {
+				variantDir = f
+				break
+			}
+		}
+		if variantDir == "" || dir != "" && len(out) > 0 {
+			return out, nil
+		}
+		// Also match by path suffix, so that one name works for two checkouts
+		// of a repository.
+		if variantDir = filepath.Clean(variantDir); dir != "" {
+			if i := slices.IndexFunc(v.conflictingDirs, func(f string) bool {
+				return strings.HasSuffix(f, string(filepath.Separator)+variantDir)
+			}); i >= 0 {
+				variantDir = v.conflictingDirs[i]
+			}
+		}
+		if !slices.Contains(v.conflictingDirs, variantDir) {
+			return nil, &UnknownOverlayError{variantDir, slices.Sorted(slices.Values(v.conflictingDirs))}
+		}
+		set, taken, err := v.loadEnvironmentManifests(paths, o, variantDir)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range taken {
+			done[f] = true
+		}
+		if out = append(out, OverlayManifests{OverlayPath: variantDir, Set: set}); len(out) > maxLoadedOverlays {
+			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
+				"resources; run the command on each directory separately")
+		}
+	}
+}
+
+// An UnknownOverlayError reports that the directory passed to [LoadPerOverlay]
+// is not one of the overlays or environments in the manifests.
+type UnknownOverlayError struct {
+	Dir string
+	// KnownDirs lists the directories that can be chosen.
+	KnownDirs []string
+}
+
+func (e *UnknownOverlayError) Error() string {
+	return "the input has no overlay or environment in " + e.Dir + "; " +
+		"choose one of these with --variant:\n  " + strings.Join(e.KnownDirs, "\n  ")
+}
+
+// A multiEnvironmentLoader loads a repository whose directories define the same
+// Kubernetes object in different ways, such as staging/ and prod/. It records
+// which pairs of directories conflict, so that the two are never loaded
+// together.
+type multiEnvironmentLoader struct {
+	conflictingDirs         []string // in input order
+	dirsDefiningSameObjects map[[2]string]bool
+}
+
+// recordConflictingDirsFromError extracts from the load error err the pairs of
+// directories that define the same object differently, and stores them in v. It
+// returns false if loading the directories separately would not fix err. That
+// is the case if err includes any other problem, or if both definitions are in
+// one file.
+func (v *multiEnvironmentLoader) recordDirsWithDuplicateObjects(err error) bool {
+	var all Errors
+	if !errors.As(err, &all) {
+		return false
+	}
+	for _, e := range all {
+		if e.conflictingFile == "" || e.conflictingFile == e.File {
+			return false
+		}
+		a, b := cutPathsAfterFirstDifference(e.conflictingFile, e.File)
+		for _, f := range []string{a, b} {
+			if !slices.Contains(v.conflictingDirs, f) {
+				v.conflictingDirs = append(v.conflictingDirs, f)
+			}
+		}
+		v.dirsDefiningSameObjects[[2]string{a, b}], v.dirsDefiningSameObjects[[2]string{b, a}] = true, true
+	}
+	return true
+}
+
+// truncateWherePathsDiverge returns the paths a and b up to and including the
+// first element in which they differ.
+func cutPathsAfterFirstDifference(a, b string) (string, string) {
+	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
+		strings.Split(filepath.Clean(b), string(filepath.Separator))
+	n := 0
+	for n < len(x)-1 && n < len(y)-1 && x[n] == y[n] {
+		n++
+	}
+	join := func(s []string) string { return strings.Join(s[:n+1], string(filepath.Separator)) }
+	return join(x), join(y)
+}
+
+// loadEnvironmentManifests reads the manifests for one environment, such as the
+// directory prod/ given in variantDir. It reads everything under paths, but
+// skips directories that define the same objects differently, such as staging/.
+// The second result lists variantDir and the other directories with known
+// conflicts that were included.
+func (v *multiEnvironmentLoader) loadEnvironmentManifests(
+	paths []string, o Options, variantDir string,
+) (*Set, []string, error) {
+	for {
+		taken, left := []string{variantDir}, map[string]bool{}
+		for _, f := range v.conflictingDirs {
+			switch {
+			case f == variantDir:
+			case slices.ContainsFunc(taken, func(t string) bool { return v.dirsDefiningSameObjects[[2]string{t, f}] }):
+				left[f] = true
+			default:
+				taken = append(taken, f)
+			}
+		}
+		with := o
+		with.Exclude = slices.Concat(o.Exclude, slices.Sorted(maps.Keys(left)))
+		known := len(v.dirsDefiningSameObjects)
+		set, err := Load(paths, with)
+		if err == nil {
+			set.ExcludePatternsThatMatchedFiles = slices.DeleteFunc(set.ExcludePatternsThatMatchedFiles,
+				func(f string) bool { return left[f] })
+			return set, taken, nil
+		}
+		// Without a new conflict, the variants cannot be separated.
+		if !v.recordDirsWithDuplicateObjects(err) || len(v.dirsDefiningSameObjects) == known {
+			return nil, nil, err
+		}
+	}
+}

@@ -1,0 +1,138 @@
+package proxypath
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// An inboundConnectionMode describes how a connection arrives at a pod: with
+// mutual TLS or in plaintext, and through the pod's sidecar or bypassing it.
+type inboundConnectionMode struct {
+	// conditionDescription describes when this transport is used. It is empty
+	// if this is the only possible transport.
+	appliesWhenText string
+	// bypassesSidecar is true if the sidecar does not intercept the port.
+	bypassesSidecar bool
+	// plaintext is true if the connection has no client identity.
+	plaintext bool
+	// reasonProxyClosesConnection explains why the proxy closes the connection,
+	// if it does.
+	rejectionReason string
+}
+
+const (
+	sidecarBypassConditionText = "the port bypasses the sidecar"
+	mtlsModeConditionPrefix    = "the mTLS mode is "
+)
+
+// PathDependsOnPerPortSetting reports whether condition mentions a setting that
+// can vary by port: the mutual TLS mode, or whether the sidecar intercepts the
+// port. Pass the ConditionDescription field of a [ProxySequence], which is the
+// text that explains when a request follows that path.
+func ConditionVariesByPort(condition string) bool {
+	return strings.Contains(condition, sidecarBypassConditionText) ||
+		strings.Contains(condition, mtlsModeConditionPrefix)
+}
+
+// possibleInboundConnectionModes returns the ways in which a connection may
+// arrive at the sidecar or ztunnel p: with mutual TLS, in plaintext, or
+// bypassing the sidecar. They depend on PeerAuthentications and on the ports
+// that sidecars intercept.
+func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectionMode {
+	w := p.Target.Workload
+	if w == nil || p.Enforcer == istio.ByGateway {
+		return []inboundConnectionMode{{plaintext: p.ReceivesPlaintext}}
+	}
+	sidecar := p.Enforcer == istio.BySidecar
+	var all []inboundConnectionMode
+	if annotation := f.manifests.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" &&
+		p.PrecedingWaypointIdentity == "" {
+		if p.Port != 0 {
+			f.addNoteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
+				p.Port, p, annotation)
+			return []inboundConnectionMode{{bypassesSidecar: true}}
+		}
+		all = append(all, inboundConnectionMode{
+			appliesWhenText: sidecarBypassConditionText + " (" + annotation + ")", bypassesSidecar: true,
+		})
+	}
+	if p.PrecedingWaypointIdentity != "" { // A waypoint always uses mutual TLS.
+		return []inboundConnectionMode{{}}
+	}
+	plaintext := f.clientConnectsWithoutMTLS(p)
+	for _, m := range f.manifests.MTLSModes(w, p.Port) {
+		t := inboundConnectionMode{appliesWhenText: mtlsModeConditionPrefix + m.Mode, plaintext: plaintext}
+		switch {
+		case m.Mode == manifest.MTLSStrict:
+			f.foundPaths.MayRequireMTLS = true
+			if plaintext {
+				t.rejectionReason = m.PeerAuthenticationName +
+					" requires mutual TLS, so the plaintext connection is closed"
+			}
+		case m.Mode == manifest.MTLSDisable && sidecar: // ztunnel does not support DISABLE.
+			t.plaintext = true
+			f.addNoteOnce("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
+		}
+		if !slices.ContainsFunc(all, func(o inboundConnectionMode) bool {
+			o.appliesWhenText = t.appliesWhenText
+			return o == t
+		}) {
+			all = append(all, t)
+		}
+	}
+	if len(all) == 1 {
+		all[0].appliesWhenText = ""
+	}
+	return all
+}
+
+// clientConnectsWithoutMTLS reports whether the client connects to a pod
+// without mutual TLS.
+func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
+	if f.client.outsideMesh {
+		return true
+	}
+	if manifest.PortListContains(f.client.outboundPortsBypassingSidecar, f.foundPaths.DestinationPort) {
+		f.addNoteOnce("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
+			"connection has no identity", f.foundPaths.DestinationPort)
+		return true
+	}
+	if f.foundPaths.Destination.Kind != "Workload" || f.TargetName == "" || p.Enforcer != istio.BySidecar {
+		return false
+	}
+	// A sidecar uses mutual TLS for a pod IP only if the pod belongs to a
+	// headless Service.
+	w, served := p.Target.Workload, false
+	for i := range f.manifests.Mesh.Services {
+		if s := &f.manifests.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 &&
+			matchesSelector(w.Labels, s.Selector) {
+			if s.Headless {
+				return false
+			}
+			served = true
+		}
+	}
+	// If the input has no Service for the workload, the user usually means
+	// calls to its Service.
+	if served && f.client.hasSidecar {
+		f.addNoteOnce(
+			"the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
+				"with the Service to evaluate calls to the Service")
+		return true
+	}
+	if !f.SkipTargetNameCheck && len(f.manifests.PoliciesFor(&p.Target.Target)) > 0 {
+		f.addNoteOnce("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends " +
+			"plaintext, which has no identity")
+	}
+	return false
+}
+
+func (f *pathFinder) addNoteOnce(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(f.foundPaths.AssumptionNotes, text) {
+		f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, text)
+	}
+}

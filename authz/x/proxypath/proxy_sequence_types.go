@@ -1,0 +1,176 @@
+// Package proxypath determines which proxies a request passes through between
+// its client and a service, and which policies each of them enforces.
+//
+//	plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{
+//		TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"},
+//		Client: "cluster.local/ns/web/sa/front",
+//	})
+//	for _, path := range plan.Paths {
+//		for _, proxy := range path.Proxies {
+//			target := proxy.Target.Target
+//			rules, err := istio.Compile(set.PoliciesFor(&target), target)
+//		}
+//	}
+//
+// A request is allowed if every proxy on its path allows it. If the service has
+// a waypoint, the path consists of the waypoint, which sees the client, and
+// then the pod's own proxy, which sees the waypoint. Otherwise the pod's own
+// proxy sees the client. That proxy is either a sidecar or the node's ztunnel,
+// which cannot inspect HTTP.
+//
+// If the input leaves something unspecified, there are several possible paths,
+// each with a condition. A request then has a definite decision only if it is
+// the same on all paths.
+//
+// The API of this package may change in any release.
+package proxypath
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// ClientAndDestinationOptions describes the client and the destination of a
+// request.
+type ClientAndDestinationOptions struct {
+	// TargetOptions selects the destination. Here its TargetName field may also
+	// name a workload, as Deployment/<namespace>/<name> or
+	// Pod/<namespace>/<label>=<value>,... with one or more labels.
+	manifest.TargetOptions
+	// Port is the port that the client dials. If it is 0 and the Service has
+	// exactly one port, that port is used.
+	Port uint16
+	// ClientIdentity is the client's identity, with or without the spiffe://
+	// prefix. It is empty for a client that is only known to be in the mesh.
+	ClientIdentity string
+	// DefaultPodMode is the data plane mode of pods for which the input does
+	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
+	// one path for each possible mode.
+	DefaultPodMode istio.Mode
+	// SkipTargetNameCheck indicates that TargetName cannot be misspelled, for
+	// example because it was taken from a log. The destination then does not
+	// need to be in the input.
+	SkipTargetNameCheck bool
+}
+
+// A PossiblePaths lists the sequences of proxies that a request may pass
+// through to reach its destination.
+type PossibleProxyChains struct {
+	// Destination is the object that the client calls: a Service, ServiceEntry,
+	// Gateway or Workload.
+	Destination istio.Object
+	// DestinationPort is Options.Port or, if that is 0, the Service's only
+	// port.
+	DestinationPort uint16
+	// TCP is true if the port is not an HTTP port or if the options specified
+	// TCP.
+	IsPlainTCP bool
+	// Paths has one element, unless the input leaves something unspecified or
+	// the destination's pods differ.
+	Paths []ProxySequence
+	// DependsOnlyOnReceivingPod is true if the input leaves nothing
+	// unspecified, so that the path of a request depends only on which pod
+	// receives it.
+	VariesOnlyByDestinationPod bool
+	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
+	MayRequireMTLS bool
+	// AssumptionNotes describes the assumptions that were made to find the
+	// paths.
+	AssumptionNotes []string
+}
+
+// A ProxySequence is the sequence of proxies that evaluate a request. It has no
+// proxies if no policy is enforced.
+type ProxySequence struct {
+	// ConditionDescription describes when a request takes this path, such as
+	// "the pods have sidecars". It is empty if the path is certain.
+	AppliesWhenText string
+	Proxies         []Proxy
+}
+
+// A Proxy is a waypoint, gateway, sidecar or ztunnel in a [ProxySequence].
+type Proxy struct {
+	Enforcer istio.Enforcer
+	// GatewayOrWorkload is the Gateway, or the workload that the sidecar or
+	// ztunnel serves.
+	GatewayOrWorkload istio.Object
+	// Target is the target for which the proxy's rules are compiled.
+	Target manifest.Target
+	// PrecedingWaypointIdentity is the identity of the preceding waypoint,
+	// which the proxy sees instead of the client's. It is empty if the proxy
+	// sees the client.
+	PrecedingWaypointIdentity string
+	// Port is the destination port that the proxy sees, or 0 if it is unknown.
+	Port uint16
+	// NoClientIdentity is true if the connection is plaintext and so has no
+	// client identity.
+	ReceivesPlaintext bool
+	// RejectionReason explains why the proxy closes the connection before it
+	// evaluates any policy. It is empty if the proxy accepts the connection.
+	RejectionReason string
+	// URLRewritesByEarlierProxies holds the routes that rewrite the path and
+	// host before the proxy sees the request. It has one list for each
+	// preceding proxy, in order.
+	PrecedingURLRewrites [][]*manifest.URLRewriteRoute
+}
+
+// RequestAfterEarlierProxies returns the client's request q as the proxy p sees
+// it. Earlier proxies may have changed the request. For example, a route may
+// have rewritten the path, and behind a waypoint the client identity is that of
+// the waypoint.
+func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
+	q.IsTCPConnection = p.Target.TCP || p.Enforcer == istio.ByZtunnel
+	q.Port = p.Port
+	if p.Enforcer != istio.ByWaypoint {
+		q.DestinationIP = netip.Addr{} // the pod's address, which is unknown
+	}
+	if p.ReceivesPlaintext {
+		q.ClientIdentity = ""
+	}
+	if p.PrecedingWaypointIdentity != "" {
+		q.ClientIdentity, q.SourceIP = p.PrecedingWaypointIdentity, netip.Addr{}
+	}
+	for _, ofProxy := range p.PrecedingURLRewrites {
+		for _, r := range ofProxy {
+			if host, path, changed := r.Rewrite(&q); changed && !q.IsTCPConnection {
+				q.Host, q.Path = host, path
+				break
+			}
+		}
+	}
+	return q
+}
+
+// String returns a description such as "the ztunnel of Workload shop/cart".
+func (p *Proxy) String() string {
+	switch p.Enforcer {
+	case istio.ByGateway:
+		if p.GatewayOrWorkload.Kind == "Workload" && strings.Contains(p.GatewayOrWorkload.Name, "=") {
+			return "the gateway of " + describePods(p.GatewayOrWorkload)
+		}
+		return p.Enforcer.String() + " " + p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
+	case istio.ByWaypoint:
+		return p.Enforcer.String() + " " + p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
+	}
+	return fmt.Sprintf("the %s of %s", p.Enforcer, describePods(p.GatewayOrWorkload))
+}
+
+// describePods returns a description of the pods that o represents, which may
+// be a workload in the input or pods that are only assumed to exist.
+func describePods(o istio.Object) string {
+	if o.Kind == "Workload" && strings.Contains(o.Name, "=") {
+		return fmt.Sprintf("pods with %s in %s", o.Name, o.Namespace)
+	}
+	if o.Kind == "Workload" && o.Name == wildcardWorkloadName {
+		return "the pods of namespace " + o.Namespace
+	}
+	if o.Kind != "Workload" {
+		return fmt.Sprintf("the pods of %s", manifest.ObjectName(o))
+	}
+	return o.String()
+}

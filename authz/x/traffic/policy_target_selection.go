@@ -1,0 +1,126 @@
+package traffic
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// findServiceInManifests returns the Service or ServiceEntry o from the input,
+// or nil if it is missing.
+func (s *PolicyGenerator) findServiceInManifests(o istio.Object) *istio.Service {
+	if s.Mesh == nil {
+		return nil
+	}
+	return s.Mesh.Service(o)
+}
+
+// enforcementPoint decides where a generated policy must allow the logged
+// request e to the Service o: at the Service's waypoint or at its pods. It also
+// returns the destination port as the enforcing proxy sees it, or 0 if that
+// port is unknown.
+func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (generatedPolicyTarget, uint16) {
+	svc := s.findServiceInManifests(o)
+	// Sidecars and gateways bypass waypoints.
+	to := generatedPolicyTarget{
+		o, e.loggedByDestinationProxy || e.loggedByClientProxy ||
+			svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown,
+	}
+	if svc != nil && len(svc.Selector) == 0 {
+		to.usesWorkloadSelector = false // There are no pods to select.
+	}
+	switch {
+	case !to.usesWorkloadSelector:
+		return to, e.Port
+	case e.loggedByDestinationProxy && e.dialedPort != 0:
+		return to, e.dialedPort
+	case svc == nil && e.IsTCPConnection:
+		// Assume that the pods listen on the Service's port.
+		return to, e.Port
+	case svc == nil || e.Port == 0:
+		return to, 0
+	}
+	port := s.Mesh.PodPort(o, e.Port, &istio.Workload{})
+	for i, w := range s.Mesh.WorkloadsWithLabels(o.Namespace, svc.Selector) {
+		named := s.Mesh.PodPort(o, e.Port, w)
+		if i > 0 && named != port {
+			return to, 0
+		}
+		port = named
+	}
+	return to, port
+}
+
+func (s *PolicyGenerator) usesZtunnel(to generatedPolicyTarget) bool {
+	return to.usesWorkloadSelector && s.findServiceInManifests(to.Object) != nil &&
+		s.Mesh.NamespaceDataplaneMode(to.Namespace) == istio.Ambient
+}
+
+// hasSeveralPorts reports whether the destination has more than one port,
+// according to its Service definition or the logs. If so, a generated HTTP rule
+// must name its port, or it would also allow requests to the other ports.
+func (s *PolicyGenerator) hasSeveralPorts(to generatedPolicyTarget) bool {
+	if svc := s.findServiceInManifests(to.Object); svc != nil && len(svc.Ports) > 1 {
+		return true
+	}
+	all := map[uint16]bool{}
+	for _, ports := range s.portsByDestination[to] {
+		for _, port := range ports {
+			all[port] = true
+		}
+	}
+	delete(all, 0)
+	return len(all) > 1
+}
+
+// formatPorts formats sorted ports for use in a rule. It returns nil if any
+// port is unknown.
+func formatPorts(ports []uint16) (names []string) {
+	if slices.Contains(ports, 0) {
+		return nil
+	}
+	for _, port := range ports {
+		names = append(names, strconv.Itoa(int(port)))
+	}
+	return names
+}
+
+// policiesFor generates the AuthorizationPolicies that allow the logged traffic
+// to the Service o. There may be one policy for the Service's waypoint and one
+// for its pods. The argument all holds the count of each distinct logged
+// request, grouped by destination.
+func (s *PolicyGenerator) policiesFor(
+	o istio.Object, all map[generatedPolicyTarget]map[observedRequestKey]int,
+) (out []GeneratedPolicy) {
+	svc, name := s.findServiceInManifests(o), o.Name
+	if o.Kind == "ServiceEntry" {
+		name += "-serviceentry" // A Service may have the same name.
+	}
+	atWaypoint, atPods := generatedPolicyTarget{o, false}, generatedPolicyTarget{o, true}
+	if all[atWaypoint] != nil {
+		p := s.buildPolicy(atWaypoint, all[atWaypoint])
+		p.Name = name + "-as-seen"
+		p.LeavesPodsUnprotected = all[atPods] == nil &&
+			(svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
+		out, name = append(out, p), name+"-pods"
+	}
+	var waypoint string
+	if svc != nil && svc.Waypoint != nil && len(svc.Selector) > 0 {
+		waypoint = s.Mesh.WaypointPrincipal(*svc.Waypoint)
+		maps.DeleteFunc(all[atPods], func(k observedRequestKey, _ int) bool { return k.client == waypoint })
+	} else if all[atPods] == nil {
+		return out
+	}
+	p := s.buildPolicy(atPods, all[atPods])
+	p.Name, p.EnforcedByZtunnel, p.WaypointIdentity = name+"-as-seen", s.usesZtunnel(atPods), waypoint
+	if svc != nil {
+		p.Selector = svc.Selector
+	}
+	if waypoint != "" {
+		p.Rules = slices.Insert(p.Rules, 0,
+			GeneratedRule{Principals: []string{waypoint}, Operations: []PolicyRuleOperation{}})
+	}
+	return append(out, p)
+}

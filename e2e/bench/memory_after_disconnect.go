@@ -1,0 +1,81 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+)
+
+const (
+	// memoryReleaseTimeout is how long the proxy may take to release memory.
+	memoryReleaseTimeout = time.Minute
+	// memoryToleranceMB is the variation in resident memory, in MB, that is
+	// attributed to unrelated causes.
+	memoryToleranceMB = 3
+)
+
+// MeasureRetainedMemory measures how much memory the proxy retains after
+// clients with idle tunnels disconnect. It waits up to a minute for the memory
+// to be released. The result shows how the retained memory grows with the
+// number of tunnels.
+func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKind) (ScalabilityResult, error) {
+	g := ScalabilityResult{
+		Description: "idle tunnels: memory retained a minute after they close", CostUnit: "MB",
+		InputSizes: [3]int{99, 990, 9900},
+	}
+	_, err := l.measureOnCPUs(ctx, kind,
+		Scenario{Name: "retained-memory", runLoad: func(ctx context.Context, s *scenarioRun) error {
+			// Take the baseline after a first round of clients. The code and
+			// the pools that serve them stay resident by design.
+			if err := s.openUseAndCloseTunnels(ctx, g.InputSizes[0]); err != nil {
+				return err
+			}
+			time.Sleep(memorySettleTime)
+			baseline, err := proxyproc.MemoryOf(s.proxy.PID())
+			if err != nil {
+				return err
+			}
+			for i, n := range g.InputSizes {
+				if err := s.openUseAndCloseTunnels(ctx, n); err != nil {
+					return err
+				}
+				if g.CostPerInputSize[i], err = s.waitForMemoryRelease(ctx, baseline); err != nil {
+					return err
+				}
+			}
+			return nil
+		}}, l.ProxyCPUs, false)
+	return g, err
+}
+
+// openAndCloseTunnels opens the given number of tunnels, sends one request on
+// each, leaves them idle for a while, and then closes their connections.
+func (s *scenarioRun) openUseAndCloseTunnels(ctx context.Context, tunnels int) error {
+	const tunnelsPerConn = 99
+	if _, err := s.openTunnels(ctx, tunnels/tunnelsPerConn, tunnelsPerConn); err != nil {
+		return err
+	}
+	time.Sleep(memorySettleTime)
+	load.CloseAll(s.conns)
+	s.conns = nil
+	return nil
+}
+
+// waitForMemoryRelease waits up to memoryReleaseTimeout for the proxy's
+// resident memory to return to the given baseline. It returns the remaining
+// excess in MB, but never less than memoryToleranceMB.
+func (s *scenarioRun) waitForMemoryRelease(ctx context.Context, baseline proxyproc.MemoryUsage) (float64, error) {
+	for end := time.Now().Add(memoryReleaseTimeout); ; time.Sleep(time.Second) {
+		m, err := proxyproc.MemoryOf(s.proxy.PID())
+		if err := errors.Join(err, context.Cause(ctx)); err != nil {
+			return 0, err
+		}
+		excessMB := float64(m.ResidentBytes-baseline.ResidentBytes) / 1e6
+		if excessMB <= memoryToleranceMB || time.Now().After(end) {
+			return max(excessMB, memoryToleranceMB), nil
+		}
+	}
+}

@@ -1,0 +1,303 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	testNamespace       = "default"
+	waypointName        = "waypoint" // istioctl's default name for the Gateway
+	waypointPodSelector = "gateway.networking.k8s.io/gateway-name=" + waypointName
+)
+
+func (s *meshTest) deployHelloworld(ctx context.Context, t *testing.T) {
+	s.applyManifests(ctx, t, `
+apiVersion: v1
+kind: Namespace
+metadata: {name: default, labels: {istio.io/dataplane-mode: ambient}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: helloworld, namespace: default}
+spec:
+  selector: {app: helloworld, serves: hello}
+  ports: [{name: http, port: 5000}, {name: tcp, port: 5001}, {name: grpc, port: 5002}]
+`+deploymentYAML("helloworld-v1", "helloworld", "v1", HelloV1Image)+
+		deploymentYAML("helloworld-v2", "helloworld", "v2", HelloV2Image)+
+		deploymentYAML("client", "client", "v1", HelloV1Image, "pause")+
+		deploymentYAML("other", "other", "v1", HelloV1Image, "pause"))
+	s.helloPods = s.waitForReadyPods(ctx, t, "app=helloworld", 2)
+	s.clientPod = s.waitForReadyPods(ctx, t, "app=client", 1)[0].Name
+	s.secondClientPod = s.waitForReadyPods(ctx, t, "app=other", 1)[0].Name
+	for port, vip := range map[uint16]*string{5000: &s.httpVIP, 5001: &s.tcpVIP, 5002: &s.grpcVIP} {
+		var err error
+		if *vip, err = s.VIP(ctx, testNamespace, "helloworld", port); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func (s *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
+	for _, pod := range s.helloPods {
+		if pod.Annotations[redirectionAnnotation] != "enabled" {
+			t.Errorf("pod %s is not marked as an HBONE endpoint", pod.Name)
+		}
+		pool, err := s.DirectClient(ctx, testNamespace, s.clientPod, pod.Status.PodIP)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer pool.Close()
+		a := mustSendHello(t, pool.HTTPClient(pod.Status.PodIP+":5000", true), http.MethodGet)
+		if a.status != http.StatusOK || a.backendVersion != pod.Labels["version"] {
+			t.Errorf("pod %s: %s", pod.Name, a)
+		}
+		if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
+			!slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, "client")}) {
+			t.Errorf("pod %s saw %q as its peers, %v", pod.Name, peers, err)
+		}
+	}
+}
+
+// testKubeletAPI verifies exec, logs and port forwarding. As with kubectl and
+// istioctl, these calls go through the API server to the pod runner's kubelet
+// API.
+func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
+	pod := s.helloPods[0]
+	version := pod.Labels["version"]
+	out, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "version")
+	if err != nil || strings.TrimSpace(out) != version {
+		t.Errorf("exec: %q, %v", out, err)
+	}
+	if _, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil ||
+		!strings.Contains(err.Error(), "exit code 1") {
+		t.Errorf("exec of a command that fails: %v", err)
+	}
+	if _, err := s.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
+		t.Error("exec of a command that is not there succeeded")
+	}
+	logs, err := s.KubeClient.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
+	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
+		t.Errorf("logs: %q, %v", logs, err)
+	}
+	// istioctl reaches istiod through a port that is forwarded to istiod's
+	// mirror pod.
+	out, err = s.Istioctl(ctx, "proxy-status")
+	if err != nil {
+		t.Errorf("proxy-status: %v", err)
+	}
+	t.Log(out)
+	out, err = s.Istioctl(ctx, "version")
+	if err != nil || !strings.Contains(out, "control plane version: 1.") {
+		t.Errorf("version: %q, %v", out, err)
+	}
+}
+
+func (s *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
+	out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", testNamespace, "--for", "all", "--enroll-namespace")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Log(out)
+	eventually(t, time.Minute, func() error {
+		d, err := s.KubeClient.AppsV1().Deployments(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
+		if err != nil {
+			return fmt.Errorf("istiod's Deployment: %w", err)
+		}
+		if image := d.Spec.Template.Spec.Containers[0].Image; image == WaypointImage {
+			return fmt.Errorf("the image is ours already: %s", image)
+		}
+		if _, err := s.KubeClient.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName,
+			metav1.GetOptions{}); err != nil {
+			return fmt.Errorf("istiod's ServiceAccount: %w", err)
+		}
+		_, err = s.KubeClient.CoreV1().Services(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
+		return err
+	})
+}
+
+func (s *meshTest) switchGatewayToGowaypointImage(ctx context.Context, t *testing.T) {
+	s.annotateGateway(ctx, t, "sidecar.istio.io/proxyImage", WaypointImage)
+	s.waitForReadyPods(ctx, t, waypointPodSelector, 1)
+	eventually(t, time.Minute, func() error {
+		return s.checkStatusCondition(ctx, "Gateway", waypointName, "Programmed")
+	})
+	eventually(t, time.Minute, func() error {
+		return s.checkStatusCondition(ctx, "Service", "helloworld", "istio.io/WaypointBound")
+	})
+	s.connectWaypointClient(ctx, t)
+}
+
+func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
+	versions := map[string]int{}
+	client := s.waypointClient.HTTPClient(s.httpVIP, false)
+	for i := 0; i < 200 && len(versions) < 2; i++ {
+		a := mustSendHello(t, client, http.MethodGet)
+		if a.status != http.StatusOK {
+			t.Fatalf("GET: %s", a)
+		}
+		versions[a.backendVersion]++
+	}
+	if versions["v1"] == 0 || versions["v2"] == 0 {
+		t.Errorf("answers by version: %v, want both", versions)
+	}
+	for _, method := range testedHTTPMethods {
+		if a := mustSendHello(t, client, method); a.status != http.StatusOK {
+			t.Errorf("%s: %s", method, a)
+		}
+	}
+	// The peer of each destination pod must be the waypoint, not the client.
+	for _, pod := range s.helloPods {
+		if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
+			!slices.Contains(peers, FormatSPIFFEID(testNamespace, waypointName)) {
+			t.Errorf("pod %s saw %q as its peers, want the waypoint (%v)", pod.Name, peers, err)
+		}
+	}
+}
+
+// testPodAddressViaWaypoint sends a CONNECT for a pod's own address to the
+// waypoint, as ztunnel does for a workload that has a waypoint.
+func (s *meshTest) testPodAddressViaWaypoint(_ context.Context, t *testing.T) {
+	for _, pod := range s.helloPods {
+		for range 3 { // repeat to rule out chance
+			a := mustSendHello(t, s.waypointClient.HTTPClient(pod.Status.PodIP+":5000", false), http.MethodGet)
+			if a.status != http.StatusOK || a.backendVersion != pod.Labels["version"] {
+				t.Errorf("pod %s: %s", pod.Name, a)
+			}
+		}
+	}
+}
+
+func (s *meshTest) testHTTPRoute(ctx context.Context, t *testing.T) {
+	rules := `
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: by-header, namespace: default}
+spec:
+  parentRefs: [{kind: Service, group: '', name: helloworld, port: 5000}]
+  rules:
+  - matches: [{headers: [{name: x-want, value: v2}]}]
+    backendRefs: [{name: helloworld-v2, port: 5000}]
+  - backendRefs: [{name: helloworld-v1, port: 5000}]
+`
+	services := ""
+	for _, version := range []string{"v1", "v2"} {
+		services += fmt.Sprintf(`---
+apiVersion: v1
+kind: Service
+metadata: {name: helloworld-%[1]s, namespace: default}
+spec:
+  selector: {app: helloworld, version: %[1]s}
+  ports: [{name: http, port: 5000}]
+`, version)
+	}
+	s.applyManifestsWithCleanup(ctx, t, services)
+	s.applyManifestsWithCleanup(ctx, t, rules)
+	client := s.waypointClient.HTTPClient(s.httpVIP, true)
+	eventually(t, 30*time.Second, func() error {
+		for range 5 {
+			for want, headers := range map[string][]string{"v1": nil, "v2": {"x-want", "v2"}} {
+				if a := sendHello(client, http.MethodGet, headers...); a.status != http.StatusOK ||
+					a.backendVersion != want {
+					return fmt.Errorf("with headers %q: %s, want version %s", headers, a, want)
+				}
+			}
+		}
+		return nil
+	})
+	s.deleteManifests(ctx, t, rules)
+	s.deleteManifests(ctx, t, services)
+	eventually(t, 30*time.Second, func() error {
+		for range 20 {
+			if sendHello(client, http.MethodGet).backendVersion == "v2" {
+				return nil
+			}
+		}
+		return errors.New("requests still go to v1 alone")
+	})
+}
+
+func (s *meshTest) testServicePolicy(ctx context.Context, t *testing.T) {
+	s.checkGetOnlyPolicy(ctx, t, getOnlyPolicy)
+}
+
+func (s *meshTest) testGatewayPolicy(ctx context.Context, t *testing.T) {
+	s.checkGetOnlyPolicy(ctx, t,
+		policyYAML("get-only-gateway",
+			"{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", allowGETRule))
+}
+
+// checkGetOnlyPolicy applies policy, verifies that it allows only GET, and
+// removes it.
+func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy string) {
+	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
+	old, err := s.PodLog(testNamespace, pod)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.applyManifestsWithCleanup(ctx, t, policy)
+	client := s.waypointClient.HTTPClient(s.httpVIP, true)
+	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
+	for _, method := range testedHTTPMethods {
+		a := mustSendHello(t, client, method)
+		switch {
+		case method == http.MethodGet:
+			if a.status != http.StatusOK {
+				t.Errorf("GET: %s", a)
+			}
+		case a.status != http.StatusForbidden:
+			t.Errorf("%s: %s, want 403", method, a)
+		case method != http.MethodHead && a.body != "RBAC: access denied":
+			t.Errorf("%s: body %q", method, a.body)
+		}
+	}
+	s.waitForBackendVersions(t, "v1", "v2")
+	// The log entry of a denied request names the matched policy, which is
+	// "none" if no ALLOW policy matched.
+	eventually(t, 15*time.Second, func() error { // log lines may be flushed late
+		log, err := s.PodLog(testNamespace, pod)
+		if err != nil {
+			return err
+		}
+		for _, method := range testedHTTPMethods[1:] {
+			if line := `"` + method +
+				` /hello HTTP/1.1" 403 - rbac_access_denied_matched_policy[none] `; !strings.Contains(log[len(old):],
+				line) {
+				return fmt.Errorf("no %s in the access log:\n%s", line, lastBytes(log, 2000))
+			}
+		}
+		return nil
+	})
+	s.deleteManifests(ctx, t, policy)
+	for _, method := range testedHTTPMethods {
+		s.retryRequestUntilStatus(t, client, method, http.StatusOK)
+	}
+}
+
+func (s *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
+	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
+		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
+	s.applyManifestsWithCleanup(ctx, t, policy)
+	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.secondClientPod, waypointName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
+		t.Errorf("the principal that is allowed: %s", a)
+	}
+	s.deleteManifests(ctx, t, policy)
+	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
+}

@@ -1,0 +1,308 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+)
+
+// This file has the steps in which something changes or fails while requests
+// are in flight.
+
+// testConfigChangesUnderLoad makes 100 policy and endpoint changes through the
+// API server. Meanwhile it sends requests that are allowed both before and
+// after each change, and none of them may fail.
+func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T) {
+	load := startLoad(t, s.waypointClient, s.httpVIP, 2000)
+	keepAliveClients := make([]*http.Client, 4) // one connection each, open throughout
+	for i := range keepAliveClients {
+		keepAliveClients[i] = s.waypointClient.HTTPClient(s.httpVIP, true)
+		mustSendHello(t, keepAliveClients[i], http.MethodGet)
+	}
+	t.Cleanup(func() {
+		s.deleteManifests(ctx, t, getOnlyPolicy)
+		s.addOrRemovePodFromService(ctx, t, s.helloPods[1].Name, true)
+	})
+	began := time.Now()
+	for range 25 {
+		s.applyManifests(ctx, t, getOnlyPolicy)
+		s.waitForPolicyChange(t, keepAliveClients, http.StatusForbidden)
+		s.addOrRemovePodFromService(ctx, t, s.helloPods[1].Name, false)
+		s.waitForBackendVersions(t, s.helloPods[0].Labels["version"])
+		s.deleteManifests(ctx, t, getOnlyPolicy)
+		s.waitForPolicyChange(t, keepAliveClients, http.StatusOK)
+		s.addOrRemovePodFromService(ctx, t, s.helloPods[1].Name, true)
+		s.waitForBackendVersions(t, "v1", "v2")
+	}
+	t.Logf("100 changes took %v to be made and seen", time.Since(began).Round(time.Millisecond))
+	load.stopAndCheck(t)
+}
+
+// waitForPolicyChange waits until a POST on a new tunnel gets the given status,
+// which shows that a policy change is active. It then verifies that the next
+// request of each of keepAliveClients gets the same status.
+func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Client, status int) {
+	t.Helper()
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, status)
+	for _, client := range keepAliveClients {
+		if a := mustSendHello(t, client, http.MethodPost); a.status != status || !a.connReused {
+			t.Errorf("next request of a kept connection (really kept: %v): %s, want %d", a.connReused, a, status)
+		}
+	}
+}
+
+// setPodServiceMembership adds pod to the helloworld Service or removes it, by
+// changing a label. The pod keeps running.
+func (s *meshTest) addOrRemovePodFromService(ctx context.Context, t *testing.T, pod string, in bool) {
+	t.Helper()
+	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,
+		map[bool]string{true: "hello", false: "nothing"}[in])
+	if _, err := s.KubeClient.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch,
+		metav1.PatchOptions{}); err != nil {
+		t.Error(err)
+	}
+}
+
+// waitForBackendVersions waits until responses arrive from exactly the versions
+// in want.
+func (s *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
+	t.Helper()
+	client := s.waypointClient.HTTPClient(s.httpVIP, true)
+	defer client.CloseIdleConnections()
+	eventually(t, 30*time.Second, func() error {
+		seen := map[string]bool{}
+		// With random balancing over two versions, 20 requests miss one of them
+		// only once in 500,000 tries.
+		for range 20 {
+			a := sendHello(client, http.MethodGet)
+			if a.err != nil || a.status != http.StatusOK {
+				return fmt.Errorf("GET: %s", a)
+			}
+			seen[a.backendVersion] = true
+		}
+		if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, want) {
+			return fmt.Errorf("answers come from %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
+	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
+	s.KillIstiod()
+	restarted := false
+	defer func() {
+		if !restarted { // later steps need istiod
+			if err := s.StartIstiod(ctx); err != nil {
+				t.Error(err)
+			}
+		}
+	}()
+	time.Sleep(5 * time.Second) // allows several reconnection attempts
+	if _, err := s.FetchIdentity(ctx, testNamespace, "client"); err == nil {
+		t.Error("istiod has signed a certificate after its death")
+	}
+	if now := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]; now.Name != pod.Name {
+		t.Errorf("pod %s has replaced %s", now.Name, pod.Name)
+	}
+	restarted = true
+	if err := s.StartIstiod(ctx); err != nil {
+		t.Fatal(err)
+	}
+	// Verify that configuration reaches the waypoint again.
+	client := s.waypointClient.HTTPClient(s.httpVIP, true)
+	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
+	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
+	s.deleteManifests(ctx, t, getOnlyPolicy)
+	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusOK)
+	load.stopAndCheck(t)
+	// A real ztunnel backs off for up to 15 s between reconnection attempts.
+	// Until it reconnects, it does not learn of pod changes, so replacing a
+	// waypoint in that time would lose requests.
+	eventually(t, time.Minute, func() error { return s.checkZtunnelsConnected(ctx, s.clientPod, s.secondClientPod) })
+}
+
+func (s *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
+	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	if err := s.PodRunner.CrashPodContainer(testNamespace, pod.Name); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, time.Minute, func() error {
+		pods, err := s.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
+		if err == nil && restartCount(&pods[0]) != restartCount(&pod)+1 {
+			err = fmt.Errorf("%d restarts, want one more than %d", restartCount(&pods[0]), restartCount(&pod))
+		}
+		return err
+	})
+	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
+}
+
+func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
+	old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	observer := s.newWaypointTunnelPool(ctx, t)
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
+	// These slow requests ensure that a response is in progress when SIGTERM
+	// arrives.
+	slow := startLoadOnPath(t, s.waypointClient, s.httpVIP, "/hello?wait=3s", 4)
+	goneAway := make(chan time.Time, 1)
+	watching, stop := context.WithCancel(ctx)
+	defer stop()
+	go func() {
+		for watching.Err() == nil {
+			if gone, _ := observer.ConnCounts(); gone > 0 {
+				goneAway <- time.Now()
+				return
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}()
+	time.Sleep(time.Second)
+	patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":%q}}}}}`,
+		time.Now().Format(time.RFC3339)) // as kubectl rollout restart does
+	if _, err := s.KubeClient.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName,
+		types.StrategicMergePatchType,
+		[]byte(patch), metav1.PatchOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	s.waitForWaypointReplacement(ctx, t, old.Name)
+	time.Sleep(time.Second)
+	load.stopAndCheck(t)
+	slow.stopAndCheck(t)
+	exit, ok := s.PodRunner.LastContainerExit(testNamespace, old.Name)
+	if !ok || exit.Code != 0 || exit.SignaledAt.IsZero() {
+		t.Fatalf("the old waypoint ended with %+v (known: %v), want exit code 0 after SIGTERM", exit, ok)
+	}
+	t.Logf("the old waypoint took %v to end", exit.ShutdownDuration)
+	select {
+	case at := <-goneAway:
+		// Only a GOAWAY makes ztunnels stop using their pooled connections. Two
+		// seconds allow for a slow machine but are well short of the
+		// five-second drain.
+		if after := at.Sub(exit.SignaledAt); after < 0 || after > 2*time.Second {
+			t.Errorf("GOAWAY came %v after SIGTERM, want it at once", after)
+		}
+	default:
+		t.Error("no GOAWAY was seen")
+	}
+}
+
+// newWaypointTunnelPool returns a pool that connects to the waypoint
+// independently of the clients' ztunnels. The pool has one connection, which
+// has already served a request.
+func (s *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztun.Pool {
+	t.Helper()
+	o, err := s.NewWaypointTunnelPool(ctx, testNamespace, "client", waypointName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(o.Close)
+	if a := mustSendHello(t, o.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
+		t.Fatalf("GET: %s", a)
+	}
+	return o
+}
+
+func (s *meshTest) testCertificateRotation(ctx context.Context, t *testing.T) {
+	const ttl = 30 * time.Second
+	old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
+	s.applyManifests(ctx, t, fmt.Sprintf(`
+apiVersion: networking.istio.io/v1beta1
+kind: ProxyConfig
+metadata: {name: short-lived, namespace: default}
+spec:
+  selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: waypoint}}
+  environmentVariables: {SECRET_TTL: %s}
+`, ttl))
+	// istiod reads ProxyConfig only when it renders the Gateway, so change the
+	// Gateway.
+	s.annotateGateway(ctx, t, "gowaypoint.lab/changed", time.Now().Format(time.RFC3339))
+	s.waitForWaypointReplacement(ctx, t, old.Name)
+	observer := s.newWaypointTunnelPool(ctx, t)
+	seen := map[string]bool{}
+	began := time.Now()
+	for time.Since(began) < 2*ttl {
+		observer.StopReusingConns() // force a new handshake
+		if a := mustSendHello(t, observer.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
+			t.Fatalf("GET: %s", a)
+		}
+		leaf := observer.PeerCertificate()
+		// istiod backdates to allow for clock skew.
+		if life := leaf.NotAfter.Sub(leaf.NotBefore); life > ttl+5*time.Minute {
+			t.Fatalf("the certificate is valid for %v", life)
+		}
+		if left := time.Until(leaf.NotAfter); left <= 0 {
+			t.Errorf("the certificate has expired %v ago", -left)
+		}
+		seen[leaf.SerialNumber.String()] = true
+		time.Sleep(time.Second)
+	}
+	if len(seen) < 3 {
+		t.Errorf("%d certificates in %v with a life of %v each, want at least 3", len(seen), 2*ttl, ttl)
+	}
+	load.stopAndCheck(t)
+}
+
+// testAccessLogsHaveNoErrors checks the access logs of all waypoint pods so
+// far. It catches errors that a client did not notice because the request was
+// retried.
+func (s *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
+	files, err := filepath.Glob(s.PodRunner.LogPath(testNamespace, waypointName+"-*"))
+	// There must be logs of the first pod, its replacement, and the pod with
+	// short-lived certificates.
+	if err != nil || len(files) < 3 {
+		t.Fatalf("logs of waypoints: %q, %v", files, err)
+	}
+	requests, errors := 0, 0
+	logLine := regexp.MustCompile(`^\[[^]]+\] "[^"]*" (\d+) (\S+) `)
+	for _, file := range files {
+		log, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(log)) {
+			found := logLine.FindStringSubmatch(line)
+			if found == nil {
+				continue
+			}
+			requests++
+			if code, flags := found[1], found[2]; code >= "500" || !hasBenignResponseFlags(code, flags) {
+				if errors++; errors <= 5 {
+					t.Errorf("%s: %s", filepath.Base(file), line)
+				}
+			}
+		}
+	}
+	t.Logf("%d lines in %d access logs, %d errors", requests, len(files), errors)
+}
+
+// hasBenignResponseFlags reports whether an access log entry's Envoy response
+// flags are harmless in this test, given the entry's status code. In addition
+// to "-" (no flags), it accepts the following:
+//   - DC (downstream connection closed) and DR (downstream reset) occur when a
+//     client leaves a WebSocket or a gRPC stream. For gRPC, the flag depends on
+//     whether the client sends RST_STREAM before it closes the connection.
+//   - UC (upstream connection closed) with status 101 occurs when a server
+//     closes a WebSocket after the client did. Envoy logs the same.
+//   - DPE (downstream protocol error) with status 400 is caused by the
+//     malformed requests that `waypoint conformance` sends.
+func hasBenignResponseFlags(code, flags string) bool {
+	return flags == "-" || flags == "DC" || flags == "DR" || code == "101" && flags == "UC" ||
+		code == "400" && flags == "DPE"
+}

@@ -1,0 +1,158 @@
+//go:build prometheus
+
+package leastprivilege
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	istiolog "istio.io/istio/pkg/log"
+
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func TestMain(m *testing.M) {
+	for _, s := range istiolog.Scopes() {
+		s.SetOutputLevel(istiolog.NoneLevel)
+	}
+	code := m.Run()
+	_ = os.Remove(fake.AccessLogPath()) // the file may not exist
+	os.Exit(code)
+}
+
+// A workDirWithPrometheus is a user's working directory together with a
+// Prometheus server.
+type cliTestEnv struct {
+	t                   *testing.T
+	dir, waypointBinary string
+	prometheusURL       string
+}
+
+func newWorkspace(t *testing.T) *cliTestEnv {
+	t.Helper()
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
+	testutil.NoError(t, err)
+	return &cliTestEnv{t: t, dir: t.TempDir(), waypointBinary: binary}
+}
+
+func (w *cliTestEnv) writeFile(name, text string) {
+	w.t.Helper()
+	path := filepath.Join(w.dir, name)
+	testutil.NoError(w.t, os.MkdirAll(filepath.Dir(path), 0o750))
+	testutil.NoError(w.t, os.WriteFile(path, []byte(text), 0o600))
+}
+
+func (w *cliTestEnv) readFile(name string) string {
+	w.t.Helper()
+	text, err := os.ReadFile(filepath.Join(w.dir, name))
+	testutil.NoError(w.t, err)
+	return string(text)
+}
+
+// runCommand runs a shell command in which "waypoint" is the binary under test,
+// and localhost:9090 is the test's server.
+func (w *cliTestEnv) runShellCommand(command string) (output string, code int) {
+	w.t.Helper()
+	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheusURL)
+	cmd := exec.CommandContext(w.t.Context(), "sh", "-c", `waypoint() { "$0" "$@"; }; `+command, w.waypointBinary)
+	cmd.Dir = w.dir
+	out, err := cmd.CombinedOutput()
+	if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) {
+		testutil.NoError(w.t, err)
+	}
+	return string(out), cmd.ProcessState.ExitCode()
+}
+
+// checkCommand runs command and returns an error unless it exits with code and
+// its output contains every string in want.
+func (w *cliTestEnv) runAndCheckExitCodeAndOutput(command string, code int, want ...string) error {
+	w.t.Helper()
+	out, got := w.runShellCommand(command)
+	for _, text := range want {
+		if !strings.Contains(out, text) {
+			return fmt.Errorf("%s: missing %q in:\n%s", command, text, out)
+		}
+	}
+	if got != code {
+		return fmt.Errorf("%s: exit code %d, want %d:\n%s", command, got, code, out)
+	}
+	return nil
+}
+
+func (w *cliTestEnv) assertExitCodeAndOutput(command string, code int, want ...string) {
+	w.t.Helper()
+	if err := w.runAndCheckExitCodeAndOutput(command, code, want...); err != nil {
+		w.t.Error(err)
+	}
+}
+
+// startPrometheus starts a Prometheus server that uses the workspace's data
+// directory as its database.
+func (w *cliTestEnv) startPrometheus(config string, args ...string) {
+	t := w.t
+	t.Helper()
+	w.writeFile("prometheus.yml", config)
+	var lc net.ListenConfig
+	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	testutil.NoError(t, errors.Join(err, l.Close()))
+	w.prometheusURL = "http://" + l.Addr().String()
+	args = append(args, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=60d",
+		"--web.listen-address="+l.Addr().String())
+	cmd := exec.CommandContext(t.Context(), "prometheus", args...)
+	var log bytes.Buffer
+	cmd.Dir, cmd.Stderr = w.dir, &log
+	testutil.NoError(t, cmd.Start())
+	t.Cleanup(func() {
+		if _ = cmd.Wait(); t.Failed() { // the test's context has killed it
+			t.Logf("the end of Prometheus's log:\n%s", log.Bytes()[max(log.Len()-1000, 0):])
+		}
+	})
+	fake.Eventually(t, "Prometheus is ready", func() error {
+		resp, err := http.Get(w.prometheusURL + "/-/ready") // Eventually enforces a timeout
+		if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
+			err = errors.New(resp.Status)
+		}
+		return err
+	})
+}
+
+// leastPrivilegeGuideCommands returns the observe, suggest and ready command
+// lines as they appear in the least-privilege guide.
+func leastPrivilegeGuideCommands(t *testing.T) (observe, suggest, ready string) {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/guides/least-privilege.md")
+	testutil.NoError(t, err)
+	var commands []string
+	for line := range strings.Lines(string(page)) {
+		if strings.HasPrefix(line, "waypoint ") {
+			commands = append(commands, strings.TrimSpace(line))
+		}
+	}
+	if len(commands) != 3 {
+		t.Fatalf("the guide has %d commands, want 3", len(commands))
+	}
+	return commands[0], commands[1], commands[2]
+}
+
+// namespaceYAML returns the manifests of an ambient namespace and its waypoint.
+func namespaceYAML(name string) string {
+	return fmt.Sprintf(`apiVersion: v1
+kind: Namespace
+metadata: {name: %[1]s, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: waypoint, namespace: %[1]s}
+spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}
+`, name)
+}

@@ -1,0 +1,177 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// A mutantTestBinary is a package's test binary into which many mutations are
+// compiled, each of which can be enabled at run time. Mutations that cannot be
+// switched at run time, such as a change to the length of an array, are left
+// out. Only the short tests are run.
+type mutantTestBinary struct {
+	*sourcePackage
+	binaryPath               string
+	idByMutation             map[mutation]int
+	baselineRunsFastestFirst []*unmutatedTestRun // fastest first
+
+	// lastTestToCatchMutationByFile maps each *sourceFile to the test that
+	// detected the most recent mutation in that file.
+	lastDetectingTestByFile sync.Map
+}
+
+// An unmutatedTestRun records one test function's run on the unmodified code,
+// before mutation testing. It holds the test's duration and the mutations whose
+// code the test executes.
+type unmutatedTestRun struct {
+	name                   string
+	duration               time.Duration
+	mutationsReachedByTest map[int]bool // by switch number
+}
+
+// buildMutantTestBinary builds a test binary for the package s in dir, with all
+// mutations compiled in but disabled. It then runs each test once to record
+// which mutations' code the test executes.
+//
+// It returns an error if a test fails in that run, because such a test would
+// appear to detect every mutation.
+func (m *goModule) buildMutantTestBinary(
+	ctx context.Context, s *sourcePackage, mutations []mutation, dir string, jobs int,
+) (*mutantTestBinary, error) {
+	files, numbers, err := s.instrumentFilesWithMutations(mutations)
+	if err != nil {
+		return nil, err
+	}
+	overlay, err := writeOverlay(dir, files)
+	if err != nil {
+		return nil, err
+	}
+	u := &mutantTestBinary{sourcePackage: s, binaryPath: filepath.Join(dir, "test"), idByMutation: numbers}
+	if out, err := m.goTest(ctx, "-overlay", overlay, "-c", "-o", u.binaryPath, s.ImportPath); err != nil {
+		return nil, fmt.Errorf("%w: %s", err, out)
+	}
+	names, err := exec.CommandContext(ctx, u.binaryPath, "-test.list",
+		"^(Test|Fuzz|Example)").Output() // built above
+	if err != nil {
+		return nil, err
+	}
+	for name := range strings.FieldsSeq(string(names)) {
+		u.baselineRunsFastestFirst = append(u.baselineRunsFastestFirst, &unmutatedTestRun{name: name, mutationsReachedByTest: map[int]bool{}})
+	}
+	err = forEachParallel(u.baselineRunsFastestFirst, 2*jobs, func(t *unmutatedTestRun) error {
+		return u.recordCoverage(ctx, t, filepath.Join(dir, t.name))
+	}) // many tests spend their time waiting
+	slices.SortFunc(u.baselineRunsFastestFirst, func(a, b *unmutatedTestRun) int { return cmp.Compare(a.duration, b.duration) })
+	return u, err
+}
+
+func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *unmutatedTestRun, log string) error {
+	if err := os.WriteFile(log, nil, 0o600); err != nil {
+		return err
+	}
+	began := time.Now()
+	if out, err := u.runTests(ctx, []*unmutatedTestRun{t}, 5*time.Minute, "MUTANT_LOG="+log); err != nil {
+		return fmt.Errorf("%s of %s fails without a fault: %w\n%s", t.name, u.relDir, err, out)
+	}
+	t.duration = time.Since(began)
+	reached, err := os.ReadFile(log) // written by the test binary
+	for word := range strings.FieldsSeq(string(reached)) {
+		n, _ := strconv.Atoi(word) // mutantOn writes only numbers
+		t.mutationsReachedByTest[n] = true
+	}
+	return err
+}
+
+// runTests runs tests with the additional environment variable env. A test that
+// exceeds timeout or runs out of memory counts as failed.
+func (u *mutantTestBinary) runTests(
+	ctx context.Context, tests []*unmutatedTestRun, timeout time.Duration, env string,
+) ([]byte, error) {
+	var names []string
+	for _, t := range tests {
+		names = append(names, t.name)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	c := exec.CommandContext(ctx, u.binaryPath, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
+		"^("+strings.Join(names, "|")+")$") // binary built by buildMutantTestBinary
+	c.Dir, c.Env, c.WaitDelay = u.Dir, append(os.Environ(), env), time.Second
+	return c.CombinedOutput()
+}
+
+// killsMutation runs the tests that execute the code of the mutation f, and
+// reports whether any of them fails. It starts with the test that detected the
+// previous mutation in the same file. It then runs the remaining tests in
+// batches, fastest first.
+func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool, error) {
+	n := u.idByMutation[f]
+	tests := slices.DeleteFunc(slices.Clone(u.baselineRunsFastestFirst), func(t *unmutatedTestRun) bool {
+		return !t.mutationsReachedByTest[n]
+	})
+	var batches [][]*unmutatedTestRun
+	if last, ok := u.lastDetectingTestByFile.Load(f.file); ok {
+		if i := slices.Index(tests, last.(*unmutatedTestRun)); i >= 0 && tests[i].duration < time.Second {
+			batches = [][]*unmutatedTestRun{{tests[i]}}
+			tests = slices.Delete(tests, i, i+1)
+		}
+	}
+	for limit := 100 * time.Millisecond; len(tests) > 0; limit *= 4 {
+		k := 1
+		for k < len(tests) && tests[k].duration < limit {
+			k++
+		}
+		batches, tests = append(batches, tests[:k]), tests[k:]
+	}
+	for _, batch := range batches {
+		timeout := 2 * time.Second
+		for _, t := range batch {
+			timeout += 3 * t.duration
+		}
+		out, err := u.runTests(ctx, batch, timeout, "MUTANT="+strconv.Itoa(n))
+		_, failed := errors.AsType[*exec.ExitError](err)
+		if ctx.Err() != nil || err != nil && !failed {
+			return false, cmp.Or(ctx.Err(), err)
+		}
+		if failed {
+			i := slices.IndexFunc(batch, func(t *unmutatedTestRun) bool {
+				return strings.Contains(string(out), "FAIL: "+t.name+" ")
+			})
+			u.lastDetectingTestByFile.Store(f.file, batch[max(i, 0)])
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// forEachParallel calls f for each element of all, with up to jobs concurrent
+// calls, until a call fails.
+func forEachParallel[T any](all []T, jobs int, f func(T) error) error {
+	next, errs := make(chan T, len(all)), make([]error, max(jobs, 1))
+	for _, one := range all {
+		next <- one
+	}
+	close(next)
+	var workers sync.WaitGroup
+	for i := range errs {
+		workers.Go(func() {
+			for one := range next {
+				if errs[i] = f(one); errs[i] != nil {
+					for range next { //nolint:revive // drain the queue to stop other workers
+					}
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return cmp.Or(errs...)
+}

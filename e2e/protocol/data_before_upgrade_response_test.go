@@ -1,0 +1,154 @@
+package protocol
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// timeToWatchForPrematureData is how long a pod waits to confirm that no
+// premature data arrives.
+const earlyDataObservationPeriod = 200 * time.Millisecond
+
+// TestEarlyDataWaitsForUpgrade verifies that data sent after an upgrade request
+// reaches the pod only once the pod has accepted the upgrade (CVE-2025-64763).
+// Otherwise, a pod that does not support upgrades would treat the data as a
+// request that no policy has checked.
+func TestEarlyDataWaitsForUpgrade(t *testing.T) {
+	const smuggled = "GET /smuggled HTTP/1.1\r\nHost: helloworld\r\n\r\n"
+	for name, tc := range map[string]struct {
+		network, response, wantData string
+	}{
+		"agreed": {
+			"127.11.43", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+			smuggled,
+		},
+		"refused": {"127.11.44", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got := make(chan string, 4)
+			n := startProxyAndPod(t, waypointUnderTest(t), tc.network, func(c net.Conn) {
+				defer func() { _ = c.Close() }() // best-effort cleanup
+				r := bufio.NewReader(c)
+				req, err := http.ReadRequest(r)
+				if err != nil {
+					got <- "no request: " + err.Error()
+					return
+				}
+				if req.URL.Path != "/upgrade" {
+					got <- req.URL.Path
+					return
+				}
+				_ = c.SetReadDeadline(time.Now().Add(earlyDataObservationPeriod))
+				if b, err := r.ReadByte(); !errors.Is(err, os.ErrDeadlineExceeded) {
+					got <- "too early: " + string(b)
+					return
+				}
+				_, _ = io.WriteString(c, tc.response) // the client detects a failure
+				_ = c.SetReadDeadline(time.Now().Add(defaultTimeout))
+				rest := make([]byte, len(tc.wantData))
+				_, err = io.ReadFull(r, rest)
+				got <- string(rest)
+				if err != nil {
+					got <- err.Error()
+				}
+			})
+			c, err := n.openTunnel(n.dialHBONE())
+			testutil.NoError(t, err)
+			_, err = io.WriteString(c,
+				"GET /upgrade HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"+
+					smuggled)
+			testutil.NoError(t, err)
+			if g := <-got; g != tc.wantData {
+				t.Errorf("the pod has got %q, want %q", g, tc.wantData)
+			}
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			testutil.NoError(t, err)
+			_ = resp.Body.Close() // only the status is checked
+			if want := tc.response[9:12]; resp.Status[:3] != want {
+				t.Errorf("status %s, want %s", resp.Status, want)
+			}
+		})
+	}
+}
+
+// TestEarlyDataWaitsForConnectResponse verifies that the proxy sends no data
+// after its own CONNECT until the pod has responded with 200, however much the
+// client has already sent.
+func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
+	var early, tunnels atomic.Int64
+	app := newTransferBackend(t)
+	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.45", func(addr string, config *tls.Config) {
+		serveHBONE(t, addr, config, new(atomic.Int64), func(s *hbonepeer.Stream, _ string) {
+			time.Sleep(earlyDataObservationPeriod)
+			if s.UnreadBytes() > 0 {
+				early.Add(1)
+			}
+			tunnels.Add(1)
+			if s.Respond(http.StatusOK) == nil {
+				relayTunnelToBackend(s, app)
+			}
+		})
+	}, removeRBACFilters)
+	c, err := n.openTunnel(n.dialHBONE())
+	testutil.NoError(t, err)
+	testutil.NoError(t, roundTripSmallRequest(c))
+	if early.Load() > 0 || tunnels.Load() == 0 {
+		t.Errorf("%d of %d tunnels had bytes before the pod's answer", early.Load(), tunnels.Load())
+	}
+}
+
+// TestHugeTrailers verifies that the header size limits also apply to trailers.
+// A stream that exceeds them is reset, and the connection stays open.
+func TestHugeTrailers(t *testing.T) {
+	var reached atomic.Int64
+	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.46", requestCountingBackend(&reached))
+	stopBystander := startWellBehavedClient(t, n)
+	before := proxyPeakMemoryBytes(t, n)
+	for target, dial := range http2Dialers(n) {
+		t.Run(target, func(t *testing.T) {
+			c, err := dial()
+			testutil.NoError(t, err)
+			defer func() { _ = c.Close() }() // best-effort cleanup
+			_ = c.SetDeadline(time.Now().Add(defaultTimeout))
+			f := http2.NewFramer(c, c)
+			_, err = io.WriteString(c, http2.ClientPreface)
+			testutil.NoError(t, errors.Join(err, f.WriteSettings()))
+			const times = 20
+			block := hpackBomb("x")
+			for i := range uint32(times) {
+				testutil.NoError(t, errors.Join(writeRequestHeaders(f, 2*i+1, "/wait"),
+					f.WriteHeaders(http2.HeadersFrameParam{
+						StreamID: 2*i + 1, EndStream: true, EndHeaders: true, BlockFragment: block,
+					})))
+			}
+			testutil.NoError(t, f.WritePing(false, [8]byte{1}))
+			resets := 0
+			readUntilPingAck(t, f, func(frame http2.Frame) {
+				if _, reset := frame.(*http2.RSTStreamFrame); reset {
+					resets++
+				}
+			})
+			if resets != times {
+				t.Errorf("%d of %d streams were reset", resets, times)
+			}
+		})
+	}
+	stopBystander(t)
+	// A single decoded list would take 36 MB.
+	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 32<<20 {
+		t.Errorf("the peak of memory has grown by %d MiB", grown>>20)
+	}
+}

@@ -1,0 +1,274 @@
+package authzcmd
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// A proxyAuthzConfig holds the authorization configuration of one proxy,
+// against which a request is evaluated. The configuration is either compiled
+// from AuthorizationPolicies or read from a filter chain in an Envoy
+// config_dump.
+type proxyAuthzConfig struct {
+	manifests  *manifest.Set
+	authzChain authz.Chain
+	isTCP      bool
+	// destinationPort is the destination port: the one that the user specified,
+	// or else the Service's only port, or else 0.
+	destinationPort          uint16
+	pathNormalizationOptions pathnorm.Options
+	pathNormalization        string                // the name of that mode
+	target                   *manifest.Target      // nil for a config_dump chain
+	compiledRules            *istio.Rules          // nil for a config_dump chain
+	configDumpFilterChain    *manifest.FilterChain // nil when evaluating policies
+	notes                    []string
+	// requestedServicePort is the Service port that the request is sent to,
+	// which is checked against the Service's ports. It is 0 if no check is
+	// needed.
+	requestedServicePort uint16
+	// noProxyEvaluatesRequest is true if no proxy evaluates the request.
+	noProxyEvaluatesRequest bool
+}
+
+// proxyConfigSelectionFlags holds the flags that select the proxy configuration
+// against which a request is evaluated: the target, the filter chain, the path
+// normalization and the pods' data plane mode.
+type flagsForSelectingProxy struct {
+	targetFlags
+	filterChainName      string
+	pathNormalization    string
+	podDataplaneModeFlag string
+	hasHTTPOnlyFlag      bool // the user passed an HTTP-only flag
+}
+
+func (f *flagsForSelectingProxy) register(cmd *cobra.Command) {
+	f.targetFlags.register(cmd)
+	cmd.Flags().StringVar(&f.filterChainName, "chain", "",
+		"filter chain to use from a config_dump, by full or partial name")
+	cmd.Flags().StringVar(&f.pathNormalization, "path-normalization", "", pathNormalizationHelp)
+	cmd.Flags().StringVar(&f.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
+}
+
+// podDataplaneMode returns the data plane mode that --pods selects.
+func (f *flagsForSelectingProxy) podDataplaneMode() (istio.Mode, error) {
+	switch f.podDataplaneModeFlag {
+	case "":
+		return istio.ModeUnknown, nil
+	case "ambient":
+		return istio.Ambient, nil
+	case "sidecar":
+		return istio.HasSidecar, nil
+	}
+	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.podDataplaneModeFlag)
+}
+
+// authzConfigsFromEnvoyConfigDump loads the authorization rules of the Envoy
+// config_dump filter chain that the user selected. The argument port is the
+// request's destination port, or 0 for any port.
+//
+// If several filter chains have the selected name, there is one result for
+// each. For example, a sidecar has one chain for TLS and one for plaintext.
+func (f *flagsForSelectingProxy) authzConfigsFromEnvoyConfigDump(
+	set *manifest.Set, port uint16,
+) ([]*proxyAuthzConfig, error) {
+	if len(set.FilterChains) == 0 {
+		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
+			"listener -o json\" as input")
+	}
+	chains, err := f.selectFilterChains(set, port)
+	if err != nil {
+		return nil, err
+	}
+	var out []*proxyAuthzConfig
+	for _, c := range chains {
+		s := &proxyAuthzConfig{manifests: set, destinationPort: port}
+		if err := errors.Join(f.loadConfigDumpChain(s, c), f.applyNormalizationFlag(s)); err != nil {
+			return nil, err
+		}
+		out = append(out, s)
+	}
+	return out, nil
+}
+
+// applyNormalizationFlag overrides the path normalization of s if
+// --path-normalization is set.
+func (f *flagsForSelectingProxy) applyNormalizationFlag(s *proxyAuthzConfig) (err error) {
+	if f.pathNormalization != "" {
+		s.pathNormalization = strings.ToUpper(f.pathNormalization)
+		if s.pathNormalizationOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
+			return fmt.Errorf("--path-normalization: %w", err)
+		}
+	}
+	return nil
+}
+
+// compilePolicies compiles the AuthorizationPolicies for one proxy and stores
+// the result in s, the evaluation context of that proxy. It also stores the
+// path normalization mode in s, and returns an error if a policy or a
+// RequestAuthentication is invalid.
+func (f *flagsForSelectingProxy) compilePolicies(s *proxyAuthzConfig, policies []istio.Policy) error {
+	s.pathNormalization = s.manifests.PathNormalization()
+	var err error
+	if s.pathNormalizationOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
+		return err
+	}
+	if err := f.applyNormalizationFlag(s); err != nil {
+		return err
+	}
+	if s.compiledRules, err = istio.Compile(policies, s.target.Target); err != nil {
+		return s.manifests.AddSourceLocationsToErrors(err)
+	}
+	for _, n := range s.compiledRules.Notes {
+		s.notes = append(s.notes, s.describePolicy(n.Namespace, n.Name)+": "+n.Text)
+	}
+	tokens := s.target.Target
+	tokens.JWKSFetch = istio.FetchByEnvoy // keys do not matter here
+	if _, err := istio.Authenticate(s.manifests.ToIstioRequestAuthentications(), tokens); err != nil {
+		return s.manifests.AddSourceLocationsToErrors(err)
+	}
+	s.authzChain, err = s.compiledRules.Chain()
+	return err
+}
+
+// isZtunnel reports whether the proxy that evaluates the request is a ztunnel.
+func (s *proxyAuthzConfig) isZtunnel() bool {
+	return s.target != nil && s.target.Workload != nil && s.target.Workload.Mode == istio.Ambient
+}
+
+// normalizationOptions returns the path normalization options for the named
+// mode, or those of the MeshConfig in set if mode is empty.
+func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, error) {
+	if mode == "" {
+		return manifest.ParsePathNormalization(set.PathNormalization())
+	}
+	o, err := manifest.ParsePathNormalization(strings.ToUpper(mode))
+	if err != nil {
+		return o, fmt.Errorf("--path-normalization: %w", err)
+	}
+	return o, nil
+}
+
+func (f *flagsForSelectingProxy) loadConfigDumpChain(s *proxyAuthzConfig, c *manifest.FilterChain) (err error) {
+	s.configDumpFilterChain, s.isTCP, s.pathNormalizationOptions, s.pathNormalization = c, !c.IsHTTP, c.PathOptions,
+		normalizationModeName(c.PathOptions)
+	if f.TCP && c.IsHTTP {
+		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
+	}
+	for _, filter := range c.Filters {
+		if filter.HTTPRBAC == nil && filter.NetworkRBAC == nil && !isNonAuthzFilter(filter.TypeName) {
+			s.notes = append(s.notes,
+				fmt.Sprintf("filter %s in this chain is not evaluated and may also reject requests", filter.Name))
+		}
+	}
+	s.authzChain, err = c.Compile()
+	return err
+}
+
+// isNonAuthzFilter reports whether filterType is a filter that is known never
+// to deny a request for authorization reasons.
+func isNonAuthzFilter(filterType string) bool {
+	return slices.ContainsFunc([]string{
+		".HttpConnectionManager", ".tcp_proxy.v3.TcpProxy", ".router.v3.Router", ".cors.v3.Cors", ".fault.v3.HTTPFault",
+		".grpc_stats.v3.FilterConfig",
+		".grpc_web.v3.GrpcWeb", ".set_filter_state.v3.Config", "io.istio.http.peer_metadata.Config", "MetadataExchange",
+		"stats.PluginConfig",
+		".alpn.v2alpha1.FilterConfig", ".sni_cluster.v3.SniCluster",
+	}, func(known string) bool { return strings.HasSuffix(filterType, known) })
+}
+
+func normalizationModeName(o pathnorm.Options) string {
+	for _, mode := range pathNormalizationModes {
+		if known, err := manifest.ParsePathNormalization(mode); err == nil && known == o {
+			return mode
+		}
+	}
+	return fmt.Sprintf("%+v", o)
+}
+
+var pathNormalizationModes = []string{"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"}
+
+// chainNameWithLocation returns the name of c followed by its location in the
+// input, which distinguishes chains that have the same name.
+func chainNameWithLocation(c *manifest.FilterChain) string {
+	return fmt.Sprintf("%s (%s)", c, c.Location)
+}
+
+// selectFilterChains returns the filter chain that the flags and port select,
+// or several chains if they share a name. It returns an error if no chain
+// matches or if the matching chains have different names.
+func (f *flagsForSelectingProxy) selectFilterChains(
+	set *manifest.Set, port uint16,
+) ([]*manifest.FilterChain, error) {
+	var exact, fit []*manifest.FilterChain
+	for i := range set.FilterChains {
+		c := &set.FilterChains[i]
+		switch {
+		case f.filterChainName != "" && f.filterChainName == chainNameWithLocation(c):
+			return []*manifest.FilterChain{c}, nil
+		case f.filterChainName != "" && (c.Name == f.filterChainName || c.String() == f.filterChainName):
+			exact = append(exact, c)
+		case f.filterChainName != "" && strings.Contains(c.String(), f.filterChainName),
+			f.filterChainName == "" && c.HasRBAC() && f.matchesFilterChain(c, port):
+			fit = append(fit, c)
+		}
+	}
+	if len(exact) > 0 {
+		fit = exact
+	}
+	if f.filterChainName == "" && len(fit) == 0 &&
+		!slices.ContainsFunc(set.FilterChains, func(c manifest.FilterChain) bool { return c.HasRBAC() }) {
+		return nil, errors.New("no filter chain in the input has an RBAC filter, so no policy is enforced; to " +
+			"evaluate a chain anyway, select it with --chain")
+	}
+	if len(fit) > 0 &&
+		!slices.ContainsFunc(fit, func(c *manifest.FilterChain) bool { return c.String() != fit[0].String() }) {
+		return fit, nil
+	}
+	var names []string
+	for _, c := range fit {
+		names = append(names, chainNameWithLocation(c))
+	}
+	if len(fit) == 0 {
+		for i := range set.FilterChains {
+			names = append(names, set.FilterChains[i].String())
+		}
+		return nil, fmt.Errorf("no filter chain matches; available chains:\n  %s", strings.Join(names, "\n  "))
+	}
+	return nil, ambiguousChainError(names)
+}
+
+func ambiguousChainError(names []string) error {
+	return fmt.Errorf("several filter chains match; choose one with --chain:\n  %s", strings.Join(names, "\n  "))
+}
+
+// matchesFilterChain reports whether c can serve the request's protocol, port
+// and target. It relies on istiod's chain names, which have the form
+// inbound-vip|<port>|<http or tcp>|<host>.
+func (f *flagsForSelectingProxy) matchesFilterChain(c *manifest.FilterChain, port uint16) bool {
+	if f.TCP && c.IsHTTP || f.hasHTTPOnlyFlag && !c.IsHTTP {
+		return false
+	}
+	parts := strings.Split(c.Name, "|")
+	if len(parts) != 4 {
+		return true
+	}
+	if port != 0 && parts[1] != strconv.Itoa(int(port)) {
+		return false
+	}
+	if f.TargetName != "" {
+		if o, err := manifest.ParseObject(f.TargetName); err == nil && o.Kind == "Service" {
+			return strings.HasPrefix(parts[3], o.Name+"."+o.Namespace+".")
+		}
+	}
+	return true
+}

@@ -1,0 +1,80 @@
+package admin
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+)
+
+// Proxy is the running waypoint, which the handlers query for each request.
+// *waypoint.Server implements it. All methods must be safe for concurrent use.
+type Proxy interface {
+	// Node returns the xDS node that identifies the proxy to istiod.
+	Node() *corev3.Node
+	StartTime() time.Time
+	XDSClient() *xdsclient.Client
+	CertificateStore() *identity.SecretStore
+	Clusters() *cluster.Manager
+	MetricsRegistry() *metrics.Registry
+
+	// CompiledConfig returns the active configuration. UnsupportedConfigReport
+	// returns the report of unsupported configuration.
+	CompiledConfig() *compiled.Config
+	UnsupportedConfigReport() *config.UnsupportedConfigReport
+	// Problems returns the current problems of the proxy itself. FailureLog
+	// returns the log of failed requests and their causes. Tap returns the live
+	// stream of completed requests.
+	Problems() *problems.Tracker
+	FailureLog() *diagnosis.Log
+	LiveRequestTap() *tap.Tap
+	// TrafficHistory returns the recent traffic of each Service.
+	TrafficHistory() *history.Recorder
+	// WorkloadCount returns the number of workloads known through WDS.
+	WorkloadCount() int
+	// ConnectionCounts returns the total and the currently open number of
+	// connections on the HBONE port.
+	ConnectionCounts() (accepted uint64, active int64)
+
+	// Ready returns nil if the pod may receive traffic. After it has returned
+	// nil, it returns an error only while draining.
+	Ready() error
+	Draining() bool
+	// StartDrain starts draining. If skipExit is true, the process keeps
+	// running afterward, and then exits immediately on SIGTERM.
+	StartDrain(skipExit bool)
+	// ReopenLogs reopens the access log files.
+	ReopenLogs() error
+}
+
+// DataSources provides the data and actions of the admin endpoints: the proxy,
+// plus information that only the surrounding process has. Proxy and LogLevel
+// must be set.
+type DataSources struct {
+	Proxy
+	// IgnoredSettings lists the startup settings that are not supported.
+	// /census shows them.
+	IgnoredSettings []bootstrap.SettingReport
+	// Version is the gowaypoint version (major.minor.patch), and Revision is
+	// the source revision that it was built from.
+	Version, Revision string
+	// StatsInclusion selects the Envoy statistics to export in addition to
+	// Istio's defaults.
+	StatsInclusion bootstrap.StatsInclusionPatterns
+	// Quit terminates the process without draining.
+	Quit func()
+	// LogLevel is the level of the process's logger. POST /logging changes it.
+	LogLevel *slog.LevelVar
+}

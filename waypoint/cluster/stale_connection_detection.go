@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// This file handles existing connections when the configuration changes.
+//
+// A connection that was dialed with outdated settings, for example in plaintext
+// or without verifying the server's name, carries no new request, whether it
+// was idle or busy at the time of the change. Its current requests may finish,
+// unless TLS to the endpoint has been enabled or tightened. See
+// [ConnSettingsVersion.MeetsCurrentTLSRequirements].
+
+// A HostDialConfigVersion records which version of a host's connection
+// settings, such as its TLS configuration, was used to open a connection. The
+// version number increases each time these settings change.
+type ConnSettingsVersion struct {
+	dialedHost    *Host
+	versionNumber uint32
+}
+
+// CurrentDialConfigVersion returns the current version of the host's connection
+// settings, such as its TLS configuration. Call it before dialing, so that a
+// later change to the settings can be detected.
+func (h *Host) CurrentConnSettingsVersion() ConnSettingsVersion {
+	return ConnSettingsVersion{h, h.dialConfigVersion.Load()}
+}
+
+// MeetsCurrentTLSRequirements reports whether a long-lived stream, such as a
+// WebSocket or a TCP session, may continue on a connection that was opened with
+// the settings version w. It returns false if TLS to the endpoint has since
+// been enabled or made stricter.
+func (w ConnSettingsVersion) SatisfiesCurrentTLSConfig() bool {
+	return w.dialedHost == nil || w.versionNumber >= w.dialedHost.oldestVersionWithCurrentTLS.Load()
+}
+
+// isLatestVersion reports whether w is still the latest version of the host's
+// connection settings, such as its TLS configuration.
+func (w ConnSettingsVersion) isUpToDate() bool {
+	return w.versionNumber == w.dialedHost.dialConfigVersion.Load()
+}
+
+// setEndpoint replaces the host's endpoint configuration with ep. If the
+// connection settings changed, it increments their version number and closes
+// idle connections. sanCheckAdded indicates that the cluster has just started
+// to verify the server's name.
+func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	oldHops := h.endpoint.Swap(ep)
+	if oldHops == nil ||
+		!sanCheckAdded && computeConnPoolKey(oldHops.Hops) == computeConnPoolKey(ep.Hops) {
+		return
+	}
+	// Increment after storing the endpoint, so that a reader of the new
+	// generation also sees the new endpoint.
+	newHops := h.dialConfigVersion.Add(1)
+	if isUpstreamTLSAddedOrChanged(oldHops.Hops, ep.Hops, sanCheckAdded) {
+		h.oldestVersionWithCurrentTLS.Store(newHops)
+	}
+	h.closeIdleConnsLocked()
+}
+
+// updateTightensUpstreamTLS reports whether a configuration update adds or
+// changes TLS to an endpoint. Starting to verify the server's name
+// (sanCheckAdded) counts as a change. Removing TLS does not count, because
+// there is then nothing to protect.
+//
+// oldHops and newHops are the steps that establish a connection before and
+// after the update. Only the last step, which reaches the endpoint itself, is
+// compared.
+func isUpstreamTLSAddedOrChanged(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
+	key := endpointTLSKey(newHops)
+	return key != "" && (sanCheckAdded || key != endpointTLSKey(oldHops))
+}
+
+func endpointTLSKey(hops []compiled.Hop) string {
+	if n := len(hops); n > 0 && hops[n-1].TLS != nil {
+		return hops[n-1].TLS.Key
+	}
+	return ""
+}
+
+// closeForReplacement closes h when a configuration update creates a new Host
+// for the same endpoint. The argument tightened must be true if the update
+// enabled TLS to the endpoint or made TLS stricter. In that case, long-lived
+// streams to h, such as WebSockets, must also end.
+func (h *Host) closeWhenReplacedByNewHost(tightened bool) {
+	if tightened {
+		h.oldestVersionWithCurrentTLS.Store(h.dialConfigVersion.Add(1))
+	}
+	h.close()
+}

@@ -1,0 +1,207 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+)
+
+// The metadata and filter state keys under which Envoy passes a restored
+// original destination.
+const (
+	originalDstNamespace          = "envoy.filters.listener.original_dst"
+	originalDstAddressMetadataKey = "local"
+	originalDstOverrideKey        = "envoy.network.transport_socket.original_dst_address"
+)
+
+// A tunnelingListener is a compiled internal listener that wraps each
+// connection in a CONNECT tunnel and sends it to one cluster. Istio's
+// connect_originate is an example. Istio also chains two such listeners to nest
+// one HBONE tunnel inside another.
+//
+// The listener is compiled once. For each endpoint that refers to the listener,
+// the tunnelingListener then computes the steps that establish a connection
+// (TCP dial, TLS handshake, CONNECT request).
+type tunnelingListener struct {
+	listenerName string
+	// err, if non-nil, is the reason why the forwarder cannot be used.
+	err error
+
+	hasOriginalDstFilter    bool // has the original_dst listener filter
+	filterStateEntries      []filterStateEntry
+	authorityHeaderTemplate substitutionFormatString
+	connectHeaders          []connectHeader
+	usePOSTInsteadOfCONNECT bool
+	// readsPeerHeadersFromResponse is propagate_response_headers. Only the
+	// headers that identify the peer are used.
+	readsPeerHeadersFromResponse bool
+
+	upstreamCluster connectTunnelCluster
+}
+
+// A filterStateEntry is one entry of a set_filter_state filter.
+type filterStateEntry struct {
+	key                       string
+	value                     substitutionFormatString
+	skipIfEmpty               bool
+	shareUpstream             bool
+	sharedWithAllUpstreamHops bool
+}
+
+type connectHeader struct {
+	name  string
+	value substitutionFormatString
+}
+
+// A connectTunnelCluster is the cluster to which an internal listener such as
+// connect_originate sends its CONNECT requests. The cluster's endpoint is
+// another such listener if nextTunnelingListener is set, or a fixed address if
+// endpointSocketAddr is set. Otherwise the cluster connects to the original
+// destination.
+type connectTunnelCluster struct {
+	name                     string
+	clusterSettings          *compiledClusterSettings
+	transportSocket          *transportSocket
+	targetInternalListener   *tunnelingListener // set for an internal endpoint
+	internalEndpointMetadata *corev3.Metadata   // metadata of the internal endpoint
+	endpointHostPort         string             // set for a socket endpoint
+
+	serializedLoadAssignment []byte // the EDS resource with the endpoint
+}
+
+// computeConnectionLayers returns the connection layers (TCP, TLS, CONNECT),
+// outermost first, that the tunneling listener p uses to reach an endpoint. e
+// holds the endpoint's address, metadata and filter state.
+func (p *tunnelingListener) buildDialStepsToEndpoint(e internalListenerConnInfo) ([]compiled.Hop, error) {
+	if p.err != nil {
+		return nil, p.err
+	}
+	e.localAddr = netip.AddrPort{}
+	if p.hasOriginalDstFilter {
+		// Like Envoy, try metadata first and then filter state.
+		s, ok := e.lookupMetadata(originalDstNamespace, originalDstAddressMetadataKey)
+		if !ok {
+			s = e.filterState[filter.OriginalDstLocalKey].value
+		}
+		if s != "" {
+			dst, err := netip.ParseAddrPort(s)
+			if err != nil {
+				return nil, fmt.Errorf("original destination %q is not ip:port", s)
+			}
+			e.localAddr = dst
+		}
+	}
+	if len(p.filterStateEntries) > 0 {
+		e.filterState = maps.Clone(e.filterState)
+		if e.filterState == nil {
+			e.filterState = map[string]filterStateValue{}
+		}
+	}
+	shared := map[string]filterStateValue{}
+	for k, v := range e.filterState {
+		if v.isSharedTransitively {
+			shared[k] = v
+		}
+	}
+	for _, s := range p.filterStateEntries {
+		v, ok := s.value.eval(&e)
+		if !ok && s.skipIfEmpty {
+			continue
+		}
+		if !ok {
+			// Envoy's object factory creates nothing from a missing value.
+			v = ""
+		}
+		e.filterState[s.key] = filterStateValue{v, s.sharedWithAllUpstreamHops}
+		if s.shareUpstream {
+			shared[s.key] = e.filterState[s.key]
+		}
+	}
+	hops, err := p.buildDialStepsToCluster(e, shared)
+	if err != nil {
+		return nil, err
+	}
+	hops = append(hops, p.upstreamCluster.transportSocket.tlsAndProxyProtocolLayers...)
+	authority, ok := p.authorityHeaderTemplate.eval(&e)
+	if !ok || authority == "" {
+		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its "+
+			"metadata has no destination", p.listenerName)
+	}
+	c := &compiled.ConnectRequest{
+		Authority: authority, UsePost: p.usePOSTInsteadOfCONNECT, WantsPeerInfo: p.readsPeerHeadersFromResponse,
+		Cluster: p.upstreamCluster.name,
+	}
+	for _, h := range p.connectHeaders {
+		v, ok := h.value.eval(&e)
+		if !ok { // omit it; Envoy would send "-"
+			continue
+		}
+		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, WellKnownID: header.Lookup(h.name)})
+	}
+	to := &p.upstreamCluster.clusterSettings.clusterTemplate
+	return append(hops, compiled.Hop{
+		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests,
+	}), nil
+}
+
+// connectionLayersToCluster returns the steps (TCP dial, TLS handshake, outer
+// CONNECT tunnel) that connect the internal listener p to its upstream cluster.
+// The listener sends its own CONNECT request over the resulting connection. The
+// argument shared holds the filter state that is shared with the upstream.
+func (p *tunnelingListener) buildDialStepsToCluster(
+	e internalListenerConnInfo, shared map[string]filterStateValue,
+) ([]compiled.Hop, error) {
+	c := &p.upstreamCluster
+	switch {
+	case c.targetInternalListener != nil:
+		return c.targetInternalListener.buildDialStepsToEndpoint(internalListenerConnInfo{
+			endpointMetadata: c.internalEndpointMetadata, upstreamTransportSocket: c.transportSocket,
+			filterState: shared,
+		})
+	case c.endpointHostPort != "":
+		return []compiled.Hop{{Dial: c.endpointHostPort}}, nil
+	}
+	// Envoy's precedence for ORIGINAL_DST is filter state, then metadata, then
+	// the restored local address.
+	dst := e.localAddr
+	if s, ok := originalDstFromMetadata(&e, c.clusterSettings.originalDstConfig); ok {
+		a, err := netip.ParseAddrPort(s)
+		if err != nil {
+			return nil, fmt.Errorf("original destination %q is not ip:port", s)
+		}
+		dst = a
+	}
+	if s := e.filterState[originalDstOverrideKey].value; s != "" {
+		a, err := netip.ParseAddrPort(s)
+		if err != nil {
+			return nil, fmt.Errorf("original destination %q is not ip:port", s)
+		}
+		dst = a
+	}
+	if !dst.IsValid() {
+		return nil, fmt.Errorf("cluster %q: the connection has no original destination", c.name)
+	}
+	if o := c.clusterSettings.originalDstConfig.GetUpstreamPortOverride(); o != nil {
+		dst = netip.AddrPortFrom(dst.Addr(), uint16(o.GetValue()))
+	}
+	return plainTCPConnectionLayers(dst), nil
+}
+
+func originalDstFromMetadata(e *internalListenerConnInfo, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
+	k := c.GetMetadataKey()
+	if k == nil {
+		return "", false
+	}
+	var keys []string
+	for _, s := range k.GetPath() {
+		keys = append(keys, s.GetKey())
+	}
+	return e.lookupMetadata(k.GetKey(), keys...)
+}

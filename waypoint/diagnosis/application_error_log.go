@@ -1,0 +1,68 @@
+package diagnosis
+
+import (
+	"cmp"
+	"log/slog"
+	"net/http"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+)
+
+// StatusMayBeFromProxyOrApp reports whether the given HTTP status is commonly
+// sent both by the proxy and by applications. A client that receives such a
+// status cannot tell which of the two sent it.
+func IsStatusOriginAmbiguous(status int) bool {
+	return status == http.StatusNotFound || status == http.StatusTooManyRequests
+}
+
+// An appResponseEvent is the log event for a response that came from the
+// application. It is not a failure, so it is not counted in
+// waypoint_failures_total.
+type backendResponseLogEvent struct{ entry *LogEntry }
+
+// LogLine implements [eventlog.LoggableEvent].
+func (n backendResponseLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
+	_, _, attrs := n.entry.LogLine()
+	out := attrs[:0]
+	for _, a := range attrs {
+		if a.Key != "cause" {
+			out = append(out, a)
+		}
+	}
+	return slog.LevelInfo, "application responded with an error", out
+}
+
+// LogApplicationResponse logs that the HTTP status of the request in c came
+// from the application and not from the proxy. It does nothing on a nil Log.
+func (l *Log) LogApplicationResponse(c *FailedRequestInfo) {
+	if l == nil {
+		return
+	}
+	r := c.TelemetryRecord
+	kind := eventlog.EventGroupKey{
+		Cause: "application " + strconv.Itoa(r.ResponseCode), AffectedResourceOrClient: cmp.Or(r.UpstreamCluster, r.FilterChain),
+		FilterChainName: r.FilterChain, Route: r.RouteName,
+	}
+	if example := l.eventLog.CountEvent(kind); example != nil {
+		c.Cause = failures.EndpointError
+		example.EnqueueEventForLogging(backendResponseLogEvent{newLogEntry(r, c.DiagnoseFailure())})
+	}
+}
+
+// ApplicationResponseCounts returns how many responses
+// [Log.LogApplicationResponse] has attributed to applications, grouped by
+// status and route, with the most recent group first.
+func (l *Log) BackendResponseCountsByStatus() []FailureCount {
+	all := []FailureCount{}
+	for _, seen := range l.eventLog.Summaries() {
+		if n, ok := seen.LatestSampleEvent.(backendResponseLogEvent); ok {
+			all = append(all, FailureCount{
+				LogEntry: *n.entry, FailureGroupID: strconv.Itoa(n.entry.Status), Count: seen.Count,
+				LastFailureAt: seen.LastEventAt,
+			})
+		}
+	}
+	return all
+}

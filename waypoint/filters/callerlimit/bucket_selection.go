@@ -1,0 +1,118 @@
+package callerlimit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
+)
+
+// A bucketSelector is the parsed form of [Limit.GroupRequestsBy]. It determines
+// which requests share a bucket.
+type requestGroupingRule struct {
+	groupBy    string   // "", "client", "namespace", "header" or "claim"
+	headerName string   // in lowercase
+	claimPath  []string // the path of a nested claim
+}
+
+func parseGrouping(text string) (requestGroupingRule, error) {
+	kind, name, hasName := strings.Cut(text, ":")
+	p := requestGroupingRule{groupBy: strings.ToLower(strings.TrimSpace(kind))}
+	name = strings.TrimSpace(name)
+	switch {
+	case !hasName && (p.groupBy == "" || p.groupBy == "client" || p.groupBy == "namespace"):
+		return p, nil
+	case p.groupBy == "header" && httpguts.ValidHeaderFieldName(name):
+		p.headerName = strings.ToLower(name)
+		return p, nil
+	case p.groupBy == "claim":
+		p.claimPath = []string{name}
+		if strings.HasPrefix(name, "[") && strings.HasSuffix(name, "]") {
+			p.claimPath = strings.Split(name[1:len(name)-1], "][")
+		}
+		if !slices.Contains(p.claimPath, "") {
+			return p, nil
+		}
+	}
+	return p, fmt.Errorf(`invalid value %q: must be "client", "namespace", "header:NAME" or "claim:NAME"`, text)
+}
+
+func (p requestGroupingRule) String() string {
+	switch p.groupBy {
+	case "header":
+		return "header " + p.headerName
+	case "claim":
+		return "claim [" + strings.Join(p.claimPath, "][") + "]"
+	}
+	return p.groupBy
+}
+
+// groupingValue returns the value by which a rate limit groups the request r,
+// such as a header value or JWT claim. Requests to one Service with the same
+// value share a token bucket. If ok is false, the caller groups by client
+// identity instead.
+//
+// For a JWT claim, scope is the token's issuer, so that equal claims from
+// different issuers get different buckets. Otherwise scope is empty. A scope
+// never equals a client identity.
+func (p requestGroupingRule) extractGroupKey(r *extend.Request) (scope, value string, ok bool) {
+	switch p.groupBy {
+	case "":
+		return "", "all", true
+	case "namespace":
+		// The certificate proves this prefix:
+		// spiffe://TRUST-DOMAIN/ns/NAMESPACE.
+		value, _, ok = strings.Cut(extension.Unwrap(r).Record.PeerPrincipal, "/sa/")
+		return "", value, ok
+	case "header":
+		value, _ = extension.Unwrap(r).Request.JoinedHeaderValues(p.headerName)
+		return "", value, value != ""
+	case "claim":
+		// Istio stores the claims of a verified JWT here.
+		claims := extension.Unwrap(r).Metadata.Get("envoy.filters.http.jwt_authn", "payload").GetStructValue()
+		value = claimString(filter.ValueAtPath(claims, p.claimPath))
+		return claims.GetFields()["iss"].GetStringValue(), value, value != ""
+	}
+	return "", "", false
+}
+
+func claimString(v *structpb.Value) string {
+	switch v.GetKind().(type) {
+	case nil, *structpb.Value_NullValue:
+		return ""
+	case *structpb.Value_StringValue:
+		return v.GetStringValue()
+	}
+	return fmt.Sprint(v.AsInterface())
+}
+
+// maxLoggedValueBytes is the maximum number of bytes of a client-supplied value
+// that appear in the log.
+const maxLoggedValueBytes = 64
+
+// describeCaller returns a description of the request's sender for the log.
+func (p requestGroupingRule) describeCaller(r *extend.Request) string {
+	client := r.Client()
+	caller := cmp.Or(client.Identity, client.Address)
+	_, value, ok := p.extractGroupKey(r)
+	if !ok || p.groupBy != "header" && p.groupBy != "claim" || isCredentialHeader(p.headerName) {
+		return caller
+	}
+	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValueBytes)])
+}
+
+// isCredentialHeader reports whether a header probably holds a secret, which
+// must not be logged.
+func isCredentialHeader(header string) bool {
+	return slices.ContainsFunc([]string{
+		"auth", "cookie", "credential", "jwt", "key", "pass", "secret", "session", "token",
+	},
+		func(word string) bool { return strings.Contains(header, word) })
+}

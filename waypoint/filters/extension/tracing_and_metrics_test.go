@@ -1,0 +1,48 @@
+package extension
+
+import (
+	"log/slog"
+	"net/http"
+	"testing"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+)
+
+func TestMiddlewareGetsSpanFromContext(t *testing.T) {
+	var span trace.Span
+	f, err := New("a", "a", extend.Middleware("a", func(struct{}) func(http.Handler) http.Handler {
+		return func(next http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				span = trace.SpanFromContext(r.Context())
+				next.ServeHTTP(w, r)
+			})
+		}
+	}), nil, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for traceID, want := range map[string]string{
+		"0af7651916cd43dd8448eb211c80319c": "0af7651916cd43dd8448eb211c80319c",
+		"8448eb211c80319c":                 "00000000000000008448eb211c80319c",
+	} {
+		x := filtertest.New("GET", "/")
+		x.Record.TraceID, x.Record.SpanID, x.Record.Sampled = traceID, "b7ad6b7169203331", true
+		if f.Request(x) != filter.Continue {
+			t.Fatal(x.TakePendingLocalReply())
+		}
+		filtertest.GetFakeCallbacks(x).EndRequest()
+		got := span.SpanContext()
+		if got.TraceID().String() != want || got.SpanID().String() != x.Record.SpanID || !got.IsSampled() {
+			t.Errorf("got span context %v, want trace %s", got, want)
+		}
+		// otelhttp creates its span with this provider.
+		if span.TracerProvider() != otel.GetTracerProvider() {
+			t.Error("the span does not use the global TracerProvider")
+		}
+	}
+}

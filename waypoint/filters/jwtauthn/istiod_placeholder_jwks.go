@@ -1,0 +1,43 @@
+package jwtauthn
+
+import (
+	"crypto/rsa"
+	"crypto/sha256"
+	"fmt"
+	"strings"
+)
+
+// istiod fetches the keys of a RequestAuthentication itself, unless
+// PILOT_JWT_ENABLE_REMOTE_JWKS is enabled. While the fetch fails, istiod sends
+// a placeholder key that has no usable private key, so that every token is
+// rejected. These constants identify the placeholder. Without them, the log
+// would blame the client's token, as the response does.
+
+const (
+	// istiodPlaceholderModulusPrefix starts the RSA modulus of the placeholder
+	// key in older Istio releases. The URL of the JWKS endpoint follows it.
+	istiodPlaceholderModulusPrefix = "Error-IstiodFailedToFetchJwksUri-"
+	// istiodPlaceholderModulusSHA256 is the SHA-256 hash of the RSA modulus of
+	// the placeholder key in newer Istio releases, which is the same for every
+	// URL.
+	istiodPlaceholderModulusSHA256 = "3c5f887477dbf6f8165020e29d91462cf706a7c7b978c1bbfa2ad7af5d0cf43b"
+)
+
+// explainIstiodPlaceholderKey returns an explanation if s is the placeholder
+// that istiod sends for keys that it could not fetch. The explanation includes
+// the JWKS URL if istiod provided it. For a real key set,
+// explainIstiodPlaceholderKey returns "".
+func (s *keySet) describeIstiodFetchFailure() string {
+	k, isRSA := s.keys[0].keyMaterial.(*rsa.PublicKey)
+	if !isRSA {
+		return ""
+	}
+	modulus := k.N.Bytes()
+	switch server, old := strings.CutPrefix(string(modulus), istiodPlaceholderModulusPrefix); {
+	case old && server != "":
+		return "istiod could not fetch the JWKS from " + server
+	case old || fmt.Sprintf("%x", sha256.Sum256(modulus)) == istiodPlaceholderModulusSHA256:
+		return "istiod could not fetch the JWKS"
+	}
+	return ""
+}

@@ -1,0 +1,250 @@
+package lua
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"unsafe"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A scriptInvocation is one invocation of envoy_on_request or
+// envoy_on_response.
+type scriptInvocation struct {
+	luaFilter     *httpFilter
+	exchange      *filter.Exchange
+	head          *message.Head
+	filterContext *structpb.Struct // returned by handle:filterContext()
+	luaState      *luaStateWithScript
+	luaThread     *vm.Thread
+
+	isResponse     bool
+	headersChanged bool
+	abortAction    filter.FilterChainAction // set together with errRequestEnded
+	body           *bodyBuffer              // nil until the script calls body
+	// bodyStream is nil until the script waits for chunks or trailers.
+	bodyStream *bodyStream
+	// deferredMetadataWrites is set once the headers have been forwarded. From
+	// then on, x and head are copies.
+	deferredMetadataWrites *deferredMetadataWrites
+
+	// bytesAddedToRequest is the number of bytes that the script has added to
+	// the request. addedBytesByMetadataKey holds the part of that total for
+	// each metadata or filter state key.
+	bytesAddedToRequest       int
+	bytesUsedPerMetadataEntry map[requestStateKey]int
+
+	// Nearly every script uses these two objects, so they share the call's
+	// allocation.
+	streamHandleObject, headersObject vm.Userdata
+	headersVisibleToScript            headerView
+}
+
+const scriptInvocationSizeBytes = int(unsafe.Sizeof(scriptInvocation{}))
+
+// errRequestEnded aborts a script whose request has ended, because it has a
+// local reply or the client has disconnected.
+var errRequestEnded = errors.New("the request has ended")
+
+// abortWith aborts the script and makes the filter return the action a.
+func (c *scriptInvocation) abortWith(a filter.FilterChainAction) {
+	c.abortAction = a
+	vm.AbortScript(errRequestEnded)
+}
+
+// abortScriptf aborts the script and fails the request. It is used when the
+// script does something that Envoy permits and this proxy does not.
+func abortScriptf(format string, args ...any) { vm.AbortScript(fmt.Errorf(format, args...)) }
+
+// run runs the script until it returns or waits for a part of the body, and
+// returns the filter's action.
+func (c *scriptInvocation) run(p *loadedScript) filter.FilterChainAction {
+	x := c.exchange
+	c.luaFilter.executions.Inc()
+	s, err := p.lockLuaState(x.Conn)
+	if err != nil {
+		return x.SendLocalReply(c.luaFilter.failureReply(err))
+	}
+	c.luaState, c.luaThread = s, s.startLuaThread(c)
+	waiting, err := c.resume(p.stepLimit, c.pushHandlerFunction)
+	if !waiting {
+		c.closeLuaThread(err)
+	}
+	s.Unlock()
+
+	action := c.applyScriptResult(err, waiting)
+	if waiting {
+		c.startBodyStream()
+	} else {
+		c.clearRequestRefs()
+	}
+	return action
+}
+
+// closeLuaThread cleans up after one invocation of a Lua script. The argument
+// err is the invocation's error, or nil. If the script's global variables have
+// exceeded their memory limit, they are reset and a warning is logged. The
+// request still continues, because its script has already finished.
+func (c *scriptInvocation) closeLuaThread(err error) {
+	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
+		c.luaFilter.errors.Inc()
+		c.luaFilter.deps.Log.Warn("resetting the global variables of a Lua script", "filter",
+			c.luaFilter.Name(), "err", err)
+	}
+}
+
+func (c *scriptInvocation) pushHandlerFunction(t *vm.Thread) {
+	handler := c.luaState.onRequest
+	if c.isResponse {
+		handler = c.luaState.onResponse
+	}
+	t.CountGoMemoryAgainstLimit(scriptInvocationSizeBytes)
+	c.streamHandleObject = vm.Userdata{
+		Data: c, Metatable: c.luaState.getOrCreateMetatable(streamHandleClass), DataBytes: scriptInvocationSizeBytes,
+	}
+	t.Return(handler, c.streamHandleObject.AsLuaValue())
+}
+
+// resume runs the Lua script until it finishes or yields, for at most the given
+// number of execution steps. The function push supplies the values to pass to
+// the script. The result waiting is true if the script yielded to wait for more
+// of the body. Any other yield is an error.
+func (c *scriptInvocation) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
+	yielded, err := c.luaThread.Resume(steps, push)
+	if yielded && (c.bodyStream == nil || c.bodyStream.scriptWaitsFor == awaitsNothing) {
+		return false, errUnexpectedYield
+	}
+	return yielded, err
+}
+
+// unmeteredScriptBytesPerRequest is the number of bytes that a script may add
+// to a request without reserving memory from the budget. The proxy already
+// reserves a fixed amount for every request, which covers these bytes.
+const scriptBytesExemptFromLimit = 4 << 10
+
+// applyScriptResult applies the script's changes or its error err to the
+// request, and returns the filter's action. waiting is true if the script is
+// suspended until more of the body arrives.
+func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.FilterChainAction {
+	ended := errors.Is(err, errRequestEnded)
+	if err != nil && !ended {
+		if reply := c.luaFilter.handleError(err); reply != nil {
+			return c.exchange.SendLocalReply(*reply)
+		}
+	}
+	// While the script waits, its task accounts for this memory.
+	if c.bytesAddedToRequest > scriptBytesExemptFromLimit && !waiting &&
+		!c.exchange.TryReserveMemory(c.bytesAddedToRequest) {
+		return c.exchange.SendLocalReply(c.luaFilter.failureReply(vm.ErrMemoryLimit))
+	}
+	if ended {
+		return c.abortAction
+	}
+	if b := c.body; b != nil && b.changedByScript {
+		c.exchange.SetBody(b.bytes)
+		c.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
+	}
+	if c.headersChanged && !c.isResponse && c.luaFilter.clearRouteCache {
+		c.exchange.ClearRoute()
+	}
+	return filter.Continue
+}
+
+// clearRequestRefs sets the fields of c that refer to the finished request to
+// nil. A script can keep c alive by storing an object, such as its stream
+// handle, in a global variable. Without this cleanup, the request's memory
+// would stay alive too.
+func (c *scriptInvocation) clearRequestRefs() {
+	if c.body != nil {
+		c.body.bytes = nil
+	}
+	c.luaFilter, c.exchange, c.head, c.filterContext, c.luaThread = nil, nil, nil, nil, nil
+	c.bodyStream, c.deferredMetadataWrites, c.bytesUsedPerMetadataEntry = nil, nil, nil
+}
+
+// chargeMemory accounts for n bytes that the script adds to the request.
+func (c *scriptInvocation) chargeMemory(t *vm.Thread, n int) {
+	t.CountGoMemoryAgainstLimit(n)
+	c.bytesAddedToRequest += n
+}
+
+// handleError counts and logs a script's error. It returns a local reply if the
+// request must fail, and nil if the request continues.
+func (f *httpFilter) handleError(err error) *filter.Reply {
+	if e, ok := errors.AsType[*vm.Error](err); ok && (e.AbortReason != nil || e.IsUnsupportedFeature) {
+		return new(f.failureReply(err))
+	}
+	f.errors.Inc()
+	f.warn("a Lua script failed; the request continues without the rest of the script", "err", err)
+	return nil
+}
+
+// failureReply counts and logs an error that fails the request, and returns the
+// local reply for it.
+func (f *httpFilter) failureReply(err error) filter.Reply {
+	f.errors.Inc()
+	f.warn("a Lua script was aborted; the request fails", "err", err)
+	reason := fmt.Sprintf("the Lua script of filter %s was aborted: %.300s", f.Name(), err)
+	if errors.Is(err, vm.ErrMemoryLimit) {
+		return callout.NoMemoryReply(reason)
+	}
+	return filter.Reply{
+		Status: http.StatusInternalServerError, Body: "Internal Server Error", ResponseCodeDetails: "lua_aborted",
+		Cause: failures.FilterFailed, Reason: reason,
+	}
+}
+
+// requireRunningOnLuaThread returns c if it is the script invocation that the
+// Lua thread t is running. Otherwise it raises the same Lua error as Envoy.
+// This stops a script from using an API object outside the invocation that
+// created the object.
+func (c *scriptInvocation) raiseErrorIfOutOfScope(t *vm.Thread) *scriptInvocation {
+	if t.HostData() != c {
+		t.Errorf("object used outside of proper scope")
+	}
+	return c
+}
+
+// checkHeadersUnsent raises a Lua error if the headers have already been
+// forwarded. The argument action names the attempted operation in the error
+// message.
+func (c *scriptInvocation) checkHeadersUnsent(t *vm.Thread, action string) {
+	if c.deferredMetadataWrites != nil {
+		t.Errorf("cannot %s after the headers have been forwarded", action)
+	}
+}
+
+// respondWithLocalReply implements handle:respond(headers, body).
+func respondWithLocalReply(t *vm.Thread) int {
+	c := getInvocationFromSelfArg(t)
+	c.checkHeadersUnsent(t, "call respond()")
+	if c.isResponse {
+		t.Errorf("respond not currently supported in the response path")
+	}
+	r := filter.Reply{
+		ResponseCodeDetails: "lua_response", Cause: failures.ConfiguredAnswer, Reason: "a Lua script sent the response",
+		Body: t.OptString(3, ""),
+	}
+	size := 2*len(r.Body) + forEachTableHeader(t, t.CheckTable(2), func(name, value string) {
+		if name == ":status" {
+			r.Status, _ = strconv.Atoi(value) // 0 is rejected below
+		} else {
+			r.Headers = callout.AppendHeader(r.Headers, name, value)
+		}
+	})
+	if r.Status < 200 || r.Status > 599 {
+		t.Errorf(":status must be between 200-599")
+	}
+	c.chargeMemory(t, size)
+	c.abortWith(c.exchange.SendLocalReply(r))
+	return 0
+}

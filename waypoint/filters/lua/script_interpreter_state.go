@@ -1,0 +1,105 @@
+package lua
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+// A luaStateWithScript is a Lua state that has loaded a script. The lock of the
+// embedded [vm.State] guards all fields.
+type luaStateWithScript struct {
+	*vm.State
+	script                *loadedScript
+	onRequest, onResponse vm.Value
+	classMetatables       [objectClassCount]*vm.Table // metatables, created on first use
+	openThreadCount       int
+	isClosedToNewCalls    bool // no further call may start
+}
+
+// newState creates a Lua state and runs the script's top-level code in it.
+func (p *loadedScript) newState(
+	memory *scriptMemoryBudget, observe func(vm.UndeclaredReference),
+) (*luaStateWithScript, error) {
+	s := &luaStateWithScript{State: vm.New(memory), script: p}
+	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
+	resolutions := s.NewTable(0, 2)
+	s.SetField(resolutions, "MILLISECOND", vm.Int(0))
+	s.SetField(resolutions, "MICROSECOND", vm.Int(timestampResolutionMicrosecond))
+	s.SetField(s.Globals(), "EnvoyTimestampResolution", resolutions.Value())
+
+	task := s.startLuaThread(nil)
+	yielded, err := task.Resume(p.stepLimit, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
+	if yielded {
+		err = errUnexpectedYield
+	}
+	// As in Envoy, assigning to these globals later has no effect.
+	s.onRequest, s.onResponse = s.lookUpAndRetainGlobalFunc("envoy_on_request"),
+		s.lookUpAndRetainGlobalFunc("envoy_on_response")
+	if retained := s.closeLuaThread(task, err); err == nil {
+		err = retained
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+var errUnexpectedYield = errors.New("script performed an unexpected yield")
+
+// lookUpAndRetainGlobalFunc returns the global function with the given name and
+// keeps it reachable. It returns Lua's nil if there is no such function.
+func (s *luaStateWithScript) lookUpAndRetainGlobalFunc(name string) vm.Value {
+	v := s.Globals().Field(name)
+	if v.Kind() != vm.KindFunction {
+		return vm.Value{}
+	}
+	s.Append(s.Registry, v)
+	return v
+}
+
+func (s *luaStateWithScript) startLuaThread(c *scriptInvocation) *vm.Thread {
+	s.openThreadCount++
+	return s.NewRootThread(c)
+}
+
+// closeLuaThread closes the Lua coroutine that ran one invocation of the
+// script. The argument err is the invocation's error, or nil. If the script's
+// global variables now exceed their memory limit, closeLuaThread returns an
+// error, and the interpreter s accepts no further invocations.
+func (s *luaStateWithScript) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
+	s.CloseRootThread(task)
+	p := s.script
+	if limit := p.memoryBudget.maxGlobalsBytes(len(p.luaStates)); !s.isClosedToNewCalls && s.GlobalsExceedBytes(limit) {
+		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
+	}
+	// Other limits leave the globals in place. Otherwise a client could reset a
+	// script's counters by sending a request that exceeds a limit.
+	s.isClosedToNewCalls = s.isClosedToNewCalls || tooLarge != nil || errors.Is(err, vm.ErrInternal)
+	if s.openThreadCount--; s.isClosedToNewCalls && s.openThreadCount == 0 {
+		s.Close()
+		for i := range p.luaStates {
+			p.luaStates[i].state.CompareAndSwap(s, nil)
+		}
+	}
+	return tooLarge
+}
+
+// log writes a message of the script to the proxy's log.
+func (s *luaStateWithScript) log(t *vm.Thread, level slog.Level, text string) {
+	log := s.script.filterDeps.Log
+	if !log.Enabled(context.Background(), level) {
+		return
+	}
+	t.ChargeExecutionSteps(1000 + len(text))
+	t.ChargeTemporaryMemory(3 * len(text)) // for formatting
+	name := canonicalFilterName
+	if c := t.HostData().(*scriptInvocation); c != nil {
+		name = c.luaFilter.Name()
+	}
+	log.Log(context.Background(), level, "script log: "+text, "filter", name)
+}

@@ -1,0 +1,122 @@
+package rbac
+
+import (
+	"runtime"
+	"strconv"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+)
+
+// A policyDecisionTable holds a precomputed [ReportableDecision] for every
+// decision that a policy set can make, so that making a decision does not
+// allocate. It is read-only after construction.
+type policyDecisionTable struct {
+	policySet            *authz.PolicySet
+	precomputedDecisions map[policyDecisionKey]*DecisionTelemetry
+}
+
+// A policyDecisionKey is a map key for one possible RBAC decision. It consists
+// of the matching policy, the action (such as ALLOW or DENY), and whether the
+// request was allowed. The policy is empty if no policy matched.
+type policyDecisionKey struct {
+	matchedPolicyName string
+	action            authz.Action
+	isRequestAllowed  bool
+}
+
+// A ReportableDecision holds the precomputed data for reporting one kind of
+// authorization decision, for example "denied by policy shop/admin-only". The
+// data includes the policy's name for logs and the counter to increment. All
+// requests with that decision share the value.
+type DecisionTelemetry struct {
+	telemetry.Verdict
+	dryRun bool
+	// policyNameValue is the policy's name in the RBAC configuration, for use
+	// in metadata. It is nil for a CUSTOM policy.
+	policyNameValue *structpb.Value
+	counter         *metrics.Counter
+}
+
+// newPolicyDecisionTable returns a lookup table with a [ReportableDecision] for
+// each decision that set can make, so that reporting a decision needs no
+// further setup. It returns nil if set is nil. It creates one time series in
+// counts for each decision. The time series are released when the table is
+// garbage collected.
+func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *policyDecisionTable {
+	if set == nil {
+		return nil
+	}
+	vs := &policyDecisionTable{policySet: set, precomputedDecisions: map[policyDecisionKey]*DecisionTelemetry{}}
+	// All rules of a policy share one name string, because large sets have
+	// thousands of rules.
+	names := map[authz.Source]string{}
+	var all []*DecisionTelemetry
+	var labels []metrics.DecisionLabels
+	for d := range set.Decisions() {
+		k := policyDecisionKey{d.Policy, d.Action, d.Allowed}
+		if vs.precomputedDecisions[k] != nil {
+			continue // a matcher tree may repeat a name
+		}
+		v := &DecisionTelemetry{
+			Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy),
+		}
+		vs.precomputedDecisions[k] = v
+		all = append(all, v)
+		labels = append(labels, metrics.DecisionLabels{
+			Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun,
+		})
+	}
+	counters, release := counts.Use(labels)
+	for i, v := range all {
+		v.counter = counters[i]
+	}
+	runtime.AddCleanup(vs, func(release func()) { release() }, release)
+	return vs
+}
+
+func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry.Verdict {
+	v := telemetry.Verdict{Policy: d.Policy, Action: d.Action.String(), Allowed: d.Allowed}
+	switch s := d.Source; {
+	case d.Policy == "":
+		v.Policy = telemetry.NoPolicy
+	case !s.IsZero():
+		v.Rule = strconv.Itoa(s.Rule)
+		s.Rule = 0
+		if names[s] == "" {
+			names[s] = s.Namespace + "/" + s.Name
+		}
+		v.Policy = names[s]
+	}
+	return v
+}
+
+// lookup returns the precomputed counter and log data for the authorization
+// decision d. The decision must have been made by vs.policySet.
+func (vs *policyDecisionTable) lookup(d *authz.Decision) *DecisionTelemetry {
+	return vs.precomputedDecisions[policyDecisionKey{d.Policy, d.Action, d.Allowed}]
+}
+
+// evaluateAndUpdateMetric evaluates the RBAC policies for the request or
+// connection q, and increments the counter for the resulting decision. It
+// returns the decision and the precomputed data for logging that decision.
+func (vs *policyDecisionTable) evaluateAndUpdateMetric(q *requestAttributes) (authz.Decision, *DecisionTelemetry) {
+	d := authorizeWithAndWithoutSNIDot(vs.policySet, &q.authzRequest)
+	v := vs.lookup(&d)
+	v.counter.Inc()
+	return d, v
+}
+
+// overridesEarlierFilterDecision reports whether the RBAC decision v should be
+// stored in a request's telemetry, which holds only one decision. The argument
+// current is the decision from an earlier RBAC filter, if any.
+//
+// A denial is always stored. An allow decision is stored if a policy matched,
+// or if there is no earlier decision. A decision of rules with the action LOG
+// is never stored, because such rules do not affect access.
+func (v *DecisionTelemetry) shouldReplaceRecordedDecision(current *telemetry.Authz, action authz.Action) bool {
+	return !v.Allowed || action != authz.Log && (current.Verdict == nil || v.Policy != telemetry.NoPolicy)
+}

@@ -1,0 +1,63 @@
+package wasm
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// An instanceLock is a mutex that supports a timeout. An uncontended lock costs
+// a few nanoseconds, compared with fifty for a channel.
+type instanceLock struct {
+	goroutinesHoldingOrWaiting atomic.Int32 // the holder plus the waiters
+	// passLockToWaiter passes the lock from its holder to one waiter. It has
+	// capacity 1.
+	handoffChan  chan struct{}
+	handoffCount atomic.Uint64 // number of handoffs so far
+}
+
+// newHeldLock returns a lock that the caller already holds.
+func newAlreadyAcquiredLock() *instanceLock {
+	g := &instanceLock{handoffChan: make(chan struct{}, 1)}
+	g.goroutinesHoldingOrWaiting.Store(1)
+	return g
+}
+
+// tryLock acquires the lock if it is free, and reports whether it did.
+func (g *instanceLock) tryLock() bool { return g.goroutinesHoldingOrWaiting.CompareAndSwap(0, 1) }
+
+func (g *instanceLock) lock() {
+	if g.goroutinesHoldingOrWaiting.Add(1) > 1 {
+		<-g.handoffChan
+	}
+}
+
+// lockWithin acquires the lock and returns true. It returns false without the
+// lock if one holder keeps the lock for the whole given duration.
+func (g *instanceLock) lockWithin(limit time.Duration) bool {
+	if g.goroutinesHoldingOrWaiting.Add(1) == 1 {
+		return true
+	}
+	for stuck := false; !stuck; {
+		before := g.handoffCount.Load()
+		select {
+		case <-g.handoffChan:
+			return true
+		case <-time.After(limit):
+			stuck = g.handoffCount.Load() == before
+		}
+	}
+	for n := g.goroutinesHoldingOrWaiting.Load(); n > 1; n = g.goroutinesHoldingOrWaiting.Load() {
+		if g.goroutinesHoldingOrWaiting.CompareAndSwap(n, n-1) {
+			return false
+		}
+	}
+	<-g.handoffChan // the holder has just handed us the lock
+	return true
+}
+
+func (g *instanceLock) unlock() {
+	if g.goroutinesHoldingOrWaiting.Add(-1) > 0 {
+		g.handoffCount.Add(1)
+		g.handoffChan <- struct{}{}
+	}
+}

@@ -1,0 +1,218 @@
+package h2
+
+import (
+	"runtime"
+)
+
+// LargeBodyTransport is an optional interface of a transport. It lets a
+// connection transfer large bodies with fewer copies and system calls.
+type LargeBodyTransport interface {
+	// SupportsBulkIO reports whether the connection should use ReadNonBlocking
+	// and WriteBuffers.
+	SupportsVectoredIO() bool
+	// ReadNonBlocking is a non-blocking Read. It returns [ErrWouldBlock] if no
+	// data is available.
+	ReadNonBlocking(p []byte) (int, error)
+	// WriteBuffers writes all of bufs in order, with as few system calls as
+	// possible. It returns the number of bytes written.
+	WriteBuffers(bufs [][]byte) (int64, error)
+}
+
+// ErrWouldBlock is returned by [LargeBodyTransport.ReadNonBlocking] when no
+// data is available. It is a temporary net.Error, so crypto/tls can continue
+// reading after it receives this error from the underlying connection.
+var ErrWouldBlock error = wouldBlockError{}
+
+type wouldBlockError struct{}
+
+func (wouldBlockError) Error() string   { return "h2: no data available yet" }
+func (wouldBlockError) Timeout() bool   { return true }
+func (wouldBlockError) Temporary() bool { return true }
+
+// minZeroCopyBytes is the minimum amount of received data for which the receive
+// buffer itself is passed to the reader of a stream. Smaller amounts are
+// copied, so that a buffer that is passed on is always at least half full.
+const minZeroCopyBytes = defaultMaxFrameSize / 2
+
+// canReadDataFrameWithoutCopy reports whether the next bytes on the connection
+// can be read directly into a stream's receive buffer, without a copy. That is
+// the case in the middle of the payload of a large DATA frame.
+func (c *Conn) canReadDataFrameWithoutCopy() bool {
+	d := &c.reader.currentDataFrame
+	return c.bulkTransport != nil && d.canReadZeroCopy && d.stream != nil
+}
+
+// readDataFramesZeroCopy reads the payloads of large DATA frames directly into
+// their streams' receive buffers. It starts with the rest of the current frame,
+// and continues while more such frames follow.
+//
+// Frame headers are read into the buffer head. The result n is the number of
+// bytes left in head, which the caller must process as the start of the next
+// frame.
+//
+// The streams see the new data when a read would block, or when
+// maxBodyBytesQueuedBeforeGosched bytes have accumulated. After an error, they
+// see it with the next batch of frames.
+func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
+	d := &c.reader.currentDataFrame
+	for {
+		for d.isPartiallyRead {
+			if err := c.readDataPayloadZeroCopy(); err != nil {
+				return 0, err
+			}
+		}
+		for n = 0; n < frameHeaderLen; {
+			k, err := c.bulkTransport.ReadNonBlocking(head[n:])
+			if err == ErrWouldBlock { //nolint:errorlint // never wrapped
+				c.finishReadBatch()
+				return n, nil
+			}
+			c.stats.bytesRead.Add(int64(k))
+			if n += k; err != nil {
+				return n, err
+			}
+		}
+		h := parseFrameHeader(head)
+		if h.typ != frameData || h.has(flagPadded) || h.length < minZeroCopyBytes ||
+			h.length > int(c.opts.MaxFrameSize) {
+			c.finishReadBatch()
+			return n, nil
+		}
+		if _, err := c.beginDataFrame(h, nil); err != nil {
+			return 0, err
+		}
+		if d.isPartiallyRead && d.stream == nil { // the payload will be discarded
+			c.finishReadBatch()
+			return 0, nil
+		}
+	}
+}
+
+// readDataPayloadZeroCopy reads payload of the current DATA frame from the
+// transport straight into a receive buffer of its stream. The stream cannot
+// read that buffer until enqueueZeroCopyBuffer is called.
+func (c *Conn) readDataPayloadZeroCopy() error {
+	r := &c.reader
+	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
+	if r.bytesQueuedSinceLastYield+r.bytesQueuedInReadBatch+r.bytesReadWithoutCopy >= maxBodyBytesQueuedBeforeGosched {
+		c.finishReadBatch()
+	}
+	space := c.zeroCopyReadBuffer()
+	n, err := c.bulkTransport.ReadNonBlocking(space)
+	if err == ErrWouldBlock { //nolint:errorlint // never wrapped
+		c.finishReadBatch()
+		space = c.zeroCopyReadBuffer()
+		n, err = c.transport.Read(space)
+	}
+	if n > 0 {
+		c.stats.bytesRead.Add(int64(n))
+		v.zeroCopyReadBuffer.writePos += n
+		r.bytesReadWithoutCopy += int64(n)
+		d.remainingPayloadBytes -= n
+		r.scheduleStreamWakeup(d.stream)
+		if len(v.zeroCopyReadBuffer.freeSpace()) == 0 {
+			c.enqueueZeroCopyBuffer(d.stream)
+		}
+		c.finishDataFrame()
+	}
+	return err
+}
+
+// zeroCopyReadBuffer returns the buffer that receives the next payload bytes of
+// the current DATA frame.
+func (c *Conn) zeroCopyReadBuffer() []byte {
+	d := &c.reader.currentDataFrame
+	v := &d.stream.recv
+	if v.zeroCopyReadBuffer == nil {
+		v.zeroCopyReadBuffer = newChunk(largeChunkSize)
+	}
+	room := v.zeroCopyReadBuffer.freeSpace()
+	return room[:min(len(room), d.remainingPayloadBytes)]
+}
+
+// enqueueZeroCopyBuffer appends a buffer of received DATA to the receive queue
+// of the stream s, so that s can read it. The buffer is the one that
+// readDataPayloadZeroCopy has been filling for s. If there is none, the method
+// does nothing.
+func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
+	v := &s.recv
+	b := v.zeroCopyReadBuffer
+	if b == nil {
+		return
+	}
+	v.zeroCopyReadBuffer = nil
+	n := b.len()
+	c.reader.bytesReadWithoutCopy -= int64(n)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	switch {
+	case n == 0:
+	case v.err != nil || v.readClosed:
+	default:
+		c.reader.bytesQueuedInReadBatch += int64(n)
+		if n >= minZeroCopyBytes {
+			v.bodyQueue.pushChunk(b)
+			return
+		}
+		v.bodyQueue.push(b.Bytes())
+	}
+	b.free()
+}
+
+// finishReadBatch runs after a batch of received frames has been processed. It
+// replenishes the connection's receive window, and wakes or starts the
+// goroutine of each stream that received something.
+func (c *Conn) finishReadBatch() {
+	r := &c.reader
+	for _, s := range r.streamsToWake {
+		c.enqueueZeroCopyBuffer(s)
+	}
+	c.opts.Budget.addUnreadReceivedBytes(r.bytesQueuedInReadBatch)
+	if r.settingsAcked && r.ackedInitialWindowSize != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
+		c.writer.mu.Lock()
+		c.announceInitialWindow()
+		c.writer.mu.Unlock()
+	}
+	r.bytesQueuedSinceLastYield += r.bytesQueuedInReadBatch
+	r.bytesQueuedInReadBatch = 0
+	if r.pendingConnWindowUpdate >= int64(c.opts.ConnWindow)/4 {
+		// Return connection credit whether or not the streams are being read,
+		// so that a stalled stream cannot block other streams.
+		c.sendWindowUpdate(0, uint32(r.pendingConnWindowUpdate))
+		r.connRecvWindow += r.pendingConnWindowUpdate
+		r.pendingConnWindowUpdate = 0
+	}
+	for i, s := range r.streamsToWake {
+		r.streamsToWake[i] = nil
+		s.recv.queuedForWakeup = false
+		if s.recv.handlerNotStarted || s.recv.isHandlerSuspended.Load() {
+			if r.numHandlersStarted++; r.numHandlersStarted%maxHandlerStartsBeforeGosched == 0 {
+				runtime.Gosched()
+			}
+		}
+		if s.recv.handlerNotStarted {
+			s.recv.handlerNotStarted = false
+			c.opts.Workers.start(workerPoolTask{stream: s})
+		} else {
+			s.wakeReader()
+		}
+	}
+	r.streamsToWake = r.streamsToWake[:0]
+	if r.bytesQueuedSinceLastYield >= maxBodyBytesQueuedBeforeGosched {
+		r.bytesQueuedSinceLastYield = 0
+		runtime.Gosched()
+	}
+}
+
+// maxHandlerStartsBeforeGosched is the number of handler goroutines that a
+// connection's read loop starts before it yields the CPU to them. Most of them
+// then finish or block with little memory. Without yielding, thousands of
+// goroutines could be runnable together, each with 8 KiB of stack, for example
+// when all clients resume at the same time.
+const maxHandlerStartsBeforeGosched = 32
+
+// maxBodyBytesQueuedBeforeGosched is how many body bytes a connection's read
+// loop may receive before it lets the goroutines that consume those bytes run.
+// The limit keeps the data in the CPU cache until it is consumed. Otherwise
+// every later copy would have to read from main memory.
+const maxBodyBytesQueuedBeforeGosched = 64 << 10

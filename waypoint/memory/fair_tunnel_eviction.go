@@ -1,0 +1,242 @@
+package memory
+
+import (
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// FairTunnelEvictor divides memory among clients under memory pressure. It
+// counts each client's busy tunnels, and resets tunnels of the busiest client
+// to admit work from others. A client is an identity, which may have several
+// connections.
+type FairTunnelEvictor struct {
+	EvictedTunnels atomic.Uint64 // tunnels reset to free memory
+
+	listConnections func() []HBONEConnection
+
+	// connsBarredFromEvicting holds the connections that may not evict other
+	// tunnels, with the time of the count. Their requests are rejected without
+	// taking mu, so that a thousand of them do not contend for it. Each count
+	// creates a new map, which is never modified.
+	connsOverFairShare atomic.Pointer[map[netip.AddrPort]time.Time]
+
+	mu                  sync.Mutex
+	lastTunnelCountTime time.Time
+	tunnelCountsByConn  map[netip.AddrPort]*tunnelCountsForConn
+	loadByClient        map[string]*clientTunnelCounts
+}
+
+// A HBONEConnection is an HBONE connection that a client has opened.
+type HBONEConnection struct {
+	ClientIdentity string // the client's identity
+	RemoteAddr     netip.AddrPort
+	TunnelShedder  interface {
+		// CountBusyAndStalledStreams returns the number of tunnels with work in
+		// flight, and how many of them are stalled because the client is not
+		// reading.
+		CountStreamsForLoadShedding() (all, stalled int)
+		// ShedStream resets one busy tunnel, preferring a stalled one. It
+		// returns false if no tunnel is busy.
+		ShedStream() bool
+	}
+}
+
+// connTunnelCounts holds the number of busy and stalled tunnels on one
+// connection.
+type tunnelCountsForConn struct {
+	HBONEConnection
+	totalsForClient             *clientTunnelCounts
+	busyStreams, stalledStreams int
+}
+
+type clientTunnelCounts struct {
+	busyTunnelCount int
+	conns           []*tunnelCountsForConn
+}
+
+// NewFairShare returns a FairTunnelEvictor that calls connections to list the
+// currently open connections.
+func NewFairShare(connections func() []HBONEConnection) *FairTunnelEvictor {
+	return &FairTunnelEvictor{listConnections: connections}
+}
+
+// busyTunnelCountInterval is the minimum time between two counts of each
+// client's non-idle tunnels, which load shedding uses to choose a tunnel to
+// reset. A tunnel whose client has read nothing between two counts is
+// considered stalled.
+const minTimeBetweenTunnelCounts = 250 * time.Millisecond
+
+// recountTunnelsLocked counts the non-idle tunnels of each connection and each
+// client identity. It also updates s.connsBarredFromEvicting, the set of
+// connections that already have too many tunnels to be given memory at another
+// connection's expense. The caller must hold s.mu.
+func (s *FairTunnelEvictor) recountTunnelsLocked() {
+	s.tunnelCountsByConn, s.loadByClient = map[netip.AddrPort]*tunnelCountsForConn{}, map[string]*clientTunnelCounts{}
+	for _, c := range s.listConnections() {
+		l := s.addConnLocked(c)
+		l.busyStreams, l.stalledStreams = c.TunnelShedder.CountStreamsForLoadShedding()
+		l.totalsForClient.busyTunnelCount += l.busyStreams
+	}
+	s.lastTunnelCountTime = time.Now()
+	overShare := map[netip.AddrPort]time.Time{}
+	if busiest, victim := s.busiestClientLocked(); busiest != nil && victim.stalledStreams == 0 {
+		for a := range s.tunnelCountsByConn {
+			if !s.isBelowFairShareLocked(a, busiest, victim) {
+				overShare[a] = s.lastTunnelCountTime
+			}
+		}
+	}
+	s.connsOverFairShare.Store(&overShare)
+}
+
+// addConnLocked starts tracking c under its client. The caller must hold s.mu.
+func (s *FairTunnelEvictor) addConnLocked(c HBONEConnection) *tunnelCountsForConn {
+	owner := s.loadByClient[c.ClientIdentity]
+	if owner == nil {
+		owner = &clientTunnelCounts{}
+		s.loadByClient[c.ClientIdentity] = owner
+	}
+	l := &tunnelCountsForConn{HBONEConnection: c, totalsForClient: owner}
+	owner.conns = append(owner.conns, l)
+	s.tunnelCountsByConn[c.RemoteAddr] = l
+	return l
+}
+
+// addStreamLocked counts one more busy tunnel on the connection from addr. The
+// caller must hold s.mu.
+func (s *FairTunnelEvictor) incrementTunnelCountLocked(addr netip.AddrPort) {
+	l := s.tunnelCountsByConn[addr]
+	if l == nil { // connected after the last count
+		for _, c := range s.listConnections() {
+			if c.RemoteAddr == addr {
+				l = s.addConnLocked(c)
+			}
+		}
+		if l == nil {
+			return
+		}
+	}
+	l.busyStreams++
+	l.totalsForClient.busyTunnelCount++
+}
+
+// isBelowFairShareLocked reports whether the connection from requesterAddr has
+// few enough tunnels that another connection should lose a tunnel to free
+// memory for it. The argument busiest is the client with the most non-idle
+// tunnels, and victim is that client's connection from which a tunnel would be
+// reset.
+//
+// The result is true if the requesting client has fewer than half as many
+// non-idle tunnels as busiest. If the requester is itself the client busiest,
+// the tunnel counts of the two connections are compared instead. The caller
+// must hold s.mu.
+func (s *FairTunnelEvictor) isBelowFairShareLocked(
+	requesterAddr netip.AddrPort, busiest *clientTunnelCounts, victim *tunnelCountsForConn,
+) bool {
+	mine, theirs := 0, victim.busyStreams
+	if l := s.tunnelCountsByConn[requesterAddr]; l != nil { // otherwise it has just connected
+		if mine = l.busyStreams; l.totalsForClient != busiest {
+			mine, theirs = l.totalsForClient.busyTunnelCount, busiest.busyTunnelCount
+		}
+	}
+	return 2*mine < theirs
+}
+
+// EvictTunnelFor tries to free memory for a new request or TCP session on the
+// connection from requesterAddr. It does so by resetting one tunnel of the
+// client that has the most non-idle tunnels. It reports whether it reset a
+// tunnel.
+//
+// It prefers a tunnel whose client has stopped reading. Any other tunnel is
+// reset only if its client or connection has more than twice as many non-idle
+// tunnels as the requester.
+func (s *FairTunnelEvictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
+	var at time.Time
+	isOverShare := false // the default before the first count
+	if overShare := s.connsOverFairShare.Load(); overShare != nil {
+		at, isOverShare = (*overShare)[requesterAddr]
+	}
+	if isOverShare && time.Since(at) < minTimeBetweenTunnelCounts {
+		return false
+	}
+	if !s.mu.TryLock() {
+		if isOverShare {
+			return false
+		}
+		s.mu.Lock()
+	}
+	defer s.mu.Unlock()
+	if time.Since(s.lastTunnelCountTime) > minTimeBetweenTunnelCounts {
+		s.recountTunnelsLocked()
+	}
+	for {
+		busiest, victim := s.busiestClientLocked()
+		if busiest == nil || victim.stalledStreams == 0 && !s.isBelowFairShareLocked(requesterAddr, busiest, victim) {
+			return false
+		}
+		if s.evictTunnelLocked(victim) {
+			s.incrementTunnelCountLocked(requesterAddr)
+			return true
+		}
+	}
+}
+
+// shedTunnels resets up to n tunnels to free memory. Each time, it picks the
+// client that currently has the most non-idle tunnels.
+func (s *FairTunnelEvictor) shedTunnels(n int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.lastTunnelCountTime) > minTimeBetweenTunnelCounts {
+		s.recountTunnelsLocked()
+	}
+	for n > 0 {
+		busiest, victim := s.busiestClientLocked()
+		if busiest == nil {
+			return
+		}
+		if s.evictTunnelLocked(victim) {
+			n--
+		}
+	}
+}
+
+// busiestClientLocked returns the client with the most busy tunnels. It also
+// returns that client's connection with the most stalled tunnels, from which a
+// tunnel should be evicted. It returns nil if no tunnel is busy. The caller
+// must hold s.mu.
+func (s *FairTunnelEvictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tunnelCountsForConn) {
+	for _, c := range s.loadByClient {
+		if busiest == nil || c.busyTunnelCount > busiest.busyTunnelCount {
+			busiest = c
+		}
+	}
+	if busiest == nil || busiest.busyTunnelCount == 0 {
+		return nil, nil
+	}
+	for _, l := range busiest.conns {
+		if victim == nil || l.stalledStreams > victim.stalledStreams ||
+			l.stalledStreams == victim.stalledStreams && l.busyStreams > victim.busyStreams {
+			victim = l
+		}
+	}
+	return busiest, victim
+}
+
+// evictTunnelLocked resets one non-idle tunnel of the given connection to free
+// memory, and updates the tunnel counts. It returns false if all of the
+// connection's tunnels have closed or become idle since they were counted. The
+// caller must hold s.mu.
+func (s *FairTunnelEvictor) evictTunnelLocked(victim *tunnelCountsForConn) bool {
+	if !victim.TunnelShedder.ShedStream() {
+		victim.totalsForClient.busyTunnelCount -= victim.busyStreams
+		victim.busyStreams, victim.stalledStreams = 0, 0
+		return false
+	}
+	victim.busyStreams--
+	victim.stalledStreams = max(victim.stalledStreams-1, 0)
+	victim.totalsForClient.busyTunnelCount--
+	s.EvictedTunnels.Add(1)
+	return true
+}

@@ -1,0 +1,388 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	networkrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// The tests in this file push a configuration while connections are open.
+// Existing traffic may continue only if the new configuration would also admit
+// it.
+
+// pushConfigAndWait calls edit, which must change the configuration, and waits
+// until a new configuration is active.
+func (m *fakeMeshEnvironment) pushConfigAndWait(t *testing.T, edit func()) {
+	t.Helper()
+	before := m.server.CompiledConfig().Version
+	edit()
+	m.waitForNewConfig(t, before)
+}
+
+// denyRules returns RBAC rules that deny requests for path. If path is empty,
+// the rules deny all requests and connections.
+func denyRules(path string) *rbacv3.RBAC {
+	what := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
+	if path != "" {
+		what.Rule = &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{
+			Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: path}}}}}
+	}
+	return &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"no": {
+		Permissions: []*rbacv3.Permission{what},
+		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
+}
+
+// listenerEditDenyingPath returns a function that modifies a listener so that
+// every HTTP connection manager denies requests for the given path.
+func withDenyPolicyForPath(t *testing.T, path string) func(*listenerv3.Listener) {
+	return func(l *listenerv3.Listener) {
+		for _, c := range l.GetFilterChains() {
+			for _, f := range c.GetFilters() {
+				var h hcmv3.HttpConnectionManager
+				if !f.GetTypedConfig().MessageIs(&h) || f.GetTypedConfig().UnmarshalTo(&h) != nil {
+					continue
+				}
+				h.HttpFilters = append([]*hcmv3.HttpFilter{
+					httpFilter(t, "deny", &httprbacv3.RBAC{Rules: denyRules(path)}),
+				}, h.HttpFilters...)
+				a, err := anypb.New(&h)
+				testutil.NoError(t, err)
+				f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
+			}
+		}
+	}
+}
+
+// listenerEditDenyingConnections returns a function that modifies a listener so
+// that it denies all connections, including those to HTTP filter chains.
+func listenerEditDenyingConnections(t *testing.T) func(*listenerv3.Listener) {
+	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
+	testutil.NoError(t, err)
+	return func(l *listenerv3.Listener) {
+		for _, c := range l.GetFilterChains() {
+			c.Filters = append([]*listenerv3.Filter{
+				{Name: "deny", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a}},
+			}, c.GetFilters()...)
+		}
+	}
+}
+
+// listenerEditRemovingService returns a function that removes the sample
+// Service from a listener, by replacing the Service's virtual IP with another
+// address.
+func withSampleServiceRemoved(t *testing.T) func(*listenerv3.Listener) {
+	return func(l *listenerv3.Listener) {
+		b, err := protojson.Marshal(l)
+		testutil.NoError(t, err)
+		testutil.NoError(t, protojson.Unmarshal(bytes.ReplaceAll(b, []byte(sampleServiceIP), []byte("10.96.0.99")), l))
+	}
+}
+
+// serveEndlessEcho serves requests that last until the client ends them. It
+// echoes the data of a WebSocket, and streams any other request's body back as
+// the response body.
+func serveEndlessEcho(w http.ResponseWriter, r *http.Request) {
+	c := http.NewResponseController(w)
+	if r.Header.Get("Upgrade") != "" {
+		conn, _, err := c.Hijack()
+		if err != nil {
+			return
+		}
+		_, _ = io.WriteString(conn,
+			"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+		_, _ = io.Copy(conn, conn)
+		_ = conn.Close()
+		return
+	}
+	_ = c.EnableFullDuplex()
+	w.WriteHeader(http.StatusOK)
+	_ = c.Flush()
+	_, _ = io.Copy(flushingWriter{w, c}, r.Body)
+	<-r.Context().Done()
+}
+
+type flushingWriter struct {
+	io.Writer
+	controller *http.ResponseController
+}
+
+func (f flushingWriter) Write(p []byte) (int, error) {
+	n, err := f.Writer.Write(p)
+	_ = f.controller.Flush()
+	return n, err
+}
+
+// An echoStream is a long-lived request that returns the data that the client
+// writes.
+type echoStream struct {
+	writer io.Writer
+	reader io.Reader
+}
+
+func (o echoStream) checkEcho(t *testing.T) {
+	t.Helper()
+	b := make([]byte, 4)
+	_, err := io.WriteString(o.writer, "tick")
+	testutil.NoError(t, err)
+	_, err = io.ReadFull(o.reader, b)
+	testutil.NoError(t, err)
+}
+
+// openWebSocket opens a WebSocket to path inside a new tunnel.
+func (c *hboneClient) openWebSocket(t *testing.T, path string) echoStream {
+	t.Helper()
+	conn, err := c.openTunnel(httpServiceAddr)
+	testutil.NoError(t, err)
+	_, err = fmt.Fprintf(conn,
+		"GET %s HTTP/1.1\r\nHost: helloworld\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n", path)
+	testutil.NoError(t, err)
+	r := bufio.NewReader(conn)
+	if head, err := readRawHeaders(r); err != nil || !strings.HasPrefix(head, "HTTP/1.1 101") {
+		t.Fatalf("%q %v", head, err)
+	}
+	return echoStream{conn, r}
+}
+
+// openEchoStream starts a POST request to path whose request and response
+// bodies stay open.
+func openEchoStream(t *testing.T, c *http.Client, path string) echoStream {
+	t.Helper()
+	c.Timeout = 0
+	body, w := io.Pipe()
+	t.Cleanup(func() { _ = w.Close() })
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://helloworld"+path, body)
+	testutil.NoError(t, err)
+	resp, err := c.Do(r)
+	testutil.NoError(t, err)
+	t.Cleanup(func() { _ = resp.Body.Close() })
+	if resp.StatusCode != http.StatusOK {
+		t.Fatal(resp.Status)
+	}
+	return echoStream{w, resp.Body}
+}
+
+// TestNewPolicyResetsDeniedRequests verifies that a new DENY policy resets the
+// in-flight requests that it matches, whether they are active or idle. All
+// other requests continue.
+func TestNewPolicyResetsDeniedRequests(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	kinds := map[string]func(path string) echoStream{
+		"WebSocket": func(path string) echoStream { return c.openWebSocket(t, path) },
+		"HTTP/1.1":  func(path string) echoStream { return openEchoStream(t, c.http1Client(httpServiceAddr), path) },
+		"HTTP/2":    func(path string) echoStream { return openEchoStream(t, c.http2Client(httpServiceAddr), path) },
+	}
+	deniedStreams, allowed := map[string]echoStream{}, map[string]echoStream{}
+	for kind, begin := range kinds {
+		deniedStreams[kind], allowed[kind] = begin("/hello/refused"), begin("/hello/allowed")
+		deniedStreams[kind].checkEcho(t)
+	}
+	m.pushConfigAndWait(t, func() { m.editMainListener(withDenyPolicyForPath(t, "/hello/refused")) })
+	for kind, o := range deniedStreams {
+		ended := make(chan error, 1)
+		go func() { _, err := o.reader.Read(make([]byte, 1)); ended <- err }()
+		select {
+		case err := <-ended:
+			if err == nil || err == io.EOF {
+				t.Errorf("%s ends as if it were whole: %v", kind, err)
+			}
+		case <-time.After(10 * time.Second):
+			t.Errorf("%s goes on under a policy that denies it", kind)
+		}
+	}
+	for _, o := range allowed {
+		o.checkEcho(t)
+	}
+}
+
+// TestNewPolicyAppliesToOpenTunnels verifies that open tunnels, including
+// unused ones, are rechecked before their next request. It covers policies for
+// CONNECT requests, for connections to the HBONE port and for connections to an
+// HTTP chain, and the removal of the Service.
+func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
+	for what, deny := range map[string]func(m *fakeMeshEnvironment){
+		"on the CONNECT": func(m *fakeMeshEnvironment) {
+			m.editListener("connect_terminate", withDenyPolicyForPath(t, ""))
+		},
+		"for connections to the port": func(m *fakeMeshEnvironment) {
+			m.editListener("connect_terminate", listenerEditDenyingConnections(t))
+		},
+		"for connections, in the mesh": func(m *fakeMeshEnvironment) { m.editMainListener(listenerEditDenyingConnections(t)) },
+		"none: the service has left":   func(m *fakeMeshEnvironment) { m.editMainListener(withSampleServiceRemoved(t)) },
+	} {
+		t.Run(what, func(t *testing.T) {
+			m := newSampleMesh(t, removeRBACFilters)
+			var served atomic.Int64
+			m.startHBONEPod(podV1IP,
+				httpConnHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) })))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			c := m.newHBONEClient("sleep")
+			clients := map[string]*http.Client{
+				"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr),
+			}
+			for _, h := range clients {
+				if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
+					t.Fatal(s)
+				}
+			}
+			silent, err := c.openTunnel(httpServiceAddr) // no data is sent before the push
+			testutil.NoError(t, err)
+			waitForIdleTunnelGoroutinesExit(t)
+			m.pushConfigAndWait(t, func() { deny(m) })
+			before := served.Load()
+			// The read below reveals an error.
+			_, _ = io.WriteString(silent, "GET /hello HTTP/1.1\r\nhost: helloworld\r\nconnection: close\r\n\r\n")
+			if response, _ := io.ReadAll(silent); len(response) > 0 {
+				t.Errorf("a silent tunnel is served: %q", response)
+			}
+			for version, h := range clients {
+				began := time.Now()
+				resp, err := h.Get("http://helloworld/hello")
+				if err == nil {
+					_ = resp.Body.Close()
+					t.Errorf("%s: %s", version, resp.Status)
+				} else if took := time.Since(began); took > h.Timeout/2 {
+					t.Errorf("%s: the client hears of it after %v: %v", version, took, err)
+				}
+			}
+			if n := served.Load() - before; n > 0 {
+				t.Errorf("%d requests were served", n)
+			}
+		})
+	}
+}
+
+// TestHeadersWithUnderscoresAction verifies that
+// headers_with_underscores_action applies to HTTP/1.1 and HTTP/2, including in
+// tunnels that are already open.
+func TestHeadersWithUnderscoresAction(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters)
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		for _, h := range []http.Header{r.Header, r.Trailer} {
+			for name, values := range h {
+				// Trailers that are only announced have no values.
+				if strings.Contains(name, "_") && len(values) > 0 {
+					fmt.Fprint(w, name, " ")
+				}
+			}
+		}
+	})))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newHBONEClient("sleep")
+	clients := map[string]*http.Client{
+		"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr),
+	}
+	// send sends a request with an underscore in a header or trailer name, and
+	// returns the response's status and body.
+	send := func(h *http.Client, trailer bool) string {
+		r, err := http.NewRequest(http.MethodPost, "http://helloworld/hello",
+			struct{ io.Reader }{strings.NewReader("x")})
+		testutil.NoError(t, err)
+		if trailer {
+			r.Trailer = http.Header{"X_user": {"admin"}}
+		} else {
+			r.Header["X_user"] = []string{"admin"}
+		}
+		resp, err := h.Do(r)
+		if err != nil {
+			return "reset"
+		}
+		defer func() { _ = resp.Body.Close() }()
+		body, err := io.ReadAll(resp.Body)
+		testutil.NoError(t, err)
+		return fmt.Sprint(resp.StatusCode, " ", strings.ToLower(string(body)))
+	}
+	set := func(a corev3.HttpProtocolOptions_HeadersWithUnderscoresAction) {
+		m.pushConfigAndWait(t, func() {
+			m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+				h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{HeadersWithUnderscoresAction: a}
+			}))
+		})
+	}
+	for _, step := range []struct {
+		action corev3.HttpProtocolOptions_HeadersWithUnderscoresAction
+		want   map[string]string
+	}{
+		{corev3.HttpProtocolOptions_ALLOW, map[string]string{"HTTP/1.1": "200 x_user ", "HTTP/2": "200 x_user "}},
+		{corev3.HttpProtocolOptions_DROP_HEADER, map[string]string{"HTTP/1.1": "200 ", "HTTP/2": "200 "}},
+		{
+			corev3.HttpProtocolOptions_REJECT_REQUEST,
+			map[string]string{"HTTP/1.1": "400 bad request", "HTTP/2": "reset"},
+		},
+	} {
+		set(step.action)
+		for version, h := range clients {
+			if got := send(h, false); got != step.want[version] {
+				t.Errorf("%v, %s: %q", step.action, version, got)
+			}
+			if got := send(h, true); version == "HTTP/2" &&
+				(got == "200 ") == (step.action == corev3.HttpProtocolOptions_REJECT_REQUEST) {
+				// HTTP/1.1 trailers are always dropped.
+				t.Errorf("%v in trailers: %q", step.action, got)
+			}
+		}
+	}
+}
+
+// TestTCPSessionsReleaseResources verifies that a TCP session releases its
+// resources, whether the client ends it or the endpoint is unreachable. The
+// cluster's circuit breaker must then admit the next session.
+func TestTCPSessionsReleaseResources(t *testing.T) {
+	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
+	m := newSampleMesh(t, removeRBACFilters)
+	m.setEndpoints(tcpCluster, podV1IP+":9000")
+	m.ads.mu.Lock()
+	var c clusterv3.Cluster
+	err := m.ads.resources[xdsclient.TypeCluster][tcpCluster].UnmarshalTo(&c)
+	m.ads.mu.Unlock()
+	testutil.NoError(t, err)
+	c.CircuitBreakers.Thresholds[0].MaxConnections = wrapperspb.UInt32(1)
+	m.ads.setResource(tcpCluster, &c)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newHBONEClient("sleep")
+	for range 3 { // there is no route to the pod
+		if conn, err := client.openTunnel(tcpServiceAddr); err == nil {
+			if _, err := conn.Read(make([]byte, 1)); err == nil {
+				t.Fatal("somebody answers")
+			}
+		}
+	}
+	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
+	conn, r, line := dialAndReadServerGreeting(t, client, tcpServiceAddr)
+	if !strings.HasPrefix(line, "220") {
+		t.Fatalf("%q", line)
+	}
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	_, err = io.ReadAll(r)
+	testutil.NoError(t, err)
+	client.conn.Close(nil)
+	testutil.Eventually(t, "nothing is left", m.checkInFlightGaugesZero)
+}

@@ -1,0 +1,189 @@
+package problems
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+)
+
+// A CertificateMonitor reports a workload certificate that is missing or has
+// not been renewed. The certificate is normally renewed at about half of its
+// lifetime.
+type CertificateMonitor struct {
+	Store          *identity.SecretStore
+	ProxyStartTime time.Time // when the waypoint started
+}
+
+// certLifetimeDivisorForWarning sets when the proxy warns that its certificate
+// has not been renewed. The value 4 means that the warning starts when a
+// quarter of the certificate's lifetime remains.
+const certExpiryWarningDivisor = 4
+
+// failReadinessBeforeCertExpiry is how long before its certificate expires a
+// pod reports that it is not ready. Kubernetes takes a minute to notice,
+// because Istio's waypoint template probes every 15 s and requires four
+// failures. For a short-lived certificate, a tenth of the lifetime is used
+// instead.
+const notReadyPeriodBeforeCertExpiry = 75 * time.Second
+
+// maxNotBeforeBackdating is how far a CA may backdate a certificate to tolerate
+// clock skew. istiod backdates by two minutes.
+const maxCertBackdatingByCA = 2*time.Minute + 10*time.Second
+
+// A validityPeriod is the period during which a certificate is valid.
+type validityPeriod struct{ notBefore, notAfter time.Time }
+
+func (v *validityPeriod) lifetime() time.Duration { return v.notAfter.Sub(v.notBefore) }
+
+// whenReadinessStartsFailing returns the time at which the pod stops being
+// ready unless the certificate is renewed.
+func (v *validityPeriod) timeToMarkPodNotReady() time.Time {
+	return v.notAfter.Add(-min(notReadyPeriodBeforeCertExpiry, v.lifetime()/10))
+}
+
+// currentValidity returns the start and end of the workload certificate's
+// validity. If there is no certificate yet, it returns nil, along with the
+// reason if that is known.
+//
+// For a newly issued certificate, the start is the time when the proxy received
+// it. NotBefore is not used because the CA sets it to a time in the past, which
+// would make a fresh 30-second certificate look nearly expired.
+func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) {
+	secret := c.Store.Status(identity.WorkloadCertSecretName)
+	if secret.Warming {
+		return nil, secret.Err
+	}
+	if len(secret.Chain) > 0 {
+		v = &validityPeriod{secret.Chain[0].NotBefore, secret.Chain[0].NotAfter}
+		if received := secret.LastUpdated; received.After(v.notBefore) &&
+			received.Sub(v.notBefore) <= maxCertBackdatingByCA {
+			v.notBefore = received
+		}
+	}
+	return v, nil
+}
+
+// CheckExpiry returns an error if the workload certificate has expired or is
+// about to, so that clients will reject it.
+func (c *CertificateMonitor) CheckExpiry() error {
+	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.timeToMarkPodNotReady()) {
+		return fmt.Errorf("the workload certificate expires at %s and has not been renewed",
+			v.notAfter.Format(time.RFC3339))
+	}
+	return nil
+}
+
+// Problems implements [CheckFunc].
+func (c *CertificateMonitor) Problems() []Problem {
+	p := Problem{
+		Kind: CertificateUnavailable, TrafficImpact: ServesAll,
+		Hint: "Check the logs of istiod, or of the CA set in MeshConfig, for errors about this pod.",
+	}
+	v, cause := c.currentValidity()
+	now := time.Now()
+	if v == nil {
+		p.ReportAfter = c.ProxyStartTime.Add(istiodUnreachableGracePeriod)
+		p.Reason, p.TrafficImpact, p.Since = "no workload certificate has been issued, so clients cannot connect",
+			ServesNone, c.ProxyStartTime
+		if cause != nil {
+			p.Error = cause.Error()
+		}
+		return []Problem{p}
+	}
+	expiry := v.notAfter.Format(time.RFC3339)
+	switch begin := v.notAfter.Add(-v.lifetime() / certExpiryWarningDivisor); {
+	case now.After(v.notAfter):
+		p.Reason, p.TrafficImpact, p.Since = "the workload certificate expired at "+expiry+
+			" and has not been renewed; clients reject it", ServesNone, v.notAfter
+	case now.After(v.timeToMarkPodNotReady()):
+		p.Reason, p.TrafficImpact, p.Since = "the workload certificate has not been renewed and expires at "+expiry+
+			"; the pod is no longer ready", ServesNone, v.timeToMarkPodNotReady()
+	default:
+		p.Reason, p.Since, p.ReportAfter = "the workload certificate has not been renewed; clients "+
+			"will reject it "+
+			"after it expires at "+expiry, begin, begin
+	}
+	return []Problem{p}
+}
+
+// handshakeFailureTTL is how long a TLS handshake that failed because of a
+// certificate stays in the list of current problems, unless the failure recurs.
+// The time is long because a client with little traffic rarely tries to
+// reconnect.
+const handshakeFailureTTL = 5 * time.Minute
+
+// A HandshakeMonitor reports TLS handshakes that fail because of certificates,
+// as happens when some peers still use the old root after the mesh's CA has
+// changed. Other failures, such as those caused by port scanners, are ignored.
+type HandshakeMonitor struct {
+	ProblemNotifier Notifier
+
+	mu                   sync.Mutex
+	clientCertRejections handshakeFailures // the waypoint rejected a client
+	proxyCertRejections  handshakeFailures // a client rejected the waypoint
+}
+
+// handshakeFailures summarizes the recent TLS handshakes that failed for the
+// same kind of reason. It holds their count, the times of the first and last,
+// and the last client and error. The summary expires after handshakeFailureTTL
+// without another failure.
+type handshakeFailures struct {
+	firstAt, lastAt time.Time
+	count           int
+	lastClient      string
+	lastErr         error
+}
+
+// RecordFailure records that the connection from remote failed with err. It may
+// be called for any failure, and ignores those that are unrelated to
+// certificates.
+func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
+	var verify *identity.VerifyError
+	var chain *tls.CertificateVerificationError
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	r := &h.clientCertRejections
+	switch {
+	case errors.As(err, &verify), errors.As(err, &chain):
+	case strings.Contains(err.Error(), "remote error: tls:") && strings.Contains(err.Error(), "certificate"):
+		// A TLS alert from the client.
+		r = &h.proxyCertRejections
+	default:
+		return
+	}
+	now := time.Now()
+	if now.Sub(r.lastAt) > handshakeFailureTTL {
+		*r = handshakeFailures{firstAt: now}
+	}
+	r.lastAt, r.lastErr, r.count = now, err, r.count+1
+	r.lastClient, _, _ = net.SplitHostPort(remote.String())
+	h.ProblemNotifier.Notify()
+}
+
+// Problems implements [CheckFunc].
+func (h *HandshakeMonitor) Problems() []Problem {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return append(
+		h.clientCertRejections.toProblems("the waypoint rejects the certificates of clients, so they cannot connect"),
+		h.proxyCertRejections.toProblems("clients reject the waypoint's certificate")...)
+}
+
+func (r *handshakeFailures) toProblems(reason string) []Problem {
+	if time.Since(r.lastAt) > handshakeFailureTTL {
+		return nil
+	}
+	return []Problem{{
+		Kind: CertificateRejected, Reason: reason, Error: r.lastErr.Error(), AffectedScope: "client " + r.lastClient,
+		TrafficImpact: ServesNone, Since: r.firstAt,
+		Hint: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one " +
+			"with the older root (" + strconv.Itoa(r.count) + " connections have failed so far).",
+	}}
+}
