@@ -14,7 +14,7 @@ import (
 )
 
 // TestUnknownFieldCheckCoversAllNestedRBACMessages fails if an RBAC protobuf
-// message gains a nested message field that surelyHasNoUnknownProtoFields does
+// message gains a nested message field that passesFastUnknownFieldCheck does
 // not handle. That function uses no reflection, so it must explicitly traverse
 // each such field or treat it as inconclusive.
 func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
@@ -40,14 +40,14 @@ func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 		}
 		slices.Sort(got)
 		if s := strings.Join(got, " "); s != strings.TrimSpace(want) {
-			t.Errorf("%s has messages in %q, surelyHasNoUnknownProtoFields knows of %q",
+			t.Errorf("%s has messages in %q, passesFastUnknownFieldCheck knows of %q",
 				m.ProtoReflect().Descriptor().Name(), s, want)
 		}
 	}
 }
 
 // TestFastCheckFindsUnknownFields verifies that an unknown field is detected in
-// every message that surelyHasNoUnknownProtoFields traverses.
+// every message that passesFastUnknownFieldCheck traverses.
 func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {
 		"permissions": [{"and_rules": {"rules": [
@@ -57,7 +57,7 @@ func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 			{"or_ids": {"ids": [{"filter_state": {"key": "k", "string_match": {"prefix": "x"}}}, {"url_path": {"path": {"suffix": "a"}}}]}},
 			{"not_id": {"header": {"name": "x", "string_match": {"contains": "GET"}}}}, {"any": true}]}}]}}}`)
 	if !passesFastUnknownFieldCheck(rules) || !isValidProtoWithoutReflection(rules) {
-		t.Fatal("surelyHasNoUnknownProtoFields gives up at what istiod writes")
+		t.Fatal("passesFastUnknownFieldCheck gives up at what istiod writes")
 	}
 	for name, invalid := range map[string]*rbacv3.RBAC{
 		"action": {Action: 77}, "policy": {Policies: map[string]*rbacv3.Policy{"p": nil}},

@@ -8,9 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// platformSocketIOState is empty on this platform, where net.TCPConn does all
+// socketSyscallState is empty on this platform, where net.TCPConn does all
 // I/O.
-type platformSocketIOState struct{}
+type socketSyscallState struct{}
 
 func (s *socket) init() {}
 

@@ -32,7 +32,7 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	c.messageCounts.ReuseGeneration.Store(0) // changes with each reuse, by design
 	for _, direction := range []*frameCounter{&c.requestFrames, &c.responseFrames} {
 		// With prefixLen 0, stale bytes are unused.
-		if dirty := FindUnclearedStructFields(direction, "startedFrameCount", "framePrefix"); len(dirty) > 0 {
+		if dirty := FindUnclearedStructFields(direction, "grpcMessageCount", "framePrefix"); len(dirty) > 0 {
 			t.Errorf("the next request finds %v", dirty)
 		}
 	}
